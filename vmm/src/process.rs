@@ -10,7 +10,6 @@ mod arrival;
 use std::fs;
 use std::os::fd::RawFd;
 use std::path::{Path, PathBuf};
-use std::sync::mpsc::RecvError;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
@@ -35,6 +34,7 @@ use crate::incident::{Incident, Incidents};
 use crate::io_stop::IoStop;
 use crate::lease::quiesce::DiskGate;
 use crate::lease::{self, Lease, LeaseChange};
+use crate::log;
 use crate::machine::cdroms::{Cdroms, Media, open_media};
 use crate::machine::device_manager::{DeviceManager, OpenFiles};
 use crate::machine::layout::Layout;
@@ -47,7 +47,6 @@ use crate::saved::incoming::Incoming;
 use crate::saved::session::Saves;
 use crate::screen::Screen;
 use crate::start_once::{StartError, VmLock, mark_started};
-use crate::{log, program_pages};
 
 /// For viewers to take the rest of their last picture.
 const LAST_PICTURE: Duration = Duration::from_millis(500);
@@ -510,19 +509,7 @@ fn run_machine(machine: &mut Machine, prepared: &Prepared, ran: &mut bool) -> Re
     machine.start().map_err(|e| chain(&e))?;
     prepared.control.machine_runs();
     arrival::let_go(prepared);
-    wait_for_end(endings, machine).map_err(|e| e.to_string())
-}
-
-fn wait_for_end(endings: &EndingsReceiver, machine: &Machine) -> Result<Ending, RecvError> {
-    let mut intervals = program_pages::Intervals::default();
-    loop {
-        if let Some(ending) = endings.wait(intervals.present())? {
-            return Ok(ending);
-        }
-        let bytes = machine.let_go();
-        tracing::debug!(bytes, "pages of the program are let go until they are needed");
-        intervals.grow();
-    }
+    endings.wait().map_err(|e| e.to_string())
 }
 
 /// What hostd is told about the lease.

@@ -1,39 +1,15 @@
 //! Gives back the pages of the program's own files that it does not need now.
 //!
 //! Most of a vmm's code runs once, at its start and in the boot of its guest; those pages stay mapped for as long as the guest lives, and
-//! count as memory of its process. A guest at rest comes back to a quarter of them. So all are let go now and then, and those that are
-//! needed are mapped again from the page cache, a few microseconds for 64 KiB.
+//! count as memory of its process. A guest at rest comes back to a quarter of them. So all are let go after each answer to hostd, which asks
+//! every quarter of a minute, and those that are needed are mapped again from the page cache, a few microseconds for 64 KiB.
 
 use std::ffi::{c_int, c_void};
-use std::time::Duration;
 
 use rustix::mm::{Advice, madvise};
 
 /// Of x86-64. The library would ask the kernel, which a sandbox does not allow.
 const PAGE_BYTES: usize = 4096;
-
-/// Between two times that they are let go: first when most guests have booted, then ever more rarely.
-#[derive(Debug)]
-pub struct Intervals(Duration);
-
-impl Intervals {
-    const FIRST: Duration = Duration::from_secs(5);
-    const MOST: Duration = Duration::from_secs(640);
-
-    pub fn present(&self) -> Duration {
-        self.0
-    }
-
-    pub fn grow(&mut self) {
-        self.0 = (self.0 * 2).min(Self::MOST);
-    }
-}
-
-impl Default for Intervals {
-    fn default() -> Self {
-        Self(Self::FIRST)
-    }
-}
 
 /// Returns how many bytes of mappings were let go, whether or not all of them were in memory.
 pub fn let_go() -> usize {

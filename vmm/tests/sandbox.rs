@@ -197,13 +197,15 @@ fn resident_program_kib(vm: &TestVm) -> u64 {
 }
 
 #[test]
-fn a_guest_that_has_booted_keeps_less_of_the_program_in_memory() {
+fn what_an_answer_or_the_boot_has_needed_of_the_program_leaves_memory_after_the_answer() {
     if !flat_guests_run() {
         return;
     }
     let mut vm = sandboxed(TestVm::new("counter"));
     vm.start().wait_console("up\n.");
+    let mut client = vm.client();
     let before = resident_program_kib(&vm);
+    client.status();
     wait_for("pages of the program to be let go", || (resident_program_kib(&vm) < before * 9 / 10).then_some(()));
     // And it goes on.
     let said = vm.console().len();

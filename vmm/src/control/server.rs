@@ -214,8 +214,12 @@ impl Loop {
         }
         let mut found = poll(&mut fds, if has_talked { TALK_IS_OVER_MS.into() } else { PollTimeout::NONE });
         if found == Ok(0) {
-            // An answer touches code all over the program, and the kernel maps 64 KiB around each place. Here little follows.
+            // An answer touches code all over the program, and the kernel maps 64 KiB around each place. Here little follows. What a boot
+            // has needed goes with it, the firmware too.
             program_pages::let_go();
+            if let Some(machine) = &machine {
+                machine.parts.vm.let_go_of_rom();
+            }
             found = poll(&mut fds, PollTimeout::NONE);
         }
         match found {

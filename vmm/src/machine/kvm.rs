@@ -213,12 +213,10 @@ impl KvmVm {
     }
 
     /// Gives back the pages of the firmware, which hardly anybody needs after the boot; one that is read is mapped again.
-    pub fn let_go_of_rom(&self) -> usize {
-        let Some(rom) = self.rom.get() else { return 0 };
-        // SAFETY: the mapping is of a file, and only read, so that what is read later is what was read before.
-        match unsafe { madvise(rom.as_ptr().cast(), rom.size(), Advice::LinuxDontNeed) } {
-            Ok(()) => rom.size(),
-            Err(_) => 0,
+    pub fn let_go_of_rom(&self) {
+        if let Some(rom) = self.rom.get() {
+            // SAFETY: the mapping is of a file, and only read, so that what is read later is what was read before. Pages that stay do no harm.
+            let _ = unsafe { madvise(rom.as_ptr().cast(), rom.size(), Advice::LinuxDontNeed) };
         }
     }
 

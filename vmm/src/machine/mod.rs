@@ -24,7 +24,7 @@ mod inventory_tests;
 #[cfg(test)]
 mod plug_tests;
 
-use std::sync::mpsc::{Receiver, RecvError, RecvTimeoutError, SyncSender, sync_channel};
+use std::sync::mpsc::{Receiver, RecvError, SyncSender, sync_channel};
 use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
@@ -40,7 +40,6 @@ use crate::devices::legacy::serial::SerialPort;
 use crate::devices::legacy::{PowerControl, PowerRequest};
 use crate::incident::NmiSink;
 use crate::lease::quiesce::QuiesceError;
-use crate::program_pages;
 use crate::sandbox::Role;
 use crate::saved::parts::{Parts, PartsError};
 use crate::saved::payload::Payloads;
@@ -113,13 +112,8 @@ impl VcpuEvents for Endings {
 pub struct EndingsReceiver(Receiver<Ending>);
 
 impl EndingsReceiver {
-    /// `None` when there is none within this time.
-    pub fn wait(&self, at_most: Duration) -> Result<Option<Ending>, RecvError> {
-        match self.0.recv_timeout(at_most) {
-            Ok(ending) => Ok(Some(ending)),
-            Err(RecvTimeoutError::Timeout) => Ok(None),
-            Err(RecvTimeoutError::Disconnected) => Err(RecvError),
-        }
+    pub fn wait(&self) -> Result<Ending, RecvError> {
+        self.0.recv()
     }
 
     /// Forgets what concerned the last machine. An order to power off is kept: it was for the guest, not for one of its lives.
@@ -181,11 +175,6 @@ impl Machine {
         });
         let smram = self.parts.smm.as_ref().map(|smm| smm.memory());
         ram.chain(screen).chain(smram).collect()
-    }
-
-    /// Gives back pages that only the boot needed. Returns how many bytes.
-    pub fn let_go(&self) -> usize {
-        program_pages::let_go() + self.parts.vm.let_go_of_rom()
     }
 
     /// For who saves the guest.

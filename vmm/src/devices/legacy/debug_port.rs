@@ -30,3 +30,20 @@ impl PioDevice for DebugPort {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use tracing::Level;
+
+    use super::*;
+
+    #[test]
+    fn firmware_finds_the_port_only_where_its_lines_are_logged() {
+        for (level, answer) in [(Level::DEBUG, 0xe9), (Level::INFO, 0xff)] {
+            let subscriber = tracing_subscriber::fmt().with_max_level(level).finish();
+            let mut said = [0];
+            tracing::subscriber::with_default(subscriber, || DebugPort::default().read(0, &mut said));
+            assert_eq!(said, [answer], "{level}");
+        }
+    }
+}
