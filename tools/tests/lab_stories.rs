@@ -35,9 +35,9 @@ fn the_package_makes_a_cluster_of_three_debian_hosts_as_the_readme_says() {
     tell(&["show", "install"], "install: ok");
 }
 
-/// The second brings a disk whose initramfs has no driver but that of virtio-scsi.
+/// The machine of others brings a disk whose initramfs has no driver but that of virtio-scsi.
 #[test]
-fn a_debian_disk_and_a_machine_of_others_boot_as_they_are() {
+fn a_debian_disk_a_machine_of_others_and_an_installer_boot_as_they_are() {
     tell(&["show", "first-boot", "import", "--runs", "1"], "import: ok");
 }
 

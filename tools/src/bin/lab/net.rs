@@ -2,10 +2,12 @@
 //! itself is 10.77.0.254 on the bridge. Cuts and losses are nftables rules on the taps; delay is
 //! netem, on the tap where this machine's kernel has it, else inside the host.
 
+use std::fs::File;
 use std::io::Write;
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, bail};
+use nix::sched::{CloneFlags, setns};
 
 use crate::state::{HostState, LabConfig};
 
@@ -42,6 +44,13 @@ pub fn inside(netns: &str, program: &str) -> Command {
     let mut command = Command::new("ip");
     command.args(["netns", "exec", netns, program]);
     command
+}
+
+/// Takes this thread into the lab's network for good. What it opens there stays there, whoever uses it.
+pub fn enter(netns: &str) -> Result<()> {
+    let path = format!("/run/netns/{netns}");
+    let namespace = File::open(&path).with_context(|| format!("open {path}"))?;
+    setns(namespace, CloneFlags::CLONE_NEWNET).context("enter the lab's network")
 }
 
 /// Replaces all rules by those for the hosts' links, in one transaction.

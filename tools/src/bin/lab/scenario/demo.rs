@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 
 use super::guest::{BOOT_LIMIT, Guest, INITRD, KERNEL};
+use super::portal;
 use super::probe::Access;
 use super::stage::{ConsoleLine, Counter, Stage, largest_gap};
 use super::table::Table;
@@ -26,6 +27,7 @@ pub async fn tell(stage: &mut Stage) -> Result<()> {
     }
     stage.quorate(HostId(2), &["status"]).await?;
     stage.quorate(HostId(3), &["host", "list"]).await?;
+    portal::open(stage, HostId(3)).await?;
 
     stage.say("a highly available VM is defined on one host, and boots its disk on the one that leads");
     let leader = stage.leader(HostId(1)).await?;

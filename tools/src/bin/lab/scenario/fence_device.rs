@@ -1,19 +1,18 @@
 //! The service processors of the lab's hosts: one listener for all, at the lab's own address. In a host the agent `fence_lab` speaks to it, and it may
 //! be in any mood.
 
-use std::fs::File;
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
-use nix::sched::{CloneFlags, setns};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 
 use super::stage::Stage;
 use crate::control::{self, PowerAction, Request};
+use crate::net;
 use crate::state::HostId;
 
 const ADDRESS: &str = "10.77.0.254";
@@ -72,9 +71,7 @@ impl FenceDevices {
 
 /// A socket stays in the network namespace in which it was made. The thread ends with it.
 fn listen_inside(netns: &str) -> Result<TcpListener> {
-    let path = format!("/run/netns/{netns}");
-    let namespace = File::open(&path).with_context(|| format!("open {path}"))?;
-    setns(namespace, CloneFlags::CLONE_NEWNET).context("enter the lab's network")?;
+    net::enter(netns)?;
     let listener = TcpListener::bind((ADDRESS, PORT)).context("listen for fence agents")?;
     listener.set_nonblocking(true)?;
     Ok(listener)

@@ -121,9 +121,11 @@ async fn boot(stage: &Stage, (firmware, program): Turn) -> Result<[f64; 2]> {
                     ("q35", format!("{code} {}", flash(variables, "")))
                 }
             };
+            // The guest would drive a transitional disk as before virtio 1.0, and the vmm's is none.
             format!(
                 "{EMULATOR} -M {machine} -accel kvm -cpu host -m {MEMORY_MIB} -nodefaults -display none {more} \
-                 -serial file:/tmp/run/console.log -drive if=virtio,format=raw,cache=none,file={disk} 2>/tmp/run/errors"
+                 -serial file:/tmp/run/console.log -global virtio-blk-pci.disable-legacy=on \
+                 -drive if=virtio,format=raw,cache=none,file={disk} 2>/tmp/run/errors"
             )
         }
     };

@@ -22,7 +22,7 @@ const USER: &str = "alice";
 const ADDRESS: &str = "10.77.0.105";
 const ASKER: HostId = HostId(1);
 /// A dark screen compresses better than any text on it.
-const DARK_PNG_BYTES: u32 = 6000;
+pub const DARK_PNG_BYTES: u32 = 6000;
 const LOGIN_LIMIT: Duration = Duration::from_secs(150);
 /// Of one that hangs, because the emulator stood when its packets came.
 const TRY_LIMIT: Duration = Duration::from_secs(30);

@@ -16,8 +16,8 @@ pub const AGENT_INITRD: &str = "/usr/share/quorate/images/guest-agent-initrd.gz"
 /// Emulated hosts that boot guests while others do are slow.
 pub const BOOT_LIMIT: Duration = Duration::from_secs(180);
 
-/// Of a guest that has booted: until its vmm has let go of what only the boot needed, which it does ever more rarely.
-const AT_REST_WITHIN: Duration = Duration::from_secs(180);
+/// Of a guest that has booted: until its vmm has let go of what only the boot needed, which it does when hostd has asked it for a sample.
+const AT_REST_WITHIN: Duration = Duration::from_secs(60);
 const WEIGH_EVERY: Duration = Duration::from_secs(3);
 
 /// A defined guest.
@@ -81,7 +81,7 @@ impl Guest {
     /// Waits until it reaches userland on `host`.
     pub async fn boots(&self, stage: &Stage, host: HostId, since_ns: u64) -> Result<ConsoleLine> {
         let what = format!("{} reaches userland on {host}", self.name);
-        stage
+        let up = stage
             .until(&what, BOOT_LIMIT, async || {
                 let lines = stage.console(host)?;
                 let up = |line: &ConsoleLine| {
@@ -89,12 +89,14 @@ impl Guest {
                 };
                 Ok(lines.into_iter().find(up))
             })
-            .await
+            .await?;
+        self.weigh(stage, host).await?;
+        Ok(up)
     }
 
-    /// What its process on `host` has beyond the guest's RAM, once it has let go of what only the boot of the guest needed. Every story ends
-    /// with this for the guests that still run; one that stops its guest can ask before.
-    pub async fn weigh(&self, stage: &Stage, host: HostId) -> Result<()> {
+    /// How many MiB its process on `host` has beyond the guest's RAM, once it has let go of what only the boot of the guest needed. Every story ends
+    /// with this for the guests that still run; one that has done more than to boot its guest can ask before it stops it.
+    pub async fn weigh(&self, stage: &Stage, host: HostId) -> Result<f64> {
         let mine =
             format!("for p in $(pidof vmm); do grep -q {} /proc/$p/cmdline && cat /proc/$p/smaps; done; true", self.id);
         let shown = self.show(stage, host).await?;
@@ -105,7 +107,7 @@ impl Guest {
             let beyond_mib = beyond_ram(&stage.sh(host, &mine).await?, ram_mib)?.pss_mib();
             if beyond_mib <= MOST_BEYOND_RAM_MIB || Instant::now() > deadline {
                 stage.weighed(beyond_mib);
-                return Ok(());
+                return Ok(beyond_mib);
             }
             // A look takes the host a third of a second.
             tokio::time::sleep(WEIGH_EVERY).await;

@@ -1,5 +1,5 @@
 //! `lab show import`: machines of libvirt, Proxmox VE and VMware, described as their programs do it, are imported and boot. What `quorate import` asks for is
-//! done to the letter, on this machine, which has the old disks.
+//! done to the letter, on this machine, which has the old disks. And an installer's ISO image boots.
 
 use std::path::Path;
 use std::process::Command;
@@ -8,6 +8,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 
 use super::guest::Guest;
+use super::installer;
 use super::stage::Stage;
 use super::table::Table;
 use crate::image::root_disk::Kind;
@@ -52,15 +53,16 @@ const OVF: &str = r#"<?xml version="1.0"?>
 </Envelope>
 "#;
 
-/// `is_short`: one of the machines alone.
+/// `is_short`: one of the machines alone, and the installer.
 pub async fn tell(stage: &mut Stage, is_short: bool) -> Result<()> {
     let mut table = Table::default();
     stage.form_cluster().await?;
     let work = tempfile::tempdir_in(stage.dir.root()).context("make a directory for old disks")?;
     let by_scsi = image::root_disk(&stage.dir, Kind::Scsi, &mut |text| println!("{text}"))?;
     let old = work.path();
-    import(stage, old, "db1", ("101.conf", PROXMOX), &by_scsi).await?;
-    table.row("Proxmox VE: a disk whose initramfs has only virtio_scsi", "boots", "");
+    let up = import(stage, old, "db1", ("101.conf", PROXMOX), &by_scsi).await?;
+    ensure!(up.contains(" virtio=0.9"), "its drivers are not those from before virtio 1.0: {up}");
+    table.row("Proxmox VE: a disk whose initramfs has only virtio_scsi, driven as before virtio 1.0", "boots", "");
     if !is_short {
         let by_blk = Images::current(&stage.dir)?.root_disk;
         let vmdk = old.join("app-disk1.vmdk");
@@ -73,6 +75,8 @@ pub async fn tell(stage: &mut Stage, is_short: bool) -> Result<()> {
         import(stage, old, "app", ("app.ovf", OVF), &by_blk).await?;
         table.row("OVF with a compressed VMDK", "boots", "");
     }
+    let seconds = installer::boots(stage, HOST).await?;
+    table.seconds("vm start -> the installer's first question", seconds, "");
     table.print();
     Ok(())
 }
@@ -82,8 +86,8 @@ async fn card(stage: &Stage, vm: &str) -> Result<String> {
     Ok(shown["item"]["spec"]["nics"][0]["mac"].as_str().unwrap_or_default().to_owned())
 }
 
-/// Imports a definition, makes the disks that this asks for out of `disk`, and boots the machine.
-async fn import(stage: &Stage, old: &Path, vm: &str, (file, text): (&str, &str), disk: &Path) -> Result<()> {
+/// Imports a definition, makes the disks that this asks for out of `disk`, and boots the machine. What that says of itself.
+async fn import(stage: &Stage, old: &Path, vm: &str, (file, text): (&str, &str), disk: &Path) -> Result<String> {
     stage.say(&format!("{file}: imported, its disk converted if that is asked for, and booted"));
     std::fs::write(old.join(file), text).context("write a definition")?;
     stage.push(HOST, &old.join(file), &format!("/tmp/{file}")).await?;
@@ -101,7 +105,8 @@ async fn import(stage: &Stage, old: &Path, vm: &str, (file, text): (&str, &str),
         stage.push(HOST, &made, target).await?;
     }
     let guest = Guest::defined(stage, HOST, vm).await?;
-    guest.start(stage, HOST, HOST).await?;
+    let up = guest.start(stage, HOST, HOST).await?;
     stage.quorate(HOST, &["vm", "stop", vm, "--power-off", "--wait"]).await?;
-    guest.reaches(stage, HOST, "Down", Duration::from_secs(30)).await
+    guest.reaches(stage, HOST, "Down", Duration::from_secs(30)).await?;
+    Ok(up.line)
 }

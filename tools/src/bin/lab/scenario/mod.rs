@@ -29,6 +29,7 @@ mod migrate_failures;
 mod minority;
 mod netboot;
 mod plug;
+mod portal;
 mod poweroff;
 pub mod probe;
 mod readme;
@@ -67,7 +68,7 @@ pub enum Story {
     FirstBoot,
     /// UEFI variables, whole at every moment, while their guest writes them, moves and loses its host.
     Uefi,
-    /// Machines of libvirt, Proxmox VE and VMware are imported and boot; with `--runs 1` one of them.
+    /// Machines of libvirt, Proxmox VE and VMware are imported and boot, with `--runs 1` one of them; an installer's ISO image boots.
     Import,
     /// A VM with an empty disk boots what its network offers.
     Netboot,

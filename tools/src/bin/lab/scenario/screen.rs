@@ -1,18 +1,18 @@
 //! `lab show screen`: somebody looks at a guest that its firmware booted, and types there, while it moves back and forth between two hosts. The connection
 //! stays, the picture is the same, keys arrive, UEFI variables are written, the TPM knows what it has measured, and the clock goes on.
 
-use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 
 use super::guest::{BOOT_LIMIT, Guest};
+use super::memory::MOST_BEYOND_RAM_MIB;
 use super::stage::Stage;
 use super::table::{Table, spread};
 use super::uefi;
 use super::viewer::Viewer;
+use crate::image;
 use crate::image::root_disk::Kind;
-use crate::image::{self, run};
 use crate::nbd::VARIABLES;
 use crate::state::HostId;
 
@@ -58,6 +58,7 @@ pub async fn tell(stage: &mut Stage, runs: u32) -> Result<()> {
     stage.console_says(HOMES[0], "a shell is on the screen", begun_ns, BOOT_LIMIT).await?;
     let mut viewer = Viewer::open(stage, ASKER, VM).await?;
     println!("  a viewer is there, and has {} tiles of the picture", viewer.tiles);
+    let beyond_mib = guest.weigh(stage, HOMES[0]).await?;
 
     let (mut waits, mut lags, mut measured) = (Vec::new(), Vec::new(), None);
     for run in 1..=runs {
@@ -94,6 +95,8 @@ pub async fn tell(stage: &mut Stage, runs: u32) -> Result<()> {
         stage.until("the variable that was typed is in its file", WITHIN, written).await?;
     }
     let mut table = Table::default();
+    let promise = format!("{MOST_BEYOND_RAM_MIB} MiB");
+    table.row("memory beyond guest RAM and the screen's, with a viewer", format!("{beyond_mib:.2} MiB"), &promise);
     table.row("migrations with an open screen", runs.to_string(), "");
     table.row("tiles that the one viewer got", viewer.tiles.to_string(), "");
     table.row("typing a line until it is seen", spread(&mut waits), "");
@@ -104,9 +107,7 @@ pub async fn tell(stage: &mut Stage, runs: u32) -> Result<()> {
 
 async fn define(stage: &Stage) -> Result<Guest> {
     let disk = image::root_disk(&stage.dir, Kind::Desktop, &mut |text| println!("{text}"))?;
-    run(Command::new("dd")
-        .args(["bs=1M", "conv=notrunc", "status=none"])
-        .args([format!("if={}", disk.display()), format!("of={}", stage.dir.shared_disk(DISK).display())]))?;
+    stage.fill_shared_disk(DISK, &disk)?;
     let script = tempfile::NamedTempFile::new().context("a file for the user data")?;
     std::fs::write(&script, USER_DATA).context("write the user data")?;
     stage.push(ASKER, script.path(), "/tmp/user-data").await?;

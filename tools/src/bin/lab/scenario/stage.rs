@@ -4,6 +4,7 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader};
 use std::path::Path;
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
@@ -16,6 +17,7 @@ use super::StoryOptions;
 use super::guest::Guest;
 use super::memory::MOST_BEYOND_RAM_MIB;
 use crate::control::{self, LinkChange, PowerAction, Request};
+use crate::image::run;
 use crate::paths::LabDir;
 use crate::state::{HostId, LabConfig, System};
 use crate::{clock, lifecycle};
@@ -425,6 +427,12 @@ impl Stage {
             Ok(lines.into_iter().find(|line| line.t_ns >= since_ns && line.line.contains(text)))
         })
         .await
+    }
+
+    /// Puts an image on a disk that all hosts see, before one of them has looked at it.
+    pub fn fill_shared_disk(&self, export: &str, image: &Path) -> Result<()> {
+        let files = [format!("if={}", image.display()), format!("of={}", self.dir.shared_disk(export).display())];
+        run(Command::new("dd").args(["bs=1M", "conv=notrunc", "status=none"]).args(files)).map(drop)
     }
 
     /// Writes that reached a shared disk, guests' stamps with them.

@@ -9,13 +9,15 @@ use std::thread::JoinHandle;
 use std::time::Instant;
 
 use anyhow::{Context, Result, anyhow, ensure};
+use serde_json::json;
 
 use super::console::{Keyboard, Log, finished};
 use super::figures::{Figures, Measure};
 use super::guest::{self, PROGRAM_AT_MIB};
 use super::moving::move_guest;
-use super::peer::{Order, Peer, RAM_MIB};
+use super::peer::{self, Order, Peer, RAM_MIB};
 use super::place::{Disk, Tap};
+use super::wire::Wire;
 use crate::scenario::memory::{BeyondRam, beyond_ram};
 
 /// In memory, as is all that a turn leaves behind.
@@ -91,6 +93,10 @@ fn measured(options: &TurnOptions, directory: &Path) -> Result<Figures> {
     let (up, _) = log.until("quorate-guest up", &mut source.child)?;
     figures.insert(Measure::InitS, (up - source.started).as_secs_f64());
 
+    if peer == Peer::Vmm {
+        // As hostd does, four times a minute; a vmm lets go of what the boot needed after its answer.
+        Wire::connect(&peer::control(&first))?.ask(json!({"method": "metrics"}))?;
+    }
     log.until(AT_REST, &mut source.child)?;
     let beyond = memory_of(source.child.id())?;
     figures.insert(Measure::PssMib, beyond.pss_mib());
