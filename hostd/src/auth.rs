@@ -69,6 +69,8 @@ pub enum Refusal {
     Elsewhere,
     #[error("the token {id} may only look; ask for one that may change things")]
     Viewer { id: TokenId },
+    #[error("the token {id} may start, stop and move VMs, and no more; ask for one of an administrator")]
+    Operator { id: TokenId },
     #[error(
         "host {host} was removed from this site at seq {at}; to use the machine again, wipe its state and join it with a new token"
     )]
@@ -158,6 +160,7 @@ impl Caller {
     pub fn require(self, right: Right) -> Result<(), Refusal> {
         let (role, refusal) = match self {
             Caller::Root => return Ok(()),
+            Caller::Token { id, purpose: TokenPurpose::Operator } => (Role::Operator, Refusal::Operator { id }),
             Caller::Token { id, purpose } => (Role::from(purpose), Refusal::Viewer { id }),
             Caller::Host(host) => (Role::Host(host), Refusal::HostMayNot),
             Caller::Anonymous => (Role::Stranger, Refusal::Unnamed),
@@ -313,10 +316,13 @@ mod tests {
     }
 
     #[test]
-    fn viewers_and_hosts_look_but_do_not_change() {
+    fn viewers_and_hosts_look_and_operators_do_no_more_than_operate() {
         let viewer = Caller::Token { id: TokenId(5), purpose: TokenPurpose::Viewer };
         assert_eq!(viewer.require(Right::Look), Ok(()));
         assert_eq!(viewer.require(Right::Administer), Err(Refusal::Viewer { id: TokenId(5) }));
+        let operator = Caller::Token { id: TokenId(6), purpose: TokenPurpose::Operator };
+        assert_eq!((operator.require(Right::Look), operator.require(Right::Operate)), (Ok(()), Ok(())));
+        assert_eq!(operator.require(Right::Administer), Err(Refusal::Operator { id: TokenId(6) }));
         assert_eq!(Caller::Host(HostId(2)).require(Right::Look), Ok(()));
         assert_eq!(Caller::Host(HostId(2)).require(Right::Administer), Err(Refusal::HostMayNot));
         assert_eq!(Caller::Anonymous.require(Right::Look), Err(Refusal::Unnamed));

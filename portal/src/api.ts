@@ -1,6 +1,7 @@
 // Typed calls of `/v1`, and how it says no.
 
 import { withoutTurning } from "./clean.ts";
+import type { EventView } from "./events.ts";
 
 /** RFC 9457, as hostd writes it: `detail` says what happened and why, `action` what to do. */
 export interface Problem {
@@ -9,6 +10,8 @@ export interface Problem {
   status: number;
   detail: string;
   action?: string;
+  /** What `detail` names; `field` is that of a form. */
+  params?: Readonly<Record<string, string>>;
 }
 
 export class Refusal extends Error {
@@ -26,15 +29,33 @@ export class Unreachable extends Error {}
 
 export interface Session {
   name: string;
-  purpose: "admin" | "viewer";
+  purpose: "admin" | "operator" | "viewer";
   expires?: string;
   can_sign_out: boolean;
+}
+
+/** What a write asks for. */
+export interface Wish {
+  method: "POST" | "PATCH" | "DELETE";
+  path: string;
+  body?: object;
+}
+
+export interface Written {
+  seq: number;
+  /** Of what was created. */
+  id: string | null;
+  /** Of a dry run: what would follow. */
+  events?: EventView[];
 }
 
 interface Item<T> {
   applied_seq: number;
   item: T;
 }
+
+const JSON_BODY = { "content-type": "application/json" };
+const AGAIN_AFTER_MS = [200, 500, 1_000, 2_000, 4_000];
 
 export async function call(path: string, init: RequestInit = {}): Promise<Response> {
   const response = await fetch(path, { credentials: "same-origin", ...init }).catch((error: unknown) => {
@@ -51,7 +72,7 @@ async function problemOf(response: Response): Promise<Problem> {
   return typeof body === "object" && body !== null && "detail" in body ? { ...unknown, ...(body as Problem) } : unknown;
 }
 
-async function read<T>(path: string, signal?: AbortSignal): Promise<T> {
+export async function read<T>(path: string, signal?: AbortSignal): Promise<T> {
   const response = await call(path, signal ? { signal } : {});
   return JSON.parse(withoutTurning(await response.text())) as T;
 }
@@ -61,7 +82,28 @@ export async function item<T>(path: string, signal?: AbortSignal): Promise<T> {
 }
 
 function post(path: string, body: object): Promise<Response> {
-  return call(path, { method: "POST", headers: { "content-type": "application/json" }, body: JSON.stringify(body) });
+  return call(path, { method: "POST", headers: JSON_BODY, body: JSON.stringify(body) });
+}
+
+/** Has something changed, once: a cluster that is busy, or elects, is asked again with the same key. */
+export async function write<T = Written>({ method, path, body = {} }: Wish): Promise<T> {
+  const headers = { ...JSON_BODY, "idempotency-key": crypto.randomUUID() };
+  for (let tries = 0; ; tries += 1) {
+    try {
+      return JSON.parse(withoutTurning(await (await call(path, { method, headers, body: JSON.stringify(body) })).text())) as T;
+    } catch (error) {
+      const wait = AGAIN_AFTER_MS[tries];
+      const mayPass = error instanceof Unreachable || (error instanceof Refusal && error.problem.status === 503);
+      if (!mayPass || wait === undefined) throw error;
+      await new Promise((done) => setTimeout(done, wait));
+    }
+  }
+}
+
+/** What a write would do now. Nothing is done. */
+export function tryOut({ path, method, body }: Wish, signal?: AbortSignal): Promise<Written> {
+  const init = { method, headers: JSON_BODY, body: JSON.stringify({ ...body, dry_run: true }), ...(signal && { signal }) };
+  return call(path, init).then(async (response) => JSON.parse(withoutTurning(await response.text())) as Written);
 }
 
 /** A question that has a body. */

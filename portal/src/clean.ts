@@ -10,5 +10,5 @@ export function withoutTurning(json: string): string {
 
 /** A name as a word of a command line. */
 export function shellWord(name: string): string {
-  return /^[\p{L}\p{M}\p{N}._+-]+$/u.test(name) ? name : `'${name.replaceAll("'", `'\\''`)}'`;
+  return /^[\p{L}\p{M}\p{N}._+/-]+$/u.test(name) ? name : `'${name.replaceAll("'", `'\\''`)}'`;
 }

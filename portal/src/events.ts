@@ -4,7 +4,8 @@ import { useCallback, useEffect, useRef, useState } from "react";
 import { call } from "./api.ts";
 import { withoutTurning } from "./clean.ts";
 import { Frames } from "./frames.ts";
-import { link, site } from "./stream.ts";
+import { moment } from "./moment.ts";
+import { isReadable, link, site } from "./stream.ts";
 
 export interface EventView {
   seq: number;
@@ -48,12 +49,12 @@ export function useLog(entity?: string): Log & { older: () => void } {
     let [newest, isWaiting] = [-1, false];
     const follow = () => {
       const { seq } = site.value;
-      if (isWaiting || seq === newest || link.value.freshness !== "live") return;
+      if (isWaiting || seq === newest || !isReadable(link.value)) return;
       isWaiting = true;
       // What is about one thing is little, and its index finds it.
       const after = newest >= 0 ? newest : entity ? 0 : Math.max(0, seq - READ_AT_ONCE);
       if (newest < 0) oldest.current = after;
-      readAfter(after, entity, stop.signal)
+      readAfter(after, entity, stop.signal, moment === null ? Infinity : seq)
         .then((commands) => {
           newest = Math.max(seq, commands.at(-1)?.seq ?? 0);
           setLog((before) => ({

@@ -7,6 +7,8 @@ export interface Format {
   number: (value: number) => string;
   /** `512 MiB`, `1.5 GiB`, `2 TiB`. */
   mib: (mib: number) => string;
+  /** `0 B`, `12 KiB`, `1.5 MiB`. */
+  bytes: (bytes: number) => string;
   /** Two sizes side by side: the unit once where it is the same, as in `17` and `128 GiB`. */
   mibOf: (part: number, all: number) => [part: string, all: string];
   /** The time, with its day where that is not today. */
@@ -16,10 +18,12 @@ export interface Format {
   clock: (ms: number) => string;
 }
 
-const STEPS = ["MiB", "GiB", "TiB", "PiB"] as const;
+const STEPS = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"] as const;
+const MIB = 2;
 
-function scaled(mib: number): [size: number, unit: string] {
-  let [size, step] = [mib, 0];
+/** `step`: that of the unit which `amount` is in. */
+function scaled(amount: number, step = MIB): [size: number, unit: string] {
+  let size = amount;
   while (size >= 1024 && step < STEPS.length - 1) [size, step] = [size / 1024, step + 1];
   return [size, STEPS[step] ?? ""];
 }
@@ -37,6 +41,7 @@ function of(language: Language): Format {
   return {
     number: (value) => decimal.format(value),
     mib: (mib) => sized(scaled(mib)),
+    bytes: (bytes) => sized(scaled(Math.round(bytes), 0)),
     mibOf: (part, all) => {
       const [a, b] = [scaled(part), scaled(all)];
       return [part === 0 || a[1] === b[1] ? decimal.format(a[0]) : sized(a), sized(b)];

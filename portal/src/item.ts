@@ -2,7 +2,8 @@
 
 import { useEffect, useState } from "react";
 import { item } from "./api.ts";
-import { link, site } from "./stream.ts";
+import { then } from "./moment.ts";
+import { isReadable, link, site } from "./stream.ts";
 
 interface Reading<T> {
   path: string;
@@ -20,9 +21,9 @@ export function useItem<T>(path: string): Reading<T> {
     let [seen, isWaiting] = [-1, false];
     const read = () => {
       const { seq } = site.value;
-      if (isWaiting || seq === seen || link.value.freshness !== "live") return;
+      if (isWaiting || seq === seen || !isReadable(link.value)) return;
       [seen, isWaiting] = [seq, true];
-      item<T>(path, stop.signal)
+      item<T>(then(path), stop.signal)
         .then((value) => setReading({ path, value, error: null }))
         .catch((error: unknown) => {
           if (!stop.signal.aborted)

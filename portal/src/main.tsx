@@ -5,6 +5,7 @@ import "./styles/shell.css";
 import "./styles/parts.css";
 import "./styles/pages.css";
 import "./styles/tables.css";
+import "./styles/doing.css";
 import { createRoot } from "react-dom/client";
 import { Portal } from "./portal.tsx";
 import { apply } from "./settings.ts";

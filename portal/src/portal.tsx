@@ -1,12 +1,15 @@
 // The frame around all pages, and which page an address names.
 
 import { useEffect } from "react";
-import { Route, Switch, useLocation } from "wouter";
+import { Route, Router, Switch, useLocation } from "wouter";
+import type { Session } from "./api.ts";
+import { CreatePage } from "./pages/create.tsx";
 import { EventsPage } from "./pages/events.tsx";
 import { HostPage } from "./pages/host.tsx";
 import { HostsPage } from "./pages/hosts.tsx";
 import { Nowhere } from "./pages/nowhere.tsx";
 import { Overview } from "./pages/overview.tsx";
+import { RehearsePage } from "./pages/rehearse.tsx";
 import { SignIn } from "./pages/sign-in.tsx";
 import { VmPage } from "./pages/vm.tsx";
 import { VmsPage } from "./pages/vms.tsx";
@@ -15,6 +18,7 @@ import { Unbroken } from "./frame/broken.tsx";
 import { Masthead } from "./frame/masthead.tsx";
 import { Navigation } from "./frame/navigation.tsx";
 import { Refused } from "./parts/refused.tsx";
+import { base, moment } from "./moment.ts";
 import { begin, visit } from "./session.ts";
 import { useSignal } from "./signal.ts";
 import { link } from "./stream.ts";
@@ -27,8 +31,16 @@ export function Portal() {
   if (now.state === "asking") return null;
   if (now.state === "out") return <SignIn error={now.error} hasEnded={now.hasEnded === true} />;
   return (
-    <div className="portal">
-      <Masthead session={now.session} />
+    <Router base={base}>
+      <Framed session={now.session} place={place} />
+    </Router>
+  );
+}
+
+function Framed({ session, place }: { session: Session; place: string }) {
+  return (
+    <div className={moment === null ? "portal" : "portal then"}>
+      <Masthead session={session} />
       <Navigation />
       <div className="content">
         <Banners />
@@ -55,9 +67,11 @@ function Pages() {
     <Switch>
       <Route path="/" component={Overview} />
       <Route path="/vms" component={VmsPage} />
+      <Route path="/new-vm" component={CreatePage} />
       <Route path="/vms/:vm">{({ vm }) => <VmPage key={vm} vm={decodeURIComponent(vm)} />}</Route>
       <Route path="/hosts" component={HostsPage} />
       <Route path="/hosts/:host">{({ host }) => <HostPage key={host} host={decodeURIComponent(host)} />}</Route>
+      <Route path="/rehearse" component={RehearsePage} />
       <Route path="/events" component={EventsPage} />
       <Route component={Nowhere} />
     </Switch>

@@ -44,7 +44,8 @@ export function firstOf(all: readonly VmRow[], order: Order, limit: number): Fou
   return { rows, count: all.length };
 }
 
-const byName = new Intl.Collator(undefined, { numeric: true }).compare;
+/** As people sort: 2 before 10. */
+export const byName = new Intl.Collator(undefined, { numeric: true }).compare;
 
 export function orderOf({ by, down }: Sorting, hosts: ReadonlyMap<number, HostRow>): Order {
   const hostName = ({ host }: VmRow) => (host === null ? "" : (hosts.get(host)?.name ?? ""));

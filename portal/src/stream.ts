@@ -3,12 +3,13 @@
 import { call, type Problem, Refusal } from "./api.ts";
 import { withoutTurning } from "./clean.ts";
 import { Frames } from "./frames.ts";
+import { moment, then } from "./moment.ts";
 import type { Rows, Synced } from "./rows.ts";
 import { Signal } from "./signal.ts";
 import { changed, EMPTY, type Site } from "./site.ts";
 
-/** `opening`: nothing was shown yet. `old`: what is shown is as of `heard`. */
-export type Freshness = "opening" | "live" | "old" | "paused" | "signed-out";
+/** `opening`: nothing was shown yet. `old`: what is shown is as of `heard`. `past`: a moment that somebody chose. */
+export type Freshness = "opening" | "live" | "old" | "paused" | "past" | "signed-out";
 
 export interface Link {
   freshness: Freshness;
@@ -85,7 +86,7 @@ async function keep(signal: AbortSignal): Promise<void> {
       }
       tell({ error: error as Error });
     }
-    if (isOver()) return;
+    if (isOver() || link.value.freshness === "past") return;
     growingOld ??= setTimeout(growOld, OLD_AFTER_MS);
     if (link.value.heard !== before) tries = 0;
     // Not all tabs of all people at once, when a host comes back.
@@ -116,7 +117,7 @@ async function listen(signal: AbortSignal): Promise<void> {
   let patience = setTimeout(hangUp, SILENT_MS);
   const scene = new Scene();
   try {
-    const response = await call("/v1/rows", { signal: own.signal });
+    const response = await call(then("/v1/rows"), { signal: own.signal });
     const reader = response.body?.pipeThrough(new TextDecoderStream()).getReader();
     const frames = new Frames();
     for (;;) {
@@ -141,7 +142,12 @@ function hear(scene: Scene, event: string, body: unknown): void {
     case "synced":
       stopAgeing();
       scene.show();
-      tell({ freshness: "live", heard: Date.now(), host: (body as Synced).host, error: null, connections: link.value.connections + 1 });
+      tell({
+        ...(moment === null ? { freshness: "live", heard: Date.now() } : { freshness: "past", heard: (body as Synced).at }),
+        host: (body as Synced).host,
+        error: null,
+        connections: link.value.connections + 1,
+      });
       break;
     case "bookmark":
       if (!scene.isWhole) break;
@@ -151,6 +157,11 @@ function hear(scene: Scene, event: string, body: unknown): void {
     case "closed":
       throw new Refusal(body as Problem);
   }
+}
+
+/** Whether hosts can be asked for more of what is shown. */
+export function isReadable({ freshness }: Link): boolean {
+  return freshness === "live" || freshness === "past";
 }
 
 /** The rows of one connection: hidden until they are whole, then drawn now and then. */

@@ -40,6 +40,7 @@ export interface VmView {
     cdroms?: string[];
     highly_available: boolean;
     cpu: { model: string };
+    os?: string;
   };
   /** Absent while it is being written. */
   suspension: { host_name: string; bytes: number | null } | null;

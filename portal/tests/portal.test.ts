@@ -14,6 +14,8 @@ const PAGES = [
   { path: "/vms/web1", en: "web1", ko: "web1", whole: ".devices li" },
   { path: "/hosts", en: "Hosts", ko: "호스트", whole: ".rows td" },
   { path: "/hosts/n1", en: "n1", ko: "n1", whole: ".log li" },
+  { path: "/new-vm", en: "New VM", ko: "새 가상 머신", whole: ".create" },
+  { path: "/rehearse", en: "Rehearse a loss", ko: "장애 예행연습", whole: ".racks label" },
   { path: "/events", en: "Events", ko: "이벤트", whole: ".log li" },
 ] as const;
 const HOSTILE = "<img src=x onerror=alert(1)>\u202egnp.exe";

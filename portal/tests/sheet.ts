@@ -14,7 +14,7 @@ export class Sheet {
     this.pictures.push({ name, png, width: page.viewportSize()?.width ?? 0 });
   }
 
-  async print(browser: Browser): Promise<void> {
+  async print(browser: Browser, place = PLACE): Promise<void> {
     const page = await browser.newPage({ viewport: { width: 2000, height: 800 } });
     const figures = this.pictures.map(
       ({ name, png, width }) =>
@@ -23,8 +23,8 @@ export class Sheet {
     await page.setContent(
       `<style>body { display: flex; flex-wrap: wrap; gap: 16px; background: #777; font: 14px sans-serif } figure { margin: 0 }</style>${figures.join("")}`,
     );
-    mkdirSync(dirname(PLACE), { recursive: true });
-    await page.screenshot({ path: PLACE, fullPage: true });
+    mkdirSync(dirname(place), { recursive: true });
+    await page.screenshot({ path: place, fullPage: true });
     await page.close();
   }
 }

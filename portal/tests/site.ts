@@ -1,7 +1,7 @@
 // A site of real hosts on this machine's loopback, in a folder of its own, by the programs that were built. Its VMs need not run.
 
 import { type ChildProcess, execFileSync, spawn } from "node:child_process";
-import { mkdirSync, mkdtempSync, openSync, rmSync, writeFileSync } from "node:fs";
+import { chmodSync, mkdirSync, mkdtempSync, openSync, rmSync, writeFileSync } from "node:fs";
 import { createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -71,6 +71,8 @@ export class Site {
 
   static async make(): Promise<Site> {
     const folder = mkdtempSync(join(tmpdir(), "quorate-portal-"));
+    // Guests run as users of their own, who have to come as far as their disks.
+    chmodSync(folder, 0o755);
     const [first, second] = [await Host.in(folder, "n1"), await Host.in(folder, "n2")];
     const site = new Site(folder, [first, second]);
     try {

@@ -6,6 +6,7 @@ import { join } from "node:path";
 import { test } from "node:test";
 import { en } from "../src/words/en.tsx";
 import { ko } from "../src/words/ko.tsx";
+import { reasonInKorean } from "../src/words/reasons-ko.ts";
 
 /** All that `pattern` finds in the Rust sources below `folder`. */
 function found(folder: string, pattern: RegExp): string[] {
@@ -29,5 +30,19 @@ test("every notice and alarm can be said in Korean", () => {
   assert.deepEqual(
     codes.filter((code) => !ko.messages[code]),
     [],
+  );
+});
+
+test("why a VM or a host cannot do something can be said in Korean", () => {
+  const states = found("../statemachine/src/decide", /wrong_state\(\w+, "([^"]+)"\)/g);
+  const hosts = found("../statemachine/src/scheduler", /Some\("([^"]+)"\.to_owned\(\)\)/g);
+  assert.ok(states.length > 4 && hosts.length > 3, `the sources are read wrongly: ${[...states, ...hosts].join("; ")}`);
+  assert.deepEqual(
+    [...states, ...hosts].filter((why) => /[a-z]{4}/.test(reasonInKorean(why))),
+    [],
+  );
+  assert.equal(
+    reasonInKorean("n1: in maintenance; n2: 2048 MiB wanted, 12 of 1024 MiB free; and 3 hosts more"),
+    "n1: 유지 보수 중; n2: 2048 MiB 필요, 1024 MiB 중 12 MiB 남음; 외 호스트 3대",
   );
 });

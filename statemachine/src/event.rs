@@ -329,7 +329,8 @@ impl Event {
             | Event::WebhookDefined(_)
             | Event::WebhookRemoved(_)
             | Event::WebhookDelivered(_) => 7,
-            Event::SignedIn(_) => 9,
+            Event::TokenCreated(e) => e.purpose.feature_level(),
+            Event::SignedIn(e) => e.purpose.feature_level().max(9),
             Event::VmObservedExit(VmObservedExit { reason: ExitReason::HostFenced, .. }) => 5,
             Event::VmPermitReleased(e) => e.evidence.feature_level(),
             _ => 1,

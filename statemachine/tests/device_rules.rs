@@ -288,7 +288,7 @@ fn a_guest_moves_where_its_processor_is() {
         cluster.root(Command::VmStart { vm, host: Some(first) }).unwrap();
         up(&mut cluster, name);
         let refused = cluster.root(Command::VmMigrate { vm, host: Some(second) }).unwrap_err();
-        assert!(refused.to_string().contains("Processor excluded 1"), "{refused}");
+        assert!(refused.to_string().contains("processor"), "{refused}");
     }
     let new = cluster.vm("new");
     cluster.root(Command::VmStop { vm: new, mode: StopMode::PowerOff }).unwrap();

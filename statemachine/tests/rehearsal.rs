@@ -146,5 +146,5 @@ fn a_guest_that_fits_starts_elsewhere_and_the_words_say_why_others_wait() {
     let fate = |name| foretold[&cluster.vm(name)].clone();
     assert!(matches!(fate("vm0"), Fate::Starts(_)), "{:?}", fate("vm0"));
     assert!(matches!(fate("vm1"), Fate::Waits(why) if why.contains("not highly available")), "{:?}", fate("vm1"));
-    assert!(matches!(fate("vm2"), Fate::Waits(why) if why.contains("Memory excluded 2")), "{:?}", fate("vm2"));
+    assert!(matches!(fate("vm2"), Fate::Waits(why) if why.matches("MiB wanted").count() == 2), "{:?}", fate("vm2"));
 }

@@ -152,13 +152,15 @@ fn rights_are_what_the_table_says() {
     let mut cluster = Cluster::of(2);
     let [leader, host] = [cluster.host(0), cluster.host(1)];
     cluster.duty(Command::SpmGrant { data_center: DataCenterId(1), host }).expect("it is up");
-    let [admin, viewer, join] = [TokenPurpose::Admin, TokenPurpose::Viewer, TokenPurpose::Join].map(|purpose| {
+    let purposes = [TokenPurpose::Admin, TokenPurpose::Operator, TokenPurpose::Viewer, TokenPurpose::Join];
+    let [admin, operator, viewer, join] = purposes.map(|purpose| {
         let secret_hash = cluster.token(purpose, 60_000);
         Actor::Token(cluster.fold.state.token_by_hash(&secret_hash).expect("just made").0)
     });
     let everybody = [
         ("root", Actor::Root(leader), leader),
         ("admin", admin, leader),
+        ("operator", operator, leader),
         ("viewer", viewer, leader),
         ("join", join, leader),
         ("duty", Actor::Duty(leader), leader),
@@ -170,10 +172,10 @@ fn rights_are_what_the_table_says() {
     assert_eq!(samples.iter().map(variant).collect::<BTreeSet<_>>(), every_command(), "each command has a sample");
 
     let line = |name: &str, cells: Vec<&str>| {
-        let cells: String = cells.iter().map(|cell| format!("{cell:<8}")).collect();
+        let cells: String = cells.iter().map(|cell| format!("{cell:<9}")).collect();
         format!("{name:<26}{cells}").trim_end().to_owned() + "\n"
     };
-    let mut table = "Who may give which command: by a token (admin, viewer, join), as the leader's duty, as the host that it is about (itself),\n\
+    let mut table = "Who may give which command: by a token (admin, operator, viewer, join), as the leader's duty, as the host that it is about (itself),\n\
                      as another host, or as a machine that joins.\n\n"
         .to_owned();
     table += &line("", everybody.iter().map(|(name, ..)| *name).collect());

@@ -6,9 +6,10 @@
 //! - [`write`](mod@write) and [`read`]: the envelope of each: a write answers with its seq, a read with the seq that it saw.
 //! - [`status`], [`site`], [`cluster`], [`host`], [`vm`] with [`spec`], [`token`], [`digest`]: bodies by resource. Those that show state have a constructor
 //!   from `State`, so that every client sees the same folded statuses. [`difference`]: of two states.
+//! - [`action`]: what can be done now with a VM or a host, and why not.
 //! - [`guest`]: what is asked of the agent inside a guest.
 //! - [`support`]: what helps to find out what is wrong with a host.
-//! - [`sample`]: what hosts measure; [`usage`]: what happened between two samples.
+//! - [`sample`]: what hosts measure; [`usage`]: what happened between two samples; [`chart`]: a line of that.
 //! - [`event`]: the stream of events; [`cursor`]: where a reader of it stands; [`webhook`]: who is sent it; [`words`]: events for people.
 //! - [`rows`]: the site as rows, live, for those who show it.
 //! - [`session`]: browsers that are signed in.
@@ -18,7 +19,9 @@
 //!
 //! Start reading at [`vm`], the largest resource, or at [`problem`].
 
+pub mod action;
 pub mod affinity;
+pub mod chart;
 pub mod cluster;
 pub mod cursor;
 pub mod difference;

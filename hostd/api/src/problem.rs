@@ -1,5 +1,7 @@
 //! How the API says no: RFC 9457 problems, in words for the person who asked and with a code for programs.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 use statemachine::Rejection;
 use statemachine::rejection::RejectionClass;
@@ -26,6 +28,9 @@ pub struct Problem {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     pub cursor: Option<Cursor>,
+    /// What the sentence names, for those who say it in another language. `field` is that of a form.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub params: BTreeMap<String, String>,
 }
 
 /// Problems that are not a [`Rejection`] of the log's rules.
@@ -123,11 +128,18 @@ impl Problem {
             detail: detail.into(),
             action: None,
             cursor: None,
+            params: BTreeMap::new(),
         }
     }
 
     pub fn action(mut self, action: impl Into<String>) -> Problem {
         self.action = Some(action.into());
+        self
+    }
+
+    /// Names the field of a form that is wrong, as the rules call it.
+    pub fn about(mut self, field: &str) -> Problem {
+        self.params.insert("field".to_owned(), field.to_owned());
         self
     }
 
@@ -178,12 +190,32 @@ impl From<&Rejection> for Problem {
             detail: rejection.to_string(),
             action: None,
             cursor: None,
+            params: params_of(rejection),
         }
     }
 }
 
+/// The fields of a rejection under their own names.
+fn params_of(rejection: &Rejection) -> BTreeMap<String, String> {
+    if let Rejection::NoHostFits { name, explanation } = rejection {
+        return BTreeMap::from([("name".to_owned(), name.clone()), ("why".to_owned(), explanation.summary())]);
+    }
+    let Ok(serde_json::Value::Object(variant)) = serde_json::to_value(rejection) else { return BTreeMap::new() };
+    let fields = variant.into_iter().filter_map(|(_, fields)| match fields {
+        serde_json::Value::Object(fields) => Some(fields),
+        _ => None,
+    });
+    let text = |value: serde_json::Value| match value {
+        serde_json::Value::String(text) => text,
+        other => other.to_string(),
+    };
+    fields.flatten().map(|(name, value)| (name, text(value))).collect()
+}
+
 #[cfg(test)]
 mod tests {
+    use statemachine::rejection::Noun;
+
     use super::*;
 
     #[test]
@@ -191,6 +223,16 @@ mod tests {
         let problem = Problem::from(&Rejection::AlreadyInitialised);
         assert_eq!((problem.status, problem.code()), (409, "already-initialised"));
         assert_eq!(problem.sentence(), Rejection::AlreadyInitialised.to_string());
+        assert_eq!(problem.params, BTreeMap::new());
+    }
+
+    #[test]
+    fn what_a_rejection_names_can_be_said_in_another_language() {
+        let given = |rejection: Rejection| serde_json::to_value(Problem::from(&rejection).params).unwrap();
+        let taken = Rejection::NameTaken { noun: Noun::Vm, name: "web".to_owned() };
+        assert_eq!(given(taken), serde_json::json!({ "noun": "Vm", "name": "web" }));
+        let level = Rejection::FeatureLevel { needed: 9, level: 8 };
+        assert_eq!(given(level), serde_json::json!({ "needed": "9", "level": "8" }));
     }
 
     #[test]

@@ -380,12 +380,17 @@ pub struct WhyView {
 impl WhyView {
     /// `waiting`: why no host can run it now.
     pub fn of(state: &State, id: VmId, vm: &Vm, waiting: Option<Explanation>) -> WhyView {
+        // A VM that was to move and stayed has the reasons for the other host.
+        let explains = |placement: &Arc<Explanation>| {
+            state.migrations.contains(&id) || vm.permit.is_none_or(|permit| placement.chosen == Some(permit.host))
+        };
+        let placement = vm.placement.clone().filter(explains);
         WhyView {
             vm: id,
             name: vm.name.clone(),
             status: vm_status(state, id, vm),
             host_name: vm.permit.and_then(|permit| state.hosts.get(&permit.host)).map(|host| host.name.clone()),
-            placement: vm.placement.clone(),
+            placement,
             waiting,
         }
     }

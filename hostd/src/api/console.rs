@@ -1,6 +1,6 @@
 //! `GET /v1/vms/{vm}/console`, `/screen` and `/picture`: the guest's serial console, its screen for a VNC viewer, and that as PNG, as raw bytes over
 //! an upgraded HTTP/1.1 connection, from any host: where the guest runs elsewhere, this host joins the two ends over mutual TLS. Console and screen stay
-//! open when the guest moves: the host that was asked joins them to the guest's next one.
+//! open when the guest moves: the host that was asked joins them to the guest's next one. Browsers have both in a WebSocket ([`websocket`]).
 
 use std::io;
 use std::path::Path;
@@ -24,8 +24,9 @@ use vmm_control::protocol::Call;
 use super::extract::{Asked, Params};
 use super::failure::Failure;
 use super::viewer::Viewer;
+use super::websocket;
 use crate::agent::vmm_client::raw_stream;
-use crate::auth::{Caller, Right};
+use crate::auth::{Caller, Refusal, Right};
 use crate::host::Host;
 
 /// For the next host of a guest that has gone.
@@ -33,8 +34,9 @@ const MOVES_WITHIN: Duration = Duration::from_secs(20);
 const MOVES_SOON: Duration = Duration::from_secs(2);
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
 const PIECE_BYTES: usize = 16 << 10;
-/// How often an open console is checked against revoked tokens and removed hosts.
-const RECHECK: Duration = Duration::from_secs(5);
+/// How often an open console is checked against revoked tokens and removed hosts. It is closed within 5 s, by a busy host too.
+const RECHECK: Duration = Duration::from_secs(3);
+const WEBSOCKET: &str = "websocket";
 
 /// What of a guest is joined to somebody.
 #[derive(Clone, Copy)]
@@ -68,7 +70,9 @@ impl Line {
     }
 }
 
-/// The console of a running VM. Ask with `Connection: Upgrade` and `Upgrade: quorate-console`; after the 101, bytes.
+/// The console of a running VM. Ask with `Connection: Upgrade` and `Upgrade: quorate-console`; after the 101, bytes. Or open a WebSocket, which has
+/// the same bytes in binary frames. Frames without any say that the host is there. The last one says why there is no more; of a refusal its code is 4000
+/// and what the status of HTTP would be.
 #[utoipa::path(get, path = "/v1/vms/{vm}/console", tag = "vms", params(("vm" = String, Path, description = "Name or id")),
     responses((status = 101, description = "Raw bytes in both directions follow"),
         (status = 426, body = Problem, headers(("upgrade" = String, description = "The protocol to ask for"))),
@@ -86,7 +90,7 @@ pub struct GoesOn {
 }
 
 /// The screen of a running VM with firmware, for a VNC viewer. Ask with `Connection: Upgrade` and `Upgrade: quorate-screen`; after the 101, RFB 3.8
-/// without a password.
+/// without a password. Or open a WebSocket, as for the console.
 #[utoipa::path(get, path = "/v1/vms/{vm}/screen", tag = "vms", params(("vm" = String, Path, description = "Name or id"), GoesOn),
     responses((status = 101, description = "RFB in both directions follows"),
         (status = 426, body = Problem, headers(("upgrade" = String, description = "The protocol to ask for"))),
@@ -116,36 +120,68 @@ async fn join(
     line: Line,
     goes_on: bool,
 ) -> Result<Response, Failure> {
-    let Asked { host, caller } = asked;
-    let member = host.member.clone();
-    // A host asks for somebody whom it has let in itself.
-    let is_host = matches!(caller, Caller::Host(_));
-    let right = if is_host { Right::Look } else { Right::Administer };
-    caller.require(right)?;
-    let wanted = request.headers().get(header::UPGRADE).and_then(|value| value.to_str().ok());
-    if !wanted.is_some_and(|protocol| protocol.eq_ignore_ascii_case(line.protocol)) {
+    let wanted = request.headers().get(header::UPGRADE).and_then(|value| value.to_str().ok()).unwrap_or_default();
+    if wanted.eq_ignore_ascii_case(WEBSOCKET) && line.again.is_some() {
+        let upgrade = websocket::accepted(request).await?;
+        let joined = match right_of(asked.caller) {
+            Ok(right) => reach(asked, right, name, line, goes_on).await,
+            Err(refusal) => Err(refusal.into()),
+        };
+        return Ok(match joined {
+            Ok((joined, at, end)) => {
+                upgrade.on_upgrade(move |socket| websocket::carry(socket, move |person| joined.serve(person, at, end)))
+            }
+            Err(problem) => upgrade.on_upgrade(|socket| websocket::refuse(socket, problem)),
+        });
+    }
+    let right = right_of(asked.caller)?;
+    if !wanted.eq_ignore_ascii_case(line.protocol) {
         let problem = Problem::new(Code::BadRequest, format!("a {} is an upgraded connection", line.name));
         let problem = problem.action(format!("send `Connection: Upgrade` and `Upgrade: {}`", line.protocol));
         let failure = Failure::from(Problem { status: StatusCode::UPGRADE_REQUIRED.as_u16(), ..problem });
         return Ok((line.upgrade(), failure).into_response());
     }
+    let upgrade = hyper::upgrade::on(&mut request);
+    let (joined, at, end) = reach(asked, right, name, line, goes_on).await?;
+    tokio::spawn(async move {
+        match upgrade.await {
+            Ok(upgraded) => drop(joined.serve(TokioIo::new(upgraded), at, end).await),
+            Err(error) => tracing::debug!(%error, "a console was asked for and not taken"),
+        }
+    });
+    Ok((StatusCode::SWITCHING_PROTOCOLS, line.upgrade()).into_response())
+}
+
+/// What the caller must have, and has.
+fn right_of(caller: Caller) -> Result<Right, Refusal> {
+    // A host asks for somebody whom it has let in itself.
+    let right = if matches!(caller, Caller::Host(_)) { Right::Look } else { Right::Operate };
+    caller.require(right).map(|()| right)
+}
+
+async fn reach(
+    Asked { host, caller }: Asked,
+    right: Right,
+    name: String,
+    line: Line,
+    goes_on: bool,
+) -> Result<(Joined, HostId, End), Problem> {
+    let member = host.member.clone();
+    let is_host = matches!(caller, Caller::Host(_));
     let fold = member.fold();
     let vm = find::vm(&fold.state, &name).map_err(|rejection| Problem::from(&rejection))?;
     let permit = fold.state.vms.get(&vm).and_then(|vm| vm.permit).ok_or_else(|| {
         Problem::new(Code::NotRunning, format!("vm {name} does not run")).action(format!("`quorate vm start {name}`"))
     })?;
-    let upgrade = hyper::upgrade::on(&mut request);
     if is_host && permit.host != member.own() {
         // Asked by a host that saw the VM here: it moved, and a second hop might circle.
         let words = format!("vm {name} does not run on this host any more");
-        return Err(Problem::new(Code::Retry, words).action("ask again").into());
+        return Err(Problem::new(Code::Retry, words).action("ask again"));
     }
     let call = if goes_on { line.again.unwrap_or(line.call) } else { line.call };
     let guest = Guest { host, vm, line };
     let end = guest.reach(permit.host, call, goes_on).await?;
-    let joined = Joined { guest, caller, right, follows: line.again.is_some() && !is_host };
-    tokio::spawn(joined.serve(upgrade, permit.host, end));
-    Ok((StatusCode::SWITCHING_PROTOCOLS, line.upgrade()).into_response())
+    Ok((Joined { guest, caller, right, follows: line.again.is_some() && !is_host }, permit.host, end))
 }
 
 /// A part of a guest, wherever that runs.
@@ -170,6 +206,13 @@ impl Guest {
         }
         let path = format!("/v1/vms/{vm}/{}{}", line.name, if goes_on { "?goes_on=true" } else { "" });
         Ok(Box::new(member.peers().upgraded(&member.fold(), at, &path, line.protocol).await?))
+    }
+
+    /// What it means that nothing comes from it any more.
+    fn ending(&self) -> Ending {
+        let fold = self.host.member.fold();
+        let runs = fold.state.vms.get(&self.vm).is_some_and(|vm| vm.permit.is_some());
+        if runs { Ending::Interrupted } else { Ending::GuestEnded }
     }
 
     /// Its next host, as soon as it can be reached there. `None`: it does not run any more.
@@ -207,16 +250,21 @@ struct Joined {
     follows: bool,
 }
 
+/// Why no more bytes are carried.
+#[derive(Debug)]
+pub enum Ending {
+    PersonLeft,
+    GuestEnded,
+    /// The guest runs, and has to be asked for anew.
+    Interrupted,
+    /// The person may not go on.
+    Refused(Problem),
+    HostStops,
+}
+
 impl Joined {
     /// Carries bytes until the person has hung up, may not go on, or the guest has ended.
-    async fn serve(self, upgrade: hyper::upgrade::OnUpgrade, at: HostId, end: End) {
-        let mut person = match upgrade.await {
-            Ok(upgraded) => TokioIo::new(upgraded),
-            Err(error) => {
-                tracing::debug!(%error, "a console was asked for and not taken");
-                return;
-            }
-        };
+    async fn serve(self, mut person: impl AsyncRead + AsyncWrite + Unpin, at: HostId, end: End) -> Ending {
         let member = Arc::clone(&self.guest.host.member);
         let allowed = async {
             loop {
@@ -228,14 +276,19 @@ impl Joined {
         };
         tokio::select! {
             carried = self.carry(&mut person, at, end) => {
-                if let Err(error) = carried {
+                let ending = carried.unwrap_or_else(|error| {
                     tracing::debug!(%error, "a console ended");
-                }
+                    Ending::Interrupted
+                });
                 // What the guest said last is on its way.
                 let _ = person.shutdown().await;
+                ending
             }
-            problem = allowed => tracing::info!(why = problem.detail, "a console was closed"),
-            () = member.cancel().cancelled() => {}
+            problem = allowed => {
+                tracing::info!(why = problem.detail, "a console was closed");
+                Ending::Refused(problem)
+            }
+            () = member.cancel().cancelled() => Ending::HostStops,
         }
     }
 
@@ -244,16 +297,16 @@ impl Joined {
         person: &mut (impl AsyncRead + AsyncWrite + Unpin),
         mut at: HostId,
         mut end: End,
-    ) -> io::Result<()> {
+    ) -> io::Result<Ending> {
         let mut viewer = Viewer::default();
-        while !carry_until_the_guest_ends(person, &mut end, &mut viewer).await? && self.follows {
+        while !carry_until_the_guest_ends(person, &mut end, &mut viewer).await? {
             let introduced = if self.guest.line.is_screen() { viewer.introduced() } else { Some(Vec::new()) };
-            let Some(introduced) = introduced else { break };
-            let Some(next) = self.guest.moved(at).await else { break };
+            let Some(introduced) = introduced.filter(|_| self.follows) else { return Ok(self.guest.ending()) };
+            let Some(next) = self.guest.moved(at).await else { return Ok(self.guest.ending()) };
             (at, end) = next;
             send(&mut end, &introduced).await?;
         }
-        Ok(())
+        Ok(Ending::PersonLeft)
     }
 }
 

@@ -9,6 +9,7 @@ use axum::http::{HeaderMap, header};
 use hostd_api::problem::Code;
 use hostd_api::{DRY_RUN, IDEMPOTENCY_KEY_HEADER, MAX_BODY_BYTES, Problem};
 use serde::de::DeserializeOwned;
+use statemachine::Fold;
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -18,6 +19,7 @@ use super::failure::Failure;
 use crate::auth::{self, Caller, Peer, Right, Shown};
 use crate::host::Host;
 use crate::operations::Writer;
+use crate::operations::actions::Possibilities;
 
 /// Somebody, on a host that belongs to a site.
 pub struct Asked {
@@ -29,6 +31,15 @@ pub struct Asked {
 pub struct Looker {
     pub host: Arc<Host>,
     pub caller: Caller,
+}
+
+impl Looker {
+    /// What this caller could do.
+    pub fn possibilities<'a>(&self, fold: &'a Fold) -> Possibilities<'a> {
+        let member = &self.host.member;
+        let (origin, now_ms) = (member.own(), member.now_ms());
+        Possibilities { fold, actor: self.caller.actor(origin), origin, now_ms }
+    }
 }
 
 /// root on the Unix socket of this host, whether it belongs to a site or not.
@@ -154,13 +165,30 @@ pub struct Write<T> {
     pub body: T,
 }
 
+/// The same by somebody who runs VMs, and may change nothing else.
+pub struct Operate<T>(pub Write<T>);
+
 impl<T: DeserializeOwned> FromRequest<Api> for Write<T> {
     type Rejection = Failure;
 
     async fn from_request(request: Request, api: &Api) -> Result<Write<T>, Failure> {
+        Write::asked_with(Right::Administer, request, api).await
+    }
+}
+
+impl<T: DeserializeOwned> FromRequest<Api> for Operate<T> {
+    type Rejection = Failure;
+
+    async fn from_request(request: Request, api: &Api) -> Result<Operate<T>, Failure> {
+        Write::asked_with(Right::Operate, request, api).await.map(Operate)
+    }
+}
+
+impl<T: DeserializeOwned> Write<T> {
+    async fn asked_with(right: Right, request: Request, api: &Api) -> Result<Write<T>, Failure> {
         let (mut parts, body) = request.into_parts();
         let Asked { host, caller } = Asked::from_request_parts(&mut parts, api).await?;
-        caller.require(Right::Administer)?;
+        caller.require(right)?;
         let Address(address) = Address::from_request_parts(&mut parts, api).await?;
         let key = text_header(&parts.headers, IDEMPOTENCY_KEY_HEADER)?.map(str::to_owned);
         // Keys are remembered with this hash: the path counts without the version in front of it, as in the first release.

@@ -2,6 +2,7 @@
 
 use axum::Json;
 use axum::extract::{Path, State};
+use hostd_api::action::HostActions;
 use hostd_api::host::{DrainView, HostFence, HostPatch, HostView, SpmView};
 use hostd_api::problem::Code;
 use hostd_api::read::{Item, List, ReadQuery};
@@ -38,6 +39,15 @@ pub async fn show(
     let id = find::host(&fold.state, &name).map_err(|rejection| Problem::from(&rejection))?;
     let host = fold.state.hosts.get(&id).ok_or_else(|| Problem::new(Code::NotFound, "the host is gone"))?;
     Ok(Json(Item { applied_seq: fold.head.seq, item: HostView::of(&fold.state, id, host) }))
+}
+
+/// What can be done with it now, and why not.
+#[utoipa::path(get, path = "/v1/hosts/{host}/actions", tag = "hosts", params(("host" = String, Path, description = "Name or id")),
+    responses((status = 200, body = Item<HostActions>), (status = "default", body = Problem)))]
+pub async fn actions(looker: Looker, Path(name): Path<String>) -> Result<Json<Item<HostActions>>, Failure> {
+    let fold = looker.host.member.fold();
+    let id = find::host(&fold.state, &name).map_err(|rejection| Problem::from(&rejection))?;
+    Ok(Json(Item { applied_seq: fold.head.seq, item: looker.possibilities(&fold).of_host(id) }))
 }
 
 /// Changes what the body names.

@@ -33,6 +33,7 @@ mod tokens;
 mod viewer;
 mod vms;
 mod webhooks;
+mod websocket;
 
 #[cfg(test)]
 mod session_tests;
@@ -119,6 +120,7 @@ fn operations() -> OpenApiRouter<Api> {
         .routes(routes!(hosts::list))
         .routes(routes!(hosts::join))
         .routes(routes!(hosts::show, hosts::change, hosts::remove))
+        .routes(routes!(hosts::actions))
         .routes(routes!(hosts::maintenance))
         .routes(routes!(hosts::fence))
         .routes(routes!(power::set_device))
@@ -130,6 +132,8 @@ fn operations() -> OpenApiRouter<Api> {
         .routes(routes!(hosts::spm))
         .routes(routes!(hosts::drain))
         .routes(routes!(samples::list))
+        .routes(routes!(samples::host_usage))
+        .routes(routes!(samples::vm_usage))
         .routes(routes!(support::show))
         .routes(routes!(support::log_level))
         .routes(routes!(support::log))
@@ -140,6 +144,7 @@ fn operations() -> OpenApiRouter<Api> {
         .routes(routes!(affinity::change, affinity::remove))
         .routes(routes!(vms::list, vms::create))
         .routes(routes!(vms::show, vms::change, vms::delete))
+        .routes(routes!(vms::actions))
         .routes(routes!(vms::start))
         .routes(routes!(vms::stop))
         .routes(routes!(vms::reset))

@@ -13,7 +13,10 @@ use rust_embed::Embed;
 #[allow_missing = true]
 struct Files;
 
-const PAGE: &str = "index.html";
+const PORTAL: &str = "index.html";
+/// A guest's console and its screen have documents of their own, by the first part of the path: what their libraries need is allowed there alone.
+const CONSOLE: &str = "console.html";
+const SCREEN: &str = "screen.html";
 /// Names below it change with what is in them.
 const ASSETS: &str = "assets/";
 /// Beside a file: the same by brotli, which every browser takes over TLS and from localhost.
@@ -23,19 +26,27 @@ const MISSING: &str = "This hostd was built without its web portal.\n\n\
     Build it with `make build` or `make package`, which need Node.js 18 or newer, or install the package.\n\
     `quorate` and the API, described by /v1/openapi.json, do all that the portal does.\n";
 
-/// Nothing from elsewhere, nothing inline, in nobody's frame.
-const SECURITY: [(HeaderName, &str); 6] = [
-    (
-        header::CONTENT_SECURITY_POLICY,
-        "default-src 'none'; script-src 'self'; style-src 'self'; font-src 'self'; img-src 'self'; connect-src 'self'; \
-         base-uri 'none'; form-action 'none'; frame-ancestors 'none'",
-    ),
+const SECURITY: [(HeaderName, &str); 5] = [
     (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
     (header::REFERRER_POLICY, "no-referrer"),
     (header::X_FRAME_OPTIONS, "DENY"),
     (HeaderName::from_static("cross-origin-opener-policy"), "same-origin"),
     (HeaderName::from_static("cross-origin-resource-policy"), "same-origin"),
 ];
+
+/// Nothing from elsewhere, nothing inline, in nobody's frame.
+fn policy(name: &str) -> String {
+    // xterm.js writes styles into its page, and the pointer over a screen is a picture that noVNC draws.
+    let (styles, pictures) = match name {
+        CONSOLE => (" 'unsafe-inline'", ""),
+        SCREEN => ("", " data:"),
+        _ => ("", ""),
+    };
+    format!(
+        "default-src 'none'; script-src 'self'; style-src 'self'{styles}; font-src 'self'; img-src 'self'{pictures}; connect-src 'self'; \
+         base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
+    )
+}
 
 /// `None`: nobody who asks so wants the portal.
 pub fn answer(request: &Request) -> Option<Response> {
@@ -59,10 +70,17 @@ fn choose(file: &dyn Fn(&str) -> Option<Data>, path: &str, headers: &HeaderMap) 
         || accepts(headers, header::ACCEPT, "text/html") && !asked.starts_with("v1/") && !asked.starts_with(ASSETS);
     let (name, data) = match file(asked).filter(|_| !asked.is_empty()) {
         Some(data) => (asked, data),
-        None if is_page => match file(PAGE) {
-            Some(page) => (PAGE, page),
-            None => return Some((StatusCode::NOT_FOUND, MISSING).into_response()),
-        },
+        None if is_page => {
+            let page = match asked.split('/').next() {
+                Some("console") => CONSOLE,
+                Some("screen") => SCREEN,
+                _ => PORTAL,
+            };
+            match file(page) {
+                Some(data) => (page, data),
+                None => return Some((StatusCode::NOT_FOUND, MISSING).into_response()),
+            }
+        }
         None => return None,
     };
     let small = file(&format!("{name}{BROTLI}"));
@@ -71,12 +89,13 @@ fn choose(file: &dyn Fn(&str) -> Option<Data>, path: &str, headers: &HeaderMap) 
     let encoding = small.as_ref().map(|_| (header::CONTENT_ENCODING, "br"));
     let caching = if name.starts_with(ASSETS) { "public, max-age=31536000, immutable" } else { "no-cache" };
     let headers = [(header::CONTENT_TYPE, kind(name)), (header::CACHE_CONTROL, caching)];
-    let headers: HeaderMap = headers
+    let mut headers: HeaderMap = headers
         .into_iter()
         .chain(vary)
         .chain(encoding)
         .map(|(name, value)| (name, HeaderValue::from_static(value)))
         .collect();
+    headers.extend(HeaderValue::try_from(policy(name)).map(|policy| (header::CONTENT_SECURITY_POLICY, policy)));
     Some((headers, Body::from(small.unwrap_or(data))).into_response())
 }
 
@@ -109,6 +128,8 @@ mod tests {
     fn built(name: &str) -> Option<Data> {
         let files = [
             ("index.html", "<p>"),
+            ("console.html", "<p>"),
+            ("screen.html", "<p>"),
             ("assets/app-1a.js", "let a"),
             ("assets/app-1a.js.br", "br"),
             ("icon.svg", "<svg>"),
@@ -136,6 +157,24 @@ mod tests {
         assert!(ask("/vms/web1", &[(header::ACCEPT, "*/*")]).is_none());
         assert!(ask("/v1/cats", &browser).is_none() && ask("/assets/old.js", &browser).is_none());
         assert!(ask("/../etc/passwd", &[]).is_none());
+    }
+
+    #[test]
+    fn what_a_library_needs_is_allowed_in_its_own_document_alone() {
+        let browser = [(header::ACCEPT, "text/html")];
+        let allowed = |path: &str| {
+            let headers = ask(path, &browser).unwrap();
+            let policy = headers[header::CONTENT_SECURITY_POLICY].to_str().unwrap().to_owned();
+            assert!(policy.contains("script-src 'self';") && policy.contains("frame-ancestors 'none'"), "{path}");
+            (policy.contains("style-src 'self' 'unsafe-inline';"), policy.contains("img-src 'self' data:;"))
+        };
+        for console in ["/console/web1", "/console/%EC%84%9C%EB%B2%84", "/console.html"] {
+            assert_eq!(allowed(console), (true, false), "{console}");
+        }
+        assert_eq!(allowed("/screen/web1"), (false, true));
+        for other in ["/", "/vms/console", "/consoles/web1", "/icon.svg"] {
+            assert_eq!(allowed(other), (false, false), "{other}");
+        }
     }
 
     #[test]

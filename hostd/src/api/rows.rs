@@ -1,26 +1,47 @@
 //! `GET /v1/rows`: the site as rows, live, made by [`crate::rows`] (docs/protocol/rows.md).
 
+use std::sync::Arc;
+
 use axum::response::Response;
 use hostd_api::Problem;
-use hostd_api::vm::NoBody;
+use hostd_api::read::At;
+use hostd_api::rows::{Beside, Scene, notice};
+use serde::Deserialize;
+use utoipa::IntoParams;
 
 use super::extract::{Looker, Params};
 use super::failure::Failure;
 use super::sse;
 use crate::auth::Right;
+use crate::past;
 use crate::rows::Live;
-use crate::rows::stream::Stream;
+use crate::rows::stream::{self, Stream};
 use crate::stream::outlet::{self, Patience};
 
 /// Writes that wait for one reader. The first ones are large, and one that is behind is told the difference whenever it is ready.
 const WRITES: usize = 4;
 
+#[derive(Debug, Clone, Copy, Default, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields, default)]
+#[into_params(parameter_in = Query)]
+pub struct RowsQuery {
+    /// As it was then, and no more: a seq, or a time like `2026-12-01T08:30:00Z`. Alarms and who led are not known of former times.
+    #[param(value_type = Option<String>)]
+    at: Option<At>,
+}
+
 /// Hosts, VMs, clusters and alarms as rows for people, first all of them and then each that changes, as Server-Sent Events.
-#[utoipa::path(get, path = "/v1/rows", tag = "events",
+#[utoipa::path(get, path = "/v1/rows", tag = "events", params(RowsQuery),
     responses((status = 200, body = String, content_type = "text/event-stream"), (status = "default", body = Problem)))]
-pub async fn stream(looker: Looker, Params(NoBody {}): Params<NoBody>) -> Result<Response, Failure> {
+pub async fn stream(looker: Looker, Params(query): Params<RowsQuery>) -> Result<Response, Failure> {
     let Looker { host, caller } = looker;
     let member = host.member.clone();
+    if let Some(at) = query.at {
+        let fold = past::at(member.node(), at).await?;
+        let beside = Beside { host_notices: notice::of_hosts(&fold.state), ..Beside::default() };
+        let scene = Scene { fold, beside: Arc::new(beside) };
+        return Ok(sse::answer_with(futures::stream::iter(stream::whole(&scene, &member.configured().0))));
+    }
     let place = sse::Place::take(&member.metrics, &member.metrics.rows_subscribers)?;
     let (sender, receiver) = outlet::buffer_of(WRITES);
     let (allowed, clock) = (member.clone(), member.clone());

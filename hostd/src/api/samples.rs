@@ -1,17 +1,24 @@
-//! `/v1/hosts/{host}/samples`: what a host measured in the last day. Any host is asked, and the one that it is about answers.
+//! `/v1/hosts/{host}/samples`, and `/usage` of hosts and VMs: what a host measured in the last day. Any host is asked, and the one that it is about
+//! answers.
 
+use std::io;
+use std::path;
 use std::sync::Arc;
 
 use axum::Json;
 use axum::extract::Path;
+use hostd_api::chart::{Chart, ChartQuery};
 use hostd_api::problem::Code;
 use hostd_api::sample::{SamplePage, SamplesQuery};
 use hostd_api::{Problem, find};
+use statemachine::{HostId, VmId};
 
 use super::extract::{Looker, Params};
 use super::failure::Failure;
+use super::vms::find_vm;
+use crate::auth::Caller;
 use crate::host::Host;
-use crate::samples::ring;
+use crate::samples::{chart, ring};
 
 const PAGE: u32 = 1000;
 /// Of the samples' text.
@@ -42,10 +49,66 @@ async fn own(host: Arc<Host>, query: SamplesQuery) -> Result<SamplePage, Problem
     if newest.is_some_and(|newest| newest.id <= after) {
         return Ok(SamplePage::default());
     }
-    let directory = host.samples_directory.clone();
-    let read = tokio::task::spawn_blocking(move || ring::read(&directory, after, limit, PAGE_BYTES)).await;
-    let failed =
-        |error: String| Problem::new(Code::Internal, format!("the samples of this host cannot be read: {error}"));
-    let samples = read.map_err(|error| failed(error.to_string()))?.map_err(|error| failed(error.to_string()))?;
+    let samples = kept(&host, move |directory| ring::read(directory, after, limit, PAGE_BYTES)).await?;
     Ok(SamplePage { samples })
+}
+
+/// What a host used lately, and the disks and network cards of all its guests, as a line to draw.
+#[utoipa::path(get, path = "/v1/hosts/{host}/usage", tag = "hosts", params(("host" = String, Path, description = "Name or id"), ChartQuery),
+    responses((status = 200, body = Chart), (status = "default", body = Problem)))]
+pub async fn host_usage(
+    looker: Looker,
+    Path(name): Path<String>,
+    Params(query): Params<ChartQuery>,
+) -> Result<Json<Chart>, Failure> {
+    let fold = looker.host.member.fold();
+    let host = find::host(&fold.state, &name).map_err(|rejection| Problem::from(&rejection))?;
+    Ok(Json(usage(&looker, host, None, query).await?))
+}
+
+/// What a VM used lately on the host that it is on. The warehouse knows more.
+#[utoipa::path(get, path = "/v1/vms/{vm}/usage", tag = "vms", params(("vm" = String, Path, description = "Name or id"), ChartQuery),
+    responses((status = 200, body = Chart), (status = "default", body = Problem)))]
+pub async fn vm_usage(
+    looker: Looker,
+    Path(name): Path<String>,
+    Params(query): Params<ChartQuery>,
+) -> Result<Json<Chart>, Failure> {
+    let fold = looker.host.member.fold();
+    let (id, vm) = find_vm(&fold.state, &name)?;
+    let host = vm.permit.map(|permit| permit.host).or_else(|| vm.last_exit.as_ref().map(|exit| exit.host));
+    match host {
+        Some(host) => Ok(Json(usage(&looker, host, Some(id), query).await?)),
+        None => Ok(Json(Chart::default())),
+    }
+}
+
+async fn usage(looker: &Looker, of: HostId, vm: Option<VmId>, query: ChartQuery) -> Result<Chart, Problem> {
+    let Looker { host, caller } = looker;
+    let member = &host.member;
+    let minutes = query.minutes.unwrap_or(60);
+    if !(1..=ChartQuery::MAX_MINUTES).contains(&minutes) {
+        let words = format!("{minutes} minutes asked for, 1 to {} are possible", ChartQuery::MAX_MINUTES);
+        return Err(Problem::new(Code::BadRequest, words));
+    }
+    // A host that asks has seen the VM here: it gets what there is, and is not sent on.
+    if of != member.own() && !matches!(caller, Caller::Host(_)) {
+        let thing = vm.map_or_else(|| format!("hosts/{of}"), |vm| format!("vms/{vm}"));
+        let path = format!("/v1/{thing}/usage?minutes={minutes}");
+        return member.peers().get_json(&member.fold(), of, &path).await;
+    }
+    let after = member.now_ms().saturating_sub(u64::from(minutes) * 60_000);
+    kept(host, move |directory| Ok(chart::draw(ring::since(directory, after)?, vm, minutes))).await
+}
+
+/// What `read` makes of the samples that this host has kept.
+async fn kept<T: Send + 'static>(
+    host: &Host,
+    read: impl FnOnce(&path::Path) -> io::Result<T> + Send + 'static,
+) -> Result<T, Problem> {
+    let directory = host.samples_directory.clone();
+    let read = tokio::task::spawn_blocking(move || read(&directory)).await;
+    read.map_err(io::Error::other)
+        .flatten()
+        .map_err(|error| Problem::new(Code::Internal, format!("the samples of this host cannot be read: {error}")))
 }

@@ -5,7 +5,7 @@ use std::convert::Infallible;
 use axum::body::{Body, Bytes};
 use axum::http::{HeaderName, header};
 use axum::response::{IntoResponse, Response};
-use futures::StreamExt;
+use futures::{Stream, StreamExt};
 use hostd_api::Problem;
 use hostd_api::problem::Code;
 use prometheus::IntGauge;
@@ -39,7 +39,11 @@ impl Drop for Place {
 }
 
 pub fn answer(frames: mpsc::Receiver<Bytes>) -> Response {
-    let body = Body::from_stream(ReceiverStream::new(frames).map(Ok::<_, Infallible>));
+    answer_with(ReceiverStream::new(frames))
+}
+
+pub fn answer_with(frames: impl Stream<Item = Bytes> + Send + 'static) -> Response {
+    let body = Body::from_stream(frames.map(Ok::<_, Infallible>));
     let headers = [
         (header::CONTENT_TYPE, "text/event-stream"),
         (header::CACHE_CONTROL, "no-store"),

@@ -273,3 +273,40 @@ async fn rows_follow_what_is_done_and_cost_nothing_when_nobody_looks() {
     let refused = host.get("/v1/rows?colour=blue").await;
     assert_eq!((refused.0, sentence(&refused).contains("colour")), (StatusCode::BAD_REQUEST, true));
 }
+
+#[tokio::test]
+async fn rows_of_a_past_moment_end_with_it() {
+    let host = TestHost::first("h1").await;
+    let (_, created) = host.post("/v1/vms", WEB1).await;
+    assert_eq!(host.delete("/v1/vms/web1").await.0, StatusCode::OK);
+    let read = async |at: u64| {
+        let request = Request::builder().uri(format!("/v1/rows?at={at}")).body(Body::empty()).unwrap();
+        let body = axum::body::to_bytes(host.send(root(), request).await.into_body(), 1 << 20);
+        let bytes = tokio::time::timeout(DEADLINE, body).await.expect("an end").unwrap();
+        String::from_utf8(bytes.to_vec()).unwrap()
+    };
+    let seq = created["seq"].as_u64().unwrap();
+    let (then, later) = (read(seq).await, read(seq + 1).await);
+    assert!(then.contains("web1") && !later.contains("web1"), "{then}{later}");
+    assert!(then.lines().rev().any(|line| line == "event: synced"), "{then}");
+    let refused = host.get("/v1/rows?at=999999").await;
+    assert_eq!(refused.0, StatusCode::BAD_REQUEST, "{}", refused.1);
+}
+
+#[tokio::test]
+async fn what_can_be_done_is_told_to_each_by_their_own_rights() {
+    let host = TestHost::first("h1").await;
+    assert_eq!(host.post("/v1/vms", WEB1).await.0, StatusCode::OK);
+    let (_, root) = host.get("/v1/vms/web1/actions").await;
+    let start = &root["item"]["start"]["refused"];
+    assert_eq!((&root["item"]["delete"], &root["item"]["shut_down"]), (&"possible".into(), &"pointless".into()));
+    assert!(start.is_null() || start["params"]["name"] == "web1", "{start}");
+    let viewer = host.token("viewer", 60_000).await;
+    let bearer = format!("Bearer {viewer}");
+    for path in ["/v1/vms/web1/actions", "/v1/hosts/h1/actions"] {
+        let (status, told) = host.ask(stranger(), Method::GET, path, &[("authorization", &bearer)], "").await;
+        assert_eq!(status, StatusCode::OK, "{told}");
+        let all = told["item"].as_object().unwrap();
+        assert!(all.values().all(|it| it["refused"]["status"] == 403), "{told}");
+    }
+}

@@ -3,6 +3,7 @@
 use axum::Json;
 use axum::extract::Path;
 use axum::response::Response;
+use hostd_api::action::VmActions;
 use hostd_api::problem::Code;
 use hostd_api::read::{Item, List, ReadQuery};
 use hostd_api::vm::{NoBody, VmCreate, VmMemory, VmMigrate, VmPatch, VmStart, VmStop, VmView, WhyView};
@@ -12,7 +13,7 @@ use statemachine::command::Command;
 use statemachine::state::Vm;
 use statemachine::{State, VmId};
 
-use super::extract::{Looker, Params, Write};
+use super::extract::{Looker, Operate, Params, Write};
 use super::failure::Failure;
 use super::list;
 use crate::cluster::Cluster;
@@ -50,6 +51,15 @@ pub async fn show(
     Ok(Json(Item { applied_seq: fold.head.seq, item: VmView::of(&fold.state, id, vm) }))
 }
 
+/// What can be done with it now, and why not.
+#[utoipa::path(get, path = "/v1/vms/{vm}/actions", tag = "vms", params(("vm" = String, Path, description = "Name or id")),
+    responses((status = 200, body = Item<VmActions>), (status = "default", body = Problem)))]
+pub async fn actions(looker: Looker, Path(name): Path<String>) -> Result<Json<Item<VmActions>>, Failure> {
+    let fold = looker.host.member.fold();
+    let (id, _) = find_vm(&fold.state, &name)?;
+    Ok(Json(Item { applied_seq: fold.head.seq, item: looker.possibilities(&fold).of_vm(id) }))
+}
+
 /// Changes what the body names. A changed spec takes effect at the next start; disks and network cards come and leave at once.
 #[utoipa::path(patch, path = "/v1/vms/{vm}", tag = "vms", params(("vm" = String, Path, description = "Name or id")),
     request_body = VmPatch, responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
@@ -76,7 +86,7 @@ pub async fn delete(
     request_body = VmStart, responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
 pub async fn start(
     Path(name): Path<String>,
-    Write { writer, body }: Write<VmStart>,
+    Operate(Write { writer, body }): Operate<VmStart>,
 ) -> Result<Json<WriteAnswer>, Failure> {
     Ok(Json(vms::start(&writer, &name, body.host.as_deref()).await?))
 }
@@ -86,7 +96,7 @@ pub async fn start(
     request_body = VmStop, responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
 pub async fn stop(
     Path(name): Path<String>,
-    Write { writer, body }: Write<VmStop>,
+    Operate(Write { writer, body }): Operate<VmStop>,
 ) -> Result<Json<WriteAnswer>, Failure> {
     let vm = writer.vm(&name).await?;
     Ok(Json(writer.write(Command::VmStop { vm, mode: body.mode }).await?))
@@ -97,7 +107,7 @@ pub async fn stop(
     request_body = NoBody, responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
 pub async fn reset(
     Path(name): Path<String>,
-    Write { writer, .. }: Write<NoBody>,
+    Operate(Write { writer, .. }): Operate<NoBody>,
 ) -> Result<Json<WriteAnswer>, Failure> {
     let vm = writer.vm(&name).await?;
     Ok(Json(writer.write(Command::VmReset { vm }).await?))
@@ -108,7 +118,7 @@ pub async fn reset(
     request_body = VmMigrate, responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
 pub async fn migrate(
     Path(name): Path<String>,
-    Write { writer, body }: Write<VmMigrate>,
+    Operate(Write { writer, body }): Operate<VmMigrate>,
 ) -> Result<Json<WriteAnswer>, Failure> {
     Ok(Json(vms::migrate(&writer, &name, body.host.as_deref()).await?))
 }
@@ -119,7 +129,7 @@ pub async fn migrate(
     request_body = NoBody, responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
 pub async fn cancel_migration(
     Path(name): Path<String>,
-    Write { writer, .. }: Write<NoBody>,
+    Operate(Write { writer, .. }): Operate<NoBody>,
 ) -> Result<Json<WriteAnswer>, Failure> {
     let vm = writer.vm(&name).await?;
     Ok(Json(writer.write(Command::VmCancelMigration { vm }).await?))
@@ -130,7 +140,7 @@ pub async fn cancel_migration(
     request_body = NoBody, responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
 pub async fn suspend(
     Path(name): Path<String>,
-    Write { writer, .. }: Write<NoBody>,
+    Operate(Write { writer, .. }): Operate<NoBody>,
 ) -> Result<Json<WriteAnswer>, Failure> {
     let vm = writer.vm(&name).await?;
     Ok(Json(writer.write(Command::VmSuspend { vm }).await?))
@@ -152,7 +162,7 @@ pub async fn memory(
     request_body = NoBody, responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
 pub async fn pause(
     Path(name): Path<String>,
-    Write { writer, .. }: Write<NoBody>,
+    Operate(Write { writer, .. }): Operate<NoBody>,
 ) -> Result<Json<WriteAnswer>, Failure> {
     let vm = writer.vm(&name).await?;
     Ok(Json(writer.write(Command::VmPause { vm, paused: true }).await?))
@@ -163,7 +173,7 @@ pub async fn pause(
     request_body = NoBody, responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
 pub async fn resume(
     Path(name): Path<String>,
-    Write { writer, .. }: Write<NoBody>,
+    Operate(Write { writer, .. }): Operate<NoBody>,
 ) -> Result<Json<WriteAnswer>, Failure> {
     let vm = writer.vm(&name).await?;
     Ok(Json(writer.write(Command::VmPause { vm, paused: false }).await?))

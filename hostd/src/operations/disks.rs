@@ -38,7 +38,7 @@ pub async fn check<'a>(writer: &Writer, disks: impl Iterator<Item = &'a DiskBody
         })
     };
     match tokio::time::timeout(PATIENCE, tokio::task::spawn_blocking(look)).await {
-        Ok(Ok(Some(why))) => Err(Problem::new(Code::BadRequest, why)),
+        Ok(Ok(Some(why))) => Err(Problem::new(Code::BadRequest, why).about("disks")),
         _ => Ok(()),
     }
 }

@@ -2,8 +2,9 @@
 //! waited for, once; an API decodes requests and encodes answers.
 //!
 //! Most operations are one command: [`Writer::vm`] or [`Writer::host`], then [`Writer::write`]. Those that are more have a function, in
-//! [`vms`], [`hosts`], [`power`], [`clusters`], [`tokens`] and [`sessions`]. Who may do what is [`crate::auth`]'s to say, and for each command `decide`'s.
+//! [`vms`], [`hosts`], [`power`], [`clusters`], [`tokens`] and [`sessions`]. [`actions`] tells what could be done. Who may do what is [`crate::auth`]'s to say, and for each command `decide`'s.
 
+pub mod actions;
 pub mod affinity;
 pub mod clusters;
 mod disks;

@@ -50,7 +50,9 @@ fn text_of(fold: &Fold, own: HostId, purpose: TokenPurpose, secret: Secret) -> R
         TokenPurpose::Join => {
             JoinToken { site: site.id, ca: site.ca, secret, addresses: addresses(fold, own) }.to_text()
         }
-        TokenPurpose::Admin | TokenPurpose::Viewer => ApiToken { site: site.id, secret }.to_text(),
+        TokenPurpose::Admin | TokenPurpose::Operator | TokenPurpose::Viewer => {
+            ApiToken { site: site.id, secret }.to_text()
+        }
     })
 }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use hostd_api::Problem;
 use hostd_api::event::{SSE_BOOKMARK, SSE_CLOSED, SSE_SYNCED};
-use hostd_api::rows::{Rows, RowsMark, Synced};
+use hostd_api::rows::{Rows, RowsMark, Scene, Synced};
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -28,6 +28,13 @@ pub struct Stream {
     pub allowed: Box<dyn Fn() -> Result<(), Problem> + Send + Sync>,
 }
 
+/// The site of a moment, to the word that this was all.
+pub fn whole(scene: &Scene, host: &str) -> impl Iterator<Item = Bytes> + use<> {
+    let (seq, at) = (scene.fold.head.seq, scene.fold.stamp.at_ms);
+    let synced = frame_of(SSE_SYNCED, &Synced { seq, at, host: host.to_owned() });
+    Rows::whole(scene).map(|rows| rows_frame(&rows)).chain([synced])
+}
+
 /// Why a stream ends; `None`: the reader went away.
 type Ending = Option<Problem>;
 
@@ -45,11 +52,9 @@ impl Stream {
 
     async fn serve(&mut self, sender: &Sender) -> Result<Infallible, Ending> {
         let Latest { mut scene, mut number, .. } = self.latest.borrow_and_update().clone();
-        for rows in Rows::whole(&scene) {
-            self.send(sender, rows_frame(&rows)).await?;
+        for frame in whole(&scene, &self.host) {
+            self.send(sender, frame).await?;
         }
-        let (seq, at) = (scene.fold.head.seq, scene.fold.stamp.at_ms);
-        self.send(sender, frame_of(SSE_SYNCED, &Synced { seq, at, host: self.host.clone() })).await?;
         let mut marked = Instant::now();
         loop {
             let latest = self.latest.borrow_and_update().clone();

@@ -5,9 +5,11 @@
 //! - [`guests`]: what the guests' own processes count.
 //! - [`sizes`]: of disks and file systems, by a thread that may hang with them.
 //! - [`ring`]: the files.
+//! - [`chart`]: a line to draw.
 //!
 //! Start reading at [`Sampler::keep`].
 
+pub mod chart;
 pub mod guests;
 pub mod kernel;
 pub mod ring;

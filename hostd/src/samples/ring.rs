@@ -104,6 +104,15 @@ pub fn read(directory: &Path, after: u64, limit: usize, bytes: usize) -> io::Res
     Ok(found)
 }
 
+/// All behind `after`, oldest first, one at a time: a day of a full host is large. What cannot be read is left out.
+pub fn since(directory: &Path, after: u64) -> io::Result<impl Iterator<Item = Sample> + use<>> {
+    let files = files(directory)?;
+    let begin = files.iter().rposition(|first| *first <= after).unwrap_or(0);
+    let paths: Vec<PathBuf> = files[begin..].iter().map(|first| path(directory, *first)).collect();
+    let samples = paths.into_iter().flat_map(|path| lines(&path).into_iter().flatten());
+    Ok(samples.filter_map(|line| serde_json::from_str::<Sample>(&line).ok()).filter(move |sample| sample.id > after))
+}
+
 fn samples(path: &Path) -> io::Result<Vec<Sample>> {
     Ok(lines(path)?.filter_map(|line| serde_json::from_str(&line).ok()).collect())
 }

@@ -3,11 +3,13 @@
 import { useEffect, useRef, useState } from "react";
 import { useLocation } from "wouter";
 import { Refusal } from "../api.ts";
+import { done } from "../doing/deeds.ts";
 import { useFormat } from "../format.ts";
 import { inWords } from "../parts/message.tsx";
 import { Shape } from "../parts/status.tsx";
 import { useSignal } from "../signal.ts";
 import { link, site } from "../stream.ts";
+import { Past } from "./clock.tsx";
 import { isOutdated } from "../version.ts";
 import { useWords } from "../words/index.ts";
 
@@ -20,7 +22,8 @@ export function Banners() {
     <>
       <div role="status">
         {freshness === "old" && <Old />}
-        {freshness !== "old" && !canWrite && (
+        {freshness === "past" && <Past />}
+        {(freshness === "live" || freshness === "paused") && !canWrite && (
           <p className="banner">
             <Shape tone="bad" />
             <span>
@@ -40,6 +43,7 @@ export function Banners() {
         )}
       </div>
       <NewAlarms />
+      <Done />
     </>
   );
 }
@@ -69,6 +73,15 @@ function Old() {
         )}
       </span>
     </p>
+  );
+}
+
+/** Sighted people see the row change. */
+function Done() {
+  return (
+    <div className="pf-v6-screen-reader" aria-live="polite">
+      {useSignal(done)}
+    </div>
   );
 }
 

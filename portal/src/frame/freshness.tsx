@@ -14,7 +14,7 @@ export function Freshness() {
   // While it is live the moment says nothing, and would have this drawn again and again.
   const freshness = useSignal(link, (it) => it.freshness);
   const heard = useSignal(link, (it) => (it.freshness === "live" ? 0 : it.heard));
-  if (freshness === "opening" || freshness === "signed-out") return null;
+  if (freshness === "opening" || freshness === "past" || freshness === "signed-out") return null;
   const isPaused = freshness === "paused";
   const text = freshness === "live" ? words.live : words.asOf(format.clock(heard));
   return (

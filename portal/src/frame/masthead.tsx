@@ -8,6 +8,7 @@ import type { Session } from "../api.ts";
 import { useSignal } from "../signal.ts";
 import { site } from "../stream.ts";
 import { useWords } from "../words/index.ts";
+import { Clock } from "./clock.tsx";
 import { Everywhere } from "./everywhere.tsx";
 import { Freshness } from "./freshness.tsx";
 import { useKeys } from "./keys.ts";
@@ -36,6 +37,7 @@ export function Masthead({ session }: { session: Session }) {
         <span className="wide">{words.searchAll}</span> <kbd className="wide">Ctrl K</kbd>
       </Button>
       <Freshness />
+      <Clock />
       <Menu session={session} />
       {isSearching && <Everywhere close={() => setSearching(false)} />}
     </header>

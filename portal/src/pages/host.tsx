@@ -5,6 +5,10 @@ import { Link } from "wouter";
 import { shellWord } from "../clean.ts";
 import { useFormat } from "../format.ts";
 import { useItem } from "../item.ts";
+import { moment } from "../moment.ts";
+import { HostButtons } from "../doing/host-actions.tsx";
+import { RefusedHere } from "../doing/refused-here.tsx";
+import { Charts } from "../parts/charts.tsx";
 import { Commands } from "../parts/commands.tsx";
 import { capital, Sentence } from "../parts/command.tsx";
 import { History } from "../parts/log.tsx";
@@ -52,8 +56,15 @@ function Known({ row }: { row: HostRow }) {
           <HostState status={row.status} /> {["", ...dutiesOf(row, words)].join(" · ")}
         </>
       }
-      actions={<Commands of={commandsOf(row.name, words)} />}
+      actions={
+        moment === null && (
+          <HostButtons row={row}>
+            <Commands of={commandsOf(row.name, words)} />
+          </HostButtons>
+        )
+      }
     >
+      <RefusedHere about={`host/${row.id}`} />
       {row.notice && (
         <p className="banner">
           <span>
@@ -70,6 +81,7 @@ function Known({ row }: { row: HostRow }) {
         </div>
         <div>
           <Capacity row={row} />
+          {moment === null && <Charts of={`/v1/hosts/${row.id}`} />}
           {view && <Details row={row} view={view} />}
         </div>
       </div>
@@ -168,7 +180,7 @@ function Details({ row, view }: { row: HostRow; view: HostView }) {
             [words.watchdog, view.watchdog_timeout_ms === null ? words.none : words.seconds(view.watchdog_timeout_ms / 1000)],
           ]}
         />
-        <Rehearsal host={row.name} />
+        {moment === null && <Rehearsal host={row.name} />}
       </Section>
       <Section title={words.machine}>
         <Facts

@@ -1,9 +1,12 @@
 // The hosts, by what may fail together.
 
+import { Button } from "@patternfly/react-core/dist/esm/components/Button";
 import { Table, Tbody, Td, Th, Thead, Tr } from "@patternfly/react-table/dist/esm/components/Table";
 import { Fragment } from "react";
-import { Link } from "wouter";
+import { Link, useLocation } from "wouter";
 import { useFormat } from "../format.ts";
+import { AddHost } from "../doing/add-host.tsx";
+import { moment } from "../moment.ts";
 import { useArrows } from "../parts/arrows.ts";
 import { Empty } from "../parts/empty.tsx";
 import { Said } from "../parts/message.tsx";
@@ -11,25 +14,20 @@ import { Meter } from "../parts/meter.tsx";
 import { Page } from "../parts/page.tsx";
 import { HostState } from "../parts/status.tsx";
 import type { HostRow } from "../rows.ts";
+import { byName } from "../search.ts";
 import { useSignal } from "../signal.ts";
 import { site } from "../stream.ts";
 import { useWords, type Words } from "../words/index.ts";
 
-const byName = new Intl.Collator(undefined, { numeric: true }).compare;
 const COLUMNS = 7;
 
 export function HostsPage() {
   const words = useWords();
   const hosts = useSignal(site, (it) => it.hosts);
-  const domains = Map.groupBy(
-    [...hosts.values()].sort((a, b) => byName(a.name, b.name)),
-    (host) => host.failure_domain,
-  );
-  // Those that share none come last.
-  const sorted = [...domains].sort(([a], [b]) => Number(a === "") - Number(b === "") || byName(a, b));
+  const sorted = domainsOf(hosts.values());
   const arrows = useArrows();
   return (
-    <Page title={words.hosts}>
+    <Page title={words.hosts} actions={<Actions />}>
       {hosts.size === 1 && <Empty title={words.oneHost} text={words.secondHost} command="quorate token create --ttl 3h" />}
       <div onKeyDown={arrows}>
         <Table variant="compact" aria-label={words.hosts} className="rows by-domain" gridBreakPoint="">
@@ -62,6 +60,29 @@ export function HostsPage() {
       </div>
     </Page>
   );
+}
+
+function Actions() {
+  const words = useWords();
+  const [, go] = useLocation();
+  if (moment !== null) return null;
+  return (
+    <>
+      <Button variant="secondary" size="sm" onClick={() => go("/rehearse")}>
+        {words.rehearse.title}
+      </Button>
+      <AddHost />
+    </>
+  );
+}
+
+/** Hosts by what may fail together; those that share none come last. */
+export function domainsOf(hosts: Iterable<HostRow>): [domain: string, hosts: HostRow[]][] {
+  const domains = Map.groupBy(
+    [...hosts].sort((a, b) => byName(a.name, b.name)),
+    (host) => host.failure_domain,
+  );
+  return [...domains].sort(([a], [b]) => Number(a === "") - Number(b === "") || byName(a, b));
 }
 
 function Row({ host }: { host: HostRow }) {

@@ -2,8 +2,10 @@
 
 import { useMemo } from "react";
 import { Link } from "wouter";
+import { VmMenu } from "../doing/vm-actions.tsx";
 import { isByPeople, useLog } from "../events.ts";
 import { useFormat } from "../format.ts";
+import { moment } from "../moment.ts";
 import { Empty } from "../parts/empty.tsx";
 import { Log } from "../parts/log.tsx";
 import { Said } from "../parts/message.tsx";
@@ -27,10 +29,12 @@ export function Overview() {
     <Page
       title={words.overview}
       lead={
-        <span className="state">
-          <Shape tone={alarms.length > 0 ? "bad" : "good"} />
-          <span>{alarms.length > 0 ? words.alarms(alarms.length) : words.allWell}</span>
-        </span>
+        moment === null && (
+          <span className="state">
+            <Shape tone={alarms.length > 0 ? "bad" : "good"} />
+            <span>{alarms.length > 0 ? words.alarms(alarms.length) : words.allWell}</span>
+          </span>
+        )
       }
     >
       {alarms.length > 0 && (
@@ -105,7 +109,8 @@ function UnderWay({ vms }: { vms: VmRow[] }) {
           <li key={vm.id}>
             <Link href={`/vms/${encodeURIComponent(vm.name)}`}>{vm.name}</Link>
             <VmState status={vm.status} />
-            {vm.progress && <span>{words.towards(hosts.get(vm.progress.to)?.name ?? "", vm.progress.percent)}</span>}
+            <span>{vm.progress && words.towards(hosts.get(vm.progress.to)?.name ?? "", vm.progress.percent)}</span>
+            <VmMenu row={vm} />
           </li>
         ))}
       </ul>

@@ -5,13 +5,20 @@ import { Link } from "wouter";
 import { shellWord } from "../clean.ts";
 import { useFormat } from "../format.ts";
 import { useItem } from "../item.ts";
+import { ChangeDialog } from "../doing/change.tsx";
+import { DoButton } from "../doing/do-button.tsx";
+import { RefusedHere } from "../doing/refused-here.tsx";
+import { VmButtons } from "../doing/vm-actions.tsx";
+import { moment } from "../moment.ts";
+import { Charts } from "../parts/charts.tsx";
 import { Commands } from "../parts/commands.tsx";
 import { History } from "../parts/log.tsx";
 import { Said } from "../parts/message.tsx";
 import { Page, Section } from "../parts/page.tsx";
 import { Refused } from "../parts/refused.tsx";
 import { Shape, toneOf } from "../parts/status.tsx";
-import { Devices, Guest, Machine } from "../parts/vm-details.tsx";
+import { Devices } from "../parts/vm-devices.tsx";
+import { Guest, Machine } from "../parts/vm-details.tsx";
 import { Why } from "../parts/why.tsx";
 import type { VmRow } from "../rows.ts";
 import { useSignal } from "../signal.ts";
@@ -39,7 +46,8 @@ function Known({ row }: { row: VmRow }) {
   const { value: view, error } = useItem<VmView>(`/v1/vms/${row.id}`);
   const { value: why } = useItem<WhyView>(`/v1/vms/${row.id}/why`);
   return (
-    <Page title={row.name} lead={<Lead row={row} />} actions={<Commands of={commandsOf(row.name, words)} />}>
+    <Page title={row.name} lead={<Lead row={row} />} actions={moment === null && <Actions row={row} view={view} />}>
+      <RefusedHere about={`vm/${row.id}`} />
       {row.notice && (
         <p className="banner">
           <Shape tone={toneOf(row.status)} />
@@ -56,6 +64,7 @@ function Known({ row }: { row: VmRow }) {
           <History entity={`vm/${row.id}`} />
         </div>
         <div>
+          {moment === null && <Charts of={`/v1/vms/${row.id}`} />}
           {why?.waiting && (
             <Section title={words.whyWaits}>
               <Why explanation={why.waiting} isWaiting />
@@ -70,6 +79,22 @@ function Known({ row }: { row: VmRow }) {
         </div>
       </div>
     </Page>
+  );
+}
+
+function Actions({ row, view }: { row: VmRow; view: VmView | null }) {
+  const words = useWords();
+  const [isChanging, setChanging] = useState(false);
+  return (
+    <>
+      <VmButtons row={row}>
+        <DoButton variant="secondary" isDisabled={!view} onClick={() => setChanging(true)}>
+          {words.doing.change}
+        </DoButton>
+        <Commands of={commandsOf(row.name, words)} />
+      </VmButtons>
+      {isChanging && view && <ChangeDialog view={view} close={() => setChanging(false)} />}
+    </>
   );
 }
 

@@ -1,9 +1,12 @@
 // All VMs, search first: the first 100 that match, and how many more there are.
 
 import { SearchInput } from "@patternfly/react-core/dist/esm/components/SearchInput";
-import { useDeferredValue, useMemo } from "react";
-import { useSearchParams } from "wouter";
+import { useCallback, useDeferredValue, useMemo, useState } from "react";
+import { useLocation, useSearchParams } from "wouter";
+import { Bulk } from "../doing/bulk.tsx";
+import { DoButton } from "../doing/do-button.tsx";
 import { useFormat } from "../format.ts";
+import { moment } from "../moment.ts";
 import { SEARCH_ID } from "../frame/keys.ts";
 import { Empty } from "../parts/empty.tsx";
 import { Page } from "../parts/page.tsx";
@@ -16,6 +19,7 @@ import { site } from "../stream.ts";
 import { useWords } from "../words/index.ts";
 
 const SHOWN = 100;
+const NONE: ReadonlySet<string> = new Set();
 
 export function VmsPage() {
   const words = useWords();
@@ -39,15 +43,27 @@ export function VmsPage() {
     const names = { hosts, status: ({ status }: VmRow) => words.vmStatus[status] };
     return find(vms.values(), asked, names, orderOf(sorting, hosts), SHOWN);
   }, [vms, hosts, asked, sorting, words]);
+  const create = <CreateButton />;
+  const [chosen, setChosen] = useState<ReadonlySet<string>>(NONE);
+  const choose = useCallback((ids: readonly string[], isChosen: boolean) => {
+    setChosen((before) => {
+      const after = new Set(before);
+      for (const id of ids) {
+        if (isChosen) after.add(id);
+        else after.delete(id);
+      }
+      return after;
+    });
+  }, []);
   if (vms.size === 0) {
     return (
-      <Page title={words.vms}>
+      <Page title={words.vms} actions={create}>
         <Empty title={words.noVms} text={words.firstVm} command={words.firstVmCommand} />
       </Page>
     );
   }
   return (
-    <Page title={words.vms}>
+    <Page title={words.vms} actions={create}>
       <div className="search">
         <SearchInput
           searchInputId={SEARCH_ID}
@@ -60,6 +76,7 @@ export function VmsPage() {
         />
         <Statuses vms={vms} query={query} choose={(value) => change("q", value)} />
       </div>
+      <Bulk rows={[...chosen].flatMap((id) => vms.get(id) ?? [])} clear={() => setChosen(NONE)} />
       {found.count === 0 ? (
         <Empty title={words.nothingFound} text={words.searchHelp} />
       ) : (
@@ -68,6 +85,7 @@ export function VmsPage() {
           label={words.vms}
           question={asked}
           sorting={sorting}
+          {...(moment === null && { chosen, choose })}
           sort={({ by, down }) => change("sort", `${down ? "-" : ""}${by}`)}
         />
       )}
@@ -76,6 +94,12 @@ export function VmsPage() {
       </p>
     </Page>
   );
+}
+
+function CreateButton() {
+  const words = useWords();
+  const [, go] = useLocation();
+  return <DoButton onClick={() => go("/new-vm")}>{words.doing.createVm}</DoButton>;
 }
 
 /** How many VMs are how, each of which is a search. */

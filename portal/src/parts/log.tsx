@@ -16,6 +16,7 @@ import { Refused } from "./refused.tsx";
 const BESIDE = 2;
 const HISTORY_SHOWN = 12;
 const HISTORY_MORE = 100;
+const NO_NAMES: ReadonlyMap<string, string> = new Map();
 
 export function Log({ commands }: { commands: readonly Commanded[] | undefined }) {
   const words = useWords();
@@ -66,7 +67,9 @@ function Details({ command, tell }: { command: Commanded; tell: Telling }) {
   const format = useFormat();
   return (
     <div className="details">
-      <p>{words.batch(command.seq, format.exact(command.at), command.address)}</p>
+      <p>
+        {words.batch(command.seq, format.exact(command.at), command.address)} · <a href={`/at/${command.seq}/`}>{words.past.siteThen}</a>
+      </p>
       <ul>
         {command.events.map((event, index) => (
           <li key={index}>
@@ -76,6 +79,18 @@ function Details({ command, tell }: { command: Commanded; tell: Telling }) {
         ))}
       </ul>
     </div>
+  );
+}
+
+/** What one command does, or would do. */
+export function Followed({ events }: { events: readonly EventView[] }) {
+  const tell = useTelling(useWords(), NO_NAMES);
+  return (
+    <ul className="followed">
+      {events.map((event, index) => (
+        <li key={index}>{tell.event(event)}</li>
+      ))}
+    </ul>
   );
 }
 

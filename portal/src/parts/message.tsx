@@ -1,6 +1,8 @@
 // What a host says of itself or of a VM, in the reader's language where the catalogue has the sentence, else in English.
 
+import type { Problem } from "../api.ts";
 import type { Message } from "../rows.ts";
+import type { MessageWords } from "../words/telling.ts";
 import { useWords, type Words } from "../words/index.ts";
 import { capital, Sentence } from "./command.tsx";
 
@@ -10,12 +12,16 @@ export function Said({ message }: { message: Message }) {
 }
 
 export function inWords(message: Message, words: Words): string {
-  return translated(message, words) ?? inEnglish(message);
+  return translated(words.messages[message.code], message.params) ?? inEnglish(message);
+}
+
+/** What was refused, why, and what would help. */
+export function refusalInWords({ detail, action, params = {} }: Problem, code: string, words: Words): string {
+  return translated(words.problems[code], params) ?? capital([detail, action].filter(Boolean).join("; "));
 }
 
 /** None where the catalogue does not have it, or an older host left out what the sentence names. */
-function translated({ code, params }: Message, words: Words): string | null {
-  const sentence = words.messages[code];
+function translated(sentence: MessageWords[string], params: Message["params"]): string | null {
   if (!sentence) return null;
   const missing: string[] = [];
   const given = new Proxy(params, {

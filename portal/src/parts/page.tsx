@@ -35,7 +35,7 @@ export function Page({ title, actions, lead, children }: Props) {
           </h1>
           {lead !== undefined && <p className="lead">{lead}</p>}
         </div>
-        {actions !== undefined && <div className="actions">{actions}</div>}
+        {actions && <div className="actions">{actions}</div>}
       </header>
       {children}
     </main>

@@ -3,13 +3,13 @@
 import { Refusal } from "../api.ts";
 import { useWords } from "../words/index.ts";
 import { Sentence } from "./command.tsx";
+import { refusalInWords } from "./message.tsx";
 
 export function Refused({ error, again }: { error: Error; again?: () => void }) {
   const words = useWords();
-  const problem = error instanceof Refusal ? error.problem : null;
   return (
     <p className="refused" role="alert">
-      {problem ? <Sentence text={[problem.detail, problem.action].filter(Boolean).join("; ")} /> : words.noAnswer}{" "}
+      {error instanceof Refusal ? <Sentence text={refusalInWords(error.problem, error.code, words)} /> : words.noAnswer}{" "}
       {again && (
         <button type="button" className="plain-link" onClick={again}>
           {words.tryAgain}

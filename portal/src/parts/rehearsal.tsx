@@ -34,16 +34,16 @@ export function Rehearsal({ host }: { host: string }) {
         </Button>
       ))}
       {error && <Refused error={error} />}
-      <div role="status">{answer && <Fates {...answer.view} />}</div>
+      <div role="status">{answer && <Fates {...answer.view} title={words.wouldFollow} />}</div>
     </div>
   );
 }
 
-function Fates({ remarks, vms }: RehearsalView) {
+export function Fates({ remarks, vms, title }: RehearsalView & { title: string }) {
   const words = useWords();
   return (
     <>
-      <h3>{words.wouldFollow}</h3>
+      <h3>{title}</h3>
       {remarks.map((remark) => (
         <p key={remark}>
           <Sentence text={capital(remark)} />

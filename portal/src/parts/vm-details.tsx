@@ -1,4 +1,4 @@
-// What a VM is made of, and what its guest says of itself.
+// What machine a VM is, and what its guest says of itself.
 
 import { useFormat } from "../format.ts";
 import type { VmRow } from "../rows.ts";
@@ -54,46 +54,6 @@ export function Machine({ row, view }: { row: VmRow; view: VmView | null }) {
         ]}
       />
       {view?.spec_pending && <p className="aside">{words.pending}</p>}
-    </Section>
-  );
-}
-
-export function Devices({ view }: { view: VmView }) {
-  const words = useWords();
-  const { disks, nics, cdroms = [] } = view.spec;
-  const state = (id: string) => {
-    const device = view.devices.find((device) => device.id === id && device.state !== "plugged");
-    return device && <small> {[words.deviceStates[device.state] ?? device.state, device.why].filter(Boolean).join(": ")}</small>;
-  };
-  const devices = [
-    ...disks.map((disk) => ({
-      id: disk.id,
-      kind: words.disk,
-      what: disk.path,
-      more: [disk.format, disk.read_only && words.readOnly, disk.shareable && words.shared].filter(Boolean).join(", "),
-    })),
-    ...cdroms.map((image, index) => ({ id: `cd-rom ${index + 1}`, kind: words.cdrom, what: image || words.noMedium, more: "" })),
-    ...nics.map((nic) => ({ id: nic.id, kind: words.nic, what: nic.bridge, more: nic.mac ?? "" })),
-  ];
-  return (
-    <Section title={words.devices}>
-      {devices.length === 0 ? (
-        <p className="aside">{words.noDevices}</p>
-      ) : (
-        <ul className="devices">
-          {devices.map(({ id, kind, what, more }) => (
-            <li key={`${kind} ${id}`}>
-              <strong>{id}</strong>
-              <span>{kind}</span>
-              <code>{what}</code>
-              <span>
-                {more}
-                {state(id)}
-              </span>
-            </li>
-          ))}
-        </ul>
-      )}
     </Section>
   );
 }

@@ -3,7 +3,11 @@
 import { Table, Tbody, Td, Th, Thead, Tr } from "@patternfly/react-table/dist/esm/components/Table";
 import { memo, useRef } from "react";
 import { Link } from "wouter";
+import { refusals } from "../doing/deeds.ts";
+import { RefusedHere } from "../doing/refused-here.tsx";
+import { VmMenu } from "../doing/vm-actions.tsx";
 import { useFormat } from "../format.ts";
+import { moment } from "../moment.ts";
 import type { VmRow } from "../rows.ts";
 import { type Column, COLUMNS, type Sorting } from "../search.ts";
 import { useSignal } from "../signal.ts";
@@ -17,6 +21,8 @@ import { useSteady } from "./steady.ts";
 const NONE: readonly Column[] = [];
 const NUMBERS: readonly Column[] = ["vcpus", "memory", "since"];
 
+type Choose = (ids: readonly string[], isChosen: boolean) => void;
+
 interface Props {
   rows: readonly VmRow[];
   label: string;
@@ -25,15 +31,19 @@ interface Props {
   sorting: Sorting;
   sort: (sorting: Sorting) => void;
   without?: readonly Column[];
+  /** Ids of those that are chosen, where rows can be. */
+  chosen?: ReadonlySet<string>;
+  choose?: Choose;
 }
 
-export function VmTable({ rows, label, question, sorting, sort, without = NONE }: Props) {
+export function VmTable({ rows, label, question, sorting, sort, without = NONE, chosen, choose }: Props) {
   const words = useWords();
   const place = useRef<HTMLDivElement>(null);
   const ids = useSteady(rows, `${question} ${sorting.by} ${sorting.down}`, place);
   const vms = useSignal(site, (it) => it.vms);
   const arrows = useArrows();
   const columns = COLUMNS.filter((column) => !without.includes(column));
+  const width = columns.length + (choose ? 2 : 1);
   const sortOf = (column: Column) => ({
     columnIndex: columns.indexOf(column),
     sortBy: { index: columns.indexOf(sorting.by), direction: sorting.down ? ("desc" as const) : ("asc" as const) },
@@ -44,17 +54,32 @@ export function VmTable({ rows, label, question, sorting, sort, without = NONE }
       <Table variant="compact" aria-label={label} className="rows" gridBreakPoint="">
         <Thead>
           <Tr>
+            {choose && (
+              <Th className="col-choose" aria-label={words.doing.chooseAll}>
+                <input
+                  type="checkbox"
+                  aria-label={words.doing.chooseAll}
+                  checked={ids.length > 0 && ids.every((id) => chosen?.has(id))}
+                  onChange={(event) => choose(ids, event.target.checked)}
+                />
+              </Th>
+            )}
             {columns.map((column) => (
               <Th key={column} className={`col-${column} ${NUMBERS.includes(column) ? "number" : ""}`} sort={sortOf(column)}>
                 {words.columns[column]}
               </Th>
             ))}
+            <Th className="col-actions" screenReaderText={words.doing.actions} />
           </Tr>
         </Thead>
         <Tbody>
           {ids.map((id) => {
             const row = vms.get(id);
-            return row ? <Row key={id} row={row} columns={columns.length} without={without} /> : <Gone key={id} columns={columns.length} />;
+            return row ? (
+              <Row key={id} row={row} columns={width} without={without} isChosen={chosen?.has(id) === true} {...(choose && { choose })} />
+            ) : (
+              <Gone key={id} columns={width} />
+            );
           })}
         </Tbody>
       </Table>
@@ -72,15 +97,34 @@ function Gone({ columns }: { columns: number }) {
   );
 }
 
-const Row = memo(function Row({ row, columns, without }: { row: VmRow; columns: number; without: readonly Column[] }) {
+interface RowProps {
+  row: VmRow;
+  columns: number;
+  without: readonly Column[];
+  isChosen: boolean;
+  choose?: Choose;
+}
+
+const Row = memo(function Row({ row, columns, without, isChosen, choose }: RowProps) {
   const words = useWords();
   const format = useFormat();
   const hosts = useSignal(site, (it) => it.hosts);
   const name = (id: number | null) => (id === null ? "" : (hosts.get(id)?.name ?? String(id)));
   const [address, ...others] = row.addresses;
+  const refused = useSignal(refusals, (it) => it.has(`vm/${row.id}`));
   return (
     <>
       <Tr className={row.notice ? "noticed" : ""}>
+        {choose && (
+          <Td className="col-choose">
+            <input
+              type="checkbox"
+              aria-label={words.doing.choose(row.name)}
+              checked={isChosen}
+              onChange={(event) => choose([row.id], event.target.checked)}
+            />
+          </Td>
+        )}
         <Td tooltip={null} className="col-name" dataLabel={words.columns.name} title={row.name}>
           <Link href={`/vms/${encodeURIComponent(row.name)}`}>{row.name}</Link>
         </Td>
@@ -108,7 +152,17 @@ const Row = memo(function Row({ row, columns, without }: { row: VmRow; columns: 
         <Td tooltip={null} className="col-since number" dataLabel={words.columns.since}>
           {row.since_ms !== undefined && <time title={format.exact(row.since_ms)}>{format.moment(row.since_ms)}</time>}
         </Td>
+        <Td tooltip={null} className="col-actions">
+          {moment === null && <VmMenu row={row} />}
+        </Td>
       </Tr>
+      {refused && (
+        <Tr className="notice">
+          <Td colSpan={columns}>
+            <RefusedHere about={`vm/${row.id}`} />
+          </Td>
+        </Tr>
+      )}
       {row.notice && (
         <Tr className="notice">
           <Td colSpan={columns}>

@@ -3,6 +3,7 @@
 import type { ReactNode } from "react";
 import type { HostStatus, VmStatus } from "../rows.ts";
 import type { Column } from "../search.ts";
+import { doingInEnglish } from "./doing-en.ts";
 import { eventsInEnglish } from "./events-en.tsx";
 import type { MessageWords } from "./telling.ts";
 
@@ -91,6 +92,36 @@ export const en = {
   elsewhere: "This page on other hosts:",
   noMajority: "Nothing can be changed now:",
   noMajorityMeans: "no majority of the voting hosts is up and connected. Guests run on.",
+
+  past: {
+    look: "Look at the past",
+    when: "When",
+    means: "Every page is then as it was. Hosts know the last 30 days, unless they were told otherwise.",
+    show: "Show it",
+    was: (time: string) => `The site as it was on ${time}.`,
+    nothingCanBeDone: (seq: number) => `Seq ${seq}: to look at, and not to change.`,
+    now: "Back to now",
+    siteThen: "The site at that moment",
+  },
+
+  rehearse: {
+    title: "Rehearse a loss",
+    means: "Choose hosts that might fail together. Nothing is done to them.",
+    lose: (hosts: number) => (hosts === 0 ? "Choose hosts" : `What if ${plural(hosts, "host is", "hosts are")} lost?`),
+  },
+  charts: {
+    title: "Usage",
+    hour: "Hour",
+    day: "Day",
+    cpu: "Processor",
+    disks: "Disks",
+    read: "read",
+    written: "written",
+    network: "Network",
+    received: "in",
+    sent: "out",
+    newest: "The last 15 seconds",
+  },
 
   // Signing in.
   signIn: "Sign in",
@@ -277,9 +308,12 @@ export const en = {
     }
   },
   event: eventsInEnglish,
+  doing: doingInEnglish,
 
   /** Sentences of hosts come in English. */
   messages: {} as MessageWords,
+  problems: {} as MessageWords,
+  reason: (why: string) => why,
 };
 
 export type Words = typeof en;

@@ -2,8 +2,11 @@
 
 import type { ReactNode } from "react";
 import type { Words } from "./en.tsx";
+import { doingInKorean } from "./doing-ko.ts";
 import { eventsInKorean } from "./events-ko.tsx";
 import { messagesInKorean } from "./messages-ko.ts";
+import { problemsInKorean } from "./problems-ko.ts";
+import { reasonInKorean } from "./reasons-ko.ts";
 
 const count = (value: number) => value.toLocaleString("ko");
 
@@ -52,6 +55,36 @@ export const ko: Words = {
   elsewhere: "다른 호스트에서 이 페이지 열기:",
   noMajority: "지금은 아무것도 변경할 수 없습니다.",
   noMajorityMeans: "투표 호스트의 과반수가 연결되어 있지 않습니다. 실행 중인 가상 머신은 계속 실행됩니다.",
+
+  past: {
+    look: "과거 상태 보기",
+    when: "시점",
+    means: "모든 페이지가 그 시점의 상태로 보입니다. 따로 설정하지 않았다면 최근 30일을 볼 수 있습니다.",
+    show: "보기",
+    was: (time) => `${time} 시점의 사이트입니다.`,
+    nothingCanBeDone: (seq) => `${seq}번 이벤트까지의 상태이며, 변경할 수 없습니다.`,
+    now: "현재로 돌아가기",
+    siteThen: "그 시점의 사이트",
+  },
+
+  rehearse: {
+    title: "장애 예행연습",
+    means: "함께 멈출 수 있는 호스트를 고르십시오. 실제로는 아무 일도 일어나지 않습니다.",
+    lose: (hosts) => (hosts === 0 ? "호스트를 고르십시오" : `호스트 ${count(hosts)}대를 잃으면?`),
+  },
+  charts: {
+    title: "사용량",
+    hour: "1시간",
+    day: "1일",
+    cpu: "프로세서",
+    disks: "디스크",
+    read: "읽기",
+    written: "쓰기",
+    network: "네트워크",
+    received: "수신",
+    sent: "송신",
+    newest: "최근 15초",
+  },
 
   signIn: "로그인",
   sessionEnded: "세션이 끝났습니다.",
@@ -242,5 +275,8 @@ export const ko: Words = {
     }
   },
   event: eventsInKorean,
+  doing: doingInKorean,
   messages: messagesInKorean,
+  problems: problemsInKorean,
+  reason: reasonInKorean,
 };

@@ -1,8 +1,9 @@
-// What hosts say, by its code. Reasons inside, as of a disk or of the scheduler, are the host's own words and stay English.
+// What hosts say, by its code.
 
+import { reasonInKorean } from "./reasons-ko.ts";
 import type { MessageWords } from "./telling.ts";
 
-const detail = (why: string) => (why ? ` (${why})` : "");
+const detail = (why: string) => (why ? ` (${reasonInKorean(why)})` : "");
 
 export const messagesInKorean: MessageWords = {
   "vm-fits-nowhere": ({ why }) => `실행할 수 있는 호스트가 없습니다${detail(why)}. 가능해지면 자동으로 시작합니다.`,

@@ -104,7 +104,7 @@ export function sentences(known: Record<EventKind, Sentence>): (kind: string) =>
 /** Sentences by the codes of hosts' messages. */
 export type MessageWords = Readonly<Record<string, ((params: Params) => string) | undefined>>;
 
-/** What a message may name. */
+/** What a message or a refusal may name. */
 type Params = Readonly<Record<ParamName, string>>;
 type ParamName =
   | "cluster"
@@ -114,14 +114,22 @@ type ParamName =
   | "device"
   | "directory"
   | "disk"
+  | "field"
   | "free_mib"
   | "heartbeat_ms"
   | "here"
+  | "holder"
   | "host"
   | "key"
   | "known"
   | "leader"
+  | "limit"
+  | "mac"
+  | "name"
+  | "noun"
   | "outlook"
+  | "path"
+  | "place"
   | "port"
   | "round_trip_ms"
   | "seq"

@@ -14,6 +14,8 @@ use crate::state::{State, TokenPurpose};
 pub enum Role {
     /// root on a host, or the bearer of a token that may do the same.
     Administrator,
+    /// The bearer of a token that runs VMs which others define.
+    Operator,
     /// The bearer of a token that may only look.
     Viewer,
     Host(HostId),
@@ -28,7 +30,9 @@ pub enum Role {
 pub enum Right {
     /// Read everything that holds no secret.
     Look,
-    /// Change things, and use consoles.
+    /// Start, stop and move VMs, and use their consoles and screens.
+    Operate,
+    /// Change everything.
     Administer,
 }
 
@@ -36,6 +40,7 @@ impl From<TokenPurpose> for Role {
     fn from(purpose: TokenPurpose) -> Role {
         match purpose {
             TokenPurpose::Admin => Role::Administrator,
+            TokenPurpose::Operator => Role::Operator,
             TokenPurpose::Viewer => Role::Viewer,
             TokenPurpose::Join => Role::Stranger,
         }
@@ -46,6 +51,7 @@ impl Role {
     pub fn has(self, right: Right) -> bool {
         match right {
             Right::Look => self != Role::Stranger,
+            Right::Operate => matches!(self, Role::Operator | Role::Administrator),
             Right::Administer => self == Role::Administrator,
         }
     }
@@ -92,13 +98,14 @@ impl Role {
             | Command::SiteRecover { .. }
             | Command::HostUpgrade { .. }
             | Command::SpmGrant { .. } => self == Role::Duty,
-            Command::VmMigrate { .. }
-            | Command::HostPower { .. }
-            | Command::Considered { placing: Placing::Migrate { .. }, .. } => {
-                matches!(self, Role::Duty | Role::Administrator)
+            Command::VmMigrate { .. } | Command::Considered { placing: Placing::Migrate { .. }, .. } => {
+                self == Role::Duty || self.has(Right::Operate)
             }
+            Command::HostPower { .. } => matches!(self, Role::Duty | Role::Administrator),
             Command::HostJoin { .. } => self == Role::Stranger,
-            Command::SignIn { .. } | Command::SignOut => matches!(self, Role::Viewer | Role::Administrator),
+            Command::SignIn { .. } | Command::SignOut => {
+                matches!(self, Role::Viewer | Role::Operator | Role::Administrator)
+            }
             Command::SiteInit { .. }
             | Command::TokenCreate { .. }
             | Command::TokenRevoke { .. }
@@ -128,15 +135,15 @@ impl Role {
             | Command::VmDefine { .. }
             | Command::VmChange { .. }
             | Command::VmDelete { .. }
-            | Command::VmStart { .. }
+            | Command::VmMemory { .. }
+            | Command::ClusterMigrationPolicy { .. } => self == Role::Administrator,
+            Command::VmStart { .. }
             | Command::Considered { placing: Placing::Start { .. }, .. }
             | Command::VmStop { .. }
             | Command::VmReset { .. }
             | Command::VmPause { .. }
-            | Command::VmMemory { .. }
             | Command::VmSuspend { .. }
-            | Command::ClusterMigrationPolicy { .. }
-            | Command::VmCancelMigration { .. } => self == Role::Administrator,
+            | Command::VmCancelMigration { .. } => self.has(Right::Operate),
         }
     }
 }
@@ -169,6 +176,7 @@ pub(super) fn check(context: &Context<'_>) -> Result<(), Rejection> {
     match role(context)? {
         role if role.may(command, context.state) => Ok(()),
         Role::Viewer => Err(forbidden(actor, "the token may only look")),
+        Role::Operator => Err(forbidden(actor, "the token may start, stop and move VMs, and no more")),
         _ => Err(forbidden(actor, "it is not among this actor's rights")),
     }
 }

@@ -24,7 +24,8 @@ use crate::state::{
 /// - 7: what machines hosts are; who leads; webhooks.
 /// - 8: where the bearers of tokens ask from; machines with firmware.
 /// - 9: browsers that sign in.
-pub const FEATURE_LEVEL: u32 = 9;
+/// - 10: operators.
+pub const FEATURE_LEVEL: u32 = 10;
 /// Tokens that are remembered at once; old ones that cannot be used any more make room.
 const TOKENS_MAX: usize = 1000;
 const TTL_MAX_MS: u64 = 10 * 365 * 24 * 60 * 60 * 1000;

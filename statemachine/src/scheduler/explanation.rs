@@ -69,11 +69,14 @@ impl Explanation {
         if self.considered == 0 {
             return "its cluster has no host".to_owned();
         }
-        let mut parts = Vec::new();
-        for count in &self.filtered {
-            parts.push(format!("{} excluded {} ({})", count.filter, count.hosts, count.reasons.join("; ")));
+        let mut reasons: Vec<String> = self.filtered.iter().flat_map(|count| &count.reasons).cloned().collect();
+        let hosts: usize = self.filtered.iter().map(|count| count.hosts as usize).sum();
+        match hosts.saturating_sub(reasons.len()) {
+            0 => {}
+            1 => reasons.push("and 1 host more".to_owned()),
+            more => reasons.push(format!("and {more} hosts more")),
         }
-        format!("of {} hosts, {}", self.considered, parts.join(", "))
+        reasons.join("; ")
     }
 }
 
@@ -94,5 +97,21 @@ impl FilterTally {
     pub fn into_counts(self) -> Vec<FilterCount> {
         let count = |(filter, (hosts, reasons))| FilterCount { filter, hosts, reasons };
         self.counts.into_iter().map(count).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_summary_names_hosts_and_counts_the_rest() {
+        let mut tally = FilterTally::default();
+        tally.count(FilterName::HostStatus, "n1", "in maintenance".to_owned());
+        (2..9).for_each(|host| tally.count(FilterName::Memory, &format!("n{host}"), "too small".to_owned()));
+        let explanation = Explanation { considered: 8, filtered: tally.into_counts(), ..Explanation::nowhere(Seq(1)) };
+        let expected =
+            "n1: in maintenance; n2: too small; n3: too small; n4: too small; n5: too small; and 3 hosts more";
+        assert_eq!(explanation.summary(), expected);
     }
 }

@@ -200,6 +200,17 @@ pub enum TokenPurpose {
     Admin,
     /// Bearer of the API who may only look.
     Viewer,
+    /// Bearer of the API who starts, stops and moves VMs, and uses their consoles and screens. Level 10.
+    Operator,
+}
+
+impl TokenPurpose {
+    pub(crate) fn feature_level(self) -> u32 {
+        match self {
+            TokenPurpose::Join | TokenPurpose::Admin | TokenPurpose::Viewer => 1,
+            TokenPurpose::Operator => 10,
+        }
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

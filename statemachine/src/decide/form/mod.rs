@@ -77,6 +77,6 @@ fn path(field: &str, path: &str) -> Result<(), Rejection> {
     let climbs = path.split('/').any(|part| part == ".." || part == ".");
     match path.starts_with('/') && !climbs && !path.ends_with('/') {
         true => Ok(()),
-        false => Err(invalid(field, format!("{path:?} is not an absolute path without `.` and `..`"))),
+        false => Err(invalid(field, format!("{path:?} is not an absolute path without . and .. in it"))),
     }
 }

@@ -30,6 +30,8 @@ pub(in crate::decide) fn vm_spec(
     if let Some(known) = known {
         follow_disk(known, &mut spec);
     }
+    // First, because what follows from a wrong one is wrong too.
+    disks(&spec.disks)?;
     variables(&mut spec)?;
     first_boot(context, name, &mut spec, known)?;
     check(&spec)?;
@@ -92,7 +94,6 @@ fn check(spec: &VmSpec) -> Result<(), Rejection> {
     memory(spec)?;
     system(spec)?;
     kernel(spec)?;
-    disks(&spec.disks)?;
     cdroms(spec)?;
     nics(&spec.nics)?;
     slots(spec)?;

@@ -19,6 +19,8 @@ pub enum Purpose {
     Join,
     /// API: every right of an administrator
     Admin,
+    /// API: start, stop and move VMs, use their consoles and screens
+    Operator,
     /// API: look only
     Viewer,
 }
@@ -28,6 +30,7 @@ impl From<Purpose> for TokenPurpose {
         match purpose {
             Purpose::Join => TokenPurpose::Join,
             Purpose::Admin => TokenPurpose::Admin,
+            Purpose::Operator => TokenPurpose::Operator,
             Purpose::Viewer => TokenPurpose::Viewer,
         }
     }

@@ -19,6 +19,7 @@ mod store;
 mod support;
 mod token;
 mod top;
+mod tunnel;
 mod vm;
 mod web;
 mod webhook;

@@ -28,7 +28,9 @@ pub async fn run(context: &Context, command: TokenCommand) -> Result<(), Failure
             let created = context.client.token_create(&TokenCreate { purpose, ttl_ms, note }).await?;
             let use_it = match purpose {
                 TokenPurpose::Join => "admits one host: `quorate join TOKEN` there",
-                TokenPurpose::Admin | TokenPurpose::Viewer => "keep it in a file for --token-file",
+                TokenPurpose::Admin | TokenPurpose::Operator | TokenPurpose::Viewer => {
+                    "keep it in a file for --token-file"
+                }
             };
             let advice = format!("token {} is valid for {}; {use_it}", created.id, humane(ttl));
             output::advise(context.format, &advice);

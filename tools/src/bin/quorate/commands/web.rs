@@ -2,7 +2,7 @@
 //! this machine's own: what its page asks is passed on as every other request of this program is, with the user's token and over TLS.
 //!
 //! A browser lets any page ask things of such a port, so the token goes along only for the portal's own page, which `Sec-Fetch-Site` and `Host` tell.
-//! What the answer may do in the browser, and whether a body is JSON, is the host's to say.
+//! What the answer may do in the browser, and whether a body is JSON, is the host's to say. Consoles and screens are WebSockets, which are passed on too.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -12,26 +12,32 @@ use std::time::Duration;
 use axum::Router;
 use axum::body::Body;
 use axum::extract::{ConnectInfo, Request, State};
-use axum::http::{HeaderMap, HeaderName, Method, StatusCode, header};
+use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
 use hostd_api::problem::Code;
 use hostd_api::{MAX_BODY_BYTES, PROBLEM_MEDIA_TYPE, Problem};
+use hyper::upgrade::OnUpgrade;
 use serde::Serialize;
 use tokio::net::TcpListener;
 use tools::client::Options;
 use tools::client::forward::{Answered, Forwarded, Forwarder};
 
-use super::{Context, loopback};
+use super::{Context, loopback, tunnel};
 use crate::exit::Failure;
 use crate::output::{self, Show};
 
 /// Where the portal is when nobody says otherwise: a bookmark stays good.
 const PORT: u16 = 7480;
-/// Streams of hosts say something every 5 s.
+/// Streams and WebSockets of hosts say something every 5 s.
 const SILENT_FOR: Duration = Duration::from_secs(12);
 const EVENT_STREAM: &str = "text/event-stream";
+/// Of a request that opens a WebSocket, and of the answer that does.
+const WEBSOCKET: [(HeaderName, HeaderValue); 2] = [
+    (header::CONNECTION, HeaderValue::from_static("upgrade")),
+    (header::UPGRADE, HeaderValue::from_static("websocket")),
+];
 
 /// Of one connection (RFC 9110, 7.6.1), or of this one alone.
 const NOT_PASSED_ON: [HeaderName; 12] = [
@@ -102,11 +108,12 @@ struct Gate {
 async fn answer(
     State(gate): State<Arc<Gate>>,
     ConnectInfo(from): ConnectInfo<SocketAddr>,
-    request: Request,
+    mut request: Request,
 ) -> Response {
     if !loopback::is_own(from, gate.port) {
         return refusal(&Problem::new(Code::Forbidden, "this portal is another user's; run `quorate web` yourself"));
     }
+    let browser = hyper::upgrade::on(&mut request);
     let (parts, body) = request.into_parts();
     let with_token = match rights(gate.port, &parts.method, &parts.headers) {
         Ok(with_token) => with_token,
@@ -115,15 +122,22 @@ async fn answer(
     let Ok(body) = axum::body::to_bytes(body, MAX_BODY_BYTES).await else {
         return refusal(&Problem::new(Code::BodyTooLarge, format!("the body has more than {MAX_BODY_BYTES} bytes")));
     };
+    let mut headers = passed_on(&parts.headers);
+    if is_websocket(&parts.headers) {
+        headers.extend(WEBSOCKET);
+    }
     let request = Forwarded {
         path: parts.uri.path().to_owned(),
         query: parts.uri.query().map(str::to_owned),
-        headers: passed_on(&parts.headers),
+        headers,
         method: parts.method,
         body,
         with_token,
     };
     match gate.forwarder.send(&request).await {
+        Ok(answered) if answered.response.status() == StatusCode::SWITCHING_PROTOCOLS => {
+            joined(gate, browser, answered).await
+        }
         Ok(answered) => passed_back(gate, answered),
         Err(error) => refusal(&Problem::new(Code::HostUnreachable, error.to_string())),
     }
@@ -139,11 +153,24 @@ fn rights(port: u16, method: &Method, headers: &HeaderMap) -> Result<bool, Box<P
         let problem = Problem::new(Code::CrossSite, "this is not the portal's address");
         return Err(problem.action(format!("open http://{}/", own[0])).into());
     }
-    match text("sec-fetch-site") == Some("same-origin") {
+    let (site, is_websocket) = (text("sec-fetch-site"), is_websocket(headers));
+    let is_own_page = match is_websocket {
+        false => site == Some("same-origin"),
+        // Not every browser says for whom it opens a WebSocket, but all say from where.
+        true => {
+            let here = text("host").map(|host| format!("http://{host}"));
+            site.is_none_or(|site| site == "same-origin") && text("origin") == here.as_deref()
+        }
+    };
+    match is_own_page {
         true => Ok(true),
-        false if method == Method::GET => Ok(false),
+        false if method == Method::GET && !is_websocket => Ok(false),
         false => Err(Problem::new(Code::CrossSite, "only the portal's own page may ask this").into()),
     }
+}
+
+fn is_websocket(headers: &HeaderMap) -> bool {
+    headers.get(header::UPGRADE).is_some_and(|upgrade| upgrade.as_bytes().eq_ignore_ascii_case(b"websocket"))
 }
 
 fn passed_on(headers: &HeaderMap) -> HeaderMap {
@@ -161,6 +188,18 @@ fn passed_back(gate: Arc<Gate>, Answered { response, by }: Answered) -> Response
         false => Body::from_stream(chunks),
     };
     (status, headers, body).into_response()
+}
+
+async fn joined(gate: Arc<Gate>, browser: OnUpgrade, Answered { response, by }: Answered) -> Response {
+    let mut headers = passed_on(response.headers());
+    headers.extend(WEBSOCKET);
+    match response.upgrade().await {
+        Ok(host) => {
+            tokio::spawn(async move { tunnel::carry(browser, host, SILENT_FOR, || gate.forwarder.lost(by)).await });
+            (StatusCode::SWITCHING_PROTOCOLS, headers).into_response()
+        }
+        Err(error) => refusal(&Problem::new(Code::HostUnreachable, error.to_string())),
+    }
 }
 
 /// Ends with the first long silence: whoever listens connects anew, to a host that is there.

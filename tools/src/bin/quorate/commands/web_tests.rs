@@ -28,6 +28,25 @@ fn the_users_token_goes_along_for_the_portals_own_page_alone() {
 }
 
 #[test]
+fn a_websocket_has_the_token_where_its_page_came_from_here() {
+    let ask = |host, origin, site: Option<&'static str>| {
+        let told = site.map(|site| ("sec-fetch-site", site));
+        let sent = [("host", host), ("origin", origin), ("upgrade", "WebSocket")].into_iter().chain(told);
+        rights(PORT, &Method::GET, &headers(&sent.collect::<Vec<_>>())).map_err(|problem| problem.status)
+    };
+    let own = "127.0.0.1:7480";
+    assert_eq!(ask(own, "http://127.0.0.1:7480", None), Ok(true), "a browser that does not say for whom");
+    assert_eq!(ask("localhost:7480", "http://localhost:7480", Some("same-origin")), Ok(true));
+    for other in
+        ["http://127.0.0.1:7481", "http://localhost:7480", "https://127.0.0.1:7480", "http://evil.example", "null", ""]
+    {
+        assert_eq!(ask(own, other, None), Err(403), "{other}");
+    }
+    assert_eq!(ask(own, "http://127.0.0.1:7480", Some("same-site")), Err(403));
+    assert_eq!(ask("evil.example:7480", "http://evil.example:7480", None), Err(403));
+}
+
+#[test]
 fn a_browser_gives_hosts_no_credentials_and_gets_none() {
     let sent = headers(&[
         ("host", "localhost:7480"),

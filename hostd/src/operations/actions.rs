@@ -1,0 +1,105 @@
+//! What somebody could do with a VM or a host now: each command is decided on this host's state, and proposed to nobody.
+
+use hostd_api::Problem;
+use hostd_api::action::{HostActions, Possibility, VmActions};
+use statemachine::command::{Actor, Command, Request};
+use statemachine::fold::Decision;
+use statemachine::state::StopMode;
+use statemachine::{Fold, HostId, VmId};
+
+/// Somebody who wonders, at a moment.
+pub struct Possibilities<'a> {
+    pub fold: &'a Fold,
+    pub actor: Actor,
+    pub origin: HostId,
+    pub now_ms: u64,
+}
+
+impl Possibilities<'_> {
+    pub fn of_vm(&self, vm: VmId) -> VmActions {
+        VmActions {
+            start: self.of(Command::VmStart { vm, host: None }),
+            shut_down: self.of(Command::VmStop { vm, mode: StopMode::Shutdown }),
+            power_off: self.of(Command::VmStop { vm, mode: StopMode::PowerOff }),
+            reset: self.of(Command::VmReset { vm }),
+            pause: self.of(Command::VmPause { vm, paused: true }),
+            resume: self.of(Command::VmPause { vm, paused: false }),
+            suspend: self.of(Command::VmSuspend { vm }),
+            migrate: self.of(Command::VmMigrate { vm, host: None }),
+            cancel_migration: self.of(Command::VmCancelMigration { vm }),
+            delete: self.of(Command::VmDelete { vm }),
+        }
+    }
+
+    pub fn of_host(&self, host: HostId) -> HostActions {
+        HostActions {
+            maintenance: self.of(Command::HostMaintenance { host }),
+            activate: self.of(Command::HostActivate { host }),
+            call_back: self.of(Command::HostCallBack { host }),
+            confirm_off: self.of(Command::HostConfirmOff { host }),
+            remove: self.of(Command::HostRemove { host }),
+        }
+    }
+
+    fn of(&self, command: Command) -> Possibility {
+        let request = Request { actor: self.actor.clone(), origin: self.origin, idempotency: None, command };
+        match self.fold.decide(&request, self.now_ms) {
+            Decision::Batch { .. } => Possibility::Possible,
+            Decision::Settled(_) => Possibility::Pointless,
+            Decision::Rejected(rejection) => Possibility::Refused(Box::new(Problem::from(&rejection))),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::test_site::{Site, spec};
+    use statemachine::state::{GuestStatus, ReleaseClass};
+
+    fn possibilities(fold: &Fold, origin: HostId) -> Possibilities<'_> {
+        Possibilities { fold, actor: Actor::Root(origin), origin, now_ms: fold.stamp.at_ms }
+    }
+
+    fn why(possibility: &Possibility) -> &str {
+        match possibility {
+            Possibility::Refused(problem) => &problem.detail,
+            other => panic!("not refused: {other:?}"),
+        }
+    }
+
+    #[test]
+    fn what_can_be_done_with_a_vm_follows_what_it_does() {
+        let site = Site::with_hosts(2);
+        let vm = site.define("web", spec(ReleaseClass::Operator));
+        let fold = site.now();
+        let down = possibilities(&fold, site.hosts[0]).of_vm(vm);
+        assert_eq!((&down.start, &down.delete), (&Possibility::Possible, &Possibility::Possible));
+        assert_eq!(down.shut_down, Possibility::Pointless);
+        assert!(why(&down.pause).contains("only a running VM"), "{}", why(&down.pause));
+
+        site.start(vm, site.hosts[0]);
+        site.status(vm, site.hosts[0], GuestStatus::Up);
+        let fold = site.now();
+        let up = possibilities(&fold, site.hosts[0]).of_vm(vm);
+        assert_eq!(up.start, Possibility::Pointless);
+        for possibility in [&up.shut_down, &up.power_off, &up.reset, &up.pause, &up.suspend, &up.migrate] {
+            assert_eq!(possibility, &Possibility::Possible);
+        }
+        assert!(why(&up.delete).contains("stop it first"));
+    }
+
+    #[test]
+    fn a_host_that_works_can_be_emptied_and_not_removed() {
+        let site = Site::with_hosts(2);
+        let host = site.hosts[1];
+        let fold = site.now();
+        let actions = possibilities(&fold, host).of_host(host);
+        assert_eq!((actions.maintenance, actions.activate), (Possibility::Possible, Possibility::Pointless));
+        assert!(why(&actions.remove).contains("maintenance") && !why(&actions.confirm_off).is_empty());
+        site.root(Command::HostMaintenance { host });
+        let fold = site.now();
+        let actions = possibilities(&fold, host).of_host(host);
+        assert_eq!((actions.maintenance, actions.activate), (Possibility::Pointless, Possibility::Possible));
+    }
+}

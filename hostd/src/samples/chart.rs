@@ -1,0 +1,149 @@
+//! Samples as a line to draw: the means of equal steps. Pure.
+
+use hostd_api::chart::{Chart, ChartPoint};
+use hostd_api::sample::{SAMPLE_EVERY_MS, Sample};
+use hostd_api::usage::{Span, VmUsage};
+use statemachine::VmId;
+
+/// A picture is no wider.
+const POINTS: u64 = 240;
+
+/// Of one guest, or of the host. `samples`: oldest first.
+pub fn draw(samples: impl IntoIterator<Item = Sample>, vm: Option<VmId>, minutes: u32) -> Chart {
+    let step_ms = (u64::from(minutes) * 60_000 / POINTS).max(SAMPLE_EVERY_MS);
+    let (mut points, mut mean) = (Vec::new(), Mean::default());
+    let mut before: Option<Sample> = None;
+    for sample in samples {
+        if let Some(span) = before.as_ref().and_then(|before| Span::between(before, &sample))
+            && let Some(point) = point(&span, vm)
+        {
+            let at = u64::try_from(sample.at.as_millisecond()).unwrap_or_default();
+            if mean.step != at / step_ms {
+                points.extend(mean.take());
+                mean.step = at / step_ms;
+            }
+            mean.add(ChartPoint { at, ..point }, span.ms as f64);
+        }
+        before = Some(sample);
+    }
+    points.extend(mean.take());
+    Chart { step_ms, points }
+}
+
+fn point(span: &Span<'_>, vm: Option<VmId>) -> Option<ChartPoint> {
+    let Some(vm) = vm else {
+        let (host, zero) = (span.host(), ChartPoint::default());
+        let cpu_percent = host.cpu_user_percent + host.cpu_system_percent;
+        let own = ChartPoint { cpu_percent, memory_percent: Some(host.memory_percent), ..zero };
+        return Some(span.vms().fold(own, |sum, (_, usage)| with_devices(sum, &usage)));
+    };
+    let (_, usage) = span.vms().find(|(id, _)| *id == vm)?;
+    let own =
+        ChartPoint { cpu_percent: usage.cpu_percent, memory_percent: usage.memory_percent, ..ChartPoint::default() };
+    Some(with_devices(own, &usage))
+}
+
+fn with_devices(mut sum: ChartPoint, usage: &VmUsage) -> ChartPoint {
+    for disk in usage.disks.values() {
+        sum.read_bytes_per_s += disk.read_bytes_per_s;
+        sum.written_bytes_per_s += disk.written_bytes_per_s;
+    }
+    for nic in usage.nics.values() {
+        sum.received_bytes_per_s += nic.received_bytes_per_s;
+        sum.sent_bytes_per_s += nic.sent_bytes_per_s;
+    }
+    sum
+}
+
+/// Weighed by time.
+#[derive(Default)]
+struct Mean {
+    step: u64,
+    sum: ChartPoint,
+    ms: f64,
+    /// In which the guest said what it has in memory.
+    memory_ms: f64,
+}
+
+impl Mean {
+    fn add(&mut self, point: ChartPoint, ms: f64) {
+        let sum = &mut self.sum;
+        sum.at = point.at;
+        for (sum, value) in [
+            (&mut sum.cpu_percent, point.cpu_percent),
+            (&mut sum.read_bytes_per_s, point.read_bytes_per_s),
+            (&mut sum.written_bytes_per_s, point.written_bytes_per_s),
+            (&mut sum.received_bytes_per_s, point.received_bytes_per_s),
+            (&mut sum.sent_bytes_per_s, point.sent_bytes_per_s),
+        ] {
+            *sum += value * ms;
+        }
+        self.ms += ms;
+        if let Some(percent) = point.memory_percent {
+            *sum.memory_percent.get_or_insert(0.0) += percent * ms;
+            self.memory_ms += ms;
+        }
+    }
+
+    fn take(&mut self) -> Option<ChartPoint> {
+        let Mean { sum, ms, memory_ms, .. } = std::mem::take(self);
+        (ms > 0.0).then(|| ChartPoint {
+            at: sum.at,
+            cpu_percent: sum.cpu_percent / ms,
+            memory_percent: sum.memory_percent.map(|percent| percent / memory_ms),
+            read_bytes_per_s: sum.read_bytes_per_s / ms,
+            written_bytes_per_s: sum.written_bytes_per_s / ms,
+            received_bytes_per_s: sum.received_bytes_per_s / ms,
+            sent_bytes_per_s: sum.sent_bytes_per_s / ms,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use hostd_api::sample::{DiskSample, VcpuSample, VmSample};
+    use statemachine::Epoch;
+
+    use super::*;
+    use crate::samples::ring;
+
+    fn vm() -> VmId {
+        VmId(uuid::Uuid::from_u128(1))
+    }
+
+    /// Its guest has run for half of the time on its only vCPU, and read a MiB a second.
+    fn sample(at_ms: u64) -> Sample {
+        let disk = DiskSample { read_bytes: (at_ms / 1000) << 20, ..DiskSample::default() };
+        let guest = VmSample {
+            epoch: Epoch(1),
+            vcpus: vec![VcpuSample { run_ms: at_ms / 2, wait_ms: 0 }],
+            disks: BTreeMap::from([("root".to_owned(), disk)]),
+            ..VmSample::default()
+        };
+        Sample { uptime_ms: at_ms, vms: BTreeMap::from([(vm(), guest)]), ..ring::sample(at_ms) }
+    }
+
+    #[test]
+    fn a_line_has_the_means_of_its_steps_and_gaps_where_nothing_is_known() {
+        let hour = (0..240).map(|index| sample(index * 15_000));
+        let chart = draw(hour, Some(vm()), 60);
+        assert_eq!((chart.step_ms, chart.points.len()), (15_000, 239));
+        let day = (0..5760).filter(|index| !(1000..2000).contains(index)).map(|index| sample(index * 15_000));
+        let chart = draw(day, Some(vm()), 1440);
+        assert!(chart.step_ms == 360_000 && (195..=200).contains(&chart.points.len()), "{}", chart.points.len());
+        let near = |value: f64, expected: f64| (value - expected).abs() < 1e-6 * expected;
+        assert!(chart.points.iter().all(|it| near(it.cpu_percent, 50.0) && near(it.read_bytes_per_s, 1048576.0)));
+        assert!(chart.points.iter().all(|it| it.memory_percent.is_none()), "the guest did not say");
+    }
+
+    #[test]
+    fn a_hosts_line_has_the_disks_of_its_guests_and_another_guest_has_none() {
+        let samples = || (0..3).map(|index| sample(index * 15_000));
+        let host = draw(samples(), None, 60);
+        assert_eq!(host.points.len(), 2);
+        assert!(host.points[0].read_bytes_per_s > 1e6 && host.points[0].memory_percent.is_some());
+        assert_eq!(draw(samples(), Some(VmId(uuid::Uuid::from_u128(2))), 60).points, []);
+    }
+}

@@ -1,0 +1,15 @@
+// Elements of these pages, which are too few for a framework.
+
+export function make<K extends keyof HTMLElementTagNameMap>(
+  tag: K,
+  properties: Partial<HTMLElementTagNameMap[K]> = {},
+  ...children: (Node | string)[]
+): HTMLElementTagNameMap[K] {
+  const element = Object.assign(document.createElement(tag), properties);
+  element.append(...children);
+  return element;
+}
+
+export function button(label: string, onclick: () => void): HTMLButtonElement {
+  return make("button", { type: "button", onclick }, label);
+}

@@ -1,0 +1,63 @@
+// The site as it was: a moment to choose, and the word above each page of it.
+
+import { Button } from "@patternfly/react-core/dist/esm/components/Button";
+import ClockIcon from "@patternfly/react-icons/dist/esm/icons/history-icon";
+import { useState } from "react";
+import { useFormat } from "../format.ts";
+import { pageAt } from "../moment.ts";
+import { Dialog } from "../parts/dialog.tsx";
+import { useSignal } from "../signal.ts";
+import { link, site } from "../stream.ts";
+import { useWords } from "../words/index.ts";
+
+const HOUR_MS = 3_600_000;
+/** As the browser's field for a time has it: of this machine's zone, without naming it. */
+const local = (ms: number) => new Date(ms - new Date(ms).getTimezoneOffset() * 60_000).toISOString().slice(0, 16);
+
+export function Clock() {
+  const words = useWords();
+  const [isOpen, setOpen] = useState(false);
+  return (
+    <>
+      <Button variant="plain" icon={<ClockIcon />} aria-label={words.past.look} title={words.past.look} onClick={() => setOpen(true)} />
+      {isOpen && <Choose close={() => setOpen(false)} />}
+    </>
+  );
+}
+
+function Choose({ close }: { close: () => void }) {
+  const words = useWords();
+  const [time, setTime] = useState(() => local(Date.now() - HOUR_MS));
+  const [latest] = useState(() => local(Date.now()));
+  const at = Date.parse(time);
+  const go = () => {
+    location.assign(pageAt(new Date(at).toISOString()));
+    return Promise.resolve();
+  };
+  return (
+    <Dialog title={words.past.look} does={words.past.show} isReady={!Number.isNaN(at)} submit={go} close={close}>
+      <label className="moment">
+        {words.past.when}
+        <input type="datetime-local" value={time} max={latest} onChange={(event) => setTime(event.target.value)} autoFocus />
+      </label>
+      <p className="aside">{words.past.means}</p>
+    </Dialog>
+  );
+}
+
+/** Old data never looks new. */
+export function Past() {
+  const words = useWords();
+  const format = useFormat();
+  const heard = useSignal(link, (it) => it.heard);
+  const seq = useSignal(site, (it) => it.seq);
+  return (
+    <p className="banner past">
+      <ClockIcon />
+      <span>
+        <strong>{words.past.was(format.exact(heard))}</strong> {words.past.nothingCanBeDone(seq)}{" "}
+        <a href={pageAt(null)}>{words.past.now}</a>
+      </span>
+    </p>
+  );
+}

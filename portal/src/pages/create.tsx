@@ -1,0 +1,135 @@
+// A new VM: one form, checked by the cluster's own rules while it is filled in.
+
+import { Button } from "@patternfly/react-core/dist/esm/components/Button";
+import { type SubmitEvent, useState } from "react";
+import { useLocation } from "wouter";
+import { item, write } from "../api.ts";
+import { vmWish } from "../doing/actions.ts";
+import { act, done } from "../doing/deeds.ts";
+import { createWish, type Draft, EMPTY, FIELDS, like } from "../doing/draft.ts";
+import { fieldOf, useOutlook } from "../doing/outlook.tsx";
+import { Choice, Field } from "../parts/field.tsx";
+import { Page } from "../parts/page.tsx";
+import { Refused } from "../parts/refused.tsx";
+import { byName } from "../search.ts";
+import { useSignal } from "../signal.ts";
+import { site } from "../stream.ts";
+import type { VmView } from "../views.ts";
+import { useWords } from "../words/index.ts";
+
+/** More are too many to choose from. */
+const MODELS_MAX = 200;
+
+export function CreatePage() {
+  const words = useWords();
+  const [, go] = useLocation();
+  const [draft, setDraft] = useState<Draft>(EMPTY);
+  const [model, setModel] = useState("");
+  const [refusal, setRefusal] = useState<Error | null>(null);
+  const [isBusy, setBusy] = useState(false);
+  const vms = useSignal(site, (it) => it.vms);
+  const wish = createWish(draft);
+  // A disk is asked for last, so its absence is no error while others are still empty.
+  const { error: foreseen } = useOutlook(draft.disk || draft.iso ? wish : null);
+  const error = refusal ?? foreseen;
+  const field = FIELDS[fieldOf(error) ?? ""];
+  const typed = (name: keyof Draft) => ({
+    value: draft[name],
+    change: (value: string) => change({ [name]: value }),
+    error: field === name ? error : null,
+  });
+  const change = (news: Partial<Draft>) => {
+    setDraft((before) => ({ ...before, ...news }));
+    setRefusal(null);
+  };
+  const copy = (id: string) => {
+    setModel(id);
+    if (id) item<VmView>(`/v1/vms/${id}`).then((view) => setDraft((before) => like(before, view)), setRefusal);
+  };
+  const create = async () => {
+    if (!wish) return;
+    const { id } = await write(wish);
+    done.set(words.doing.did(words.doing.create, draft.name));
+    go(`/vms/${encodeURIComponent(draft.name.trim())}`);
+    if (id !== null && draft.runs === "now") await act(`vm/${id}`, words.doing.did(words.doing.vm.start, draft.name), vmWish(id, "start"));
+  };
+  const send = (event: SubmitEvent) => {
+    event.preventDefault();
+    if (isBusy || !wish) return;
+    setBusy(true);
+    create()
+      .catch((error: unknown) => setRefusal(error as Error))
+      .finally(() => setBusy(false));
+  };
+  const texts = words.doing.form;
+  const models = [...vms.values()].sort((a, b) => byName(a.name, b.name)).slice(0, MODELS_MAX);
+  return (
+    <Page title={words.doing.newVm}>
+      <form className="panel create" onSubmit={send} noValidate>
+        <Field label={words.columns.name} {...typed("name")} isRequired autoFocus />
+        {models.length > 0 && (
+          <Choice
+            label={texts.like}
+            value={model}
+            change={copy}
+            of={[["", texts.likeNone], ...models.map(({ id, name }) => [id, name] as const)]}
+          />
+        )}
+        <Field label={texts.disk} {...typed("disk")} means={texts.diskMeans} placeholder="/var/lib/quorate/images/web1.qcow2" />
+        <div className="side-by-side">
+          <Field label={words.columns.memory} type="number" unit="GiB" {...typed("memoryGib")} />
+          <Field label={words.columns.vcpus} type="number" {...typed("vcpus")} />
+          <Field label={texts.bridge} {...typed("bridge")} placeholder="br0" />
+        </div>
+        <Choice
+          label={texts.runs}
+          value={draft.runs}
+          change={(runs) => change({ runs })}
+          of={[
+            ["now", texts.runsNow],
+            ["always", texts.runsAlways],
+            ["later", texts.runsLater],
+          ]}
+        />
+        <details>
+          <summary>{texts.login}</summary>
+          <Field label={texts.user} {...typed("user")} means={texts.userMeans} />
+          <Field label={texts.sshKey} {...typed("sshKey")} placeholder="ssh-ed25519 AAAA… anna@desk" />
+        </details>
+        <details>
+          <summary>{texts.install}</summary>
+          <Field label={texts.iso} {...typed("iso")} means={texts.isoMeans} />
+          <div className="side-by-side">
+            <Choice
+              label={words.boots}
+              value={draft.firmware}
+              change={(firmware) => change({ firmware })}
+              of={[
+                ["q-uefi-1", "UEFI"],
+                ["q-bios-1", "BIOS"],
+              ]}
+            />
+            <Choice
+              label={words.system}
+              value={draft.os}
+              change={(os) => change({ os })}
+              of={[
+                ["other", texts.osOther],
+                ["windows", "Windows"],
+              ]}
+            />
+          </div>
+        </details>
+        {error && field === undefined && <Refused error={error} />}
+        <p className="buttons">
+          <Button type="submit" isLoading={isBusy} isAriaDisabled={isBusy || !wish}>
+            {draft.runs === "later" ? words.doing.create : texts.createAndStart}
+          </Button>
+          <Button variant="link" onClick={() => go("/vms")}>
+            {words.doing.cancel}
+          </Button>
+        </p>
+      </form>
+    </Page>
+  );
+}

@@ -1,0 +1,49 @@
+// Points as the path of an SVG picture.
+
+/** `GET /v1/vms/{vm}/usage`, and that of hosts. */
+export interface Chart {
+  step_ms: number;
+  points: readonly ChartPoint[];
+}
+
+export interface ChartPoint {
+  at: number;
+  cpu_percent: number;
+  memory_percent?: number;
+  read_bytes_per_s: number;
+  written_bytes_per_s: number;
+  received_bytes_per_s: number;
+  sent_bytes_per_s: number;
+}
+
+interface Frame {
+  from: number;
+  end: number;
+  /** The value at the upper edge. */
+  top: number;
+  width: number;
+  height: number;
+}
+
+/** Where nothing is known the line has a gap. */
+export function lineOf({ points, step_ms }: Chart, of: (point: ChartPoint) => number | undefined, frame: Frame): string {
+  const { from, end, top, width, height } = frame;
+  let [path, last] = ["", -Infinity];
+  for (const point of points) {
+    const value = of(point);
+    if (value === undefined || point.at < from) continue;
+    const x = ((point.at - from) / Math.max(1, end - from)) * width;
+    // Half a pixel, so that a line at the edge is whole.
+    const y = height - 0.5 - (Math.min(value, top) / top) * (height - 1);
+    path += `${point.at - last > 1.5 * step_ms ? "M" : "L"}${x.toFixed(1)} ${y.toFixed(1)}`;
+    last = point.at;
+  }
+  return path;
+}
+
+export function nearest(points: readonly ChartPoint[], at: number): ChartPoint | undefined {
+  return points.reduce<ChartPoint | undefined>(
+    (best, point) => (best && Math.abs(best.at - at) <= Math.abs(point.at - at) ? best : point),
+    undefined,
+  );
+}

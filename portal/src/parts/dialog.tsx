@@ -1,0 +1,62 @@
+// A question before something is done, or a form: what it does is named by its button, and a refusal stands where it was asked.
+
+import { Button } from "@patternfly/react-core/dist/esm/components/Button";
+import { Modal, ModalBody, ModalFooter, ModalHeader, ModalVariant } from "@patternfly/react-core/dist/esm/components/Modal";
+import { type SubmitEvent, type ReactNode, useId, useState } from "react";
+import { useWords } from "../words/index.ts";
+import { Command } from "./command.tsx";
+import { Refused } from "./refused.tsx";
+
+interface Props {
+  title: string;
+  /** What the button does. */
+  does: string;
+  isLossy?: boolean;
+  isReady?: boolean;
+  /** The command line that does the same. */
+  command?: string;
+  /** Throws what was refused. */
+  submit: () => Promise<unknown>;
+  close: () => void;
+  children?: ReactNode;
+}
+
+export function Dialog({ title, does, isLossy = false, isReady = true, command, submit, close, children }: Props) {
+  const words = useWords();
+  const id = useId();
+  const [error, setError] = useState<Error | null>(null);
+  const [isBusy, setBusy] = useState(false);
+  const send = (event: SubmitEvent) => {
+    event.preventDefault();
+    if (isBusy || !isReady) return;
+    setBusy(true);
+    submit().then(close, (error: unknown) => {
+      setError(error as Error);
+      setBusy(false);
+    });
+  };
+  return (
+    <Modal isOpen onClose={close} variant={ModalVariant.small} aria-labelledby={`${id}-title`} className="dialog">
+      <ModalHeader title={title} labelId={`${id}-title`} />
+      <ModalBody tabIndex={0} aria-label={title}>
+        <form id={id} onSubmit={send} noValidate>
+          {children}
+        </form>
+        {command !== undefined && (
+          <p className="same">
+            <Command line={command} />
+          </p>
+        )}
+        {error && <Refused error={error} />}
+      </ModalBody>
+      <ModalFooter>
+        <Button type="submit" form={id} variant={isLossy ? "danger" : "primary"} isLoading={isBusy} isAriaDisabled={isBusy || !isReady}>
+          {does}
+        </Button>
+        <Button variant="link" onClick={close}>
+          {words.doing.cancel}
+        </Button>
+      </ModalFooter>
+    </Modal>
+  );
+}

@@ -1,0 +1,95 @@
+// A line of a form: its label, what is typed, and what is wrong with it, or what it means.
+
+import { FormGroup, FormHelperText } from "@patternfly/react-core/dist/esm/components/Form";
+import { FormSelect, FormSelectOption } from "@patternfly/react-core/dist/esm/components/FormSelect";
+import { HelperText, HelperTextItem } from "@patternfly/react-core/dist/esm/components/HelperText";
+import { TextInput } from "@patternfly/react-core/dist/esm/components/TextInput";
+import { useId } from "react";
+import { Refusal } from "../api.ts";
+import { useWords } from "../words/index.ts";
+import { capital, Sentence } from "./command.tsx";
+import { refusalInWords } from "./message.tsx";
+
+interface Props {
+  label: string;
+  value: string;
+  change: (value: string) => void;
+  /** What it is for; an error takes its place. */
+  means?: string;
+  error?: Error | null;
+  type?: "text" | "number";
+  /** Of a number. */
+  unit?: string;
+  isRequired?: boolean;
+  placeholder?: string;
+  autoFocus?: boolean;
+}
+
+export function Field({
+  label,
+  value,
+  change,
+  means,
+  error = null,
+  type = "text",
+  unit,
+  isRequired = false,
+  placeholder,
+  autoFocus,
+}: Props) {
+  const id = useId();
+  const words = useWords();
+  // The rules name the field too, and it stands above.
+  const why = error instanceof Refusal && error.code === "invalid" ? error.problem.params?.why : undefined;
+  const said =
+    why !== undefined ? capital(words.reason(why)) : error instanceof Refusal ? refusalInWords(error.problem, error.code, words) : null;
+  const help = said ?? means;
+  return (
+    <FormGroup label={label} fieldId={id} isRequired={isRequired} className={type}>
+      <TextInput
+        id={id}
+        type={type}
+        value={value}
+        onChange={(_, value) => change(value)}
+        validated={said ? "error" : "default"}
+        isRequired={isRequired}
+        {...(placeholder !== undefined && { placeholder })}
+        {...(help !== undefined && { "aria-describedby": `${id}-help` })}
+        {...(type === "number" && { min: 0, step: "any", inputMode: "decimal" as const })}
+        autoFocus={autoFocus === true}
+        autoComplete="off"
+        spellCheck={false}
+      />
+      {unit !== undefined && <span className="unit">{unit}</span>}
+      {help !== undefined && (
+        <FormHelperText>
+          <HelperText>
+            <HelperTextItem id={`${id}-help`} variant={said ? "error" : "default"}>
+              <Sentence text={help} />
+            </HelperTextItem>
+          </HelperText>
+        </FormHelperText>
+      )}
+    </FormGroup>
+  );
+}
+
+interface ChoiceProps<T extends string> {
+  label: string;
+  value: T;
+  change: (value: T) => void;
+  of: readonly (readonly [value: T, text: string])[];
+}
+
+export function Choice<T extends string>({ label, value, change, of }: ChoiceProps<T>) {
+  const id = useId();
+  return (
+    <FormGroup label={label} fieldId={id}>
+      <FormSelect id={id} value={value} onChange={(_, value) => change(value as T)}>
+        {of.map(([value, text]) => (
+          <FormSelectOption key={value} value={value} label={text} />
+        ))}
+      </FormSelect>
+    </FormGroup>
+  );
+}

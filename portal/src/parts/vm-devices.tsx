@@ -1,0 +1,86 @@
+// The disks, network cards and CD-ROM drives of a VM, each with what can be done with it.
+
+import ChangeIcon from "@patternfly/react-icons/dist/esm/icons/pencil-alt-icon";
+import RemoveIcon from "@patternfly/react-icons/dist/esm/icons/times-icon";
+import { useState } from "react";
+import { DoButton } from "../doing/do-button.tsx";
+import { DeviceDialog, type DeviceWish } from "../doing/devices.tsx";
+import type { VmView } from "../views.ts";
+import { useWords } from "../words/index.ts";
+import { Section } from "./page.tsx";
+
+export function Devices({ view }: { view: VmView }) {
+  const words = useWords();
+  const { disks, nics, cdroms = [] } = view.spec;
+  const [asked, ask] = useState<DeviceWish | null>(null);
+  const texts = words.doing.devices;
+  const state = (id: string) => {
+    const device = view.devices.find((device) => device.id === id && device.state !== "plugged");
+    return device && <small> {[words.deviceStates[device.state] ?? device.state, device.why].filter(Boolean).join(": ")}</small>;
+  };
+  const devices = [
+    ...disks.map((disk) => ({
+      id: disk.id,
+      kind: words.disk,
+      what: disk.path,
+      more: [disk.format, disk.read_only && words.readOnly, disk.shareable && words.shared].filter(Boolean).join(", "),
+      wish: { kind: "remove", id: disk.id } as const,
+    })),
+    ...cdroms.map((image, index) => ({
+      id: `cd-rom ${index + 1}`,
+      kind: words.cdrom,
+      what: image || words.noMedium,
+      more: "",
+      wish: { kind: "medium", drive: index } as const,
+    })),
+    ...nics.map((nic) => ({
+      id: nic.id,
+      kind: words.nic,
+      what: nic.bridge,
+      more: nic.mac ?? "",
+      wish: { kind: "remove", id: nic.id } as const,
+    })),
+  ];
+  return (
+    <Section
+      title={words.devices}
+      beside={
+        <span className="beside">
+          <DoButton variant="link" isInline onClick={() => ask({ kind: "disk" })}>
+            {texts.addDisk}
+          </DoButton>
+          <DoButton variant="link" isInline onClick={() => ask({ kind: "nic" })}>
+            {texts.addNic}
+          </DoButton>
+        </span>
+      }
+    >
+      {devices.length === 0 ? (
+        <p className="aside">{words.noDevices}</p>
+      ) : (
+        <ul className="devices">
+          {devices.map(({ id, kind, what, more, wish }) => (
+            <li key={`${kind} ${id}`}>
+              <strong>{id}</strong>
+              <span>{kind}</span>
+              <code>{what}</code>
+              <span>
+                {more}
+                {state(id)}
+              </span>
+              <DoButton
+                variant="plain"
+                size="sm"
+                aria-label={wish.kind === "remove" ? texts.removeOf(id) : `${texts.changeMedium}: ${id}`}
+                onClick={() => ask(wish)}
+              >
+                {wish.kind === "remove" ? <RemoveIcon /> : <ChangeIcon />}
+              </DoButton>
+            </li>
+          ))}
+        </ul>
+      )}
+      {asked && <DeviceDialog view={view} asked={asked} close={() => ask(null)} />}
+    </Section>
+  );
+}

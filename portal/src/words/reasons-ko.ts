@@ -1,0 +1,51 @@
+// Why something is not possible, as the cluster's rules and hosts say it. What is not here stays English: texts of guests, storage and operating systems.
+
+const REASONS: readonly (readonly [RegExp, string])[] = [
+  // Of a host that could not take a VM. Longer sentences come before those within them.
+  [/\bthe cluster is in maintenance and starts highly available VMs only\b/g, "클러스터가 유지 보수 중이라 고가용성 가상 머신만 시작"],
+  [/\bshuts down\b/g, "종료 중"],
+  [/\bin maintenance\b/g, "유지 보수 중"],
+  [/\bhas not reported yet\b/g, "아직 보고 없음"],
+  [/\bits host (\S+) does not answer\b/g, "$1 호스트가 응답하지 않습니다"],
+  [/\bdoes not answer\b/g, "응답 없음"],
+  [/\bthe guest is there\b/g, "이미 실행 중인 곳"],
+  [/\bit has no label (\S+)/g, "$1 레이블 없음"],
+  [/\bits processor cannot be (\S+)/g, "프로세서가 $1 모델을 지원하지 않음"],
+  [/(\d+) vCPUs wanted, (\d+) CPU threads there/g, "vCPU $1개 필요, CPU 스레드 $2개"],
+  [/(\d+) vCPUs wanted, (\d+) of (\d+) free/g, "vCPU $1개 필요, $3개 중 $2개 남음"],
+  [/(\d+) MiB wanted, (\d+) of (\d+) MiB free/g, "$1 MiB 필요, $3 MiB 중 $2 MiB 남음"],
+  [/\band (\d+) hosts? more\b/g, "외 호스트 $1대"],
+  [/\bits cluster has no host\b/g, "클러스터에 호스트가 없습니다"],
+  [/\bcannot be opened on this host\b/g, "이 호스트에서 열 수 없음"],
+  [/("[^"]*") is not an absolute path without \. and \.\. in it/g, "$1: /로 시작하고 . 또는 ..가 없는 경로를 입력하십시오"],
+  // Of the state that a VM is in.
+  [/\bonly a running VM can be [^;]+/g, "실행 중인 가상 머신만 할 수 있습니다"],
+  [/\bit runs, or may run; stop it first/g, "실행 중이거나 실행 중일 수 있습니다. 먼저 멈추십시오"],
+  [/\bit is powering down; start it when it is down/g, "종료 중입니다. 꺼진 뒤에 시작하십시오"],
+  [/\bit is powering down; change its devices when it is down/g, "종료 중입니다. 꺼진 뒤에 장치를 바꾸십시오"],
+  [/\bit is suspended on (\S+), and resumes only there/g, "$1 호스트에 절전 상태로 있으며, 그곳에서만 다시 시작합니다"],
+  [/\bit is suspended\b/g, "절전 상태입니다"],
+  [/\bit is being suspended; wait until that is done/g, "절전으로 들어가는 중입니다. 끝날 때까지 기다리십시오"],
+  [/\bit is resuming; (?:wait until|suspend it when) it is up/g, "절전에서 돌아오는 중입니다. 가동될 때까지 기다리십시오"],
+  [
+    /\bit is not up; a guest that stands still, or boots, cannot be suspended/g,
+    "가동 중이 아닙니다. 멈춰 있거나 부팅 중인 게스트는 절전할 수 없습니다",
+  ],
+  [/\bit is on its way (?:to another host|already); wait, or /g, "다른 호스트로 이동 중입니다. 기다리거나 취소하십시오: "],
+  [/\bit is not on its way, or has arrived already/g, "이동 중이 아니거나 이미 도착했습니다"],
+  [/\bit is neither up nor paused by its user; a guest that an error holds stays where it is/g, "오류로 멈춘 게스트는 이동하지 않습니다"],
+  [/\ba device is on its way\b/g, "장치가 연결 중입니다"],
+  // Of the state that a host is in.
+  [
+    /\bit is the only host of the site; stop hostd and wipe its state instead/g,
+    "사이트의 유일한 호스트입니다. 대신 hostd를 멈추고 상태를 지우십시오",
+  ],
+  [/\bput it into maintenance first/g, "먼저 유지 보수로 전환하십시오"],
+  [/\bit answers, so it is not off; to empty it/g, "응답하므로 꺼져 있지 않습니다. 비우려면"],
+  [/\bit is silent since a moment ago only; ask again in ten seconds/g, "조금 전부터 응답이 없습니다. 10초 뒤에 다시 시도하십시오"],
+  [/\bit has never spoken, so nothing runs there/g, "한 번도 연결된 적이 없어 실행 중인 것이 없습니다"],
+];
+
+export function reasonInKorean(why: string): string {
+  return REASONS.reduce((text, [english, korean]) => text.replace(english, korean), why);
+}

@@ -1,0 +1,103 @@
+// measure PROGRAMS VMS TABS: a large site in a browser. Prints what a first page costs, how quick a search is, and what many open pages do to a host
+// that commits meanwhile.
+
+import { request } from "node:https";
+import type { Page } from "playwright-core";
+import { launch, visit } from "./browser.ts";
+import { Site, until } from "./site.ts";
+
+const VMS = Number(process.argv[2] ?? 20_000);
+const TABS = Number(process.argv[3] ?? 50);
+const CLIENTS = 8;
+const COMMITS = 400;
+
+const site = await Site.make();
+const browser = await launch();
+try {
+  const token = site.first.quorate("token", "create", "--purpose", "admin").trim();
+  const create = (name: string) => post("/v1/vms", token, { name, spec: { kernel: site.image("kernel"), vcpus: 2, memory_mib: 2048 } });
+  let next = 0;
+  await Promise.all(
+    Array.from({ length: CLIENTS }, async () => {
+      while (next < VMS) await create(`machine-${(next += 1)}`);
+    }),
+  );
+  console.log(`${VMS} VMs`);
+
+  const signIn = async () => {
+    const { page, context } = await visit(browser);
+    await context.request.post(`${site.first.url}/v1/session`, { data: { secret: token } });
+    return page;
+  };
+  const page = await signIn();
+  const bytes = await bytesOf(page);
+  const opened = performance.now();
+  await page.goto(`${site.first.url}/vms`);
+  await page.getByRole("link", { name: "machine-1", exact: true }).waitFor();
+  console.log(`first page: ${ms(performance.now() - opened)}, ${mib(bytes())} on the wire`);
+  console.log(`memory of the tab: ${mib(await heapOf(page))}`);
+
+  const last = `machine-${VMS}`;
+  const typed = performance.now();
+  await page.getByRole("textbox").first().fill(last);
+  await page.getByRole("link", { name: last, exact: true }).waitFor();
+  console.log(`search: ${ms(performance.now() - typed)}`);
+
+  const alone = await commits(token);
+  const tabs = await Promise.all(Array.from({ length: TABS }, () => page.context().newPage()));
+  for (const tab of tabs) await tab.goto(`${site.first.url}/vms`, { waitUntil: "commit" });
+  await Promise.all(
+    tabs.map((tab) => until("a tab shows the site", () => tab.getByRole("link", { name: "machine-1", exact: true }).waitFor())),
+  );
+  const beside = await commits(token);
+  console.log(`commits, p50 and p99: ${alone.map(ms).join(" and ")}; beside ${TABS} open pages ${beside.map(ms).join(" and ")}`);
+} finally {
+  await browser.close();
+  await site.close();
+}
+
+/** Half and nearly all of them were answered within. */
+async function commits(token: string): Promise<number[]> {
+  const took: number[] = [];
+  for (let commit = 0; commit < COMMITS; commit += 1) {
+    const began = performance.now();
+    await post("/v1/vms/machine-1", token, { spec: { vcpus: 1 + (commit % 4) } }, "PATCH");
+    took.push(performance.now() - began);
+  }
+  took.sort((a, b) => a - b);
+  return [0.5, 0.99].map((part) => took[Math.floor(took.length * part)] ?? 0);
+}
+
+function post(path: string, token: string, body: object, method = "POST"): Promise<void> {
+  return new Promise((done, fail) => {
+    const headers = { authorization: `Bearer ${token}`, "content-type": "application/json" };
+    const sent = request(site.first.url + path, { method, headers, rejectUnauthorized: false }, (response) => {
+      response.resume();
+      response.once("end", () => (response.statusCode === 200 ? done() : fail(new Error(`${path}: ${response.statusCode ?? 0}`))));
+    });
+    sent.once("error", fail);
+    sent.end(JSON.stringify(body));
+  });
+}
+
+async function bytesOf(page: Page): Promise<() => number> {
+  const devtools = await page.context().newCDPSession(page);
+  await devtools.send("Network.enable");
+  let bytes = 0;
+  devtools.on("Network.dataReceived", ({ encodedDataLength }) => (bytes += encodedDataLength));
+  return () => bytes;
+}
+
+async function heapOf(page: Page): Promise<number> {
+  const devtools = await page.context().newCDPSession(page);
+  await devtools.send("HeapProfiler.collectGarbage");
+  return (await devtools.send("Runtime.getHeapUsage")).usedSize;
+}
+
+function ms(value: number): string {
+  return `${Math.round(value)} ms`;
+}
+
+function mib(bytes: number): string {
+  return `${(bytes / 2 ** 20).toFixed(1)} MiB`;
+}
