@@ -11,12 +11,13 @@
 //! - [`rows`]: what these tell, as the tables have it; [`table`]: how it gets there; [`entity`]: numbers and UUIDs.
 //! - [`database`]: SQLite or PostgreSQL. The events themselves are kept there too, so that what follows from them can be made again.
 //!   [`aggregate`]: hours and days. [`ovirt`]: names that reports for oVirt know.
-//! - [`follow`], [`pull`]: from the hosts to the database, for good. [`report`]: for people.
+//! - [`follow`], [`pull`]: from the hosts to the database, for good. [`report`], [`chart`]: for people.
 //!
 //! Every row of the history follows from the log alone, and has its place in the log as its key (invariant W1). So it does not matter how often it is
 //! written, nor by how many `dwhd` at once. The same holds for minutes, of the samples.
 
 pub mod aggregate;
+pub mod chart;
 pub mod database;
 pub mod entity;
 pub mod follow;

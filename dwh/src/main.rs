@@ -8,10 +8,12 @@ use std::time::Duration;
 use clap::{CommandFactory, Parser, Subcommand};
 use consensus::causes::in_full;
 use dwh::aggregate::Keep;
+use dwh::chart;
 use dwh::database::Database;
 use dwh::follow::{follow, now_ms};
 use dwh::pull::{PULL_EVERY, Pull};
 use dwh::report::{self, Period};
+use hostd_api::chart::HistoryQuestion;
 use tools::client::Client;
 use tools::connection::Connection;
 use tools::duration::{moment, parse_duration};
@@ -179,6 +181,20 @@ async fn measure_for_good(database: &Database, client: &Client, keep: Keep) {
     }
 }
 
+/// Charts for the portal, where this machine is a host.
+async fn answer_for_good(database: &Database, connection: &Connection) {
+    let socket = connection.socket.with_file_name(HistoryQuestion::SOCKET);
+    if !connection.server.is_empty() {
+        return;
+    }
+    loop {
+        if let Err(error) = chart::serve(database, &socket).await {
+            tracing::warn!("the portal gets no charts by {}: {error}", socket.display());
+        }
+        tokio::time::sleep(AGAIN_AFTER).await;
+    }
+}
+
 async fn run(args: Args) -> anyhow::Result<bool> {
     if let Some(Command::Manual) = args.command {
         clap_mangen::Man::new(Args::command()).section("8").render(&mut std::io::stdout())?;
@@ -187,11 +203,15 @@ async fn run(args: Args) -> anyhow::Result<bool> {
     let command = args.command.unwrap_or(Command::Run);
     let writes = matches!(command, Command::Run | Command::Catchup);
     let database = Database::open(&args.database, writes).await?;
-    let client = || anyhow::Ok(Client::new(&args.connection.options().map_err(anyhow::Error::msg)?)?);
+    let client = || anyhow::Ok(Client::new(&args.connection.clone().options().map_err(anyhow::Error::msg)?)?);
     match command {
         Command::Run => {
             let (client, keep) = (client()?, args.keep.times());
-            tokio::join!(follow_for_good(&database, &client, keep), measure_for_good(&database, &client, keep));
+            tokio::join!(
+                follow_for_good(&database, &client, keep),
+                measure_for_good(&database, &client, keep),
+                answer_for_good(&database, &args.connection)
+            );
             Ok(true)
         }
         Command::Catchup => {

@@ -333,7 +333,7 @@ impl Database {
             }
         }
         let events: Vec<Event> = query_as(
-            "SELECT at_ms, kind, actor, address, entities FROM event WHERE at_ms >= $1 AND at_ms < $2 AND (actor LIKE 'root@%' OR actor LIKE 'token/%') \
+            "SELECT at_ms, kind, actor, address, entities FROM event WHERE at_ms >= $1 AND at_ms < $2 AND (actor LIKE 'root@%' OR actor LIKE 'token/%' OR actor LIKE 'user/%') \
              ORDER BY seq, position",
         )
         .bind(period.from_ms)

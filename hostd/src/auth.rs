@@ -4,17 +4,20 @@
 //! certificate. A request may show a bearer token besides, or the cookie of a browser that signed in ([`Shown`]). [`identify`] makes a [`Caller`] of both; it is a function
 //! of the state, so a token that is revoked or has expired ends with the batch that says so. What a caller may do is
 //! judged in `statemachine::decide`, here by [`Role`] and once more by [`Actor`] with each command.
+//!
+//! A user comes with their role on the site, which may be none. Only where a request is about one VM does their role on that count ([`Caller::on_vm`]),
+//! so a new operation shows nothing to those who have three VMs unless it says so.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 
-use hostd_api::ApiToken;
 use hostd_api::token_text::TokenTextError;
+use hostd_api::{ApiToken, Problem, find};
 use statemachine::command::Actor;
 pub use statemachine::decide::Right;
 use statemachine::decide::Role;
 use statemachine::rejection::TokenFault;
-use statemachine::state::TokenPurpose;
-use statemachine::{HostId, Seq, SiteId, State, TokenId};
+use statemachine::state::{Roles, Scope, TokenPurpose, UserRole, Vm};
+use statemachine::{HostId, Seq, SiteId, State, TokenId, VmId};
 use thiserror::Error;
 
 /// What a connection proves by itself.
@@ -43,6 +46,12 @@ pub enum Caller {
     Token {
         id: TokenId,
         purpose: TokenPurpose,
+    },
+    /// By a token of theirs, with their role on what they ask about.
+    User {
+        token: TokenId,
+        scope: Scope,
+        role: Option<UserRole>,
     },
     Host(HostId),
     /// Over TLS without token or certificate: may join with a token in the body, and ask for health.
@@ -77,6 +86,8 @@ pub enum Refusal {
     Removed { host: HostId, at: Seq },
     #[error("a host may not ask this; use the host's Unix socket, or an API token")]
     HostMayNot,
+    #[error("this needs the role {needed} on {}; an administrator gives it with `quorate role grant`", scope.in_words())]
+    Role { needed: UserRole, scope: Scope },
 }
 
 impl Refusal {
@@ -131,7 +142,7 @@ fn check_session(hash: &[u8; 32], state: &State, now_ms: u64) -> Result<Caller, 
     let session = state.token_by_hash(hash).filter(|(id, _)| state.sessions.contains(id));
     let Some((id, token)) = session else { return Err(Refusal::SignedOut { why: "this site does not know it" }) };
     match token.fault(now_ms) {
-        None => Ok(Caller::Token { id, purpose: token.purpose }),
+        None => Ok(Caller::of_token(state, id, token.purpose)),
         Some(TokenFault::Expired) => {
             Err(Refusal::SignedOut { why: "that was 12 hours ago, or what it signed in with has expired" })
         }
@@ -152,16 +163,79 @@ pub fn check_token(hash: &[u8; 32], state: &State, now_ms: u64) -> Result<Caller
         (_, TokenPurpose::Join) => Err(Refusal::Token { why: "it admits a host and nothing else" }),
         (Some(TokenFault::Used), _) => Err(Refusal::Token { why: "it was used" }),
         (Some(_), _) => Err(Refusal::Token { why: "it has expired" }),
-        (None, purpose) => Ok(Caller::Token { id, purpose }),
+        (None, purpose) => Ok(Caller::of_token(state, id, purpose)),
     }
 }
 
 impl Caller {
+    fn of_token(state: &State, id: TokenId, purpose: TokenPurpose) -> Caller {
+        match purpose {
+            TokenPurpose::User => Caller::User { token: id, scope: Scope::Site, role: None }.on(state, Scope::Site),
+            _ => Caller::Token { id, purpose },
+        }
+    }
+
+    /// A user with their role on this; others are the same everywhere.
+    pub fn on(self, state: &State, scope: Scope) -> Caller {
+        match self {
+            Caller::User { token, .. } => Caller::User { token, scope, role: state.roles_of(token).on(state, scope) },
+            other => other,
+        }
+    }
+
+    /// The same of a VM by name or id. To a user without a role on it there is no such VM.
+    pub fn on_vm(self, state: &State, name: &str) -> Result<Caller, Problem> {
+        match find::vm(state, name).map_or(self, |vm| self.on(state, Scope::Vm(vm))) {
+            Caller::User { role: None, .. } => Err(Problem::from(&find::no_vm(name))),
+            caller if caller.role() == self.role() => Ok(self),
+            caller => Ok(caller),
+        }
+    }
+
+    fn role(self) -> Option<UserRole> {
+        if let Caller::User { role, .. } = self { role } else { None }
+    }
+
+    /// A VM by name or id. In another state than the one that this caller was judged by, the name may be that of somebody else's.
+    pub fn vm<'a>(self, state: &'a State, name: &str) -> Result<(VmId, &'a Vm), Problem> {
+        let is_theirs = |id: &VmId| !matches!(self, Caller::User { scope: Scope::Vm(judged), .. } if judged != *id);
+        let found = find::vm(state, name).ok().filter(is_theirs).and_then(|id| Some((id, state.vms.get(&id)?)));
+        found.ok_or_else(|| Problem::from(&find::no_vm(name)))
+    }
+
+    /// Of a user without a role on the site: those that they have. Others see everything.
+    pub fn narrow_roles(self, state: &State) -> Option<Roles> {
+        if let Caller::User { token, role: None, .. } = self { Some(state.roles_of(token)) } else { None }
+    }
+
+    /// As they are now, if they would still be let in.
+    pub fn again(self, state: &State, now_ms: u64) -> Result<Caller, Refusal> {
+        let is_over = |id| state.tokens.get(&id).is_none_or(|token| token.fault(now_ms).is_some());
+        match self {
+            Caller::Token { id, .. } | Caller::User { token: id, .. } if is_over(id) => {
+                Err(Refusal::Token { why: "it was revoked or has expired" })
+            }
+            Caller::User { scope, .. } => Ok(self.on(state, scope)),
+            Caller::Host(host) => {
+                state.removed_hosts.get(&host).map_or(Ok(self), |at| Err(Refusal::Removed { host, at: *at }))
+            }
+            Caller::Root | Caller::Token { .. } | Caller::Anonymous => Ok(self),
+        }
+    }
+
     pub fn require(self, right: Right) -> Result<(), Refusal> {
         let (role, refusal) = match self {
             Caller::Root => return Ok(()),
             Caller::Token { id, purpose: TokenPurpose::Operator } => (Role::Operator, Refusal::Operator { id }),
             Caller::Token { id, purpose } => (Role::from(purpose), Refusal::Viewer { id }),
+            Caller::User { scope, role, .. } => {
+                let needed = match right {
+                    Right::Look => UserRole::Viewer,
+                    Right::Operate => UserRole::Operator,
+                    Right::Administer => UserRole::Admin,
+                };
+                (role.map_or(Role::Stranger, Role::from), Refusal::Role { needed, scope })
+            }
             Caller::Host(host) => (Role::Host(host), Refusal::HostMayNot),
             Caller::Anonymous => (Role::Stranger, Refusal::Unnamed),
         };
@@ -175,9 +249,20 @@ impl Caller {
     pub fn actor(self, own: HostId) -> Actor {
         match self {
             Caller::Root => Actor::Root(own),
-            Caller::Token { id, .. } => Actor::Token(id),
+            Caller::Token { id, .. } | Caller::User { token: id, .. } => Actor::Token(id),
             Caller::Host(host) => Actor::Host(host),
             Caller::Anonymous => Actor::Joiner,
+        }
+    }
+
+    /// The same as the log has it: with a user's name, and with where they ask from.
+    pub fn actor_in(self, state: &State, own: HostId, address: Option<IpAddr>) -> Actor {
+        let Actor::Token(token) = self.actor(own) else { return self.actor(own) };
+        match (state.token_users.get(&token), address) {
+            (Some(name), _) => Actor::User { name: name.clone(), token: Some(token), address },
+            // Hosts of an older release could not read it.
+            (None, Some(address)) if state.feature_level() >= Actor::ADDRESS_LEVEL => Actor::TokenFrom(token, address),
+            (None, _) => Actor::Token(token),
         }
     }
 }

@@ -8,6 +8,7 @@ use std::sync::{Arc, Weak};
 
 use consensus::node::PeerHandler;
 use consensus::store::event_store::EventStore;
+use hostd_api::chart::HistoryQuestion;
 use thiserror::Error;
 use tokio::sync::watch;
 
@@ -27,6 +28,7 @@ use crate::member::Member;
 use crate::migration::https::HttpsDialer;
 use crate::migration::target::Incoming;
 use crate::peer::{Router, kind};
+use crate::people::DirectoryHandler;
 use crate::power;
 use crate::power::agents::Agents;
 use crate::power::checks::{self, Checks};
@@ -34,6 +36,7 @@ use crate::power::secrets::SecretsHandler;
 use crate::renewal;
 use crate::renewal::issue::RenewalHandler;
 use crate::rows::Live;
+use crate::samples::warehouse::{HistoryHandler, Warehouse};
 use crate::samples::{self, Sampler};
 use crate::sign_in::SignIns;
 use crate::stream::log::LogSource;
@@ -74,6 +77,8 @@ pub struct Host {
     /// The newest of what this host measured, and where the rest is.
     pub samples: samples::Latest,
     pub samples_directory: PathBuf,
+    /// Who knows what is older.
+    pub warehouse: Warehouse,
     /// What watches over the leases of this host.
     pub watchdog: watch::Receiver<::watchdog::Word>,
 }
@@ -85,7 +90,7 @@ impl Host {
         let grants = Grants::spawn(grants::keeper::Timers::from(config), cluster.clone());
         let agent_config = AgentConfig::from(config);
         let able = Arc::new(Able::from(&agent_config));
-        member.node().set_peer_handler(Arc::new(router(&member, &grants, &able)));
+        member.node().set_peer_handler(Arc::new(router(config, &member, &grants, &able)));
         tokio::spawn(renewal::keep(Arc::downgrade(&member), grants.clone()));
         tokio::spawn(
             member
@@ -138,6 +143,7 @@ impl Host {
             incoming: Arc::default(),
             sign_ins: SignIns::default(),
             samples,
+            warehouse: Warehouse::default(),
             samples_directory: config.samples_dir(),
             watchdog,
             member,
@@ -156,7 +162,7 @@ impl Host {
 }
 
 /// Who answers which request of other hosts. The node holds this, so nothing here may hold the member.
-fn router(member: &Arc<Member>, grants: &Arc<Grants>, able: &Arc<Able>) -> Router {
+fn router(config: &Config, member: &Arc<Member>, grants: &Arc<Grants>, able: &Arc<Able>) -> Router {
     let weak: Weak<Member> = Arc::downgrade(member);
     let heartbeats: Arc<dyn PeerHandler> = Arc::new(grants::HeartbeatHandler(grants.clone()));
     Router::new()
@@ -164,6 +170,8 @@ fn router(member: &Arc<Member>, grants: &Arc<Grants>, able: &Arc<Able>) -> Route
         .route(kind::MAY_RUN, Arc::new(AbleHandler(able.clone())))
         .route(kind::JOIN, Arc::new(JoinHandler(weak.clone())))
         .route(kind::SECRETS, Arc::new(SecretsHandler(weak.clone())))
+        .route(kind::DIRECTORY, Arc::new(DirectoryHandler(weak.clone())))
+        .route(kind::HISTORY, Arc::new(HistoryHandler(config.run_dir.join(HistoryQuestion::SOCKET).into())))
         .route(kind::RENEWAL, Arc::new(RenewalHandler { member: weak, grants: grants.clone() }))
         .route(kind::CA_KEY, Arc::new(KeyHandler(member.authority().clone())))
 }

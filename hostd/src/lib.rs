@@ -16,6 +16,7 @@
 //! - [`renewal`]: certificates that never run out, and clocks. [`drain`]: what becomes of guests when their host shuts down. [`upgrade`].
 //!   [`sign_in`]: browsers that are expected. [`stream`]: the log for its readers; [`webhooks`]: for those who are sent it; [`rows`]: what follows
 //!   from it, for those who look.
+//! - [`people`]: who somebody is, by a password or a directory; [`trust`]: TLS to such servers.
 //! - [`samples`]: what this host measures of itself and its guests.
 //! - [`host`]: all of it, started. [`alarms`]: what is wrong with it; [`scrape`], [`metrics`]: what it counts.
 //! - [`serve`], [`auth`]: connections, and who is there. [`operations`]: what may be changed, under any API. [`api`]: HTTP.
@@ -52,6 +53,7 @@ pub mod notify;
 pub mod operations;
 pub mod past;
 pub mod peer;
+pub mod people;
 pub mod placing;
 pub mod power;
 pub mod renewal;
@@ -67,6 +69,7 @@ pub mod test_host;
 #[cfg(test)]
 pub mod test_site;
 pub mod text;
+pub mod trust;
 pub mod upgrade;
 pub mod watchdog;
 pub mod webhooks;

@@ -19,7 +19,6 @@ use hostd_api::status::Role;
 use hostd_api::write::WriteAnswer;
 use statemachine::command::{Actor, Command, IdempotencyKey, Request};
 use statemachine::fold::{Answer, Decision};
-use statemachine::state::TokenStatus;
 use statemachine::{Fold, HostId, Seq, SiteId};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -258,20 +257,12 @@ impl Member {
 
     /// Is a caller who was let in still to be served? Long streams ask again and again.
     pub fn still(&self, caller: Caller, right: Right) -> Result<(), Problem> {
-        caller.require(right)?;
-        let fold = self.fold();
-        let refusal = match caller {
-            Caller::Root | Caller::Anonymous => return Ok(()),
-            Caller::Host(host) => fold.state.removed_hosts.get(&host).map(|at| Refusal::Removed { host, at: *at }),
-            Caller::Token { id, .. } => match fold.state.tokens.get(&id) {
-                Some(token) if token.status == TokenStatus::Valid && token.expires_ms > self.now_ms() => None,
-                _ => Some(Refusal::Token { why: "it was revoked or has expired" }),
-            },
-        };
-        match refusal {
-            Some(refusal) => Err(refusal.into()),
-            None => Ok(()),
-        }
+        Ok(caller.again(&self.fold().state, self.now_ms())?.require(right)?)
+    }
+
+    /// A caller as events name them, for what is done beside the log.
+    pub fn who(&self, caller: Caller) -> String {
+        hostd_api::event::actor_name(&caller.actor_in(&self.fold().state, self.own(), None))
     }
 
     pub fn raft(&self) -> RaftView {

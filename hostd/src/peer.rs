@@ -33,6 +33,10 @@ pub mod kind {
     pub const RENEWAL: PeerKind = PeerKind(0x0204);
     /// Passwords of fence devices: seal them, or open them for an order.
     pub const SECRETS: PeerKind = PeerKind(0x0205);
+    /// The leader is to ask a directory who somebody is.
+    pub const DIRECTORY: PeerKind = PeerKind(0x0206);
+    /// A chart from the warehouse, if that is on your host.
+    pub const HISTORY: PeerKind = PeerKind(0x0207);
 }
 
 /// One handler a kind; the node knows only this router.

@@ -12,7 +12,7 @@ pub const LINK_LASTS: Duration = Duration::from_secs(5 * 60);
 /// Above it the oldest is worth nothing.
 const LINKS_MAX: usize = 64;
 
-/// An address may try so often in [`TRIES_IN`]. Secrets cannot be guessed anyway, but each sign-in is an entry of the log.
+/// An address may try so often in [`TRIES_IN`]. Passwords can be guessed, and each sign-in is an entry of the log.
 const TRIES_MAX: u32 = 10;
 const TRIES_IN: Duration = Duration::from_secs(60);
 /// Above it all are counted anew, so that strangers cannot fill the memory or lock others out.

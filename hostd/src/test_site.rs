@@ -126,7 +126,7 @@ impl Site {
     pub fn try_command(&self, actor: Actor, command: Command) -> Result<Answer, Rejection> {
         let origin = match &actor {
             Actor::Root(host) | Actor::Host(host) | Actor::Duty(host) => *host,
-            Actor::Token(_) | Actor::TokenFrom(..) | Actor::Joiner => self.hosts[0],
+            Actor::Token(_) | Actor::TokenFrom(..) | Actor::User { .. } | Actor::Joiner => self.hosts[0],
         };
         self.request(&Request { actor, origin, idempotency: None, command })
     }

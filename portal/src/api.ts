@@ -2,6 +2,8 @@
 
 import { withoutTurning } from "./clean.ts";
 import type { EventView } from "./events.ts";
+import type { Role } from "./people.ts";
+import { Signal } from "./signal.ts";
 
 /** RFC 9457, as hostd writes it: `detail` says what happened and why, `action` what to do. */
 export interface Problem {
@@ -29,14 +31,23 @@ export class Unreachable extends Error {}
 
 export interface Session {
   name: string;
-  purpose: "admin" | "operator" | "viewer";
+  /** Their role on the site; `user`: none, and they see the VMs that they have one on. */
+  purpose: Role | "user";
   expires?: string;
   can_sign_out: boolean;
+  can_change_password?: true;
+  can_create_vms?: true;
+}
+
+/** Names of directories, by how people sign in there. */
+export interface Ways {
+  password: string[];
+  oidc: string[];
 }
 
 /** What a write asks for. */
 export interface Wish {
-  method: "POST" | "PATCH" | "DELETE";
+  method: "POST" | "PUT" | "PATCH" | "DELETE";
   path: string;
   body?: object;
 }
@@ -49,10 +60,8 @@ export interface Written {
   events?: EventView[];
 }
 
-interface Item<T> {
-  applied_seq: number;
-  item: T;
-}
+/** The seq of the last write from this page. Not each changes a row, so the stream may say it seconds later. */
+export const written = new Signal(0);
 
 const JSON_BODY = { "content-type": "application/json" };
 const AGAIN_AFTER_MS = [200, 500, 1_000, 2_000, 4_000];
@@ -77,8 +86,10 @@ export async function read<T>(path: string, signal?: AbortSignal): Promise<T> {
   return JSON.parse(withoutTurning(await response.text())) as T;
 }
 
+/** One thing, or a list. */
 export async function item<T>(path: string, signal?: AbortSignal): Promise<T> {
-  return (await read<Item<T>>(path, signal)).item;
+  const answer = await read<{ item: T } | { items: T }>(path, signal);
+  return "item" in answer ? answer.item : answer.items;
 }
 
 function post(path: string, body: object): Promise<Response> {
@@ -90,7 +101,10 @@ export async function write<T = Written>({ method, path, body = {} }: Wish): Pro
   const headers = { ...JSON_BODY, "idempotency-key": crypto.randomUUID() };
   for (let tries = 0; ; tries += 1) {
     try {
-      return JSON.parse(withoutTurning(await (await call(path, { method, headers, body: JSON.stringify(body) })).text())) as T;
+      const response = await call(path, { method, headers, body: JSON.stringify(body) });
+      const answer = JSON.parse(withoutTurning(await response.text())) as T & Written;
+      written.set(answer.seq);
+      return answer;
     } catch (error) {
       const wait = AGAIN_AFTER_MS[tries];
       const mayPass = error instanceof Unreachable || (error instanceof Refusal && error.problem.status === 503);
@@ -114,6 +128,10 @@ export async function ask<T>(path: string, body: object): Promise<T> {
 export const session = {
   get: () => read<Session>("/v1/session"),
   begin: (secret: string) => ask<Session>("/v1/session", { secret }),
+  ways: () => read<Ways>("/v1/session/ways"),
+  byPassword: (shown: { directory: string; user: string; password: string }) => ask<Session>("/v1/session/password", shown),
+  changePassword: (change: { old: string; new: string }) =>
+    call("/v1/session/password", { method: "PUT", headers: JSON_BODY, body: JSON.stringify(change) }),
   end: async () => {
     await call("/v1/session", { method: "DELETE" });
   },

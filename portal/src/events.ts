@@ -40,8 +40,8 @@ const READ_EVERY_MS = 1_000;
 /** More are looked through with `quorate events`. */
 const SHOWN_MAX = 2_000;
 
-/** The newest part of the log, which grows with it; `older` adds what was before. `entity`: only about that, as `vm/<id>`. */
-export function useLog(entity?: string): Log & { older: () => void } {
+/** The newest part of the log, which grows with it; `older` adds what was before. `term`: only about this entity, as `vm/<id>`, or by this actor. */
+export function useLog(term?: string, by: "entity" | "actor" = "entity"): Log & { older: () => void } {
   const [log, setLog] = useState<Log>({ commands: null, hasMore: false, error: null });
   const oldest = useRef(0);
   useEffect(() => {
@@ -52,9 +52,9 @@ export function useLog(entity?: string): Log & { older: () => void } {
       if (isWaiting || seq === newest || !isReadable(link.value)) return;
       isWaiting = true;
       // What is about one thing is little, and its index finds it.
-      const after = newest >= 0 ? newest : entity ? 0 : Math.max(0, seq - READ_AT_ONCE);
+      const after = newest >= 0 ? newest : term ? 0 : Math.max(0, seq - READ_AT_ONCE);
       if (newest < 0) oldest.current = after;
-      readAfter(after, entity, stop.signal, moment === null ? Infinity : seq)
+      readAfter(after, term ? { [by]: term } : {}, stop.signal, moment === null ? Infinity : seq)
         .then((commands) => {
           newest = Math.max(seq, commands.at(-1)?.seq ?? 0);
           setLog((before) => ({
@@ -79,21 +79,21 @@ export function useLog(entity?: string): Log & { older: () => void } {
       stop.abort();
       for (const end of ends) end();
     };
-  }, [entity]);
+  }, [term, by]);
   const older = useCallback(() => {
     const [before, after] = [oldest.current, Math.max(0, oldest.current - READ_AT_ONCE)];
-    readAfter(after, entity, undefined, before)
+    readAfter(after, term ? { [by]: term } : {}, undefined, before)
       .then((commands) => {
         oldest.current = after;
         setLog((log) => ({ commands: [...(log.commands ?? []), ...commands.reverse()], hasMore: after > 0, error: null }));
       })
       .catch((error: unknown) => setLog((log) => ({ ...log, error: error as Error })));
-  }, [entity]);
+  }, [term, by]);
   return { ...log, older };
 }
 
-function readAfter(after: number, entity: string | undefined, signal?: AbortSignal, last?: number): Promise<Commanded[]> {
-  return readLog({ after_seq: String(after), ...(entity ? { entity } : {}) }, signal, last);
+function readAfter(after: number, filter: Record<string, string>, signal?: AbortSignal, last?: number): Promise<Commanded[]> {
+  return readLog({ after_seq: String(after), ...filter }, signal, last);
 }
 
 /** What `GET /v1/events` has for this query, oldest first, up to batch `last` or to the newest. */
@@ -126,5 +126,5 @@ function add(commands: Commanded[], event: EventView): void {
 
 /** Somebody's wish, and not what hosts said or did by themselves. */
 export function isByPeople({ actor }: Commanded): boolean {
-  return actor.startsWith("root@") || actor.startsWith("token/");
+  return /^(root@|token\/|user\/)/.test(actor);
 }

@@ -1,12 +1,12 @@
-// One thing with all that is known of it, read again when the site has moved on.
+// One thing with all that is known of it, or a list, read again when the site has moved on.
 
 import { useEffect, useState } from "react";
-import { item } from "./api.ts";
+import { item, written } from "./api.ts";
 import { then } from "./moment.ts";
 import { isReadable, link, site } from "./stream.ts";
 
 interface Reading<T> {
-  path: string;
+  path: string | null;
   value: T | null;
   error: Error | null;
 }
@@ -14,13 +14,15 @@ interface Reading<T> {
 /** At most so often, while much happens elsewhere. */
 const READ_EVERY_MS = 1_000;
 
-export function useItem<T>(path: string): Reading<T> {
+/** Without a `path` nothing is read. */
+export function useItem<T>(path: string | null): Reading<T> {
   const [reading, setReading] = useState<Reading<T>>({ path, value: null, error: null });
   useEffect(() => {
+    if (path === null) return undefined;
     const stop = new AbortController();
     let [seen, isWaiting] = [-1, false];
     const read = () => {
-      const { seq } = site.value;
+      const seq = Math.max(site.value.seq, written.value);
       if (isWaiting || seq === seen || !isReadable(link.value)) return;
       [seen, isWaiting] = [seq, true];
       item<T>(then(path), stop.signal)
@@ -37,7 +39,7 @@ export function useItem<T>(path: string): Reading<T> {
         );
     };
     read();
-    const ends = [site.subscribe(read), link.subscribe(read)];
+    const ends = [site.subscribe(read), link.subscribe(read), written.subscribe(read)];
     return () => {
       stop.abort();
       for (const end of ends) end();

@@ -6,6 +6,7 @@ import "./styles/parts.css";
 import "./styles/pages.css";
 import "./styles/tables.css";
 import "./styles/doing.css";
+import "./styles/people.css";
 import { createRoot } from "react-dom/client";
 import { Portal } from "./portal.tsx";
 import { apply } from "./settings.ts";

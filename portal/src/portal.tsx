@@ -7,8 +7,10 @@ import { CreatePage } from "./pages/create.tsx";
 import { EventsPage } from "./pages/events.tsx";
 import { HostPage } from "./pages/host.tsx";
 import { HostsPage } from "./pages/hosts.tsx";
+import { MinePage } from "./pages/mine.tsx";
 import { Nowhere } from "./pages/nowhere.tsx";
 import { Overview } from "./pages/overview.tsx";
+import { PeoplePage } from "./pages/people.tsx";
 import { RehearsePage } from "./pages/rehearse.tsx";
 import { SignIn } from "./pages/sign-in.tsx";
 import { VmPage } from "./pages/vm.tsx";
@@ -19,7 +21,7 @@ import { Masthead } from "./frame/masthead.tsx";
 import { Navigation } from "./frame/navigation.tsx";
 import { Refused } from "./parts/refused.tsx";
 import { base, moment } from "./moment.ts";
-import { begin, visit } from "./session.ts";
+import { begin, useSeesSite, visit } from "./session.ts";
 import { useSignal } from "./signal.ts";
 import { link } from "./stream.ts";
 import { useWords } from "./words/index.ts";
@@ -38,10 +40,11 @@ export function Portal() {
 }
 
 function Framed({ session, place }: { session: Session; place: string }) {
+  const seesSite = useSeesSite();
   return (
-    <div className={moment === null ? "portal" : "portal then"}>
+    <div className={["portal", moment !== null && "then", !seesSite && "narrow"].filter(Boolean).join(" ")}>
       <Masthead session={session} />
-      <Navigation />
+      {seesSite && <Navigation />}
       <div className="content">
         <Banners />
         <Unbroken place={place}>
@@ -54,6 +57,7 @@ function Framed({ session, place }: { session: Session; place: string }) {
 
 function Pages() {
   const words = useWords();
+  const seesSite = useSeesSite();
   const isOpening = useSignal(link, ({ freshness }) => freshness === "opening");
   const error = useSignal(link, (it) => it.error);
   if (isOpening) {
@@ -65,14 +69,16 @@ function Pages() {
   }
   return (
     <Switch>
-      <Route path="/" component={Overview} />
-      <Route path="/vms" component={VmsPage} />
       <Route path="/new-vm" component={CreatePage} />
       <Route path="/vms/:vm">{({ vm }) => <VmPage key={vm} vm={decodeURIComponent(vm)} />}</Route>
+      {!seesSite && <Route component={MinePage} />}
+      <Route path="/" component={Overview} />
+      <Route path="/vms" component={VmsPage} />
       <Route path="/hosts" component={HostsPage} />
       <Route path="/hosts/:host">{({ host }) => <HostPage key={host} host={decodeURIComponent(host)} />}</Route>
       <Route path="/rehearse" component={RehearsePage} />
       <Route path="/events" component={EventsPage} />
+      <Route path="/people" component={PeoplePage} />
       <Route component={Nowhere} />
     </Switch>
   );

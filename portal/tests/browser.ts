@@ -4,6 +4,7 @@ import { execFileSync } from "node:child_process";
 import { readFileSync } from "node:fs";
 import { createRequire } from "node:module";
 import { type Browser, type BrowserContext, chromium, type Page } from "playwright-core";
+import type { Host } from "./site.ts";
 
 const FLAGS = [
   "--disable-gpu",
@@ -27,12 +28,14 @@ export interface Visitor {
   complaints: () => string[];
 }
 
+export type Cookies = Awaited<ReturnType<BrowserContext["cookies"]>>;
+
 interface Wishes {
   theme?: "light" | "dark";
   language?: "en" | "ko";
   width?: number;
   /** Cookies of somebody who signed in. */
-  as?: Awaited<ReturnType<BrowserContext["cookies"]>>;
+  as?: Cookies;
 }
 
 export async function visit(browser: Browser, { theme = "light", language = "en", width = 1280, as = [] }: Wishes = {}): Promise<Visitor> {
@@ -52,6 +55,20 @@ export async function visit(browser: Browser, { theme = "light", language = "en"
   page.on("pageerror", (error) => heard.push(error.message));
   return { context, page, complaints: () => heard.splice(0) };
 }
+
+export const linkOf = (host: Host) => /https:\S+#signin=\S+/.exec(host.quorate("web"))?.[0] ?? "";
+
+/** Of a browser that has opened the link of `quorate web`. */
+export async function rootOn(browser: Browser, host: Host): Promise<Cookies> {
+  const { page, context } = await visit(browser);
+  await page.goto(linkOf(host));
+  await page.getByRole("heading", { name: "Overview" }).waitFor();
+  const cookies = await context.cookies();
+  await context.close();
+  return cookies;
+}
+
+export const button = (page: Page, name: string) => page.getByRole("button", { name, exact: true });
 
 const axe = readFileSync(createRequire(import.meta.url).resolve("axe-core/axe.min.js"), "utf8");
 

@@ -1,9 +1,6 @@
 // A guest's console and screen in a browser: real hosts, real guests.
 
 import assert from "node:assert/strict";
-import { type ChildProcess, spawn } from "node:child_process";
-import { writeFileSync } from "node:fs";
-import { join } from "node:path";
 import { after, before, test } from "node:test";
 import type { Browser, Page } from "playwright-core";
 import { Replay } from "../src/console/replay.ts";
@@ -258,32 +255,12 @@ test("any host shows it, and the page goes on when that host is back", { skip },
 });
 
 test("`quorate web` on a workstation has it too", { skip }, async () => {
-  const [ca, token] = [join(site.folder, "n1/data/identity/ca.pem"), join(site.folder, "token")];
-  writeFileSync(token, tokenOf("admin"));
-  const servers = site.hosts.map(({ url }) => url).join(",");
-  const options = ["--server", servers, "--ca", ca, "--token-file", token];
-  const web = spawn(join(process.env.QUORATE_PROGRAMS ?? "", "quorate"), [...options, "web", "--port", "0"]);
-  try {
-    const url = await firstLine(web);
-    const { page, context, complaints } = await visit(browser);
-    await page.goto(`${url}console/${encodeURIComponent("말하는-서버")}`);
-    await shown(page).getByText(GREETING).waitFor();
-    await page.keyboard.type("by the way");
-    await shown(page).getByText("by the way").waitFor();
-    assert.deepEqual(complaints(), []);
-    await context.close();
-  } finally {
-    web.kill();
-  }
+  const url = await site.web();
+  const { page, context, complaints } = await visit(browser);
+  await page.goto(`${url}console/${encodeURIComponent("말하는-서버")}`);
+  await shown(page).getByText(GREETING).waitFor();
+  await page.keyboard.type("by the way");
+  await shown(page).getByText("by the way").waitFor();
+  assert.deepEqual(complaints(), []);
+  await context.close();
 });
-
-function firstLine(program: ChildProcess): Promise<string> {
-  return new Promise((done, fail) => {
-    let said = "";
-    program.stdout?.on("data", (more: Buffer) => {
-      said += more.toString();
-      if (said.includes("\n")) done(said.slice(0, said.indexOf("\n")));
-    });
-    program.once("exit", () => fail(new Error(`it ended: ${said}`)));
-  });
-}

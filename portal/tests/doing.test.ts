@@ -1,34 +1,25 @@
-// What people do in the portal, on true hosts and with a true guest: the flows that it is for.
+// What people do in the portal, on true hosts and with a true guest: forms, questions and refusals.
 
 import assert from "node:assert/strict";
-import { truncateSync, writeFileSync } from "node:fs";
 import { after, before, test } from "node:test";
-import type { Browser, Page } from "playwright-core";
-import { hindrances, isSidewaysScrolled, launch, visit, type Visitor } from "./browser.ts";
-import { end, noKvm, typewriter } from "./guest.ts";
+import type { Browser } from "playwright-core";
+import { button, type Cookies, hindrances, isSidewaysScrolled, launch, rootOn, visit, type Visitor } from "./browser.ts";
+import { end, noKvm, start, typewriter } from "./guest.ts";
 import { Sheet } from "./sheet.ts";
-import { Host, Site, until } from "./site.ts";
+import { Site, until } from "./site.ts";
 
 const skip = noKvm();
 const PLENTY_MS = 30_000;
 
 let site: Site;
 let browser: Browser;
-let cookies: Awaited<ReturnType<Visitor["context"]["cookies"]>>;
+let cookies: Cookies;
 
 before(async () => {
   site = await Site.make();
   browser = await launch();
-  for (const name of ["web1", "web2", "web3"]) {
-    writeFileSync(site.image(`${name}.raw`), typewriter());
-    truncateSync(site.image(`${name}.raw`), 1 << 20);
-  }
   site.first.quorate("vm", "create", "old", "--kernel", site.image("kernel"));
-  const { page, context } = await visit(browser);
-  await page.goto(/https:\S+#signin=\S+/.exec(site.first.quorate("web"))?.[0] ?? "");
-  await page.getByRole("heading", { name: "Overview" }).waitFor();
-  cookies = await context.cookies();
-  await context.close();
+  cookies = await rootOn(browser, site.first);
 });
 
 after(async () => {
@@ -38,26 +29,15 @@ after(async () => {
   await site.close();
 });
 
-/** Somebody who is signed in, on a page. Clicks are counted. */
-async function on(path: string, as = cookies): Promise<Visitor & { clicks: () => Promise<number> }> {
-  const visitor = await visit(browser, { as });
-  await visitor.page.addInitScript(() => {
-    addEventListener(
-      "click",
-      (event) => {
-        if (event.isTrusted) sessionStorage.setItem("clicks", String(Number(sessionStorage.getItem("clicks")) + 1));
-      },
-      true,
-    );
-  });
+/** Somebody who is signed in, on a page. */
+async function on(path: string): Promise<Visitor> {
+  const visitor = await visit(browser, { as: cookies });
   await visitor.page.goto(site.first.url + path);
   await visitor.page.getByRole("heading", { level: 1 }).waitFor();
-  return { ...visitor, clicks: () => visitor.page.evaluate(() => Number(sessionStorage.getItem("clicks"))) };
+  return visitor;
 }
 
 const sheet = new Sheet();
-
-const button = (page: Page, name: string) => page.getByRole("button", { name, exact: true });
 
 test("a form says what is wrong where it is wrong, by the cluster's own rules", async () => {
   const { page, context } = await on("/new-vm");
@@ -74,19 +54,9 @@ test("a form says what is wrong where it is wrong, by the cluster's own rules", 
   await context.close();
 });
 
-test("a VM is created and started with three clicks, and shut off with a question", { skip }, async () => {
-  const { page, context, clicks } = await on("/vms");
-  await button(page, "Create a VM").click();
-  await page.getByLabel("Name").fill("web1");
-  await page.getByLabel("Disk that it boots").fill(site.image("web1.raw"));
-  await page.getByLabel("Memory").fill("0.125");
-  await page.getByText("Installer, firmware, Windows").click();
-  await page.getByLabel("Boots by").selectOption("BIOS");
-  await button(page, "Create and start").click();
-  await page.getByRole("heading", { name: "web1", level: 1 }).waitFor();
-  await page.getByText("Up on n").waitFor({ timeout: PLENTY_MS });
-  assert.ok((await clicks()) <= 4, `${await clicks()} clicks`);
-
+test("a VM is shut off with a question", { skip }, async () => {
+  start(site, site.first, "web1", typewriter());
+  const { page, context } = await on("/vms/web1");
   await button(page, "More for web1").click();
   await page.getByRole("menuitem", { name: "Power off" }).click();
   await page.getByText("as when its plug is pulled").waitFor();
@@ -94,19 +64,6 @@ test("a VM is created and started with three clicks, and shut off with a questio
   await sheet.take(page, "power off");
   await page.getByRole("dialog").getByRole("button", { name: "Power off" }).click();
   await page.getByText("Down since").waitFor({ timeout: PLENTY_MS });
-  await context.close();
-});
-
-test("a VM starts from its row, and takes a disk while it runs", { skip }, async () => {
-  const { page, context } = await on("/vms");
-  await button(page, "Start web1").click();
-  await page.getByRole("row", { name: /web1.*Up/ }).waitFor({ timeout: PLENTY_MS });
-  await page.getByRole("link", { name: "web1", exact: true }).click();
-  await button(page, "Add a disk").click();
-  await page.getByLabel("Path on the hosts").fill(site.image("web2.raw"));
-  await page.getByText("quorate vm plug web1").waitFor();
-  await page.getByRole("dialog").getByRole("button", { name: "Add" }).click();
-  await page.locator(".devices").getByText("disk1").waitFor({ timeout: PLENTY_MS });
   await context.close();
 });
 
@@ -147,32 +104,12 @@ test("a VM gets more memory at its next start", async () => {
   await context.close();
 });
 
-test("a host goes into maintenance after showing what that means, and comes back", async () => {
-  const { page, context, clicks } = await on("/hosts");
+test("a host without guests goes into maintenance without a question, and comes back", async () => {
+  const { page, context } = await on("/hosts");
   await page.getByRole("link", { name: "n2" }).click();
   await button(page, "Maintenance").click();
-  const dialog = page.getByRole("dialog");
-  // A host without guests is not worth a question.
-  if ((await dialog.count()) > 0) await dialog.getByRole("button", { name: "Maintenance" }).click();
-  await button(page, "Activate").waitFor();
-  assert.ok((await clicks()) <= 3);
   await button(page, "Activate").click();
   await button(page, "Maintenance").waitFor();
-  await context.close();
-});
-
-test("a host joins by the line that the portal shows", async () => {
-  const { page, context, clicks } = await on("/hosts");
-  await button(page, "Add a host").click();
-  const line = await page.getByText(/^quorate join \S{40,}$/).innerText();
-  assert.deepEqual(await hindrances(page), []);
-  assert.equal(await clicks(), 1);
-  const host = await Host.in(site.folder, "n3");
-  site.hosts.push(host);
-  await host.start();
-  host.quorate(...line.split(" ").slice(1), "--wait");
-  await page.keyboard.press("Escape");
-  await page.getByRole("link", { name: "n3" }).waitFor();
   await context.close();
 });
 
@@ -199,12 +136,11 @@ for (const [purpose, mayStart, why] of [
 test("the site of a past moment has what was deleted since, and changes nothing", async () => {
   site.first.quorate("vm", "create", "gone", "--kernel", site.image("kernel"));
   site.first.quorate("vm", "delete", "gone");
-  const { page, context, clicks, complaints } = await on("/events");
+  const { page, context, complaints } = await on("/events");
   const line = page.locator(".log li", { hasText: "VM gone created" });
   await line.getByRole("button").click();
   await line.getByRole("link", { name: "The site at that moment" }).click();
   await page.getByText("The site as it was on").waitFor();
-  assert.equal(await clicks(), 2);
   await page.getByRole("navigation").getByText("VMs").click();
   await page.getByRole("link", { name: "gone", exact: true }).click();
   await page.getByText("Default").waitFor();

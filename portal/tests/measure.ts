@@ -1,13 +1,17 @@
-// measure PROGRAMS VMS TABS: a large site in a browser. Prints what a first page costs, how quick a search is, and what many open pages do to a host
+// measure PROGRAMS VMS TABS HOSTS: a large site in a browser. Prints what a first page costs, how quick a search is, and what many open pages do to a host
 // that commits meanwhile.
 
-import { request } from "node:https";
+import { rmSync } from "node:fs";
+import { join } from "node:path";
 import type { Page } from "playwright-core";
 import { launch, visit } from "./browser.ts";
 import { Site, until } from "./site.ts";
 
 const VMS = Number(process.argv[2] ?? 20_000);
 const TABS = Number(process.argv[3] ?? 50);
+const HOSTS = Number(process.argv[4] ?? 500);
+/** Voters and their heirs. One machine cannot run the others: they join, and are lost. */
+const HOSTS_UP = 7;
 const CLIENTS = 8;
 const COMMITS = 400;
 
@@ -15,6 +19,15 @@ const site = await Site.make();
 const browser = await launch();
 try {
   const token = site.first.quorate("token", "create", "--purpose", "admin").trim();
+  while (site.hosts.length < HOSTS) {
+    const host = await site.add(`n${site.hosts.length + 1}`);
+    await host.quorateBeside("join", site.first.quorate("token", "create").trim());
+    if (site.hosts.length > HOSTS_UP) {
+      await host.stop();
+      rmSync(join(site.folder, host.name), { recursive: true });
+    }
+    if (site.hosts.length % 100 === 0) console.log(`${site.hosts.length} hosts`);
+  }
   const create = (name: string) => post("/v1/vms", token, { name, spec: { kernel: site.image("kernel"), vcpus: 2, memory_mib: 2048 } });
   let next = 0;
   await Promise.all(
@@ -43,6 +56,12 @@ try {
   await page.getByRole("link", { name: last, exact: true }).waitFor();
   console.log(`search: ${ms(performance.now() - typed)}`);
 
+  const clicked = performance.now();
+  await page.getByRole("navigation").getByText("Hosts").click();
+  await page.locator(`a[href="/hosts/n${HOSTS}"]`).waitFor();
+  console.log(`all hosts: ${ms(performance.now() - clicked)}`);
+  await page.goBack();
+
   const alone = await commits(token);
   const tabs = await Promise.all(Array.from({ length: TABS }, () => page.context().newPage()));
   for (const tab of tabs) await tab.goto(`${site.first.url}/vms`, { waitUntil: "commit" });
@@ -68,16 +87,9 @@ async function commits(token: string): Promise<number[]> {
   return [0.5, 0.99].map((part) => took[Math.floor(took.length * part)] ?? 0);
 }
 
-function post(path: string, token: string, body: object, method = "POST"): Promise<void> {
-  return new Promise((done, fail) => {
-    const headers = { authorization: `Bearer ${token}`, "content-type": "application/json" };
-    const sent = request(site.first.url + path, { method, headers, rejectUnauthorized: false }, (response) => {
-      response.resume();
-      response.once("end", () => (response.statusCode === 200 ? done() : fail(new Error(`${path}: ${response.statusCode ?? 0}`))));
-    });
-    sent.once("error", fail);
-    sent.end(JSON.stringify(body));
-  });
+async function post(path: string, token: string, body: object, method = "POST"): Promise<void> {
+  const { detail } = await site.first.ask(method, path, body, { headers: { authorization: `Bearer ${token}` } });
+  if (detail !== undefined) throw new Error(`${path}: ${detail}`);
 }
 
 async function bytesOf(page: Page): Promise<() => number> {

@@ -1,11 +1,14 @@
 // The portal as people use it, against a true host.
 
 import assert from "node:assert/strict";
+import { execFileSync } from "node:child_process";
+import { statSync } from "node:fs";
+import { join } from "node:path";
 import { after, before, test } from "node:test";
 import type { Browser, Page } from "playwright-core";
-import { cutWords, hindrances, isSidewaysScrolled, launch, visit, type Visitor } from "./browser.ts";
+import { button, type Cookies, cutWords, hindrances, isSidewaysScrolled, launch, linkOf, rootOn, visit } from "./browser.ts";
 import { Sheet } from "./sheet.ts";
-import { Site } from "./site.ts";
+import { PROGRAMS, Site, until } from "./site.ts";
 
 /** Each with its heading in both languages, and what is there when all of its parts have come. */
 const PAGES = [
@@ -17,12 +20,13 @@ const PAGES = [
   { path: "/new-vm", en: "New VM", ko: "새 가상 머신", whole: ".create" },
   { path: "/rehearse", en: "Rehearse a loss", ko: "장애 예행연습", whole: ".racks label" },
   { path: "/events", en: "Events", ko: "이벤트", whole: ".log li" },
+  { path: "/people", en: "People", ko: "사용자", whole: ".aside code" },
 ] as const;
 const HOSTILE = "<img src=x onerror=alert(1)>\u202egnp.exe";
 
 let site: Site;
 let browser: Browser;
-let cookies: Awaited<ReturnType<Visitor["context"]["cookies"]>>;
+let cookies: Cookies;
 const sheet = new Sheet();
 
 before(async () => {
@@ -34,11 +38,7 @@ before(async () => {
   // No host has so much memory: it waits, and says why.
   first.quorate("vm", "create", "waits", "--kernel", kernel, "--memory", "1024GiB", "--run-strategy", "always");
   first.quorate("vm", "create", "서버", "--kernel", kernel);
-  const { page, context } = await visit(browser);
-  await page.goto(link());
-  await page.getByRole("heading", { name: "Overview" }).waitFor();
-  cookies = await context.cookies();
-  await context.close();
+  cookies = await rootOn(browser, site.first);
 });
 
 after(async () => {
@@ -47,10 +47,6 @@ after(async () => {
   await site.close();
 });
 
-function link(): string {
-  return /https:\S+#signin=\S+/.exec(site.first.quorate("web"))?.[0] ?? "";
-}
-
 async function open(page: Page, { path, whole, ...headings }: (typeof PAGES)[number], language: "en" | "ko" = "en"): Promise<void> {
   await page.goto(site.first.url + path);
   await page.getByRole("heading", { name: headings[language], exact: true, level: 1 }).waitFor();
@@ -58,7 +54,7 @@ async function open(page: Page, { path, whole, ...headings }: (typeof PAGES)[num
 }
 
 test("the link of `quorate web` signs in, once", async () => {
-  const once = link();
+  const once = linkOf(site.first);
   const { page, context, complaints } = await visit(browser);
   await page.goto(once);
   await page.getByRole("heading", { name: "Overview" }).waitFor();
@@ -131,12 +127,29 @@ test("a VM that somebody creates appears by itself, and moves no row under the p
   await context.close();
 });
 
-test("a host's loss is rehearsed on its page", async () => {
+test("a month comes from the warehouse on another host, and without one the page says what to start", async () => {
   const { page, context } = await visit(browser, { as: cookies });
   await page.goto(`${site.first.url}/hosts/n1`);
-  await page.getByRole("button", { name: "Rehearse its loss" }).click();
-  // One of two hosts votes, or both: without n1 there is no majority.
-  await page.getByText(/that is no majority/).waitFor();
+  await button(page, "Year").click();
+  await page.getByText("systemctl enable --now dwhd").waitFor();
+
+  const [file, hourMs] = [join(site.folder, "dwh.db"), 3_600_000];
+  const options = ["--socket", site.second.socket, "--database", `sqlite:${file}`];
+  execFileSync(join(PROGRAMS, "dwhd"), [...options, "catchup"], { stdio: "ignore" });
+  // No test lasts a month, so its hours are written as they would have been.
+  const month = `WITH RECURSIVE ago(hours) AS (SELECT 6 UNION SELECT hours + 1 FROM ago WHERE hours < 720)
+    INSERT INTO host_hour (at_ms, host, status, status_ms, ms, cpu, memory)
+    SELECT (${Date.now()} / ${hourMs} - hours) * ${hourMs}, entity, 1, ${hourMs}, ${hourMs}, 10 + 5 * abs(hours % 24 - 12), 42 FROM ago, entity WHERE name = 'host/1'`;
+  execFileSync("python3", ["-c", "import sqlite3, sys; sqlite3.connect(sys.argv[1]).executescript(sys.argv[2])", file, month]);
+  site.run("dwhd", ...options);
+  await until("dwhd listens", () => statSync(site.second.socket.replace("hostd.sock", "dwhd.sock")));
+  await button(page, "Month").click();
+  const line = await page.locator(".charts path").first().getAttribute("d");
+  assert.ok((line ?? "").split("L").length > 230, "a point for every three hours");
+  await page.locator(".charts").hover();
+  await page.locator(".charts").getByText("42 %").waitFor();
+  await sheet.take(page, "a month");
+  assert.deepEqual(await hindrances(page), []);
   await context.close();
 });
 

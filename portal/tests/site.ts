@@ -1,12 +1,21 @@
 // A site of real hosts on this machine's loopback, in a folder of its own, by the programs that were built. Its VMs need not run.
 
-import { type ChildProcess, execFileSync, spawn } from "node:child_process";
+import { type ChildProcess, execFile, execFileSync, spawn } from "node:child_process";
+import { once } from "node:events";
 import { chmodSync, mkdirSync, mkdtempSync, openSync, rmSync, writeFileSync } from "node:fs";
+import type { IncomingMessage } from "node:http";
+import { request, type RequestOptions } from "node:https";
 import { createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { createInterface } from "node:readline";
+import { json } from "node:stream/consumers";
+import { promisify } from "node:util";
 
-const PROGRAMS = process.env.QUORATE_PROGRAMS ?? "";
+export const PROGRAMS = process.env.QUORATE_PROGRAMS ?? "";
+
+/** The texts in an answer of the API; a refusal has a `detail`. */
+export type Answer = Partial<Record<string, string>>;
 
 export class Host {
   private process: ChildProcess | null = null;
@@ -41,6 +50,10 @@ export class Host {
     return `https://127.0.0.1:${this.port}`;
   }
 
+  get socket(): string {
+    return join(this.folder, "run/hostd.sock");
+  }
+
   async start(): Promise<void> {
     const log = openSync(join(this.folder, "log"), "a");
     this.process = spawn(join(PROGRAMS, "hostd"), ["--config", join(this.folder, "hostd.toml")], { stdio: ["ignore", log, log] });
@@ -56,14 +69,35 @@ export class Host {
     await ended;
   }
 
+  /** It answers nothing any more, and closes nothing. */
+  freeze(): void {
+    this.process?.kill("SIGSTOP");
+  }
+
   /** What the command line answers here. */
   quorate(...words: string[]): string {
-    const socket = join(this.folder, "run/hostd.sock");
-    return execFileSync(join(PROGRAMS, "quorate"), ["--socket", socket, ...words], { encoding: "utf8", stdio: ["ignore", "pipe", "pipe"] });
+    return execFileSync(join(PROGRAMS, "quorate"), ["--socket", this.socket, ...words], {
+      encoding: "utf8",
+      stdio: ["ignore", "pipe", "pipe"],
+    });
+  }
+
+  /** The same while this process goes on, with its servers. */
+  async quorateBeside(...words: string[]): Promise<string> {
+    return (await promisify(execFile)(join(PROGRAMS, "quorate"), ["--socket", this.socket, ...words])).stdout;
+  }
+
+  /** As a program does. */
+  async ask(method: string, path: string, body: object, options: RequestOptions): Promise<Answer> {
+    const sent = request(this.url + path, { method, rejectUnauthorized: false, ...options }).end(JSON.stringify(body));
+    const [response] = (await once(sent, "response")) as [IncomingMessage];
+    return (await json(response)) as Answer;
   }
 }
 
 export class Site {
+  private readonly programs: ChildProcess[] = [];
+
   private constructor(
     readonly folder: string,
     readonly hosts: Host[],
@@ -92,11 +126,42 @@ export class Site {
     return host;
   }
 
+  get second(): Host {
+    const [, host] = this.hosts;
+    if (!host) throw new Error("a site is made with two hosts");
+    return host;
+  }
+
+  /** A host that runs, and has not joined. */
+  async add(name: string): Promise<Host> {
+    const host = await Host.in(this.folder, name);
+    this.hosts.push(host);
+    await host.start();
+    return host;
+  }
+
+  /** One of our programs, until the site is closed. What it prints. */
+  run(program: string, ...words: string[]): NodeJS.ReadableStream {
+    const running = spawn(join(PROGRAMS, program), words, { stdio: ["ignore", "pipe", "ignore"] });
+    this.programs.push(running);
+    return running.stdout;
+  }
+
+  /** The address of `quorate web` as an administrator has it on a workstation. */
+  async web(): Promise<string> {
+    const [ca, token] = [join(this.folder, "n1/data/identity/ca.pem"), join(this.folder, "token")];
+    writeFileSync(token, this.first.quorate("token", "create", "--purpose", "admin"));
+    const options = ["--server", this.hosts.map(({ url }) => url).join(","), "--ca", ca, "--token-file", token];
+    for await (const line of createInterface(this.run("quorate", ...options, "web", "--port", "0"))) return line;
+    throw new Error("`quorate web` ended without an address");
+  }
+
   image(name: string): string {
     return join(this.folder, "images", name);
   }
 
   async close(): Promise<void> {
+    for (const program of this.programs) program.kill("SIGKILL");
     for (const host of this.hosts) await host.stop();
     rmSync(this.folder, { recursive: true, force: true });
   }
@@ -115,7 +180,7 @@ export async function until<T>(what: string, ask: () => T | Promise<T>, seconds 
   }
 }
 
-function freePort(): Promise<number> {
+export function freePort(): Promise<number> {
   return new Promise((done, fail) => {
     const server = createServer();
     server.once("error", fail);

@@ -1,5 +1,6 @@
 //! Commands: what somebody wants, or what a host saw. One accepted command is one batch of events.
 
+mod people;
 mod vm_change;
 
 use std::collections::BTreeSet;
@@ -15,11 +16,13 @@ use crate::ids::{
     AffinityGroupId, BootId, ClusterId, DataCenterId, Epoch, HostId, MigrationId, Seq, SiteId, TokenId, VmId,
 };
 use crate::state::{
-    Affinity, Capacity, DeviceReport, DiskFault, Eviction, ExitReason, FenceDevice, Fingerprint, GuestFacts,
-    GuestStatus, HostMachine, HostProcessor, MigrationPolicy, MigrationProgress, PolicyName, PowerAction, PowerOutcome,
-    Probe, RunStrategy, StopMode, TokenPurpose, VmSpec, Webhook,
+    Account, Affinity, Capacity, DeviceReport, Directory, DiskFault, Eviction, ExitReason, FenceDevice, Fingerprint,
+    GuestFacts, GuestStatus, HostMachine, HostProcessor, MigrationPolicy, MigrationProgress, PolicyName, PowerAction,
+    PowerOutcome, Principal, Probe, RunStrategy, Scope, Sealed, StopMode, TokenPurpose, User, UserRole, VmSpec,
+    Webhook,
 };
 
+pub use people::{Proof, UserChange};
 pub use vm_change::{LaterChange, MachineChange, VmChange, VmSpecChange};
 
 /// Who asks. It is part of every batch, and rules depend on it.
@@ -37,6 +40,8 @@ pub enum Actor {
     Joiner,
     /// The bearer of an API token, and the address it came from. Sites below [`Actor::ADDRESS_LEVEL`] have [`Actor::Token`].
     TokenFrom(TokenId, IpAddr),
+    /// A person, by name, so that the log says who it was when their token is long forgotten. Without a token: at their sign-in. Level 10.
+    User { name: Account, token: Option<TokenId>, address: Option<IpAddr> },
 }
 
 impl Actor {
@@ -46,7 +51,17 @@ impl Actor {
     pub fn who(&self) -> Actor {
         match self {
             Actor::TokenFrom(token, _) => Actor::Token(*token),
+            Actor::User { name, token, .. } => Actor::User { name: name.clone(), token: *token, address: None },
             who => who.clone(),
+        }
+    }
+
+    /// What they have shown.
+    pub fn token(&self) -> Option<TokenId> {
+        match *self {
+            Actor::Token(token) | Actor::TokenFrom(token, _) => Some(token),
+            Actor::User { token, .. } => token,
+            _ => None,
         }
     }
 
@@ -54,6 +69,7 @@ impl Actor {
     pub fn address(&self) -> Option<IpAddr> {
         match self {
             Actor::TokenFrom(_, address) => Some(*address),
+            Actor::User { address, .. } => *address,
             _ => None,
         }
     }
@@ -495,6 +511,45 @@ pub enum Command {
     },
     /// A browser about itself.
     SignOut,
+
+    // -- since level 10
+    /// A user more, or a change of one.
+    UserSet {
+        user: Account,
+        change: UserChange,
+    },
+    UserRemove {
+        user: Account,
+    },
+    /// Let the browser of whoever asks in.
+    UserSignIn {
+        secret_hash: [u8; 32],
+        proof: Proof,
+    },
+    UserTokenCreate {
+        user: Account,
+        secret_hash: [u8; 32],
+        ttl_ms: u64,
+        note: String,
+    },
+    /// Of whoever asks, as salted hashes.
+    PasswordChange {
+        old: Sealed,
+        new: Sealed,
+    },
+    /// Without a role, the one that they have there is taken away.
+    RoleSet {
+        principal: Principal,
+        scope: Scope,
+        role: Option<UserRole>,
+    },
+    DirectorySet {
+        name: String,
+        directory: Box<Directory>,
+    },
+    DirectoryRemove {
+        name: String,
+    },
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -577,6 +632,15 @@ impl Command {
             | Command::WebhookResend { .. }
             | Command::LeaderChange { .. } => 7,
             Command::SignIn { .. } | Command::SignOut => 9,
+            Command::TokenCreate { purpose, .. } => purpose.feature_level(),
+            Command::UserSet { .. }
+            | Command::UserRemove { .. }
+            | Command::UserSignIn { .. }
+            | Command::UserTokenCreate { .. }
+            | Command::PasswordChange { .. }
+            | Command::RoleSet { .. }
+            | Command::DirectorySet { .. }
+            | Command::DirectoryRemove { .. } => User::FEATURE_LEVEL,
             // All others are as old as the first release.
             _ => 1,
         }

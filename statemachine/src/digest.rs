@@ -154,6 +154,11 @@ where
         self.entries.iter().map(|(key, entry)| (key, &entry.value))
     }
 
+    /// From this key on, whether it is there or not.
+    pub fn iter_from(&self, first: K) -> impl Iterator<Item = (&K, &V)> {
+        self.entries.range(first..).map(|(key, entry)| (key, &entry.value))
+    }
+
     pub fn values(&self) -> impl DoubleEndedIterator<Item = &V> {
         self.iter().map(|(_, value)| value)
     }

@@ -25,9 +25,10 @@ use crate::ids::{
 };
 use crate::scheduler::Explanation;
 use crate::state::{
-    AbortReason, AffinityGroup, ClusterOptions, Desired, DeviceReport, Devices, DiskFault, ExitReason, FenceDevice,
-    Fingerprint, GuestFacts, GuestStatus, HostMachine, HostProcessor, MigrationPolicy, MigrationProgress, PowerAction,
-    PowerOutcome, ReleaseClass, RunStrategy, SchedulingPolicy, SignedInBy, TokenPurpose, VmScheduling, VmSpec, Webhook,
+    AbortReason, Account, AffinityGroup, ClusterOptions, Desired, DeviceReport, Devices, Directory, DiskFault,
+    ExitReason, FenceDevice, Fingerprint, GuestFacts, GuestStatus, HostMachine, HostProcessor, MigrationPolicy,
+    MigrationProgress, PowerAction, PowerOutcome, Principal, ReleaseClass, RunStrategy, SchedulingPolicy, Scope,
+    SignedInBy, TokenPurpose, User, UserRole, VmScheduling, VmSpec, Webhook,
 };
 
 /// An event as it is stored.
@@ -235,6 +236,18 @@ events! {
     /// A browser is let in: its token has their rights, and ends with them.
     85 SignedIn { token: TokenId, by: SignedInBy, purpose: TokenPurpose, #[schema(ignore)] secret_hash: [u8; 32], expires_ms: u64, note: String }
 
+    /// A user more, or another definition of one.
+    86 UserDefined { user: Account, definition: User }
+    /// With their roles and tokens.
+    87 UserRemoved { user: Account }
+    /// The token that this batch makes is a user's.
+    88 TokenAssigned { token: TokenId, user: Account }
+    89 RoleGranted { principal: Principal, scope: Scope, role: UserRole }
+    90 RoleRevoked { principal: Principal, scope: Scope, role: UserRole }
+    91 DirectoryDefined { name: String, directory: Arc<Directory> }
+    /// With its users, and the roles of its groups.
+    92 DirectoryRemoved { name: String }
+
     /// It is sent what happens from here on; one that was there goes on where it is.
     82 WebhookDefined { name: String, webhook: Webhook }
     83 WebhookRemoved { name: String }
@@ -329,6 +342,13 @@ impl Event {
             | Event::WebhookDefined(_)
             | Event::WebhookRemoved(_)
             | Event::WebhookDelivered(_) => 7,
+            Event::UserDefined(_)
+            | Event::UserRemoved(_)
+            | Event::TokenAssigned(_)
+            | Event::RoleGranted(_)
+            | Event::RoleRevoked(_)
+            | Event::DirectoryDefined(_)
+            | Event::DirectoryRemoved(_) => User::FEATURE_LEVEL,
             Event::TokenCreated(e) => e.purpose.feature_level(),
             Event::SignedIn(e) => e.purpose.feature_level().max(9),
             Event::VmObservedExit(VmObservedExit { reason: ExitReason::HostFenced, .. }) => 5,
@@ -341,6 +361,7 @@ impl Event {
     pub fn entities(&self) -> Vec<String> {
         let host = |id: &HostId| format!("host/{id}");
         let vm = |id: &VmId| format!("vm/{id}");
+        let user = |name: &Account| format!("user/{name}");
         match self {
             Event::SiteInitialised(e) => vec![format!("site/{}", e.site)],
             Event::DataCenterCreated(e) => vec![format!("data_center/{}", e.data_center)],
@@ -354,6 +375,21 @@ impl Event {
             Event::TokenCreated(e) => vec![format!("token/{}", e.token)],
             Event::TokenRevoked(e) => vec![format!("token/{}", e.token)],
             Event::SignedIn(e) => vec![format!("token/{}", e.token)],
+            Event::UserDefined(e) => vec![user(&e.user)],
+            Event::UserRemoved(e) => vec![user(&e.user)],
+            Event::TokenAssigned(e) => vec![format!("token/{}", e.token), user(&e.user)],
+            Event::RoleGranted(RoleGranted { principal, scope, .. })
+            | Event::RoleRevoked(RoleRevoked { principal, scope, .. }) => {
+                let who = matches!(principal, Principal::User(_)).then(|| user(principal.account()));
+                let what = match scope {
+                    Scope::Site => None,
+                    Scope::Cluster(id) => Some(format!("cluster/{id}")),
+                    Scope::Vm(id) => Some(vm(id)),
+                };
+                who.into_iter().chain(what).collect()
+            }
+            Event::DirectoryDefined(e) => vec![format!("directory/{}", e.name)],
+            Event::DirectoryRemoved(e) => vec![format!("directory/{}", e.name)],
             Event::TokenUsed(e) => vec![format!("token/{}", e.token), host(&e.host)],
             Event::HostJoined(e) => vec![host(&e.host)],
             Event::CertificateIssued(e) => vec![host(&e.host)],

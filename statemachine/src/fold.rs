@@ -28,6 +28,7 @@ pub struct Fold {
 
 /// What the decider makes of a request.
 #[derive(Debug, Clone, PartialEq)]
+#[allow(clippy::large_enum_variant, reason = "most are batches, and none is kept")]
 pub enum Decision {
     /// A batch to propose, and the answer to give when it is applied.
     Batch { batch: Batch, sealed: SealedBatch, answer: Answer },

@@ -6,7 +6,10 @@ use std::fmt;
 
 use crate::ids::{Epoch, HostId, VmId};
 use crate::scheduler;
-use crate::state::{HostUsage, Liveness, MigrationPhase, OpenVolumes, Remembered, State, SuspensionPhase, Vm};
+use crate::state::{
+    HostUsage, Liveness, MigrationPhase, OpenVolumes, Principal, Remembered, Scope, State, SuspensionPhase,
+    TokenStatus, Vm,
+};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Violation {
@@ -59,7 +62,29 @@ pub fn check(state: &State) -> Vec<Violation> {
     check_migrations(state, &mut found);
     check_suspensions(state, &mut found);
     check_devices(state, &mut found);
+    check_people(state, &mut found);
     found
+}
+
+/// No right outlives whom it was given to, or what it was on.
+fn check_people(state: &State, found: &mut Vec<Violation>) {
+    for (id, name) in state.token_users.iter() {
+        let is_welcome = state.users.get(name).is_some_and(|user| !user.disabled);
+        if state.tokens.get(id).is_none_or(|token| token.status == TokenStatus::Valid && !is_welcome) {
+            found.push(violation("E2", format!("token {id} of {name} is left behind")));
+        }
+    }
+    for ((principal, scope), role) in state.roles.iter() {
+        let name = principal.account();
+        let is_known = match principal {
+            _ if !name.is_local() => state.directories.get(name.directory()).is_some(),
+            Principal::User(_) => state.users.contains(name),
+            Principal::Group(_) => true,
+        };
+        if !is_known || matches!(scope, Scope::Vm(vm) if !state.vms.contains(vm)) {
+            found.push(violation("E2", format!("the role {role} of {name} on {scope:?} is left behind")));
+        }
+    }
 }
 
 /// What the log gave to a guest that runs, or wants back, is among what the guest may have open: or S2 would not see it. Each device has

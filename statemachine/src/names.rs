@@ -47,11 +47,7 @@ fn with_proposal(name: &str, edge: impl Fn(char) -> bool, map: impl Fn(char) -> 
 /// `ü` is one sign on some keyboards and two on others.
 pub fn vm(name: &str) -> Result<String, String> {
     let name = normal(name);
-    let known = |sign: char| {
-        let letter = sign.is_alphabetic() || sign.is_ascii_digit() || is_combining_mark(sign);
-        letter && !is_invisible(sign) || "._+-".contains(sign)
-    };
-    let wrong = name.chars().find(|sign| !known(*sign));
+    let wrong = name.chars().find(|sign| !is_letter(*sign) && !"._+-".contains(*sign));
     let is_named = name.chars().any(char::is_alphanumeric) && !name.starts_with(is_combining_mark);
     match wrong {
         None if is_named && name.chars().count() <= VM_MAX => Ok(name),
@@ -65,6 +61,11 @@ pub fn vm(name: &str) -> Result<String, String> {
 /// The form in which names of VMs are kept and looked up.
 pub fn normal(name: &str) -> String {
     name.nfc().collect()
+}
+
+/// Of any alphabet, or a digit.
+pub(crate) fn is_letter(sign: char) -> bool {
+    (sign.is_alphabetic() || sign.is_ascii_digit() || is_combining_mark(sign)) && !is_invisible(sign)
 }
 
 /// Letters and marks that nobody sees: with them two names look the same.

@@ -17,6 +17,8 @@ pub enum Noun {
     Cluster,
     DataCenter,
     AffinityGroup,
+    User,
+    Directory,
 }
 
 impl fmt::Display for Noun {
@@ -28,6 +30,8 @@ impl fmt::Display for Noun {
             Noun::Cluster => "cluster",
             Noun::DataCenter => "data center",
             Noun::AffinityGroup => "affinity group",
+            Noun::User => "user",
+            Noun::Directory => "directory",
         })
     }
 }

@@ -17,6 +17,7 @@ use statemachine::ids::*;
 use statemachine::state::*;
 use statemachine::{Event, scheduler};
 use uuid::Uuid;
+use world::people::{account, directory};
 
 fn explanation() -> scheduler::Explanation {
     scheduler::Explanation {
@@ -106,6 +107,23 @@ fn samples() -> Vec<Event> {
         TokenCreated { token, purpose: TokenPurpose::Join, secret_hash: [8; 32], expires_ms: 99, note: text() }.into(),
         TokenRevoked { token }.into(),
         TokenUsed { token, host }.into(),
+        UserDefined {
+            user: account("ann"),
+            definition: User {
+                full_name: text(),
+                groups: [account("ops")].into(),
+                disabled: true,
+                subject: Some("7".to_owned()),
+                password: Some(Sealed(vec![4, 5])),
+            },
+        }
+        .into(),
+        UserRemoved { user: account("ann") }.into(),
+        TokenAssigned { token, user: account("ann") }.into(),
+        RoleGranted { principal: Principal::User(account("ann")), scope: Scope::Vm(vm), role: UserRole::Admin }.into(),
+        RoleRevoked { principal: Principal::Group(account("ops")), scope: Scope::Site, role: UserRole::Viewer }.into(),
+        DirectoryDefined { name: text(), directory: directory().into() }.into(),
+        DirectoryRemoved { name: text() }.into(),
         SignedIn {
             token,
             by: SignedInBy::Token(TokenId(2)),

@@ -4,6 +4,8 @@
 
 #[allow(dead_code, reason = "other stories use the rest")]
 mod cluster;
+#[allow(dead_code, reason = "its names and its directory, and not its dice")]
+mod world;
 
 use std::collections::BTreeSet;
 use std::fmt::Debug;
@@ -16,15 +18,17 @@ use statemachine::fold::{Decision, Fold};
 use statemachine::ids::*;
 use statemachine::rejection::Rejection;
 use statemachine::state::*;
+use world::people::{account, directory};
 
 /// One of each command. All that is about a host is about `host`, which manages the storage as well.
 fn samples(cluster: &mut Cluster, host: HostId) -> Vec<Command> {
     let report = cluster.report(host);
     let Host { facts, .. } = cluster.fold.state.hosts.get(&host).expect("joined").clone();
-    let (vm, epoch, data_center) = (VmId::default(), Epoch(1), DataCenterId(1));
+    let (vm, epoch, data_center) = (cluster.vm("web"), Epoch(1), DataCenterId(1));
     let (migration, suspension, boot) = (MigrationId(1), MigrationId(1), facts.boot);
     let (secret_hash, fingerprint, ca) = ([1; 32], Fingerprint([1; 32]), Fingerprint([1; 32]));
     let text = String::new;
+    let ann = || account("ann");
     let processor = HostProcessor {
         vendor: text(),
         model_name: text(),
@@ -51,6 +55,14 @@ fn samples(cluster: &mut Cluster, host: HostId) -> Vec<Command> {
         Command::TokenRevoke { token: TokenId(1) },
         Command::SignIn { secret_hash },
         Command::SignOut,
+        Command::UserSet { user: ann(), change: UserChange::default() },
+        Command::UserRemove { user: ann() },
+        Command::UserSignIn { secret_hash, proof: Proof::Password(Sealed::default()) },
+        Command::UserTokenCreate { user: ann(), secret_hash, ttl_ms: 1, note: text() },
+        Command::PasswordChange { old: Sealed::default(), new: Sealed::default() },
+        Command::RoleSet { principal: Principal::User(ann()), scope: Scope::Vm(vm), role: None },
+        Command::DirectorySet { name: text(), directory: directory().into() },
+        Command::DirectoryRemove { name: text() },
         Command::SpmGrant { data_center, host },
         Command::SpmRelease { data_center },
         Command::HostJoin { secret_hash, candidate: Cluster::candidate(9) },
@@ -147,6 +159,22 @@ fn may(cluster: &Cluster, actor: &Actor, origin: HostId, command: &Command) -> b
     !matches!(decision, Decision::Rejected(Rejection::Forbidden { .. }))
 }
 
+/// By a token of their own.
+fn user(cluster: &mut Cluster, name: &str, role: UserRole, scope: Scope) -> Actor {
+    let (user, secret_hash) = (account(name), Fingerprint::of(name.as_bytes()).0);
+    for command in [
+        Command::UserSet {
+            user: user.clone(),
+            change: UserChange { password: Some(Sealed::default()), ..UserChange::default() },
+        },
+        Command::RoleSet { principal: Principal::User(user.clone()), scope, role: Some(role) },
+        Command::UserTokenCreate { user: user.clone(), secret_hash, ttl_ms: 60_000, note: String::new() },
+    ] {
+        cluster.root(command).expect("root may");
+    }
+    Actor::User { name: user, token: Some(TokenId(cluster.fold.head.seq.0)), address: None }
+}
+
 #[test]
 fn rights_are_what_the_table_says() {
     let mut cluster = Cluster::of(2);
@@ -156,6 +184,10 @@ fn rights_are_what_the_table_says() {
     let [admin, operator, viewer, join] = purposes.map(|purpose| {
         let secret_hash = cluster.token(purpose, 60_000);
         Actor::Token(cluster.fold.state.token_by_hash(&secret_hash).expect("just made").0)
+    });
+    let [web, db] = ["web", "db"].map(|name| {
+        cluster.root(Cluster::define(name, 1, 64, RunStrategy::Manual)).expect("a VM");
+        Scope::Vm(cluster.vm(name))
     });
     let everybody = [
         ("root", Actor::Root(leader), leader),
@@ -167,6 +199,12 @@ fn rights_are_what_the_table_says() {
         ("itself", Actor::Host(host), host),
         ("other", Actor::Host(leader), leader),
         ("joiner", Actor::Joiner, leader),
+        ("site", user(&mut cluster, "ann", UserRole::Admin, Scope::Site), leader),
+        ("cluster", user(&mut cluster, "bob", UserRole::Admin, Scope::Cluster(ClusterId(1))), leader),
+        ("vm", user(&mut cluster, "cem", UserRole::Admin, web), leader),
+        ("vm-op", user(&mut cluster, "dan", UserRole::Operator, web), leader),
+        ("beside", user(&mut cluster, "eve", UserRole::Admin, db), leader),
+        ("arriving", Actor::User { name: account("ann"), token: None, address: None }, leader),
     ];
     let samples = samples(&mut cluster, host);
     assert_eq!(samples.iter().map(variant).collect::<BTreeSet<_>>(), every_command(), "each command has a sample");
@@ -176,7 +214,8 @@ fn rights_are_what_the_table_says() {
         format!("{name:<26}{cells}").trim_end().to_owned() + "\n"
     };
     let mut table = "Who may give which command: by a token (admin, operator, viewer, join), as the leader's duty, as the host that it is about (itself),\n\
-                     as another host, or as a machine that joins.\n\n"
+                     as another host, or as a machine that joins; as a user who is admin of the site, the cluster or the VM, its operator (vm-op), admin of\n\
+                     another VM (beside), or not signed in yet (arriving).\n\n"
         .to_owned();
     table += &line("", everybody.iter().map(|(name, ..)| *name).collect());
     for command in &samples {

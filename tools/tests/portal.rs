@@ -6,7 +6,7 @@ use std::process::Command;
 #[test]
 fn people_can_look_at_a_site_in_their_browser() {
     let programs = Path::new(env!("CARGO_BIN_EXE_quorate")).parent().expect("a program is in a folder");
-    for program in ["hostd", "vmm"] {
+    for program in ["dwhd", "hostd", "vmm"] {
         assert!(programs.join(program).exists(), "{program} is not built; run `make test`");
     }
     let test = Path::new(env!("CARGO_MANIFEST_DIR")).join("../portal/test");

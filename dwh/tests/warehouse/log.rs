@@ -104,7 +104,7 @@ impl Log {
     pub fn ask(&mut self, actor: Actor, command: Command) {
         let origin = match actor {
             Actor::Root(host) | Actor::Host(host) | Actor::Duty(host) => host,
-            Actor::Token(_) | Actor::TokenFrom(..) | Actor::Joiner => FIRST,
+            Actor::Token(_) | Actor::TokenFrom(..) | Actor::User { .. } | Actor::Joiner => FIRST,
         };
         let request = Request { actor, origin, idempotency: None, command };
         match self.fold.decide(&request, self.now_ms) {

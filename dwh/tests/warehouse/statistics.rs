@@ -9,7 +9,8 @@ use dwh::meter::{Meter, Metered};
 use dwh::report::Period;
 use dwh::rows::{HostHourRow, HostRow, Passed, Rows, VmHourRow, VmRow};
 use dwh::tally::{Class, DAY_MS, HOUR_MS};
-use hostd_api::sample::{CpuTimes, HostSample, SAMPLE_EVERY_MS, Sample, VcpuSample, VmSample};
+use hostd_api::chart::{ChartOf, HistoryQuestion};
+use hostd_api::sample::{CpuTimes, DiskSample, HostSample, SAMPLE_EVERY_MS, Sample, VcpuSample, VmSample};
 use hostd_api::usage::Span;
 use proptest::prelude::*;
 use serde_json::json;
@@ -58,6 +59,9 @@ impl World {
             epoch: Epoch(self.epoch),
             user_ms: self.run_ms,
             vcpus: vec![VcpuSample { run_ms: self.run_ms, wait_ms: 0 }],
+            disks: [1, 2]
+                .map(|kb| (format!("d{kb}"), DiskSample { read_bytes: self.uptime_ms * kb, ..DiskSample::default() }))
+                .into(),
             ..VmSample::default()
         };
         Sample {
@@ -192,6 +196,18 @@ fn hours_and_days_agree_with_the_samples() {
             );
             let days = database.query("SELECT at_ms FROM vm_day ORDER BY at_ms").await.expect("readable");
             assert_eq!(days.len(), 3, "a title and two days: {days:?}");
+
+            let chart = async |of, days: u32| {
+                let question = HistoryQuestion { of, minutes: days * 24 * 60 };
+                database.chart(question, begin + 30 * HOUR_MS).await.expect("a chart").points
+            };
+            let (week, year) = (chart(ChartOf::Vm(vm()), 7).await, chart(ChartOf::Vm(vm()), 365).await);
+            assert_eq!((week.len(), year.len(), week[0].at), (5, 2, (begin + HOUR_MS) as u64));
+            let first_ms = direct(&samples[..240]).1 as f64;
+            assert!((week[0].cpu_percent - 100.0 * ran_first_ms / first_ms).abs() < 0.01, "{week:?}");
+            assert_eq!(year[1].read_bytes_per_s.map(f64::round), Some(3000.0), "both disks");
+            let host = chart(ChartOf::Host(statemachine::HostId(HOST)), 30).await[0];
+            assert_eq!((host.memory_percent, host.read_bytes_per_s), (Some(50.0), None));
         }
     });
 }

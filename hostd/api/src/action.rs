@@ -41,6 +41,15 @@ pub struct VmActions {
     pub cancel_migration: Possibility,
     #[schema(inline)]
     pub delete: Possibility,
+    /// Use its console and its screen.
+    #[schema(inline)]
+    pub console: Possibility,
+    /// Its name and size.
+    #[schema(inline)]
+    pub change: Possibility,
+    /// Its disks, network cards and media.
+    #[schema(inline)]
+    pub plug: Possibility,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

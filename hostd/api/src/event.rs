@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use statemachine::command::Actor;
 use statemachine::event::{VmDefined, VmSpecChanged};
-use statemachine::state::VmSpec;
+use statemachine::state::{Account, VmSpec};
 use statemachine::{Batch, Event, HostId, Seq, SiteId, State};
 use thiserror::Error;
 use utoipa::{IntoParams, ToSchema};
@@ -68,7 +68,7 @@ pub struct EventsQuery {
     /// Entities, separated by commas: `vm/<id>`, `host/<id>`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub entity: Option<String>,
-    /// Actors, separated by commas: `token/<id>`, `root@host/<id>`, `host/<id>`, `duty@host/<id>`, `joiner`.
+    /// Actors, separated by commas: `user/<name>`, `token/<id>`, `root@host/<id>`, `host/<id>`, `duty@host/<id>`, `joiner`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub actor: Option<String>,
     /// `false`: end at the head as it was when the request came. Default `true`.
@@ -102,7 +102,7 @@ pub struct EventView {
     pub kind: String,
     /// What it is about: `vm/<id>`, `host/<id>`, ...
     pub entities: Vec<String>,
-    /// Who asked: `token/<id>`, `root@host/<id>`, `host/<id>`, `duty@host/<id>`, `joiner`.
+    /// Who asked: `user/<name>`, `token/<id>`, `root@host/<id>`, `host/<id>`, `duty@host/<id>`, `joiner`.
     pub actor: String,
     /// The host whose API or agent received the command.
     #[schema(value_type = u64)]
@@ -166,6 +166,7 @@ pub fn actor_name(actor: &Actor) -> String {
     match actor {
         Actor::Root(host) => format!("root@host/{host}"),
         Actor::Token(token) | Actor::TokenFrom(token, _) => format!("token/{token}"),
+        Actor::User { name, .. } => format!("user/{name}"),
         Actor::Host(host) => format!("host/{host}"),
         Actor::Duty(host) => format!("duty@host/{host}"),
         Actor::Joiner => "joiner".to_owned(),
@@ -286,10 +287,12 @@ pub enum FilterError {
     #[error("no event is called {0:?}; `GET /v1/openapi.json` and the manual list the kinds")]
     UnknownKind(String),
     #[error(
-        "{0:?} is not an entity; write `vm/<id>`, `host/<id>`, `token/<id>`, `cluster/<id>`, `data_center/<id>` or `site/<id>`"
+        "{0:?} is not an entity; write `vm/<id>`, `host/<id>`, `user/<name>`, `token/<id>`, `cluster/<id>`, `data_center/<id>` or `site/<id>`"
     )]
     NotAnEntity(String),
-    #[error("{0:?} is not an actor; write `root@host/<id>`, `token/<id>`, `host/<id>`, `duty@host/<id>` or `joiner`")]
+    #[error(
+        "{0:?} is not an actor; write `root@host/<id>`, `user/<name>`, `token/<id>`, `host/<id>`, `duty@host/<id>` or `joiner`"
+    )]
     NotAnActor(String),
     #[error("the filter has more than {FILTER_TERMS_MAX} terms; ask for less, or filter what arrives")]
     TooMany,
@@ -303,11 +306,11 @@ impl EventFilter {
         if let Some(kind) = filter.kinds.iter().find(|kind| !known(kind)) {
             return Err(FilterError::UnknownKind(shortened(kind)));
         }
-        let entities = ["vm", "host", "token", "cluster", "data_center", "site"];
+        let entities = ["vm", "host", "token", "cluster", "data_center", "site", "user", "directory"];
         if let Some(entity) = filter.entities.iter().find(|term| !is_term_of(term, &entities)) {
             return Err(FilterError::NotAnEntity(shortened(entity)));
         }
-        let actors = ["root@host", "token", "host", "duty@host"];
+        let actors = ["root@host", "user", "token", "host", "duty@host"];
         if let Some(actor) = filter.actors.iter().find(|term| *term != "joiner" && !is_term_of(term, &actors)) {
             return Err(FilterError::NotAnActor(shortened(actor)));
         }
@@ -338,12 +341,18 @@ fn terms(list: &Option<String>) -> Result<Vec<String>, FilterError> {
         .map(str::trim)
         .filter(|term| !term.is_empty())
         .take(FILTER_TERMS_MAX + 1)
-        .map(str::to_owned)
+        .map(as_kept)
         .collect();
     match terms.len() > FILTER_TERMS_MAX {
         true => Err(FilterError::TooMany),
         false => Ok(terms),
     }
+}
+
+/// `user/Alice` is `user/alice@local`.
+fn as_kept(term: &str) -> String {
+    let user = term.strip_prefix("user/").and_then(|name| Account::user(name).ok());
+    user.map_or_else(|| term.to_owned(), |name| format!("user/{name}"))
 }
 
 fn is_term_of(term: &str, heads: &[&str]) -> bool {

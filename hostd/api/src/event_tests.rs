@@ -112,6 +112,8 @@ fn an_event_is_read_back_from_the_stream_as_the_log_has_it() {
                 let secrets = changed.devices.iter_mut().flat_map(|device| device.secrets.values_mut());
                 secrets.for_each(|secret| *secret = Sealed::default());
             }
+            Event::UserDefined(defined) => defined.definition.password = Some(Sealed::default()),
+            Event::DirectoryDefined(defined) => Arc::make_mut(&mut defined.directory).secret = Some(Sealed::default()),
             Event::WebhookDefined(defined) => defined.webhook.secret = Sealed::default(),
             _ => {}
         }

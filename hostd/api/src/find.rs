@@ -1,6 +1,9 @@
 //! Hosts, VMs, clusters and affinity groups by name or id. A name wins: it is what people type, and a host may well be called `7`.
 
+use std::sync::Arc;
+
 use statemachine::rejection::Noun;
+use statemachine::state::Directory;
 use statemachine::{AffinityGroupId, ClusterId, HostId, Rejection, State, VmId, names};
 
 pub fn host(state: &State, text: &str) -> Result<HostId, Rejection> {
@@ -20,8 +23,21 @@ pub fn vm(state: &State, text: &str) -> Result<VmId, Rejection> {
     }
     match text.parse::<VmId>() {
         Ok(id) if state.vms.contains(&id) => Ok(id),
-        _ => Err(Rejection::NotFound { noun: Noun::Vm, name: shortened(text) }),
+        _ => Err(no_vm(text)),
     }
+}
+
+/// Also what somebody is told of a VM that they may not see.
+pub fn no_vm(text: &str) -> Rejection {
+    Rejection::NotFound { noun: Noun::Vm, name: shortened(text) }
+}
+
+pub fn directory(state: &State, text: &str) -> Result<Arc<Directory>, Rejection> {
+    state
+        .directories
+        .get(text)
+        .cloned()
+        .ok_or_else(|| Rejection::NotFound { noun: Noun::Directory, name: shortened(text) })
 }
 
 pub fn cluster(state: &State, text: &str) -> Result<ClusterId, Rejection> {

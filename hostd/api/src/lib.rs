@@ -12,7 +12,7 @@
 //! - [`sample`]: what hosts measure; [`usage`]: what happened between two samples; [`chart`]: a line of that.
 //! - [`event`]: the stream of events; [`cursor`]: where a reader of it stands; [`webhook`]: who is sent it; [`words`]: events for people.
 //! - [`rows`]: the site as rows, live, for those who show it.
-//! - [`session`]: browsers that are signed in.
+//! - [`session`]: browsers that are signed in; [`people`]: users, roles and directories.
 //! - [`token_text`] and [`secret`]: what a person copies from one terminal to another, and the care that it needs.
 //! - [`snapshot`]: the whole state, for those who fold the stream on.
 //! - [`find`]: hosts and VMs by name or id; [`uuids`]: for systems that know all by UUIDs.
@@ -31,6 +31,7 @@ mod event_schema;
 pub mod find;
 pub mod guest;
 pub mod host;
+pub mod people;
 pub mod problem;
 pub mod read;
 pub mod rehearsal;

@@ -75,6 +75,14 @@ pub enum Code {
     CursorForeign,
     /// The reader was slower than its buffer; `cursor` goes on without a gap.
     Overflow,
+    /// Or a name that nobody has.
+    WrongPassword,
+    /// An LDAP server or a provider of OpenID Connect cannot be asked, or its answer is of no use.
+    DirectoryFailed,
+    /// A stream ends because its reader has other roles than when it began.
+    RolesChanged,
+    /// No host has a `dwhd` that answers.
+    NoWarehouse,
     /// The daemon stops.
     ShuttingDown,
     /// A defect or a broken disk; the log of the host has more.
@@ -110,6 +118,10 @@ impl Code {
             Code::CursorFuture => ("cursor-future", 409, "The cursor is ahead of this host"),
             Code::CursorForeign => ("cursor-foreign", 409, "The cursor is of another site"),
             Code::Overflow => ("overflow", 503, "The reader was too slow"),
+            Code::WrongPassword => ("wrong-password", 401, "The name or the password is wrong"),
+            Code::DirectoryFailed => ("directory-failed", 502, "A directory failed"),
+            Code::RolesChanged => ("roles-changed", 409, "The reader has other roles"),
+            Code::NoWarehouse => ("no-warehouse", 409, "No warehouse answers"),
             Code::ShuttingDown => ("shutting-down", 503, "The daemon stops"),
             Code::Internal => ("internal", 500, "The host failed"),
         }

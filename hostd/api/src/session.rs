@@ -4,7 +4,8 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
-use statemachine::state::TokenPurpose;
+use statemachine::State;
+use statemachine::state::{Account, DirectoryProtocol, TokenPurpose};
 use utoipa::ToSchema;
 
 use crate::secret::{Secret, SecretText};
@@ -24,12 +25,90 @@ pub struct SignIn {
     pub secret: SecretText,
 }
 
+/// `GET /v1/session/ways`: by which directories people sign in here.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
+pub struct SignInWays {
+    /// With a name and a password; the last is `local`, where a user of the site's own has one.
+    pub password: Vec<String>,
+    pub oidc: Vec<String>,
+}
+
+impl SignInWays {
+    pub fn of(state: &State) -> SignInWays {
+        let mut ways = SignInWays::default();
+        for (name, directory) in state.directories.iter() {
+            match directory.protocol {
+                DirectoryProtocol::Ldap(_) => ways.password.push(name.clone()),
+                DirectoryProtocol::Oidc(_) => ways.oidc.push(name.clone()),
+            }
+        }
+        if state.users.values().any(|user| user.password.is_some()) {
+            ways.password.push(Account::LOCAL.to_owned());
+        }
+        ways
+    }
+}
+
+/// `POST /v1/session/password`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct PasswordSignIn {
+    #[schema(example = "local")]
+    pub directory: String,
+    /// As that directory knows them.
+    pub user: String,
+    #[schema(value_type = String)]
+    pub password: SecretText,
+}
+
+/// `PUT /v1/session/password`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct PasswordChange {
+    #[schema(value_type = String)]
+    pub old: SecretText,
+    #[schema(value_type = String)]
+    pub new: SecretText,
+}
+
+/// `POST /v1/session/oidc/start`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct OidcStart {
+    pub directory: String,
+    /// Where the provider is to send the browser back; it has to know this address.
+    pub redirect_uri: String,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct OidcStarted {
+    /// Where the browser goes.
+    pub url: String,
+    /// It comes back with this, or somebody else has sent it.
+    pub state: String,
+    /// It keeps this meanwhile.
+    #[schema(value_type = String)]
+    pub verifier: SecretText,
+}
+
+/// `POST /v1/session/oidc`: the provider's code, and what the sign-in started with.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct OidcSignIn {
+    pub directory: String,
+    pub redirect_uri: String,
+    #[schema(value_type = String)]
+    pub code: SecretText,
+    #[schema(value_type = String)]
+    pub verifier: SecretText,
+}
+
 /// Whom this host takes the caller for.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SessionView {
-    /// `root on n1`, or what the API token is for.
+    /// `root on n1`, `alice@corp`, or what the API token is for.
     pub name: String,
-    /// `admin` may do everything, `viewer` may look.
+    /// Their role on the site; `user`: none, and they see the VMs that they have a role on.
     pub purpose: TokenPurpose,
     /// None of root on the host itself.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -37,6 +116,12 @@ pub struct SessionView {
     pub expires: Option<Timestamp>,
     /// A browser that signed in can sign out. Others are let in by what they show with each request.
     pub can_sign_out: bool,
+    /// A local user who has one.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub can_change_password: bool,
+    /// A user who administers the default cluster.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub can_create_vms: bool,
 }
 
 /// `POST /v1/session/link`.

@@ -1,5 +1,7 @@
 //! All that a site is, as of one moment: `GET /v1/state`, for those who fold the stream of events on from there.
 
+use std::sync::Arc;
+
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use jiff::Timestamp;
@@ -73,6 +75,14 @@ fn without_secrets(entry: StateEntry) -> Option<StateEntry> {
             let secrets = devices.iter_mut().flat_map(|device| device.secrets.values_mut());
             secrets.for_each(|secret| secret.0.clear());
             Some(StateEntry::FenceDevices(host, devices))
+        }
+        StateEntry::User(name, mut user) => {
+            user.password.iter_mut().for_each(|hash| hash.0.clear());
+            Some(StateEntry::User(name, user))
+        }
+        StateEntry::Directory(name, mut directory) => {
+            Arc::make_mut(&mut directory).secret.iter_mut().for_each(|secret| secret.0.clear());
+            Some(StateEntry::Directory(name, directory))
         }
         entry => Some(entry),
     }

@@ -2,7 +2,7 @@
 
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
-use statemachine::state::{SignedInBy, Token, TokenPurpose, TokenStatus};
+use statemachine::state::{Account, SignedInBy, Token, TokenPurpose, TokenStatus};
 use statemachine::{HostId, Seq, State, TokenId};
 use utoipa::ToSchema;
 
@@ -54,6 +54,9 @@ pub struct TokenView {
     /// Of a browser that signed in: who let it in.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub signed_in_by: Option<SignedInBy>,
+    /// Whose roles it has, where its purpose is `user`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub user: Option<Account>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -87,6 +90,7 @@ impl TokenView {
             expires: time::of_ms(token.expires_ms),
             note: token.note.clone(),
             signed_in_by: state.sessions.get(&id).map(|session| session.by),
+            user: state.token_users.get(&id).cloned(),
         }
     }
 }

@@ -11,7 +11,7 @@ use axum::extract::{Path as UrlPath, Request};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use hostd_api::problem::Code;
-use hostd_api::{CONSOLE_PROTOCOL, PICTURE_PROTOCOL, Problem, SCREEN_PROTOCOL, find};
+use hostd_api::{CONSOLE_PROTOCOL, PICTURE_PROTOCOL, Problem, SCREEN_PROTOCOL};
 use hyper_util::rt::TokioIo;
 use serde::Deserialize;
 use statemachine::ids::{HostId, VmId};
@@ -169,8 +169,8 @@ async fn reach(
     let member = host.member.clone();
     let is_host = matches!(caller, Caller::Host(_));
     let fold = member.fold();
-    let vm = find::vm(&fold.state, &name).map_err(|rejection| Problem::from(&rejection))?;
-    let permit = fold.state.vms.get(&vm).and_then(|vm| vm.permit).ok_or_else(|| {
+    let (vm, known) = caller.vm(&fold.state, &name)?;
+    let permit = known.permit.ok_or_else(|| {
         Problem::new(Code::NotRunning, format!("vm {name} does not run")).action(format!("`quorate vm start {name}`"))
     })?;
     if is_host && permit.host != member.own() {
@@ -181,6 +181,7 @@ async fn reach(
     let call = if goes_on { line.again.unwrap_or(line.call) } else { line.call };
     let guest = Guest { host, vm, line };
     let end = guest.reach(permit.host, call, goes_on).await?;
+    tracing::info!(vm = known.name, who = member.who(caller), "a {} was opened", line.name);
     Ok((Joined { guest, caller, right, follows: line.again.is_some() && !is_host }, permit.host, end))
 }
 

@@ -3,13 +3,14 @@
 //! Rights are in the types: a handler that takes a [`Write`] cannot be reached by those who may not change things.
 
 use axum::body::Bytes;
-use axum::extract::{FromRequest, FromRequestParts, Query, Request};
+use axum::extract::{FromRequest, FromRequestParts, Query, RawPathParams, Request};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, header};
 use hostd_api::problem::Code;
 use hostd_api::{DRY_RUN, IDEMPOTENCY_KEY_HEADER, MAX_BODY_BYTES, Problem};
 use serde::de::DeserializeOwned;
 use statemachine::Fold;
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -38,9 +39,12 @@ impl Looker {
     pub fn possibilities<'a>(&self, fold: &'a Fold) -> Possibilities<'a> {
         let member = &self.host.member;
         let (origin, now_ms) = (member.own(), member.now_ms());
-        Possibilities { fold, actor: self.caller.actor(origin), origin, now_ms }
+        Possibilities { fold, actor: self.caller.actor_in(&fold.state, origin, None), origin, now_ms }
     }
 }
+
+/// Somebody who may read, or a user with any roles or none. The handler shows them no more than is theirs.
+pub struct Named(pub Asked);
 
 /// root on the Unix socket of this host, whether it belongs to a site or not.
 pub struct LocalRoot;
@@ -52,8 +56,33 @@ impl FromRequestParts<Api> for Asked {
         let host = api.host()?;
         let member = &host.member;
         let (peer, shown) = (peer(parts)?, shown(parts)?);
-        let caller = auth::identify(peer, shown, &member.fold().state, member.now_ms(), api.process.own_uid())?;
+        let fold = member.fold();
+        let mut caller = auth::identify(peer, shown, &fold.state, member.now_ms(), api.process.own_uid())?;
+        // Who is given a VM is not given what it was for those before them.
+        if let Caller::User { .. } = caller
+            && Query::<BTreeMap<String, String>>::try_from_uri(&parts.uri).is_ok_and(|query| query.contains_key("at"))
+        {
+            caller.require(Right::Look)?;
+        }
+        if let Caller::User { .. } = caller
+            && let Ok(parameters) = RawPathParams::from_request_parts(parts, api).await
+            && let Some((_, name)) = parameters.iter().find(|(key, _)| *key == "vm")
+        {
+            caller = caller.on_vm(&fold.state, name)?;
+        }
         Ok(Asked { host, caller })
+    }
+}
+
+impl FromRequestParts<Api> for Named {
+    type Rejection = Failure;
+
+    async fn from_request_parts(parts: &mut Parts, api: &Api) -> Result<Named, Failure> {
+        let asked = Asked::from_request_parts(parts, api).await?;
+        if !matches!(asked.caller, Caller::User { .. }) {
+            asked.caller.require(Right::Look)?;
+        }
+        Ok(Named(asked))
     }
 }
 
@@ -168,11 +197,26 @@ pub struct Write<T> {
 /// The same by somebody who runs VMs, and may change nothing else.
 pub struct Operate<T>(pub Write<T>);
 
+/// The same of something new. Its body says where that is to be, so a user's role there is left to the rules.
+pub struct Create<T>(pub Write<T>);
+
+impl<T: DeserializeOwned> FromRequest<Api> for Create<T> {
+    type Rejection = Failure;
+
+    async fn from_request(request: Request, api: &Api) -> Result<Create<T>, Failure> {
+        let may = |caller: Caller| match caller {
+            Caller::User { .. } => Ok(()),
+            _ => caller.require(Right::Administer),
+        };
+        Write::asked_by(may, request, api).await.map(Create)
+    }
+}
+
 impl<T: DeserializeOwned> FromRequest<Api> for Write<T> {
     type Rejection = Failure;
 
     async fn from_request(request: Request, api: &Api) -> Result<Write<T>, Failure> {
-        Write::asked_with(Right::Administer, request, api).await
+        Write::asked_by(|caller| caller.require(Right::Administer), request, api).await
     }
 }
 
@@ -180,15 +224,19 @@ impl<T: DeserializeOwned> FromRequest<Api> for Operate<T> {
     type Rejection = Failure;
 
     async fn from_request(request: Request, api: &Api) -> Result<Operate<T>, Failure> {
-        Write::asked_with(Right::Operate, request, api).await.map(Operate)
+        Write::asked_by(|caller| caller.require(Right::Operate), request, api).await.map(Operate)
     }
 }
 
 impl<T: DeserializeOwned> Write<T> {
-    async fn asked_with(right: Right, request: Request, api: &Api) -> Result<Write<T>, Failure> {
+    async fn asked_by(
+        may: fn(Caller) -> Result<(), auth::Refusal>,
+        request: Request,
+        api: &Api,
+    ) -> Result<Write<T>, Failure> {
         let (mut parts, body) = request.into_parts();
         let Asked { host, caller } = Asked::from_request_parts(&mut parts, api).await?;
-        caller.require(right)?;
+        may(caller)?;
         let Address(address) = Address::from_request_parts(&mut parts, api).await?;
         let key = text_header(&parts.headers, IDEMPOTENCY_KEY_HEADER)?.map(str::to_owned);
         // Keys are remembered with this hash: the path counts without the version in front of it, as in the first release.
@@ -201,6 +249,15 @@ impl<T: DeserializeOwned> Write<T> {
         // Beside the fields of the body itself, so that a host that does not know it refuses rather than does it.
         let (dry_run, json) = without(DRY_RUN, json);
         Ok(Write { writer: Writer { host, caller, address, key, body_hash, dry_run }, body: decode(&json)? })
+    }
+}
+
+impl<T: std::fmt::Debug> Write<T> {
+    /// For a body with a password, about the thing of this name. The hash of a request goes into the log, where guesses could be tried on it:
+    /// so it is taken of the body as `Debug` shows it, which is without secrets.
+    pub fn with_secrets(mut self, name: &str) -> Write<T> {
+        self.writer.body_hash = *blake3::hash(format!("{name:?} {:?}", self.body).as_bytes()).as_bytes();
+        self
     }
 }
 

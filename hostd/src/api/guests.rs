@@ -6,20 +6,20 @@ use axum::Json;
 use axum::extract::Path;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use hostd_api::Problem;
 use hostd_api::guest::{
     AgentHealth, AgentView, DEFAULT_EXEC_WAIT_S, Exec, ExecAnswer, FilesystemView, Freeze, Frozen, MAX_EXEC_WAIT_S,
     Obeyed,
 };
 use hostd_api::problem::Code;
 use hostd_api::vm::NoBody;
-use hostd_api::{Problem, find};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
 use super::extract::{Asked, Body};
 use super::failure::Failure;
-use crate::auth::{Caller, Right};
+use crate::auth::{Caller, Refusal, Right};
 use crate::guest_agent::AgentError;
 use crate::guest_agent::agents::Agent;
 use crate::guest_agent::commands::ShutdownMode;
@@ -29,6 +29,8 @@ use crate::guest_agent::task::Health;
 
 /// A program's end is asked for so often.
 const EXEC_LOOK_EVERY: Duration = Duration::from_millis(200);
+/// Of the path of a program.
+const LOGGED_BYTES: usize = 256;
 const DEFAULT_FROZEN_S: u32 = 10;
 /// An answer of another host comes this long after the guest's at the latest.
 const HOP: Duration = Duration::from_secs(10);
@@ -55,7 +57,13 @@ pub async fn exec(asked: Asked, Path(name): Path<String>, body: Body<Exec>) -> R
     let request = body.0;
     let wait_s = request.wait_s.unwrap_or(DEFAULT_EXEC_WAIT_S).min(MAX_EXEC_WAIT_S);
     let wait = Duration::from_secs(wait_s.into());
-    tracing::info!(vm = name, caller = ?asked.caller, program = request.path, "a program is run in a guest");
+    may_order(asked.caller)?;
+    tracing::info!(
+        vm = name,
+        who = asked.host.member.who(asked.caller),
+        program = &request.path[..request.path.floor_char_boundary(LOGGED_BYTES)],
+        "a program is run in a guest"
+    );
     at_guest(&asked, &name, "exec", &request, wait, async |agent| run(&agent, &request, wait).await).await
 }
 
@@ -135,9 +143,7 @@ async fn at_guest<B: Serialize, T: Serialize + DeserializeOwned>(
     within: Duration,
     here: impl AsyncFnOnce(Agent) -> Result<T, AgentError>,
 ) -> Result<Json<T>, Failure> {
-    // A host asks for somebody whom it has let in itself.
-    let is_host = matches!(asked.caller, Caller::Host(_));
-    asked.caller.require(if is_host { Right::Look } else { Right::Administer })?;
+    may_order(asked.caller)?;
     match place(asked, name)? {
         Place::Here(agent) => Ok(Json(here(agent).await.map_err(Problem::from)?)),
         Place::There { host, path } => {
@@ -147,10 +153,15 @@ async fn at_guest<B: Serialize, T: Serialize + DeserializeOwned>(
     }
 }
 
+/// A host asks for somebody whom it has let in itself.
+fn may_order(caller: Caller) -> Result<(), Refusal> {
+    caller.require(if matches!(caller, Caller::Host(_)) { Right::Look } else { Right::Administer })
+}
+
 fn place(asked: &Asked, name: &str) -> Result<Place, Failure> {
     let fold = asked.host.member.fold();
-    let vm = find::vm(&fold.state, name).map_err(|rejection| Problem::from(&rejection))?;
-    let permit = fold.state.vms.get(&vm).and_then(|vm| vm.permit).ok_or_else(|| {
+    let (vm, known) = asked.caller.vm(&fold.state, name)?;
+    let permit = known.permit.ok_or_else(|| {
         Problem::new(Code::NotRunning, format!("vm {name} does not run")).action(format!("`quorate vm start {name}`"))
     })?;
     if permit.host == asked.host.member.own() {

@@ -19,6 +19,7 @@ mod list;
 mod migrations;
 mod observe;
 pub mod openapi;
+mod people;
 mod portal;
 mod power;
 mod rehearsals;
@@ -35,6 +36,8 @@ mod vms;
 mod webhooks;
 mod websocket;
 
+#[cfg(test)]
+mod people_tests;
 #[cfg(test)]
 mod session_tests;
 #[cfg(test)]
@@ -117,6 +120,16 @@ fn operations() -> OpenApiRouter<Api> {
         .routes(routes!(tokens::revoke))
         .routes(routes!(sessions::show, sessions::sign_in, sessions::sign_out))
         .routes(routes!(sessions::link))
+        .routes(routes!(sessions::ways))
+        .routes(routes!(sessions::password, sessions::change))
+        .routes(routes!(sessions::start))
+        .routes(routes!(sessions::oidc))
+        .routes(routes!(people::users))
+        .routes(routes!(people::set_user, people::remove_user))
+        .routes(routes!(people::create_token))
+        .routes(routes!(people::roles, people::set_role))
+        .routes(routes!(people::directories))
+        .routes(routes!(people::set_directory, people::remove_directory))
         .routes(routes!(hosts::list))
         .routes(routes!(hosts::join))
         .routes(routes!(hosts::show, hosts::change, hosts::remove))

@@ -99,7 +99,7 @@ fn choose(file: &dyn Fn(&str) -> Option<Data>, path: &str, headers: &HeaderMap) 
     Some((headers, Body::from(small.unwrap_or(data))).into_response())
 }
 
-fn accepts(headers: &HeaderMap, name: HeaderName, what: &str) -> bool {
+pub fn accepts(headers: &HeaderMap, name: HeaderName, what: &str) -> bool {
     let values = headers.get_all(name).into_iter().filter_map(|value| value.to_str().ok());
     values.flat_map(|value| value.split([',', ';'])).any(|it| it.trim() == what)
 }

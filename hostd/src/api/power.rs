@@ -22,10 +22,8 @@ const DEVICES_ANSWER_WITHIN: Duration = Duration::from_secs(60);
 /// The host gets a fence device, or another under the same name.
 #[utoipa::path(post, path = "/v1/hosts/{host}/fence-devices", tag = "hosts", params(("host" = String, Path, description = "Name or id")),
     request_body = FenceDeviceBody, responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
-pub async fn set_device(
-    Path(host): Path<String>,
-    Write { writer, body }: Write<FenceDeviceBody>,
-) -> Result<Json<WriteAnswer>, Failure> {
+pub async fn set_device(Path(host): Path<String>, write: Write<FenceDeviceBody>) -> Result<Json<WriteAnswer>, Failure> {
+    let Write { writer, body } = write.with_secrets(&host);
     Ok(Json(power::set_device(&writer, &host, body).await?))
 }
 

@@ -7,15 +7,14 @@ use std::sync::Arc;
 
 use axum::Json;
 use axum::extract::Path;
-use hostd_api::chart::{Chart, ChartQuery};
+use hostd_api::chart::{Chart, ChartOf, ChartQuery, HistoryQuestion};
 use hostd_api::problem::Code;
 use hostd_api::sample::{SamplePage, SamplesQuery};
 use hostd_api::{Problem, find};
-use statemachine::{HostId, VmId};
+use statemachine::HostId;
 
 use super::extract::{Looker, Params};
 use super::failure::Failure;
-use super::vms::find_vm;
 use crate::auth::Caller;
 use crate::host::Host;
 use crate::samples::{chart, ring};
@@ -63,10 +62,10 @@ pub async fn host_usage(
 ) -> Result<Json<Chart>, Failure> {
     let fold = looker.host.member.fold();
     let host = find::host(&fold.state, &name).map_err(|rejection| Problem::from(&rejection))?;
-    Ok(Json(usage(&looker, host, None, query).await?))
+    Ok(Json(usage(&looker, ChartOf::Host(host), Some(host), query).await?))
 }
 
-/// What a VM used lately on the host that it is on. The warehouse knows more.
+/// What a VM used in the last day on the host that it is on; for longer, wherever it was, by the warehouse.
 #[utoipa::path(get, path = "/v1/vms/{vm}/usage", tag = "vms", params(("vm" = String, Path, description = "Name or id"), ChartQuery),
     responses((status = 200, body = Chart), (status = "default", body = Problem)))]
 pub async fn vm_usage(
@@ -75,15 +74,13 @@ pub async fn vm_usage(
     Params(query): Params<ChartQuery>,
 ) -> Result<Json<Chart>, Failure> {
     let fold = looker.host.member.fold();
-    let (id, vm) = find_vm(&fold.state, &name)?;
+    let (id, vm) = looker.caller.vm(&fold.state, &name)?;
     let host = vm.permit.map(|permit| permit.host).or_else(|| vm.last_exit.as_ref().map(|exit| exit.host));
-    match host {
-        Some(host) => Ok(Json(usage(&looker, host, Some(id), query).await?)),
-        None => Ok(Json(Chart::default())),
-    }
+    Ok(Json(usage(&looker, ChartOf::Vm(id), host, query).await?))
 }
 
-async fn usage(looker: &Looker, of: HostId, vm: Option<VmId>, query: ChartQuery) -> Result<Chart, Problem> {
+/// `at`: the host that has its samples.
+async fn usage(looker: &Looker, of: ChartOf, at: Option<HostId>, query: ChartQuery) -> Result<Chart, Problem> {
     let Looker { host, caller } = looker;
     let member = &host.member;
     let minutes = query.minutes.unwrap_or(60);
@@ -91,11 +88,18 @@ async fn usage(looker: &Looker, of: HostId, vm: Option<VmId>, query: ChartQuery)
         let words = format!("{minutes} minutes asked for, 1 to {} are possible", ChartQuery::MAX_MINUTES);
         return Err(Problem::new(Code::BadRequest, words));
     }
+    if minutes > ChartQuery::HOST_MINUTES {
+        return host.warehouse.chart(member, HistoryQuestion { of, minutes }).await;
+    }
+    let Some(at) = at else { return Ok(Chart::default()) };
+    let (vm, thing) = match of {
+        ChartOf::Host(host) => (None, format!("hosts/{host}")),
+        ChartOf::Vm(vm) => (Some(vm), format!("vms/{vm}")),
+    };
     // A host that asks has seen the VM here: it gets what there is, and is not sent on.
-    if of != member.own() && !matches!(caller, Caller::Host(_)) {
-        let thing = vm.map_or_else(|| format!("hosts/{of}"), |vm| format!("vms/{vm}"));
+    if at != member.own() && !matches!(caller, Caller::Host(_)) {
         let path = format!("/v1/{thing}/usage?minutes={minutes}");
-        return member.peers().get_json(&member.fold(), of, &path).await;
+        return member.peers().get_json(&member.fold(), at, &path).await;
     }
     let after = member.now_ms().saturating_sub(u64::from(minutes) * 60_000);
     kept(host, move |directory| Ok(chart::draw(ring::since(directory, after)?, vm, minutes))).await

@@ -1,25 +1,32 @@
 //! `/v1/session`: browsers sign in and out.
 
+use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::Instant;
 
 use axum::Json;
-use axum::extract::State;
+use axum::extract::{FromRequestParts, State};
+use axum::http::request::Parts;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use hostd_api::Problem;
 use hostd_api::problem::Code;
-use hostd_api::session::{SESSION_COOKIE, SessionView, SignIn, SignInLink};
+use hostd_api::session::{
+    OidcSignIn, OidcStart, OidcStarted, PasswordChange, PasswordSignIn, SESSION_COOKIE, SessionView, SignIn,
+    SignInLink, SignInWays,
+};
 
 use super::Api;
-use super::extract::{Address, Body, LocalRoot, Looker};
+use super::extract::{Address, Body, LocalRoot, Named};
 use super::failure::Failure;
-use crate::operations::sessions;
+use crate::host::Host;
+use crate::operations::sessions::{self, Admitted};
 
 /// Whom this host takes the caller for.
 #[utoipa::path(get, path = "/v1/session", tag = "session",
     responses((status = 200, body = SessionView), (status = "default", body = Problem)))]
-pub async fn show(looker: Looker) -> Result<Json<SessionView>, Failure> {
-    Ok(Json(sessions::show(&looker.host, looker.caller)?))
+pub async fn show(Named(asked): Named) -> Result<Json<SessionView>, Failure> {
+    Ok(Json(sessions::show(&asked.host, asked.caller)?))
 }
 
 /// Signs a browser in for 12 hours, with a link of `quorate web` or an API token. Both are shown this once: from here on the browser sends a
@@ -27,34 +34,55 @@ pub async fn show(looker: Looker) -> Result<Json<SessionView>, Failure> {
 #[utoipa::path(post, path = "/v1/session", tag = "session", request_body = SignIn,
     responses((status = 200, body = SessionView, headers(("set-cookie" = String, description = "`__Host-quorate`"))),
         (status = "default", body = Problem)))]
-pub async fn sign_in(
-    State(api): State<Api>,
-    Address(address): Address,
-    Body(body): Body<SignIn>,
-) -> Result<Response, Failure> {
-    let host = api.host()?;
-    let Some(address) = address else {
-        return Err(Failure::new(
-            Code::BadRequest,
-            "this connection is root's already, and nobody has to sign in on it",
-        ));
-    };
-    if let Err(wait) = host.sign_ins.try_once(address, Instant::now()) {
-        let seconds = wait.as_secs() + 1;
-        let problem = Problem::new(Code::TooManyTries, format!("{address} has tried to sign in 10 times in a minute"));
-        let failure = Failure::from(problem.action(format!("wait {seconds} seconds")));
-        return Ok(([(header::RETRY_AFTER, seconds.to_string())], failure).into_response());
-    }
-    let admitted = sessions::sign_in(host.clone(), address, &body.secret).await?;
-    let cookie = cookie(admitted.secret.expose(), seconds_left(&admitted.session, host.member.now_ms()));
-    Ok(([(header::SET_COOKIE, cookie)], Json(admitted.session)).into_response())
+pub async fn sign_in(attempt: Attempt, Body(body): Body<SignIn>) -> Result<Response, Failure> {
+    attempt.answer(sessions::sign_in(attempt.host.clone(), attempt.address, &body.secret).await)
+}
+
+/// By which directories people sign in here. Anybody may ask.
+#[utoipa::path(get, path = "/v1/session/ways", tag = "session",
+    responses((status = 200, body = SignInWays), (status = "default", body = Problem)))]
+pub async fn ways(State(api): State<Api>) -> Result<Json<SignInWays>, Failure> {
+    Ok(Json(SignInWays::of(&api.host()?.member.fold().state)))
+}
+
+/// Signs a browser in as a local user, or as one of an LDAP directory.
+#[utoipa::path(post, path = "/v1/session/password", tag = "session", request_body = PasswordSignIn,
+    responses((status = 200, body = SessionView), (status = "default", body = Problem)))]
+pub async fn password(attempt: Attempt, Body(body): Body<PasswordSignIn>) -> Result<Response, Failure> {
+    attempt.answer(sessions::by_password(&attempt.host, attempt.address, body).await)
+}
+
+/// A local user changes their own password.
+#[utoipa::path(put, path = "/v1/session/password", tag = "session", request_body = PasswordChange,
+    responses((status = 204, description = "Their other browsers are signed out"), (status = "default", body = Problem)))]
+pub async fn change(
+    Named(asked): Named,
+    attempt: Attempt,
+    Body(body): Body<PasswordChange>,
+) -> Result<StatusCode, Failure> {
+    sessions::change_password(asked.host, asked.caller, attempt.address, body).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+/// Where a browser goes to sign in by OpenID Connect.
+#[utoipa::path(post, path = "/v1/session/oidc/start", tag = "session", request_body = OidcStart,
+    responses((status = 200, body = OidcStarted), (status = "default", body = Problem)))]
+pub async fn start(State(api): State<Api>, Body(body): Body<OidcStart>) -> Result<Json<OidcStarted>, Failure> {
+    Ok(Json(sessions::start_oidc(&*api.host()?, &body)?))
+}
+
+/// Signs a browser in that is back from there.
+#[utoipa::path(post, path = "/v1/session/oidc", tag = "session", request_body = OidcSignIn,
+    responses((status = 200, body = SessionView), (status = "default", body = Problem)))]
+pub async fn oidc(attempt: Attempt, Body(body): Body<OidcSignIn>) -> Result<Response, Failure> {
+    attempt.answer(sessions::by_code(&attempt.host, attempt.address, body).await)
 }
 
 /// Signs this browser out.
 #[utoipa::path(delete, path = "/v1/session", tag = "session",
     responses((status = 204, description = "The cookie is worth nothing from here on"), (status = "default", body = Problem)))]
-pub async fn sign_out(looker: Looker, Address(address): Address) -> Result<impl IntoResponse, Failure> {
-    sessions::sign_out(looker.host, looker.caller, address).await?;
+pub async fn sign_out(Named(asked): Named, Address(address): Address) -> Result<impl IntoResponse, Failure> {
+    sessions::sign_out(asked.host, asked.caller, address).await?;
     Ok((StatusCode::NO_CONTENT, [(header::SET_COOKIE, cookie("", 0))]))
 }
 
@@ -64,6 +92,44 @@ pub async fn sign_out(looker: Looker, Address(address): Address) -> Result<impl 
 pub async fn link(_: LocalRoot, State(api): State<Api>) -> Result<Json<SignInLink>, Failure> {
     let host = api.host()?;
     Ok(Json(sessions::link(&host)))
+}
+
+/// Somebody who shows a secret, from an address that has not done so too often.
+pub struct Attempt {
+    host: Arc<Host>,
+    address: IpAddr,
+}
+
+impl FromRequestParts<Api> for Attempt {
+    type Rejection = Response;
+
+    async fn from_request_parts(parts: &mut Parts, api: &Api) -> Result<Attempt, Response> {
+        let host = api.host().map_err(Failure::into_response)?;
+        let Address(Some(address)) = Address::from_request_parts(parts, api).await.map_err(Failure::into_response)?
+        else {
+            let words = "this connection is root's already, and nobody has to sign in on it";
+            return Err(Failure::new(Code::BadRequest, words).into_response());
+        };
+        if let Err(wait) = host.sign_ins.try_once(address, Instant::now()) {
+            let seconds = wait.as_secs() + 1;
+            let problem =
+                Problem::new(Code::TooManyTries, format!("{address} has tried to sign in 10 times in a minute"));
+            let failure = Failure::from(problem.action(format!("wait {seconds} seconds")));
+            return Err(([(header::RETRY_AFTER, seconds.to_string())], failure).into_response());
+        }
+        Ok(Attempt { host, address })
+    }
+}
+
+impl Attempt {
+    /// The name that was typed is not logged: it is a password now and then.
+    fn answer(&self, outcome: Result<Admitted, Problem>) -> Result<Response, Failure> {
+        let refused =
+            |problem: &Problem| tracing::warn!(address = %self.address, why = problem.detail, "a sign-in was refused");
+        let Admitted { secret, session } = outcome.inspect_err(refused)?;
+        let cookie = cookie(secret.expose(), seconds_left(&session, self.host.member.now_ms()));
+        Ok(([(header::SET_COOKIE, cookie)], Json(session)).into_response())
+    }
 }
 
 /// Out of reach of scripts, and sent for pages of this host alone.

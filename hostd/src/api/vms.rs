@@ -3,29 +3,29 @@
 use axum::Json;
 use axum::extract::Path;
 use axum::response::Response;
+use hostd_api::Problem;
 use hostd_api::action::VmActions;
-use hostd_api::problem::Code;
 use hostd_api::read::{Item, List, ReadQuery};
 use hostd_api::vm::{NoBody, VmCreate, VmMemory, VmMigrate, VmPatch, VmStart, VmStop, VmView, WhyView};
 use hostd_api::write::WriteAnswer;
-use hostd_api::{Problem, find};
+use statemachine::VmId;
 use statemachine::command::Command;
-use statemachine::state::Vm;
-use statemachine::{State, VmId};
 
-use super::extract::{Looker, Operate, Params, Write};
+use super::extract::{Create, Looker, Named, Operate, Params, Write};
 use super::failure::Failure;
 use super::list;
 use crate::cluster::Cluster;
 use crate::operations::vms;
 use crate::placing;
 
-/// All VMs of the site.
+/// All VMs of the site that the caller has a role on.
 #[utoipa::path(get, path = "/v1/vms", tag = "vms", params(ReadQuery),
     responses((status = 200, body = List<VmView>), (status = "default", body = Problem)))]
-pub async fn list(looker: Looker, Params(query): Params<ReadQuery>) -> Result<Response, Failure> {
-    let fold = looker.host.member.read(&query).await?;
-    let ids: Vec<VmId> = fold.state.vms.iter().map(|(id, _)| *id).collect();
+pub async fn list(Named(asked): Named, Params(query): Params<ReadQuery>) -> Result<Response, Failure> {
+    let roles = asked.caller.narrow_roles(&asked.host.member.fold().state);
+    let fold = asked.host.member.read(&query).await?;
+    let is_seen = |id: &VmId| roles.as_ref().is_none_or(|roles| roles.sees(&fold.state, *id));
+    let ids: Vec<VmId> = fold.state.vms.iter().map(|(id, _)| *id).filter(is_seen).collect();
     let seq = fold.head.seq;
     let view = move |id: VmId| Some(VmView::of(&fold.state, id, fold.state.vms.get(&id)?));
     Ok(list::streamed(seq, ids.into_iter().filter_map(view)))
@@ -34,7 +34,7 @@ pub async fn list(looker: Looker, Params(query): Params<ReadQuery>) -> Result<Re
 /// Defines a VM. `Always` VMs start as soon as a host has room.
 #[utoipa::path(post, path = "/v1/vms", tag = "vms", request_body = VmCreate,
     responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
-pub async fn create(Write { writer, body }: Write<VmCreate>) -> Result<Json<WriteAnswer>, Failure> {
+pub async fn create(Create(Write { writer, body }): Create<VmCreate>) -> Result<Json<WriteAnswer>, Failure> {
     Ok(Json(vms::create(&writer, body).await?))
 }
 
@@ -47,7 +47,7 @@ pub async fn show(
     Params(query): Params<ReadQuery>,
 ) -> Result<Json<Item<VmView>>, Failure> {
     let fold = looker.host.member.read(&query).await?;
-    let (id, vm) = find_vm(&fold.state, &name)?;
+    let (id, vm) = looker.caller.vm(&fold.state, &name)?;
     Ok(Json(Item { applied_seq: fold.head.seq, item: VmView::of(&fold.state, id, vm) }))
 }
 
@@ -56,7 +56,7 @@ pub async fn show(
     responses((status = 200, body = Item<VmActions>), (status = "default", body = Problem)))]
 pub async fn actions(looker: Looker, Path(name): Path<String>) -> Result<Json<Item<VmActions>>, Failure> {
     let fold = looker.host.member.fold();
-    let (id, _) = find_vm(&fold.state, &name)?;
+    let (id, _) = looker.caller.vm(&fold.state, &name)?;
     Ok(Json(Item { applied_seq: fold.head.seq, item: looker.possibilities(&fold).of_vm(id) }))
 }
 
@@ -188,14 +188,8 @@ pub async fn why(
     Params(query): Params<ReadQuery>,
 ) -> Result<Json<Item<WhyView>>, Failure> {
     let fold = looker.host.member.read(&query).await?;
-    let (id, vm) = find_vm(&fold.state, &name)?;
+    let (id, vm) = looker.caller.vm(&fold.state, &name)?;
     let node: &dyn Cluster = looker.host.member.node();
     let obstacle = placing::obstacle(query.at.is_none().then_some(node), &fold, id, vm).await;
     Ok(Json(Item { applied_seq: fold.head.seq, item: WhyView::of(&fold.state, id, vm, obstacle) }))
-}
-
-pub fn find_vm<'a>(state: &'a State, name: &str) -> Result<(VmId, &'a Vm), Failure> {
-    let id = find::vm(state, name).map_err(|rejection| Problem::from(&rejection))?;
-    let vm = state.vms.get(&id).ok_or_else(|| Problem::new(Code::NotFound, "the VM is gone"))?;
-    Ok((id, vm))
 }

@@ -37,10 +37,8 @@ pub async fn list(looker: Looker) -> Result<Json<List<WebhookView>>, Failure> {
 /// Events are sent there from now on.
 #[utoipa::path(put, path = "/v1/webhooks/{name}", tag = "events", params(("name" = String, Path, description = "Its name")),
     request_body = WebhookBody, responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
-pub async fn set(
-    Path(name): Path<String>,
-    Write { writer, body }: Write<WebhookBody>,
-) -> Result<Json<WriteAnswer>, Failure> {
+pub async fn set(Path(name): Path<String>, write: Write<WebhookBody>) -> Result<Json<WriteAnswer>, Failure> {
+    let Write { writer, body } = write.with_secrets(&name);
     Ok(Json(webhooks::set(&writer, name, body).await?))
 }
 

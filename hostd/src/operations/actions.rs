@@ -2,7 +2,8 @@
 
 use hostd_api::Problem;
 use hostd_api::action::{HostActions, Possibility, VmActions};
-use statemachine::command::{Actor, Command, Request};
+use hostd_api::problem::Code;
+use statemachine::command::{Actor, Command, Request, VmChange, VmSpecChange};
 use statemachine::fold::Decision;
 use statemachine::state::StopMode;
 use statemachine::{Fold, HostId, VmId};
@@ -17,6 +18,7 @@ pub struct Possibilities<'a> {
 
 impl Possibilities<'_> {
     pub fn of_vm(&self, vm: VmId) -> VmActions {
+        let change = |spec| Command::VmChange { vm, change: VmChange { spec, ..VmChange::default() } };
         VmActions {
             start: self.of(Command::VmStart { vm, host: None }),
             shut_down: self.of(Command::VmStop { vm, mode: StopMode::Shutdown }),
@@ -28,6 +30,10 @@ impl Possibilities<'_> {
             migrate: self.of(Command::VmMigrate { vm, host: None }),
             cancel_migration: self.of(Command::VmCancelMigration { vm }),
             delete: self.of(Command::VmDelete { vm }),
+            // Whoever may press its reset button may sit at it.
+            console: self.right_to(Command::VmReset { vm }),
+            change: self.right_to(change(VmSpecChange::default())),
+            plug: self.right_to(change(VmSpecChange { disks: Some(Vec::new()), ..VmSpecChange::default() })),
         }
     }
 
@@ -38,6 +44,14 @@ impl Possibilities<'_> {
             call_back: self.of(Command::HostCallBack { host }),
             confirm_off: self.of(Command::HostConfirmOff { host }),
             remove: self.of(Command::HostRemove { host }),
+        }
+    }
+
+    /// Whether they may ask for something like it, whatever would come of that.
+    fn right_to(&self, command: Command) -> Possibility {
+        match self.of(command) {
+            Possibility::Refused(problem) if problem.is(Code::Forbidden) => Possibility::Refused(problem),
+            _ => Possibility::Possible,
         }
     }
 

@@ -6,17 +6,22 @@ use std::time::Duration;
 use hostd_api::Problem;
 use hostd_api::problem::Code;
 use hostd_api::spec::DiskBody;
-use statemachine::state::Disk;
+use statemachine::state::{Disk, Scope};
 use vmm_control::image::{self, ImageError};
 
 use super::Writer;
 use crate::agent::guest_files;
+use crate::auth::Right;
 
 /// Storage that hangs keeps nobody from defining a VM.
 const PATIENCE: Duration = Duration::from_secs(2);
 
 /// Refuses what can never work.
 pub async fn check<'a>(writer: &Writer, disks: impl Iterator<Item = &'a DiskBody>) -> Result<(), Problem> {
+    // What is in the files of a host is not told to everybody who may ask.
+    if writer.caller.on(&writer.host.member.fold().state, Scope::Site).require(Right::Administer).is_err() {
+        return Ok(());
+    }
     let disks: Vec<(Disk, bool)> = disks.map(|body| (body.clone().into(), body.format_is_said)).collect();
     let able = writer.host.able.clone();
     let look = move || {

@@ -2,13 +2,14 @@
 //! waited for, once; an API decodes requests and encodes answers.
 //!
 //! Most operations are one command: [`Writer::vm`] or [`Writer::host`], then [`Writer::write`]. Those that are more have a function, in
-//! [`vms`], [`hosts`], [`power`], [`clusters`], [`tokens`] and [`sessions`]. [`actions`] tells what could be done. Who may do what is [`crate::auth`]'s to say, and for each command `decide`'s.
+//! [`vms`], [`hosts`], [`power`], [`clusters`], [`people`], [`tokens`] and [`sessions`]. [`actions`] tells what could be done. Who may do what is [`crate::auth`]'s to say, and for each command `decide`'s.
 
 pub mod actions;
 pub mod affinity;
 pub mod clusters;
 mod disks;
 pub mod hosts;
+pub mod people;
 pub mod power;
 pub mod rehearsal;
 pub mod sessions;
@@ -86,12 +87,6 @@ impl Writer {
 
     fn actor(&self) -> Actor {
         let member = &self.host.member;
-        match (self.caller.actor(member.own()), self.address) {
-            // Hosts of an older release could not read it.
-            (Actor::Token(token), Some(address)) if member.fold().state.feature_level() >= Actor::ADDRESS_LEVEL => {
-                Actor::TokenFrom(token, address)
-            }
-            (actor, _) => actor,
-        }
+        self.caller.actor_in(&member.fold().state, member.own(), self.address)
     }
 }

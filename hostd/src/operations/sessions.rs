@@ -5,18 +5,23 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use hostd_api::problem::Code;
-use hostd_api::session::{LINK_FRAGMENT, SessionView, SignInLink};
+use hostd_api::session::{
+    LINK_FRAGMENT, OidcSignIn, OidcStart, OidcStarted, PasswordChange, PasswordSignIn, SessionView, SignInLink,
+};
 use hostd_api::token_text::TokenTextError;
-use hostd_api::{ApiToken, Problem, SecretText, time};
+use hostd_api::{ApiToken, Problem, Secret, SecretText, find, time};
 use statemachine::State;
-use statemachine::command::Command;
+use statemachine::command::{Actor, Command, Proof};
+use statemachine::fold::Answer;
 use statemachine::ids::TokenId;
-use statemachine::state::{Created, TokenPurpose};
+use statemachine::state::{Account, Created, DirectoryProtocol, Scope, TokenPurpose, UserRole};
 
 use super::Writer;
 use super::tokens::new_secret;
 use crate::auth::{self, Caller, Refusal};
 use crate::host::Host;
+use crate::member::Member;
+use crate::people::{self, Credentials, oidc, password};
 use crate::sign_in::LINK_LASTS;
 
 /// A browser that was let in.
@@ -65,10 +70,63 @@ pub async fn sign_in(host: Arc<Host>, address: IpAddr, shown: &SecretText) -> Re
     admit(host, caller, address).await
 }
 
+/// Lets a browser in for a user of the site's own, or of an LDAP directory.
+pub async fn by_password(host: &Host, address: IpAddr, mut shown: PasswordSignIn) -> Result<Admitted, Problem> {
+    let ending = format!("@{}", shown.directory);
+    shown.user = shown.user.trim().trim_end_matches(&ending).to_owned();
+    if shown.directory != Account::LOCAL {
+        return admit_user(host, address, people::identify(&host.member, Credentials::Password(shown)).await?).await;
+    }
+    let name = Account::user(&(shown.user + &ending)).map_err(|_| password::wrong())?;
+    // A password that was set a moment ago on another host counts.
+    let hash = host.member.read_linearizable().await?.state.users.get(&name).and_then(|user| user.password.clone());
+    admit_user(host, address, (name, Proof::Password(password::check(&shown.password, hash).await?))).await
+}
+
+pub fn start_oidc(host: &Host, start: &OidcStart) -> Result<OidcStarted, Problem> {
+    let directory = find::directory(&host.member.fold().state, &start.directory);
+    match &directory.map_err(|rejection| Problem::from(&rejection))?.protocol {
+        DirectoryProtocol::Oidc(provider) => {
+            oidc::start(provider, &start.redirect_uri).map_err(|why| Problem::new(Code::DirectoryFailed, why))
+        }
+        DirectoryProtocol::Ldap(_) => Err(Problem::new(Code::BadRequest, "this directory takes a name and a password")),
+    }
+}
+
+/// Lets a browser in that is back from a provider of OpenID Connect.
+pub async fn by_code(host: &Host, address: IpAddr, shown: OidcSignIn) -> Result<Admitted, Problem> {
+    admit_user(host, address, people::identify(&host.member, Credentials::Code(shown)).await?).await
+}
+
+/// A user's own. Their other browsers are signed out.
+pub async fn change_password(
+    host: Arc<Host>,
+    caller: Caller,
+    address: IpAddr,
+    change: PasswordChange,
+) -> Result<(), Problem> {
+    let writer = writer(host, caller, Some(address));
+    let Actor::User { name, .. } = writer.actor() else {
+        return Err(Problem::new(Code::BadRequest, "only users have passwords"));
+    };
+    let hash = writer.host.member.fold().state.users.get(&name).and_then(|user| user.password.clone());
+    let (old, new) = (password::check(&change.old, hash).await?, password::hash(&change.new).await?);
+    writer.propose(None, Command::PasswordChange { old, new }).await.map(drop)
+}
+
+async fn admit_user(host: &Host, address: IpAddr, (name, proof): (Account, Proof)) -> Result<Admitted, Problem> {
+    let (actor, secret) = (Actor::User { name, token: None, address: Some(address) }, new_secret());
+    let answer = host.member.propose(actor, None, Command::UserSignIn { secret_hash: secret.hash(), proof }).await?;
+    admitted(&host.member, answer, secret, address).await
+}
+
 async fn admit(host: Arc<Host>, caller: Caller, address: IpAddr) -> Result<Admitted, Problem> {
-    let (member, secret) = (host.member.clone(), new_secret());
-    let answer =
-        writer(host, caller, Some(address)).propose(None, Command::SignIn { secret_hash: secret.hash() }).await?;
+    let (writer, secret) = (writer(host, caller, Some(address)), new_secret());
+    let answer = writer.propose(None, Command::SignIn { secret_hash: secret.hash() }).await?;
+    admitted(&writer.host.member, answer, secret, address).await
+}
+
+async fn admitted(member: &Member, answer: Answer, secret: Secret, address: IpAddr) -> Result<Admitted, Problem> {
     let Some(Created::Token(id)) = answer.created else {
         return Err(Problem::new(Code::Internal, "the log answered without a token"));
     };
@@ -89,9 +147,16 @@ pub fn show(host: &Host, caller: Caller) -> Result<SessionView, Problem> {
         Caller::Root => {
             let name = state.hosts.get(&host.member.own()).map(|own| own.name.clone()).unwrap_or_default();
             let name = format!("root on {name}");
-            Ok(SessionView { name, purpose: TokenPurpose::Admin, expires: None, can_sign_out: false })
+            Ok(SessionView {
+                name,
+                purpose: TokenPurpose::Admin,
+                expires: None,
+                can_sign_out: false,
+                can_change_password: false,
+                can_create_vms: false,
+            })
         }
-        Caller::Token { id, .. } => session_of(state, id),
+        Caller::Token { id, .. } | Caller::User { token: id, .. } => session_of(state, id),
         Caller::Host(_) => Err(Refusal::HostMayNot.into()),
         Caller::Anonymous => Err(Refusal::Unnamed.into()),
     }
@@ -99,9 +164,14 @@ pub fn show(host: &Host, caller: Caller) -> Result<SessionView, Problem> {
 
 fn session_of(state: &State, id: TokenId) -> Result<SessionView, Problem> {
     let token = state.tokens.get(&id).ok_or(Refusal::SignedOut { why: "this site does not know it" })?;
+    let (user, roles) = (state.token_users.get(&id), state.roles_of(id));
+    let note = || if token.note.is_empty() { format!("token {id}") } else { token.note.clone() };
+    let default_cluster = state.clusters.iter().next().map(|(id, _)| Scope::Cluster(*id));
     Ok(SessionView {
-        name: if token.note.is_empty() { format!("token {id}") } else { token.note.clone() },
-        purpose: token.purpose,
+        name: user.map_or_else(note, Account::to_string),
+        purpose: roles.on(state, Scope::Site).map_or(token.purpose, TokenPurpose::from),
+        can_change_password: user.and_then(|name| state.users.get(name)).is_some_and(|user| user.password.is_some()),
+        can_create_vms: default_cluster.and_then(|cluster| roles.on(state, cluster)) == Some(UserRole::Admin),
         expires: Some(time::of_ms(token.expires_ms)),
         can_sign_out: state.sessions.contains(&id),
     })

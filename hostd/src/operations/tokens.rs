@@ -1,24 +1,33 @@
 //! Tokens. A secret is made here, shown once in the answer, and forgotten; the log gets its hash.
 
+use hostd_api::people::UserTokenCreate;
 use hostd_api::problem::Code;
 use hostd_api::token::{TokenCreate, TokenCreated};
 use hostd_api::{ApiToken, JoinToken, Problem, Secret, SecretText, time};
 use rand::Rng;
 use statemachine::command::Command;
-use statemachine::state::{Created, TokenPurpose};
+use statemachine::state::{Account, Created, TokenPurpose};
 use statemachine::view::{HostStatus, host_status};
 use statemachine::{Fold, HostId};
 
 use super::Writer;
 
 pub async fn create(writer: &Writer, body: TokenCreate) -> Result<TokenCreated, Problem> {
+    let TokenCreate { purpose, ttl_ms, note } = body;
+    issue(writer, |secret_hash| Command::TokenCreate { purpose, secret_hash, ttl_ms, note }).await
+}
+
+pub async fn create_for(writer: &Writer, user: Account, body: UserTokenCreate) -> Result<TokenCreated, Problem> {
+    let UserTokenCreate { ttl_ms, note } = body;
+    issue(writer, |secret_hash| Command::UserTokenCreate { user, secret_hash, ttl_ms, note }).await
+}
+
+async fn issue(writer: &Writer, command: impl FnOnce([u8; 32]) -> Command) -> Result<TokenCreated, Problem> {
     if writer.dry_run {
         return Err(Problem::new(Code::BadRequest, "a token is made or not: its secret cannot be tried"));
     }
-    let TokenCreate { purpose, ttl_ms, note } = body;
     let secret = new_secret();
-    let command = Command::TokenCreate { purpose, secret_hash: secret.hash(), ttl_ms, note };
-    let answer = writer.propose(writer.key.clone(), command).await?;
+    let answer = writer.propose(writer.key.clone(), command(secret.hash())).await?;
     let member = &writer.host.member;
     member.catch_up(answer.seq).await?;
     let fold = member.fold();
@@ -34,7 +43,7 @@ pub async fn create(writer: &Writer, body: TokenCreate) -> Result<TokenCreated, 
             .action(format!("if it was lost: `quorate token revoke {id}`, and ask again with a new idempotency key")));
     };
     let expires = time::of_ms(token.expires_ms);
-    let text = text_of(&fold, member.own(), purpose, secret)?;
+    let text = text_of(&fold, member.own(), token.purpose, secret)?;
     Ok(TokenCreated { seq: answer.seq, id, token: text, expires })
 }
 
@@ -50,7 +59,7 @@ fn text_of(fold: &Fold, own: HostId, purpose: TokenPurpose, secret: Secret) -> R
         TokenPurpose::Join => {
             JoinToken { site: site.id, ca: site.ca, secret, addresses: addresses(fold, own) }.to_text()
         }
-        TokenPurpose::Admin | TokenPurpose::Operator | TokenPurpose::Viewer => {
+        TokenPurpose::Admin | TokenPurpose::Operator | TokenPurpose::Viewer | TokenPurpose::User => {
             ApiToken { site: site.id, secret }.to_text()
         }
     })

@@ -24,7 +24,7 @@ pub async fn set(writer: &Writer, name: String, body: WebhookBody) -> Result<Wri
     }
     let told = format!("{url}\n{}", secret.expose());
     let shown_url = shown(&url);
-    let secret = secrets::seal_webhook(&writer.host.member, &name, told).await?;
+    let secret = secrets::seal_named(&writer.host.member, secrets::WEBHOOK, &name, told).await?;
     let webhook = Box::new(Webhook { shown_url, kinds, cloud_events, secret });
     writer.write(Command::WebhookSet { name, webhook }).await
 }

@@ -1,4 +1,4 @@
-//! Passwords of fence devices. The log has them sealed with a key that follows from the authority's, which only voters have; so backups and snapshots
+//! Passwords of fence devices, webhooks and directories. The log has them sealed with a key that follows from the authority's, which only voters have; so backups and snapshots
 //! hold them, and a recovered site, whose authority is new, asks for them again.
 //!
 //! Whoever is told a password by a user has the leader seal it; a host with an order to a device has a voter open it.
@@ -106,21 +106,22 @@ pub fn devices(member: &Member, host: HostId) -> Result<Vec<Device>, String> {
     seal_of(member)?.open_all(host, devices)
 }
 
-/// Webhooks have no host.
+/// Webhooks and directories have no host.
 const NO_HOST: HostId = HostId(0);
-const WEBHOOK: &str = "webhook";
+pub const WEBHOOK: &str = "webhook";
+pub const DIRECTORY: &str = "directory";
 
-/// Has the leader seal what a webhook signs with.
-pub async fn seal_webhook(member: &Member, name: &str, secret: String) -> Result<Sealed, Problem> {
+/// Has the leader seal the secret of a [`WEBHOOK`] or a [`DIRECTORY`].
+pub async fn seal_named(member: &Member, kind: &str, name: &str, secret: String) -> Result<Sealed, Problem> {
     let secrets = BTreeMap::from([(name.to_owned(), secret)]);
-    let sealed = seal(member, NO_HOST, WEBHOOK, secrets).await?;
+    let sealed = seal(member, NO_HOST, kind, secrets).await?;
     sealed.into_values().next().ok_or_else(|| Problem::new(Code::Internal, "the leader sealed nothing"))
 }
 
-/// What a webhook signs with; voters alone can tell.
-pub fn of_webhook(member: &Member, name: &str, sealed: &Sealed) -> Result<String, String> {
+/// That secret; voters alone can tell.
+pub fn open_named(member: &Member, kind: &str, name: &str, sealed: &Sealed) -> Result<String, String> {
     seal_of(member)?
-        .open(&place(NO_HOST, WEBHOOK, name), sealed)
+        .open(&place(NO_HOST, kind, name), sealed)
         .ok_or_else(|| "its secret is from before the site was recovered; set it again".to_owned())
 }
 

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use hostd_api::Problem;
 use hostd_api::event::{SSE_BOOKMARK, SSE_CLOSED, SSE_SYNCED};
 use hostd_api::rows::{Rows, RowsMark, Scene, Synced};
+use statemachine::state::Roles;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -19,6 +20,8 @@ pub struct Stream {
     pub latest: watch::Receiver<Latest>,
     /// Name of the serving host.
     pub host: String,
+    /// Of a user without a role on the site: those that they have.
+    pub roles: Option<Roles>,
     pub patience: Patience,
     pub cancel: CancellationToken,
     pub metrics: Arc<Metrics>,
@@ -29,10 +32,15 @@ pub struct Stream {
 }
 
 /// The site of a moment, to the word that this was all.
-pub fn whole(scene: &Scene, host: &str) -> impl Iterator<Item = Bytes> + use<> {
+pub fn whole(scene: &Scene, host: &str, roles: Option<Roles>) -> impl Iterator<Item = Bytes> + use<> {
     let (seq, at) = (scene.fold.head.seq, scene.fold.stamp.at_ms);
     let synced = frame_of(SSE_SYNCED, &Synced { seq, at, host: host.to_owned() });
-    Rows::whole(scene).map(|rows| rows_frame(&rows)).chain([synced])
+    let fold = scene.fold.clone();
+    let seen = move |rows: Rows| match &roles {
+        Some(roles) => rows.narrowed(|vm| roles.sees(&fold.state, vm)),
+        None => Some(rows),
+    };
+    Rows::whole(scene).filter_map(seen).map(|rows| rows_frame(&rows)).chain([synced])
 }
 
 /// Why a stream ends; `None`: the reader went away.
@@ -52,13 +60,13 @@ impl Stream {
 
     async fn serve(&mut self, sender: &Sender) -> Result<Infallible, Ending> {
         let Latest { mut scene, mut number, .. } = self.latest.borrow_and_update().clone();
-        for frame in whole(&scene, &self.host) {
+        for frame in whole(&scene, &self.host, self.roles.clone()) {
             self.send(sender, frame).await?;
         }
         let mut marked = Instant::now();
         loop {
             let latest = self.latest.borrow_and_update().clone();
-            for frame in latest.since(number, &scene) {
+            for frame in self.changes(&latest, number, &scene) {
                 self.send(sender, frame).await?;
             }
             Latest { scene, number, .. } = latest;
@@ -75,6 +83,13 @@ impl Stream {
                 () = self.cancel.cancelled() => return Err(Some(outlet::stopping())),
             }
         }
+    }
+
+    /// Those who see everything share their frames; others get their own.
+    fn changes(&self, latest: &Latest, number: u64, known: &Scene) -> Vec<Bytes> {
+        let Some(roles) = &self.roles else { return latest.since(number, known) };
+        let sees = |vm| [known, &latest.scene].iter().any(|scene| roles.sees(&scene.fold.state, vm));
+        Rows::between(known, &latest.scene).and_then(|rows| rows.narrowed(sees)).iter().map(rows_frame).collect()
     }
 
     async fn send(&self, sender: &Sender, frame: Bytes) -> Result<(), Ending> {

@@ -39,6 +39,7 @@ fn stream(latest: &watch::Sender<Latest>) -> Stream {
     Stream {
         latest: latest.subscribe(),
         host: "h1".to_owned(),
+        roles: None,
         patience: Patience::default(),
         cancel: CancellationToken::new(),
         metrics: Arc::new(Metrics::new().unwrap()),

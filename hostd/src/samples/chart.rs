@@ -5,12 +5,9 @@ use hostd_api::sample::{SAMPLE_EVERY_MS, Sample};
 use hostd_api::usage::{Span, VmUsage};
 use statemachine::VmId;
 
-/// A picture is no wider.
-const POINTS: u64 = 240;
-
 /// Of one guest, or of the host. `samples`: oldest first.
 pub fn draw(samples: impl IntoIterator<Item = Sample>, vm: Option<VmId>, minutes: u32) -> Chart {
-    let step_ms = (u64::from(minutes) * 60_000 / POINTS).max(SAMPLE_EVERY_MS);
+    let step_ms = (u64::from(minutes) * 60_000 / Chart::POINTS).max(SAMPLE_EVERY_MS);
     let (mut points, mut mean) = (Vec::new(), Mean::default());
     let mut before: Option<Sample> = None;
     for sample in samples {
@@ -45,12 +42,12 @@ fn point(span: &Span<'_>, vm: Option<VmId>) -> Option<ChartPoint> {
 
 fn with_devices(mut sum: ChartPoint, usage: &VmUsage) -> ChartPoint {
     for disk in usage.disks.values() {
-        sum.read_bytes_per_s += disk.read_bytes_per_s;
-        sum.written_bytes_per_s += disk.written_bytes_per_s;
+        *sum.read_bytes_per_s.get_or_insert(0.0) += disk.read_bytes_per_s;
+        *sum.written_bytes_per_s.get_or_insert(0.0) += disk.written_bytes_per_s;
     }
     for nic in usage.nics.values() {
-        sum.received_bytes_per_s += nic.received_bytes_per_s;
-        sum.sent_bytes_per_s += nic.sent_bytes_per_s;
+        *sum.received_bytes_per_s.get_or_insert(0.0) += nic.received_bytes_per_s;
+        *sum.sent_bytes_per_s.get_or_insert(0.0) += nic.sent_bytes_per_s;
     }
     sum
 }
@@ -59,42 +56,42 @@ fn with_devices(mut sum: ChartPoint, usage: &VmUsage) -> ChartPoint {
 #[derive(Default)]
 struct Mean {
     step: u64,
-    sum: ChartPoint,
-    ms: f64,
-    /// In which the guest said what it has in memory.
-    memory_ms: f64,
+    at: u64,
+    /// Of each figure: its sum, and for how long it was known.
+    sums: [(f64, f64); 6],
 }
 
 impl Mean {
     fn add(&mut self, point: ChartPoint, ms: f64) {
-        let sum = &mut self.sum;
-        sum.at = point.at;
-        for (sum, value) in [
-            (&mut sum.cpu_percent, point.cpu_percent),
-            (&mut sum.read_bytes_per_s, point.read_bytes_per_s),
-            (&mut sum.written_bytes_per_s, point.written_bytes_per_s),
-            (&mut sum.received_bytes_per_s, point.received_bytes_per_s),
-            (&mut sum.sent_bytes_per_s, point.sent_bytes_per_s),
-        ] {
-            *sum += value * ms;
-        }
-        self.ms += ms;
-        if let Some(percent) = point.memory_percent {
-            *sum.memory_percent.get_or_insert(0.0) += percent * ms;
-            self.memory_ms += ms;
+        self.at = point.at;
+        let figures = [
+            Some(point.cpu_percent),
+            point.memory_percent,
+            point.read_bytes_per_s,
+            point.written_bytes_per_s,
+            point.received_bytes_per_s,
+            point.sent_bytes_per_s,
+        ];
+        for ((sum, known_ms), figure) in self.sums.iter_mut().zip(figures) {
+            if let Some(figure) = figure {
+                *sum += figure * ms;
+                *known_ms += ms;
+            }
         }
     }
 
     fn take(&mut self) -> Option<ChartPoint> {
-        let Mean { sum, ms, memory_ms, .. } = std::mem::take(self);
-        (ms > 0.0).then(|| ChartPoint {
-            at: sum.at,
-            cpu_percent: sum.cpu_percent / ms,
-            memory_percent: sum.memory_percent.map(|percent| percent / memory_ms),
-            read_bytes_per_s: sum.read_bytes_per_s / ms,
-            written_bytes_per_s: sum.written_bytes_per_s / ms,
-            received_bytes_per_s: sum.received_bytes_per_s / ms,
-            sent_bytes_per_s: sum.sent_bytes_per_s / ms,
+        let Mean { at, sums, .. } = std::mem::take(self);
+        let [cpu, memory_percent, read_bytes_per_s, written_bytes_per_s, received_bytes_per_s, sent_bytes_per_s] =
+            sums.map(|(sum, ms)| (ms > 0.0).then(|| sum / ms));
+        Some(ChartPoint {
+            at,
+            cpu_percent: cpu?,
+            memory_percent,
+            read_bytes_per_s,
+            written_bytes_per_s,
+            received_bytes_per_s,
+            sent_bytes_per_s,
         })
     }
 }
@@ -134,7 +131,9 @@ mod tests {
         let chart = draw(day, Some(vm()), 1440);
         assert!(chart.step_ms == 360_000 && (195..=200).contains(&chart.points.len()), "{}", chart.points.len());
         let near = |value: f64, expected: f64| (value - expected).abs() < 1e-6 * expected;
-        assert!(chart.points.iter().all(|it| near(it.cpu_percent, 50.0) && near(it.read_bytes_per_s, 1048576.0)));
+        assert!(
+            chart.points.iter().all(|it| near(it.cpu_percent, 50.0) && near(it.read_bytes_per_s.unwrap(), 1048576.0))
+        );
         assert!(chart.points.iter().all(|it| it.memory_percent.is_none()), "the guest did not say");
     }
 
@@ -143,7 +142,7 @@ mod tests {
         let samples = || (0..3).map(|index| sample(index * 15_000));
         let host = draw(samples(), None, 60);
         assert_eq!(host.points.len(), 2);
-        assert!(host.points[0].read_bytes_per_s > 1e6 && host.points[0].memory_percent.is_some());
+        assert!(host.points[0].read_bytes_per_s > Some(1e6) && host.points[0].memory_percent.is_some());
         assert_eq!(draw(samples(), Some(VmId(uuid::Uuid::from_u128(2))), 60).points, []);
     }
 }

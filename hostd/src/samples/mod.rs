@@ -14,6 +14,7 @@ pub mod guests;
 pub mod kernel;
 pub mod ring;
 mod sizes;
+pub mod warehouse;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

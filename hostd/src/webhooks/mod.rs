@@ -208,7 +208,7 @@ impl Delivery {
     }
 
     async fn send(&self, client: &reqwest::Client, event: &EventView) -> Result<(), String> {
-        let told = secrets::of_webhook(&self.member, &self.name, &self.webhook.secret)?;
+        let told = secrets::open_named(&self.member, secrets::WEBHOOK, &self.name, &self.webhook.secret)?;
         let (url, secret) = told.split_once('\n').ok_or("its address is damaged; set it again")?;
         let url = url.parse().map_err(|_| "its address is damaged; set it again")?;
         let receiver = Receiver::of(&url, secret, self.webhook.cloud_events)?;

@@ -1,16 +1,12 @@
 //! Web servers: one request an event, signed.
 
-use std::time::Duration;
-
 use consensus::causes::in_full;
 use hostd_api::webhook::{CloudEvent, SIGNATURE_HEADER, signature};
 use reqwest::Url;
 use reqwest::header::CONTENT_TYPE;
-use rustls::RootCertStore;
 
 use super::told::Told;
-
-const ANSWER_WITHIN: Duration = Duration::from_secs(10);
+use crate::trust;
 
 #[derive(Clone)]
 pub struct Web {
@@ -45,11 +41,7 @@ impl Web {
 
 /// Trusts whom this host trusts, and goes only where it was sent.
 pub fn client() -> Result<reqwest::Client, String> {
-    let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-    let tls = rustls::ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
-    let builder = reqwest::Client::builder().use_preconfigured_tls(tls).timeout(ANSWER_WITHIN);
-    builder.redirect(reqwest::redirect::Policy::none()).build().map_err(|error| error.to_string())
+    trust::https(trust::tls("")?)
 }
 
 #[cfg(test)]

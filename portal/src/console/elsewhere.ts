@@ -1,13 +1,14 @@
 // The same page on other hosts, for when this one is lost. `quorate web` goes on at another host by itself, and people who come by a name of their own
 // have something that does.
 
-import { call } from "../api.ts";
+import { call, session } from "../api.ts";
 import { withoutTurning } from "../clean.ts";
 import { make } from "./dom.ts";
 
 const SHOWN = 3;
 
 export async function otherHosts(): Promise<HTMLAnchorElement[]> {
+  if ((await session.get()).purpose === "user") return [];
   const { items } = JSON.parse(withoutTurning(await (await call("/v1/hosts")).text())) as { items: { name: string; address: string }[] };
   if (!items.some(({ address }) => address === location.host)) return [];
   const others = items.filter(({ address }) => address !== location.host).slice(0, SHOWN);

@@ -3,18 +3,20 @@
 import { Button, type ButtonProps } from "@patternfly/react-core/dist/esm/components/Button";
 import { Tooltip } from "@patternfly/react-core/dist/esm/components/Tooltip";
 import { moment } from "../moment.ts";
-import { visit } from "../session.ts";
-import { useSignal } from "../signal.ts";
+import { useSession } from "../session.ts";
 import { useWords } from "../words/index.ts";
+import type { Possibility } from "./actions.ts";
+import { hint } from "./menu.tsx";
 
-export function DoButton(props: ButtonProps) {
+/** `may`: what the cluster has said of it. Without that it is for those who administer the site. */
+export function DoButton({ may, ...props }: ButtonProps & { may?: Possibility | undefined }) {
   const words = useWords();
-  const purpose = useSignal(visit, (it) => (it.state === "in" ? it.session.purpose : "viewer"));
+  const { purpose } = useSession();
   // What was cannot be changed.
   if (moment !== null) return null;
-  if (purpose === "admin") return <Button size="sm" {...props} />;
+  if (purpose === "admin" || may === "possible") return <Button size="sm" {...props} />;
   return (
-    <Tooltip content={words.doing.notYours[purpose]}>
+    <Tooltip content={typeof may === "object" ? hint(may.refused, words) : words.doing.notYours[purpose]}>
       <Button size="sm" {...props} isAriaDisabled />
     </Tooltip>
   );

@@ -23,7 +23,7 @@ export interface Offer {
   choose?: () => void;
 }
 
-function hint(refused: Problem, words: Words): string {
+export function hint(refused: Problem, words: Words): string {
   return capital(words.reason(reasonOf(refused)));
 }
 

@@ -8,6 +8,7 @@ import { useLocation } from "wouter";
 import { useItem } from "../item.ts";
 import { Dialog } from "../parts/dialog.tsx";
 import type { VmRow, VmStatus } from "../rows.ts";
+import { useSeesSite } from "../session.ts";
 import { useWords, type Words } from "../words/index.ts";
 import { commandOf, isLossy, type Possibilities, VM_ACTIONS, type VmAction, vmWish } from "./actions.ts";
 import { act } from "./deeds.ts";
@@ -26,17 +27,19 @@ const said = (action: VmAction, { name }: VmRow, words: Words) => words.doing.di
 /** `null`: the cluster has not said yet. `ask` opens a dialog. */
 function useOffers(row: VmRow, ask: (asked: Asked) => void): Offer[] | null {
   const words = useWords();
-  const { value } = useItem<Possibilities<VmAction>>(`/v1/vms/${row.id}/actions`);
+  const { value } = useItem<Possibilities<VmAction | "console">>(`/v1/vms/${row.id}/actions`);
+  const seesSite = useSeesSite();
   if (!value) return null;
   const choose = (action: VmAction) =>
     isLossy(VM_ACTIONS[action]) ? ask(action) : void act(`vm/${row.id}`, said(action, row, words), vmWish(row.id, action));
   const all = offersOf(VM_ACTIONS, value, words.doing.vm, choose);
-  const offers = all.filter(({ id, refused }) => !refused || !SELDOM.includes(id));
-  if (value.migrate === "possible") offers.unshift({ id: "move_to", text: words.doing.moveTo, choose: () => ask("move_to") });
+  const offers = all.filter(({ id, refused }) => (!refused || !SELDOM.includes(id)) && (seesSite || id !== "migrate"));
+  if (seesSite && value.migrate === "possible") offers.unshift({ id: "move_to", text: words.doing.moveTo, choose: () => ask("move_to") });
   if (row.host !== null && value.start === "pointless") {
     const name = encodeURIComponent(row.name);
-    offers.push({ id: "console", text: words.doing.console, href: `/console/${name}` });
-    offers.push({ id: "screen", text: words.doing.screen, href: `/screen/${name}` });
+    const refused = typeof value.console === "object" ? value.console.refused : undefined;
+    offers.push({ id: "console", refused, text: words.doing.console, href: `/console/${name}` });
+    offers.push({ id: "screen", refused, text: words.doing.screen, href: `/screen/${name}` });
   }
   return offers;
 }

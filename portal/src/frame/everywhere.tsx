@@ -4,6 +4,7 @@ import { Modal, ModalBody, ModalVariant } from "@patternfly/react-core/dist/esm/
 import { type KeyboardEvent, useId, useState } from "react";
 import { useLocation } from "wouter";
 import { find } from "../search.ts";
+import { useSeesSite } from "../session.ts";
 import { useSignal } from "../signal.ts";
 import { site } from "../stream.ts";
 import { useWords } from "../words/index.ts";
@@ -75,12 +76,14 @@ export function Everywhere({ close }: { close: () => void }) {
 function usePlaces(query: string): Place[] {
   const words = useWords();
   const { vms, hosts } = useSignal(site);
+  const seesSite = useSeesSite();
   const text = query.trim().toLowerCase();
   const pages = [
     ["/", words.overview],
     ["/vms", words.vms],
     ["/hosts", words.hosts],
     ["/events", words.events],
+    ["/people", words.people.title],
   ] as const;
   const has = (name: string) => name.toLowerCase().includes(text);
   const names = { hosts, status: (row: { status: keyof typeof words.vmStatus }) => words.vmStatus[row.status] };
@@ -101,6 +104,6 @@ function usePlaces(query: string): Place[] {
         name: host.name,
         beside: words.hostStatus[host.status],
       })),
-    ...pages.filter(([, name]) => has(name)).map(([path, name]) => ({ path, kind: words.page, name, beside: "" })),
+    ...pages.filter(([, name]) => seesSite && has(name)).map(([path, name]) => ({ path, kind: words.page, name, beside: "" })),
   ];
 }

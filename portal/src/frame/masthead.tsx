@@ -5,6 +5,7 @@ import SearchIcon from "@patternfly/react-icons/dist/esm/icons/search-icon";
 import { useState } from "react";
 import { Link } from "wouter";
 import type { Session } from "../api.ts";
+import { useSeesSite } from "../session.ts";
 import { useSignal } from "../signal.ts";
 import { site } from "../stream.ts";
 import { useWords } from "../words/index.ts";
@@ -18,6 +19,7 @@ export function Masthead({ session }: { session: Session }) {
   const words = useWords();
   const name = useSignal(site, (it) => it.site.name);
   const [isSearching, setSearching] = useState(false);
+  const seesSite = useSeesSite();
   useKeys(() => setSearching(true));
   return (
     <header className="masthead">
@@ -37,7 +39,7 @@ export function Masthead({ session }: { session: Session }) {
         <span className="wide">{words.searchAll}</span> <kbd className="wide">Ctrl K</kbd>
       </Button>
       <Freshness />
-      <Clock />
+      {seesSite && <Clock />}
       <Menu session={session} />
       {isSearching && <Everywhere close={() => setSearching(false)} />}
     </header>

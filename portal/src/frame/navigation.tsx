@@ -4,6 +4,7 @@ import BellIcon from "@patternfly/react-icons/dist/esm/icons/list-icon";
 import DesktopIcon from "@patternfly/react-icons/dist/esm/icons/desktop-icon";
 import ServerIcon from "@patternfly/react-icons/dist/esm/icons/server-icon";
 import TachometerIcon from "@patternfly/react-icons/dist/esm/icons/tachometer-alt-icon";
+import UsersIcon from "@patternfly/react-icons/dist/esm/icons/users-icon";
 import type { ComponentType } from "react";
 import { Link, useLocation } from "wouter";
 import { useFormat } from "../format.ts";
@@ -21,6 +22,7 @@ export function Navigation() {
       <Entry to="/vms" Icon={DesktopIcon} text={words.vms} count={format.number(vms)} />
       <Entry to="/hosts" Icon={ServerIcon} text={words.hosts} count={format.number(hosts)} />
       <Entry to="/events" Icon={BellIcon} text={words.events} />
+      <Entry to="/people" Icon={UsersIcon} text={words.people.title} />
     </nav>
   );
 }

@@ -5,6 +5,7 @@ import { Link } from "wouter";
 import { shellWord } from "../clean.ts";
 import { useFormat } from "../format.ts";
 import { useItem } from "../item.ts";
+import type { Possibilities, Possibility } from "../doing/actions.ts";
 import { ChangeDialog } from "../doing/change.tsx";
 import { DoButton } from "../doing/do-button.tsx";
 import { RefusedHere } from "../doing/refused-here.tsx";
@@ -16,11 +17,13 @@ import { History } from "../parts/log.tsx";
 import { Said } from "../parts/message.tsx";
 import { Page, Section } from "../parts/page.tsx";
 import { Refused } from "../parts/refused.tsx";
+import { Roles } from "../parts/roles.tsx";
 import { Shape, toneOf } from "../parts/status.tsx";
 import { Devices } from "../parts/vm-devices.tsx";
 import { Guest, Machine } from "../parts/vm-details.tsx";
 import { Why } from "../parts/why.tsx";
 import type { VmRow } from "../rows.ts";
+import { useSeesSite } from "../session.ts";
 import { useSignal } from "../signal.ts";
 import { site } from "../stream.ts";
 import type { VmView, WhyView } from "../views.ts";
@@ -45,8 +48,10 @@ function Known({ row }: { row: VmRow }) {
   const words = useWords();
   const { value: view, error } = useItem<VmView>(`/v1/vms/${row.id}`);
   const { value: why } = useItem<WhyView>(`/v1/vms/${row.id}/why`);
+  const { value: may } = useItem<Possibilities<"change" | "plug">>(moment === null ? `/v1/vms/${row.id}/actions` : null);
+  const seesSite = useSeesSite();
   return (
-    <Page title={row.name} lead={<Lead row={row} />} actions={moment === null && <Actions row={row} view={view} />}>
+    <Page title={row.name} lead={<Lead row={row} />} actions={moment === null && <Actions row={row} view={view} may={may?.change} />}>
       <RefusedHere about={`vm/${row.id}`} />
       {row.notice && (
         <p className="banner">
@@ -60,8 +65,9 @@ function Known({ row }: { row: VmRow }) {
       <div className="columns">
         <div>
           <Machine row={row} view={view} />
-          {view && <Devices view={view} />}
-          <History entity={`vm/${row.id}`} />
+          {view && <Devices view={view} may={may?.plug} />}
+          {seesSite && <Roles vm={row} />}
+          {seesSite && <History entity={`vm/${row.id}`} />}
         </div>
         <div>
           {moment === null && <Charts of={`/v1/vms/${row.id}`} />}
@@ -70,7 +76,7 @@ function Known({ row }: { row: VmRow }) {
               <Why explanation={why.waiting} isWaiting />
             </Section>
           )}
-          {!why?.waiting && why?.placement && row.host !== null && (
+          {seesSite && !why?.waiting && why?.placement && row.host !== null && (
             <Section title={words.whyHere}>
               <Why explanation={why.placement} isWaiting={false} />
             </Section>
@@ -82,13 +88,13 @@ function Known({ row }: { row: VmRow }) {
   );
 }
 
-function Actions({ row, view }: { row: VmRow; view: VmView | null }) {
+function Actions({ row, view, may }: { row: VmRow; view: VmView | null; may: Possibility | undefined }) {
   const words = useWords();
   const [isChanging, setChanging] = useState(false);
   return (
     <>
       <VmButtons row={row}>
-        <DoButton variant="secondary" isDisabled={!view} onClick={() => setChanging(true)}>
+        <DoButton may={may} variant="secondary" isDisabled={!view} onClick={() => setChanging(true)}>
           {words.doing.change}
         </DoButton>
         <Commands of={commandsOf(row.name, words)} />

@@ -13,6 +13,7 @@ import { Page } from "../parts/page.tsx";
 import { VmTable } from "../parts/vm-table.tsx";
 import { VM_STATUSES, type VmRow, type VmStatus } from "../rows.ts";
 import { COLUMNS, find, orderOf, type Sorting } from "../search.ts";
+import { useSession } from "../session.ts";
 import { useSignal } from "../signal.ts";
 import type { Site } from "../site.ts";
 import { site } from "../stream.ts";
@@ -96,10 +97,15 @@ export function VmsPage() {
   );
 }
 
-function CreateButton() {
+export function CreateButton() {
   const words = useWords();
   const [, go] = useLocation();
-  return <DoButton onClick={() => go("/new-vm")}>{words.doing.createVm}</DoButton>;
+  const { can_create_vms } = useSession();
+  return (
+    <DoButton may={can_create_vms && "possible"} onClick={() => go("/new-vm")}>
+      {words.doing.createVm}
+    </DoButton>
+  );
 }
 
 /** How many VMs are how, each of which is a search. */

@@ -10,10 +10,10 @@ export interface ChartPoint {
   at: number;
   cpu_percent: number;
   memory_percent?: number;
-  read_bytes_per_s: number;
-  written_bytes_per_s: number;
-  received_bytes_per_s: number;
-  sent_bytes_per_s: number;
+  read_bytes_per_s?: number;
+  written_bytes_per_s?: number;
+  received_bytes_per_s?: number;
+  sent_bytes_per_s?: number;
 }
 
 interface Frame {

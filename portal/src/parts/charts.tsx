@@ -7,10 +7,19 @@ import { type Format, useFormat } from "../format.ts";
 import { useWords } from "../words/index.ts";
 import { type Chart, type ChartPoint, lineOf, nearest } from "./chart-lines.ts";
 import { Section } from "./page.tsx";
+import { Refused } from "./refused.tsx";
 
+/** Of an hour; longer times have longer steps. */
 const READ_EVERY_MS = 15_000;
 const HOUR = 60;
 const DAY = 24 * HOUR;
+/** Hosts remember a day, the warehouse the rest. */
+const SPANS = [
+  ["hour", HOUR],
+  ["day", DAY],
+  ["month", 30 * DAY],
+  ["year", 365 * DAY],
+] as const;
 const [WIDTH, HEIGHT] = [240, 36];
 
 interface Line {
@@ -32,11 +41,29 @@ const rate = (format: Format) => (bytes: number) => `${format.bytes(bytes)}/s`;
 /** `of`: `/v1/vms/<id>` or `/v1/hosts/<id>`. */
 export function Charts({ of }: { of: string }) {
   const words = useWords();
-  const format = useFormat();
   const [minutes, setMinutes] = useState(HOUR);
-  const chart = useChart(`${of}/usage?minutes=${minutes}`);
+  const spans = (
+    <ToggleGroup aria-label={words.charts.title} isCompact>
+      {SPANS.map(([name, span]) => (
+        <ToggleGroupItem key={name} text={words.charts[name]} isSelected={minutes === span} onChange={() => setMinutes(span)} />
+      ))}
+    </ToggleGroup>
+  );
+  return (
+    <Section title={words.charts.title} beside={spans}>
+      <Lines key={minutes} of={of} minutes={minutes} />
+    </Section>
+  );
+}
+
+function Lines({ of, minutes }: { of: string; minutes: number }) {
+  const words = useWords();
+  const format = useFormat();
+  const chart = useChart(of, minutes);
   const [pointed, point] = useState<number | null>(null);
-  if (!chart || chart.points.length === 0) return null;
+  if (!chart) return null;
+  if (chart instanceof Error) return <Refused error={chart} />;
+  if (chart.points.length === 0) return <p className="aside">{words.charts.nothing}</p>;
   const drawings: Drawing[] = [
     { title: words.charts.cpu, lines: [{ name: "", of: (it) => it.cpu_percent }], most: 100, text: percent },
     { title: words.columns.memory, lines: [{ name: "", of: (it) => it.memory_percent }], most: 100, text: percent },
@@ -65,15 +92,7 @@ export function Charts({ of }: { of: string }) {
     point(Math.min(1, Math.max(0, (event.clientX - left) / width)));
   };
   return (
-    <Section
-      title={words.charts.title}
-      beside={
-        <ToggleGroup aria-label={words.charts.title} isCompact>
-          <ToggleGroupItem text={words.charts.hour} isSelected={minutes === HOUR} onChange={() => setMinutes(HOUR)} />
-          <ToggleGroupItem text={words.charts.day} isSelected={minutes === DAY} onChange={() => setMinutes(DAY)} />
-        </ToggleGroup>
-      }
-    >
+    <>
       <div className="charts" onPointerMove={move} onPointerLeave={() => point(null)}>
         {drawings
           .filter(({ lines }) => lines.some(({ of }) => chart.points.some((it) => of(it) !== undefined)))
@@ -81,8 +100,11 @@ export function Charts({ of }: { of: string }) {
             <Picture key={drawing.title} drawing={drawing} chart={chart} from={from} end={end} shown={shown} pointed={pointed} />
           ))}
       </div>
-      <p className="aside">{shown && (pointed === null ? words.charts.newest : format.moment(shown.at))}</p>
-    </Section>
+      <p className="aside chart-times">
+        <span>{format.moment(from)}</span>
+        <span>{shown && format.moment(shown.at)}</span>
+      </p>
+    </>
   );
 }
 
@@ -121,18 +143,19 @@ function Picture({ drawing: { title, lines, most, text }, chart, from, end, show
   );
 }
 
-function useChart(path: string): Chart | null {
-  const [chart, setChart] = useState<Chart | null>(null);
+function useChart(of: string, minutes: number): Chart | Error | null {
+  const [chart, setChart] = useState<Chart | Error | null>(null);
   useEffect(() => {
     const stop = new AbortController();
-    // A chart that fails to come is missed by nobody: the page has its own errors.
-    const look = () => void read<Chart>(path, stop.signal).then(setChart, () => undefined);
+    // One that is shown stays, with its time below it.
+    const failed = (error: unknown) => stop.signal.aborted || setChart((shown) => shown ?? (error as Error));
+    const look = () => void read<Chart>(`${of}/usage?minutes=${minutes}`, stop.signal).then(setChart, failed);
     look();
-    const timer = setInterval(look, READ_EVERY_MS);
+    const timer = setInterval(look, (READ_EVERY_MS * minutes) / HOUR);
     return () => {
       stop.abort();
       clearInterval(timer);
     };
-  }, [path]);
+  }, [of, minutes]);
   return chart;
 }

@@ -10,6 +10,8 @@ import { useWords } from "../words/index.ts";
 import { capital, Sentence } from "./command.tsx";
 import { refusalInWords } from "./message.tsx";
 
+const PROPOSED = 20;
+
 interface Props {
   label: string;
   value: string;
@@ -17,12 +19,15 @@ interface Props {
   /** What it is for; an error takes its place. */
   means?: string;
   error?: Error | null;
-  type?: "text" | "number";
+  type?: "text" | "number" | "password";
   /** Of a number. */
   unit?: string;
   isRequired?: boolean;
   placeholder?: string;
   autoFocus?: boolean;
+  autoComplete?: "off" | "username" | "current-password" | "new-password";
+  /** What is proposed while somebody types. */
+  known?: readonly string[];
 }
 
 export function Field({
@@ -36,6 +41,8 @@ export function Field({
   isRequired = false,
   placeholder,
   autoFocus,
+  autoComplete = "off",
+  known,
 }: Props) {
   const id = useId();
   const words = useWords();
@@ -57,9 +64,18 @@ export function Field({
         {...(help !== undefined && { "aria-describedby": `${id}-help` })}
         {...(type === "number" && { min: 0, step: "any", inputMode: "decimal" as const })}
         autoFocus={autoFocus === true}
-        autoComplete="off"
+        autoComplete={autoComplete}
+        autoCapitalize="none"
+        {...(known && { list: `${id}-known` })}
         spellCheck={false}
       />
+      {known && (
+        <datalist id={`${id}-known`}>
+          {[...new Set(known.filter((it) => it.includes(value)))].slice(0, PROPOSED).map((it) => (
+            <option key={it} value={it} />
+          ))}
+        </datalist>
+      )}
       {unit !== undefined && <span className="unit">{unit}</span>}
       {help !== undefined && (
         <FormHelperText>

@@ -6,6 +6,7 @@ import { Link } from "wouter";
 import { type Commanded, type EventView, useLog } from "../events.ts";
 import { useFormat } from "../format.ts";
 import { useFormerNames } from "../names.ts";
+import type { Role } from "../people.ts";
 import { useSignal } from "../signal.ts";
 import { site } from "../stream.ts";
 import { useWords, type Words } from "../words/index.ts";
@@ -100,7 +101,7 @@ interface Telling {
 }
 
 function useTelling(words: Words, names: ReadonlyMap<string, string>): Telling {
-  const { vms, hosts } = useSignal(site);
+  const { vms, hosts, clusters } = useSignal(site);
   const host = (id: unknown) => {
     const name = hosts.get(Number(id))?.name;
     return name === undefined ? String(id) : <Link href={`/hosts/${encodeURIComponent(name)}`}>{name}</Link>;
@@ -120,7 +121,13 @@ function useTelling(words: Words, names: ReadonlyMap<string, string>): Telling {
         const value = data[field];
         return typeof value === "object" && value !== null ? (Object.keys(value)[0] ?? "") : textOf(value);
       };
-      const told = { vm: vm(text("vm")), host: host(data.host), hostOf: (field: string) => host(data[field]), text, choice };
+      const binding = () => {
+        const { principal, scope, role } = data as { principal: object; scope: "site" | { vm?: string; cluster?: number }; role: Role };
+        const { vm, cluster } = scope === "site" ? {} : scope;
+        const vmName = vm && (vms.get(vm)?.name ?? names.get(vm) ?? vm.slice(0, 8));
+        return words.people.binding({ role, ...principal, vm: vmName ?? null, cluster: clusters.get(cluster ?? 0)?.name ?? null });
+      };
+      const told = { vm: vm(text("vm")), host: host(data.host), hostOf: (field: string) => host(data[field]), text, choice, binding };
       return words.event(kind)?.(told) ?? kind;
     },
   };

@@ -3,13 +3,14 @@
 import ChangeIcon from "@patternfly/react-icons/dist/esm/icons/pencil-alt-icon";
 import RemoveIcon from "@patternfly/react-icons/dist/esm/icons/times-icon";
 import { useState } from "react";
+import type { Possibility } from "../doing/actions.ts";
 import { DoButton } from "../doing/do-button.tsx";
 import { DeviceDialog, type DeviceWish } from "../doing/devices.tsx";
 import type { VmView } from "../views.ts";
 import { useWords } from "../words/index.ts";
 import { Section } from "./page.tsx";
 
-export function Devices({ view }: { view: VmView }) {
+export function Devices({ view, may }: { view: VmView; may: Possibility | undefined }) {
   const words = useWords();
   const { disks, nics, cdroms = [] } = view.spec;
   const [asked, ask] = useState<DeviceWish | null>(null);
@@ -46,10 +47,10 @@ export function Devices({ view }: { view: VmView }) {
       title={words.devices}
       beside={
         <span className="beside">
-          <DoButton variant="link" isInline onClick={() => ask({ kind: "disk" })}>
+          <DoButton may={may} variant="link" isInline onClick={() => ask({ kind: "disk" })}>
             {texts.addDisk}
           </DoButton>
-          <DoButton variant="link" isInline onClick={() => ask({ kind: "nic" })}>
+          <DoButton may={may} variant="link" isInline onClick={() => ask({ kind: "nic" })}>
             {texts.addNic}
           </DoButton>
         </span>
@@ -69,6 +70,7 @@ export function Devices({ view }: { view: VmView }) {
                 {state(id)}
               </span>
               <DoButton
+                may={may}
                 variant="plain"
                 size="sm"
                 aria-label={wish.kind === "remove" ? texts.removeOf(id) : `${texts.changeMedium}: ${id}`}

@@ -42,8 +42,9 @@ export const doingInEnglish = {
   hostLoses,
   actions: "Actions",
   notYours: {
-    operator: "You may start, stop and move VMs: you signed in with an operator’s token.",
-    viewer: "You may only look: you signed in with a viewer’s token.",
+    operator: "You may start, stop and move VMs, and no more.",
+    viewer: "You may only look.",
+    user: "This is for administrators.",
   },
   cancel: "Cancel",
   asking: "Asking the cluster…",

@@ -34,8 +34,9 @@ export const doingInKorean: DoingWords = {
   },
   actions: "작업",
   notYours: {
-    operator: "가상 머신을 시작, 종료, 이동만 할 수 있는 토큰으로 로그인했습니다.",
-    viewer: "보기만 할 수 있는 토큰으로 로그인했습니다.",
+    operator: "가상 머신을 시작, 종료, 이동만 할 수 있습니다.",
+    viewer: "보기만 할 수 있습니다.",
+    user: "관리자만 할 수 있습니다.",
   },
   cancel: "취소",
   asking: "클러스터에 확인하는 중…",

@@ -5,6 +5,7 @@ import type { HostStatus, VmStatus } from "../rows.ts";
 import type { Column } from "../search.ts";
 import { doingInEnglish } from "./doing-en.ts";
 import { eventsInEnglish } from "./events-en.tsx";
+import { peopleInEnglish } from "./people-en.ts";
 import type { MessageWords } from "./telling.ts";
 
 const plural = (count: number, one: string, many: string) => `${count.toLocaleString("en")} ${count === 1 ? one : many}`;
@@ -113,6 +114,9 @@ export const en = {
     title: "Usage",
     hour: "Hour",
     day: "Day",
+    month: "Month",
+    year: "Year",
+    nothing: "Nothing was measured in this time.",
     cpu: "Processor",
     disks: "Disks",
     read: "read",
@@ -120,7 +124,6 @@ export const en = {
     network: "Network",
     received: "in",
     sent: "out",
-    newest: "The last 15 seconds",
   },
 
   // Signing in.
@@ -297,6 +300,8 @@ export const en = {
     switch (kind) {
       case "root":
         return <>root on {host}</>;
+      case "user":
+        return id;
       case "token":
         return `token ${id}`;
       case "host":
@@ -309,6 +314,7 @@ export const en = {
   },
   event: eventsInEnglish,
   doing: doingInEnglish,
+  people: peopleInEnglish,
 
   /** Sentences of hosts come in English. */
   messages: {} as MessageWords,

@@ -24,6 +24,13 @@ export const eventsInEnglish = sentences({
   TokenCreated: ({ text }) => `Token ${text("token")} created (${text("purpose")})`,
   TokenRevoked: ({ text }) => `Token ${text("token")} revoked`,
   SignedIn: ({ text }) => `Signed in with a browser (${text("purpose")})`,
+  UserDefined: ({ text }) => `User ${text("user")} set`,
+  UserRemoved: ({ text }) => `User ${text("user")} removed`,
+  TokenAssigned: ({ text }) => `Token ${text("token")} acts as ${text("user")}`,
+  RoleGranted: ({ binding }) => `Role given: ${binding()}`,
+  RoleRevoked: ({ binding }) => `Role taken away: ${binding()}`,
+  DirectoryDefined: ({ text }) => `Directory ${text("name")} set`,
+  DirectoryRemoved: ({ text }) => `Directory ${text("name")} removed`,
   TokenUsed: ({ text, host }) => (
     <>
       Token {text("token")} admitted {host}

@@ -24,6 +24,13 @@ export const eventsInKorean = sentences({
   TokenCreated: ({ text }) => `토큰 ${text("token")} 생성 (${text("purpose")})`,
   TokenRevoked: ({ text }) => `토큰 ${text("token")} 취소`,
   SignedIn: ({ text }) => `브라우저로 로그인 (${text("purpose")})`,
+  UserDefined: ({ text }) => `${text("user")} 사용자 설정`,
+  UserRemoved: ({ text }) => `${text("user")} 사용자 제거`,
+  TokenAssigned: ({ text }) => `토큰 ${text("token")}: ${text("user")} 사용자`,
+  RoleGranted: ({ binding }) => `역할 부여: ${binding()}`,
+  RoleRevoked: ({ binding }) => `역할 회수: ${binding()}`,
+  DirectoryDefined: ({ text }) => `${text("name")} 디렉터리 설정`,
+  DirectoryRemoved: ({ text }) => `${text("name")} 디렉터리 제거`,
   TokenUsed: ({ text, host }) => (
     <>
       토큰 {text("token")} 사용: {host} 호스트

@@ -5,6 +5,7 @@ import type { Words } from "./en.tsx";
 import { doingInKorean } from "./doing-ko.ts";
 import { eventsInKorean } from "./events-ko.tsx";
 import { messagesInKorean } from "./messages-ko.ts";
+import { peopleInKorean } from "./people-ko.ts";
 import { problemsInKorean } from "./problems-ko.ts";
 import { reasonInKorean } from "./reasons-ko.ts";
 
@@ -76,6 +77,9 @@ export const ko: Words = {
     title: "사용량",
     hour: "1시간",
     day: "1일",
+    month: "1개월",
+    year: "1년",
+    nothing: "이 기간에 측정된 값이 없습니다.",
     cpu: "프로세서",
     disks: "디스크",
     read: "읽기",
@@ -83,7 +87,6 @@ export const ko: Words = {
     network: "네트워크",
     received: "수신",
     sent: "송신",
-    newest: "최근 15초",
   },
 
   signIn: "로그인",
@@ -264,6 +267,8 @@ export const ko: Words = {
     switch (kind) {
       case "root":
         return <>{host}의 root</>;
+      case "user":
+        return id;
       case "token":
         return `토큰 ${id}`;
       case "host":
@@ -275,6 +280,7 @@ export const ko: Words = {
     }
   },
   event: eventsInKorean,
+  people: peopleInKorean,
   doing: doingInKorean,
   messages: messagesInKorean,
   problems: problemsInKorean,

@@ -18,6 +18,12 @@ const REASONS: readonly (readonly [RegExp, string])[] = [
   [/\bits cluster has no host\b/g, "클러스터에 호스트가 없습니다"],
   [/\bcannot be opened on this host\b/g, "이 호스트에서 열 수 없음"],
   [/("[^"]*") is not an absolute path without \. and \.\. in it/g, "$1: /로 시작하고 . 또는 ..가 없는 경로를 입력하십시오"],
+  // Of who asks.
+  [/\bit needs the role (\w+) on the VM/g, "가상 머신에 대한 $1 역할이 필요합니다"],
+  [/\bit needs the role (\w+) on the cluster/g, "클러스터에 대한 $1 역할이 필요합니다"],
+  [/\bit needs the role (\w+) on the site/g, "사이트에 대한 $1 역할이 필요합니다"],
+  [/\bthey have no role here; an administrator gives one/g, "역할이 없습니다. 관리자가 부여할 수 있습니다"],
+  [/\bthey are disabled; (`.+`) ends that/g, "사용이 중지된 계정입니다. 해제하려면: $1"],
   // Of the state that a VM is in.
   [/\bonly a running VM can be [^;]+/g, "실행 중인 가상 머신만 할 수 있습니다"],
   [/\bit runs, or may run; stop it first/g, "실행 중이거나 실행 중일 수 있습니다. 먼저 멈추십시오"],

@@ -11,6 +11,8 @@ export interface Told {
   text: (field: string) => string;
   /** What a field is, where it is a choice with more in it: `{"Stopped": "shutdown"}` is `Stopped`. */
   choice: (field: string) => string;
+  /** Who has which role on what, of an event about that. */
+  binding: () => string;
 }
 
 export type Sentence = (told: Told) => ReactNode;
@@ -29,6 +31,13 @@ export type EventKind =
   | "TokenCreated"
   | "TokenRevoked"
   | "SignedIn"
+  | "UserDefined"
+  | "UserRemoved"
+  | "TokenAssigned"
+  | "RoleGranted"
+  | "RoleRevoked"
+  | "DirectoryDefined"
+  | "DirectoryRemoved"
   | "TokenUsed"
   | "HostJoined"
   | "CertificateIssued"

@@ -17,6 +17,20 @@ pub struct VmChange {
 }
 
 impl VmChange {
+    /// Whether it leaves alone what the VM has of its hosts and may share with others: files, devices, networks, and how it is fenced and moved.
+    pub(crate) fn is_of_the_guest_alone(&self) -> bool {
+        let rest = VmSpecChange {
+            vcpus: None,
+            memory_mib: None,
+            cmdline: None,
+            first_boot: None,
+            on_watchdog: None,
+            on_panic: None,
+            ..self.spec.clone()
+        };
+        rest == VmSpecChange::default()
+    }
+
     pub(super) fn feature_level(&self) -> u32 {
         let disks = self.spec.disks.iter().flatten().chain(&self.spec.plug.disks);
         let machine = self.spec.machine.as_ref().map_or(1, MachineChange::feature_level);

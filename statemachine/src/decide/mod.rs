@@ -12,6 +12,7 @@ mod fencing;
 mod form;
 mod host;
 mod migration;
+mod people;
 mod permission;
 mod power;
 mod recover;
@@ -35,7 +36,7 @@ use crate::event::Event;
 use crate::ids::Seq;
 use crate::rejection::Rejection;
 use crate::stamp::Stamp;
-use crate::state::{Created, State};
+use crate::state::{Created, State, TokenPurpose};
 
 /// The events of an accepted request; none when it asks for what already is.
 #[derive(Debug, Clone, PartialEq, Default)]
@@ -89,12 +90,26 @@ fn judge(context: &Context<'_>) -> Result<Decided, Rejection> {
     match &context.request.command {
         Command::Considered { placing, objections } => considered(context, placing, objections),
         Command::SiteInit { site, name, ca, first_host } => site::init(context, *site, name, *ca, first_host),
+        Command::TokenCreate { purpose: TokenPurpose::User, .. } => {
+            Err(form::invalid("purpose", "the token of a user is made by `quorate user token NAME`"))
+        }
         Command::TokenCreate { purpose, secret_hash, ttl_ms, note } => {
             site::token_create(context, *purpose, secret_hash, *ttl_ms, note)
         }
         Command::TokenRevoke { token } => site::token_revoke(context, *token),
         Command::SignIn { secret_hash } => session::sign_in(context, secret_hash),
         Command::SignOut => session::sign_out(context),
+
+        Command::UserSet { user, change } => people::user_set(context, user, change),
+        Command::UserRemove { user } => people::user_remove(context, user),
+        Command::UserSignIn { secret_hash, proof } => people::sign_in(context, secret_hash, proof),
+        Command::UserTokenCreate { user, secret_hash, ttl_ms, note } => {
+            people::token_create(context, user, secret_hash, *ttl_ms, note)
+        }
+        Command::PasswordChange { old, new } => people::password_change(context, old, new),
+        Command::RoleSet { principal, scope, role } => people::role_set(context, principal, *scope, *role),
+        Command::DirectorySet { name, directory } => people::directory_set(context, name, directory),
+        Command::DirectoryRemove { name } => people::directory_remove(context, name),
 
         Command::HostJoin { secret_hash, candidate } => host::join(context, secret_hash, candidate),
         Command::CertificateIssue { host, serial, fingerprint, not_after_ms } => {

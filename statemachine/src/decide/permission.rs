@@ -1,13 +1,13 @@
 //! Who may do what. The leader asks it of every command, and the API of every caller; no other place judges rights.
 //!
-//! A host speaks for itself alone; duties belong to the leader's planner; tokens act by their purpose. `tests/rights.txt` shows
-//! everybody's rights to every command.
+//! A host speaks for itself alone; duties belong to the leader's planner; tokens act by their purpose, users by their role on what a command
+//! is about. `tests/rights.txt` shows everybody's rights to every command.
 
 use super::Context;
-use crate::command::{Actor, Command, Placing, Request};
-use crate::ids::HostId;
+use crate::command::{Actor, Command, Placing, Request, VmSubject};
+use crate::ids::{HostId, TokenId, VmId};
 use crate::rejection::Rejection;
-use crate::state::{State, TokenPurpose};
+use crate::state::{Account, Scope, State, TokenPurpose, UserRole};
 
 /// What somebody is to the rules, once it is proven who they are.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -42,8 +42,15 @@ impl From<TokenPurpose> for Role {
             TokenPurpose::Admin => Role::Administrator,
             TokenPurpose::Operator => Role::Operator,
             TokenPurpose::Viewer => Role::Viewer,
-            TokenPurpose::Join => Role::Stranger,
+            // By itself that of a user allows nothing.
+            TokenPurpose::Join | TokenPurpose::User => Role::Stranger,
         }
+    }
+}
+
+impl From<UserRole> for Role {
+    fn from(role: UserRole) -> Role {
+        TokenPurpose::from(role).into()
     }
 }
 
@@ -106,7 +113,15 @@ impl Role {
             Command::SignIn { .. } | Command::SignOut => {
                 matches!(self, Role::Viewer | Role::Operator | Role::Administrator)
             }
+            // Users ask these for themselves, whatever their roles.
+            Command::UserSignIn { .. } | Command::PasswordChange { .. } => false,
             Command::SiteInit { .. }
+            | Command::UserSet { .. }
+            | Command::UserRemove { .. }
+            | Command::UserTokenCreate { .. }
+            | Command::RoleSet { .. }
+            | Command::DirectorySet { .. }
+            | Command::DirectoryRemove { .. }
             | Command::TokenCreate { .. }
             | Command::TokenRevoke { .. }
             | Command::HostMaintenance { .. }
@@ -160,7 +175,7 @@ impl Request {
 fn speaks_through(actor: &Actor, host: HostId) -> bool {
     match actor {
         Actor::Root(own) | Actor::Host(own) | Actor::Duty(own) => *own == host,
-        Actor::Token(_) | Actor::TokenFrom(..) | Actor::Joiner => true,
+        Actor::Token(_) | Actor::TokenFrom(..) | Actor::User { .. } | Actor::Joiner => true,
     }
 }
 
@@ -173,7 +188,16 @@ pub(super) fn check(context: &Context<'_>) -> Result<(), Rejection> {
         Err(Rejection::NotFound { .. }) => return Err(forbidden(actor, "its host does not belong to this site")),
         Err(removed) => return Err(removed),
     }
-    match role(context)? {
+    let role = match *actor {
+        _ if !speaks_through(actor, *origin) => return Err(forbidden(actor, "another host speaks in its name")),
+        Actor::User { ref name, token, .. } => return check_user(context, name, token),
+        Actor::Root(_) => Role::Administrator,
+        Actor::Host(host) => Role::Host(host),
+        Actor::Duty(_) => Role::Duty,
+        Actor::Joiner => Role::Stranger,
+        Actor::Token(id) | Actor::TokenFrom(id, _) => purpose(context, id, None)?.into(),
+    };
+    match role {
         role if role.may(command, context.state) => Ok(()),
         Role::Viewer => Err(forbidden(actor, "the token may only look")),
         Role::Operator => Err(forbidden(actor, "the token may start, stop and move VMs, and no more")),
@@ -181,21 +205,61 @@ pub(super) fn check(context: &Context<'_>) -> Result<(), Rejection> {
     }
 }
 
-fn role(context: &Context<'_>) -> Result<Role, Rejection> {
-    let Request { actor, origin, .. } = context.request;
-    let refused = |why| Err(forbidden(actor, why));
-    match *actor {
-        _ if !speaks_through(actor, *origin) => refused("another host speaks in its name"),
-        Actor::Root(_) => Ok(Role::Administrator),
-        Actor::Host(host) => Ok(Role::Host(host)),
-        Actor::Duty(_) => Ok(Role::Duty),
-        Actor::Joiner => Ok(Role::Stranger),
-        Actor::Token(id) | Actor::TokenFrom(id, _) => match context.state.tokens.get(&id) {
-            None => refused("the token is unknown; ask for one with `quorate token create --purpose admin`"),
-            Some(token) if token.fault(context.clock_ms()).is_some() => refused("the token is revoked or has expired"),
-            Some(token) if token.purpose == TokenPurpose::Join => refused("the token admits a host and nothing else"),
-            Some(token) => Ok(token.purpose.into()),
-        },
+/// Of a token that is good, and this user's or nobody's.
+fn purpose(context: &Context<'_>, id: TokenId, user: Option<&Account>) -> Result<TokenPurpose, Rejection> {
+    let refused = |why| Err(forbidden(&context.request.actor, why));
+    match context.state.tokens.get(&id) {
+        None => refused("the token is unknown; ask for one with `quorate token create --purpose admin`"),
+        Some(token) if token.fault(context.clock_ms()).is_some() => refused("the token is revoked or has expired"),
+        Some(token) if token.purpose == TokenPurpose::Join => refused("the token admits a host and nothing else"),
+        Some(_) if context.state.token_users.get(&id) != user => refused("the token is somebody else's"),
+        Some(token) => Ok(token.purpose),
+    }
+}
+
+fn check_user(context: &Context<'_>, name: &Account, token: Option<TokenId>) -> Result<(), Rejection> {
+    let (Request { actor, command, .. }, state) = (context.request, context.state);
+    let token = match (token, command) {
+        (Some(token), _) => token,
+        (None, Command::UserSignIn { .. }) => return Ok(()),
+        (None, _) => return Err(forbidden(actor, "they have not signed in")),
+    };
+    purpose(context, token, Some(name))?;
+    if matches!(command, Command::SignIn { .. } | Command::SignOut | Command::PasswordChange { .. }) {
+        return Ok(());
+    }
+    let needed = [UserRole::Operator, UserRole::Admin].into_iter().find(|role| Role::from(*role).may(command, state));
+    let needed = needed.ok_or_else(|| forbidden(actor, "it is not among this actor's rights"))?;
+    let scope = scope(context);
+    if state.roles_of(token).on(state, scope) >= Some(needed) {
+        return Ok(());
+    }
+    Err(forbidden(actor, &format!("it needs the role {needed} on {}", scope.in_words())))
+}
+
+/// What a user needs a role on. Whoever may name a file or a bridge reaches the disks and networks of other VMs, so that is for the cluster's
+/// administrators, as is a VM's rank among the others.
+fn scope(context: &Context<'_>) -> Scope {
+    let cluster_of = |vm: &VmId| context.vm(*vm).map_or(Scope::Site, |vm| Scope::Cluster(vm.cluster));
+    match &context.request.command {
+        Command::VmStart { vm, .. }
+        | Command::VmStop { vm, .. }
+        | Command::VmReset { vm }
+        | Command::VmPause { vm, .. }
+        | Command::VmSuspend { vm }
+        | Command::VmMigrate { vm, .. }
+        | Command::VmCancelMigration { vm }
+        | Command::VmMemory { vm, .. }
+        | Command::VmDelete { vm } => Scope::Vm(*vm),
+        Command::Considered { placing, .. } => Scope::Vm(placing.vm()),
+        Command::VmChange { vm, change } if change.is_of_the_guest_alone() => Scope::Vm(*vm),
+        Command::VmChange { vm, .. } | Command::VmSchedule { subject: VmSubject::Change { vm, .. }, .. } => {
+            cluster_of(vm)
+        }
+        Command::VmDefine { cluster, .. } | Command::VmSchedule { subject: VmSubject::Define { cluster, .. }, .. } => {
+            context.cluster_or_default(*cluster).map_or(Scope::Site, Scope::Cluster)
+        }
+        _ => Scope::Site,
     }
 }
 
@@ -203,6 +267,7 @@ fn forbidden(actor: &Actor, why: &str) -> Rejection {
     let who = match actor {
         Actor::Root(host) => format!("root on host {host}"),
         Actor::Token(token) | Actor::TokenFrom(token, _) => format!("token {token}"),
+        Actor::User { name, .. } => format!("user {name}"),
         Actor::Host(host) => format!("host {host}"),
         Actor::Duty(host) => format!("the leader's duty on host {host}"),
         Actor::Joiner => "a machine that is not a host".to_owned(),

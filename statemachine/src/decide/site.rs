@@ -24,10 +24,12 @@ use crate::state::{
 /// - 7: what machines hosts are; who leads; webhooks.
 /// - 8: where the bearers of tokens ask from; machines with firmware.
 /// - 9: browsers that sign in.
-/// - 10: operators.
+/// - 10: operators; users, roles and directories.
 pub const FEATURE_LEVEL: u32 = 10;
 /// Tokens that are remembered at once; old ones that cannot be used any more make room.
 const TOKENS_MAX: usize = 1000;
+/// Those of users are counted apart, so that a busy morning keeps no host from joining.
+const USER_TOKENS_MAX: usize = 10_000;
 const TTL_MAX_MS: u64 = 10 * 365 * 24 * 60 * 60 * 1000;
 
 pub(super) fn init(
@@ -110,7 +112,7 @@ pub(super) fn token_create(
     if ttl_ms == 0 || ttl_ms > TTL_MAX_MS {
         return Err(form::invalid("ttl", "a token lives from one millisecond to ten years"));
     }
-    check_new_token(context, secret_hash)?;
+    check_new_token(context, purpose, secret_hash)?;
     let token = TokenId(context.seq.0);
     let created = TokenCreated {
         token,
@@ -127,13 +129,19 @@ pub(super) fn token<'a>(context: &Context<'a>, id: TokenId) -> Result<&'a Token,
 }
 
 /// Is there room for one more, and is its secret its own?
-pub(super) fn check_new_token(context: &Context<'_>, secret_hash: &[u8; 32]) -> Result<(), Rejection> {
+pub(super) fn check_new_token(
+    context: &Context<'_>,
+    purpose: TokenPurpose,
+    secret_hash: &[u8; 32],
+) -> Result<(), Rejection> {
     if context.state.token_by_hash(secret_hash).is_some() {
         return Err(form::invalid("secret", "this secret is in use; ask again"));
     }
     let live = context.state.tokens.values().filter(|token| token.fault(context.clock_ms()).is_none());
-    if live.count() >= TOKENS_MAX {
-        let why = format!("{TOKENS_MAX} are valid already; revoke some with `quorate token revoke`");
+    let is_of_user = purpose == TokenPurpose::User;
+    let most = if is_of_user { USER_TOKENS_MAX } else { TOKENS_MAX };
+    if live.filter(|token| (token.purpose == TokenPurpose::User) == is_of_user).count() >= most {
+        let why = format!("{most} are valid already; revoke some with `quorate token revoke`");
         return Err(form::invalid("token", why));
     }
     Ok(())

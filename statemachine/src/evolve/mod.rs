@@ -7,6 +7,7 @@ mod affinity;
 mod devices;
 mod host;
 mod migration;
+mod people;
 mod site;
 mod suspension;
 mod usage;
@@ -47,6 +48,14 @@ pub fn evolve(state: &mut State, event: &Event, at: At) {
             data_center.spm = Some(SpmPermit { host: e.host, token: at.seq });
         }),
         Event::SpmReleased(e) => state.data_centers.update(&e.data_center, |data_center| data_center.spm = None),
+
+        Event::UserDefined(e) => state.users.insert(e.user.clone(), e.definition.clone()),
+        Event::UserRemoved(e) => people::user_removed(state, e),
+        Event::TokenAssigned(e) => state.token_users.insert(e.token, e.user.clone()),
+        Event::RoleGranted(e) => state.roles.insert((e.principal.clone(), e.scope), e.role),
+        Event::RoleRevoked(e) => drop(state.roles.remove(&(e.principal.clone(), e.scope))),
+        Event::DirectoryDefined(e) => state.directories.insert(e.name.clone(), e.directory.clone()),
+        Event::DirectoryRemoved(e) => people::directory_removed(state, e),
 
         Event::HostJoined(e) => host::joined(state, e),
         Event::CertificateIssued(e) => host::certificate_issued(state, e),

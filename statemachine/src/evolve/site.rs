@@ -100,8 +100,7 @@ pub(super) fn signed_in(state: &mut State, e: &event::SignedIn, at: At) {
     let is_over = |id: &TokenId| tokens.get(id).is_none_or(|token| token.fault(now_ms).is_some());
     let over: Vec<TokenId> = sessions.iter().map(|(id, _)| *id).filter(is_over).collect();
     for token in over {
-        sessions.remove(&token);
-        tokens.remove(&token);
+        forget(state, token);
     }
     let SignedIn { token, by, purpose, secret_hash, expires_ms, note } = e.clone();
     token_created(state, &TokenCreated { token, purpose, secret_hash, expires_ms, note }, at);
@@ -115,7 +114,12 @@ fn forget_old_tokens(state: &mut State, now_ms: u64) {
     }
     let old = state.tokens.iter().filter(|(_, token)| token.fault(now_ms).is_some()).map(|(id, _)| *id);
     for token in old.take(2).collect::<Vec<_>>() {
-        state.tokens.remove(&token);
-        state.sessions.remove(&token);
+        forget(state, token);
     }
+}
+
+fn forget(state: &mut State, token: TokenId) {
+    state.tokens.remove(&token);
+    state.sessions.remove(&token);
+    state.token_users.remove(&token);
 }

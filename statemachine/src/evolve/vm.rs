@@ -6,8 +6,8 @@ use super::{At, affinity, devices, host, suspension, usage};
 use crate::event;
 use crate::ids::{Epoch, VmId};
 use crate::state::{
-    Cpu, Desired, Exit, ExitReason, GuestStatus, MigrationPhase, Observed, Permit, RunStrategy, State, StopMode, Vm,
-    VmSpec,
+    Cpu, Desired, Exit, ExitReason, GuestStatus, MigrationPhase, Observed, Permit, RunStrategy, Scope, State, StopMode,
+    Vm, VmSpec,
 };
 
 pub(super) fn defined(state: &mut State, e: &event::VmDefined, at: At) {
@@ -75,6 +75,7 @@ pub(super) fn deleted(state: &mut State, e: &event::VmDeleted) {
         state.vm_scheduling.remove(&e.vm);
         state.evacuees.remove(&e.vm);
         state.begun.remove(&e.vm);
+        state.roles.retain(|(_, scope), _| *scope != Scope::Vm(e.vm));
         affinity::forget_vm(state, e.vm);
     }
 }

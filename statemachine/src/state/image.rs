@@ -7,9 +7,10 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    AffinityGroup, Cluster, ClusterOptions, DataCenter, DiskFault, Evacuee, FenceDevice, GuestFacts, Host, HostMachine,
-    HostProcessor, HostUpgrade, Loss, Migration, MigrationPolicy, Pause, Plugs, PowerOrder, Remembered, RememberedKey,
-    Session, Setback, Site, State, Suspension, Token, Vm, VmScheduling, Webhook,
+    Account, AffinityGroup, Cluster, ClusterOptions, DataCenter, Directory, DiskFault, Evacuee, FenceDevice,
+    GuestFacts, Host, HostMachine, HostProcessor, HostUpgrade, Loss, Migration, MigrationPolicy, Pause, Plugs,
+    PowerOrder, Principal, Remembered, RememberedKey, Scope, Session, Setback, Site, State, Suspension, Token, User,
+    UserRole, Vm, VmScheduling, Webhook,
 };
 use crate::digest::Digest;
 use crate::ids::{AffinityGroupId, BootId, ClusterId, DataCenterId, HostId, Seq, SiteId, TokenId, VmId};
@@ -108,6 +109,10 @@ maps! {
     WebhookCursor: webhook_cursors, String => Seq;
     Begun: begun, VmId => Seq;
     Session: sessions, TokenId => Session;
+    User: users, Account => User;
+    TokenUser: token_users, TokenId => Account;
+    Role: roles, (Principal, Scope) => UserRole;
+    Directory: directories, String => Arc<Directory>;
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@
 //! source by `evolve` and checked against it by [`crate::invariants`].
 
 mod affinity;
+mod directory;
 mod former_image;
 mod guest_facts;
 mod host;
@@ -12,6 +13,7 @@ mod host_machine;
 mod image;
 mod loss;
 mod migration;
+mod people;
 mod plugs;
 mod power;
 mod probe;
@@ -28,6 +30,7 @@ mod volumes;
 mod webhook;
 
 pub use affinity::*;
+pub use directory::*;
 pub use former_image::*;
 pub use guest::*;
 pub use guest_facts::*;
@@ -36,6 +39,7 @@ pub use host_machine::*;
 pub use image::*;
 pub use loss::*;
 pub use migration::*;
+pub use people::*;
 pub use plugs::*;
 pub use power::*;
 pub use probe::*;
@@ -131,6 +135,14 @@ pub struct State {
     pub begun: DigestMap<VmId, Seq>,
     /// Which tokens are those of browsers that signed in. Level 9.
     pub sessions: DigestMap<TokenId, Session>,
+    /// Level 10.
+    pub users: DigestMap<Account, User>,
+    /// Whose the tokens of purpose `user` are. Level 10.
+    pub token_users: DigestMap<TokenId, Account>,
+    /// Who has which role on what. Level 10.
+    pub roles: DigestMap<(Principal, Scope), UserRole>,
+    /// Who vouches for people, by name. Level 10.
+    pub directories: DigestMap<String, Arc<Directory>>,
     pub remembered: DigestMap<RememberedKey, Remembered>,
     /// Insertion order of `remembered`, so that it can be bounded. An index: neither digested nor written down.
     pub remembered_order: OrdMap<Seq, RememberedKey>,
@@ -172,6 +184,10 @@ impl Default for State {
             evacuees: DigestMap::new("evacuee"),
             begun: DigestMap::new("begun"),
             sessions: DigestMap::new("session"),
+            users: DigestMap::new("user"),
+            token_users: DigestMap::new("token_user"),
+            roles: DigestMap::new("role"),
+            directories: DigestMap::new("directory"),
             upgrades: DigestMap::new("upgrade"),
             fencings: DigestMap::new("fencings"),
             machines: DigestMap::new("machine"),

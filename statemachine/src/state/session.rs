@@ -14,7 +14,7 @@ pub struct Session {
 impl Session {
     /// A working day, and then some.
     pub const LASTS_MS: u64 = 12 * 60 * 60 * 1000;
-    /// Of one token, or of root on one host.
+    /// Of one token, of one user, or of root on one host.
     pub const MAX: usize = 16;
 }
 
@@ -25,4 +25,6 @@ pub enum SignedInBy {
     Token(TokenId),
     /// root on that host, by `quorate web`.
     Root(HostId),
+    /// Its user, by a password or by their directory. Level 10.
+    User,
 }

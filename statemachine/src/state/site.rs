@@ -202,13 +202,15 @@ pub enum TokenPurpose {
     Viewer,
     /// Bearer of the API who starts, stops and moves VMs, and uses their consoles and screens. Level 10.
     Operator,
+    /// Bearer of the API with the roles of a user. Level 10.
+    User,
 }
 
 impl TokenPurpose {
     pub(crate) fn feature_level(self) -> u32 {
         match self {
             TokenPurpose::Join | TokenPurpose::Admin | TokenPurpose::Viewer => 1,
-            TokenPurpose::Operator => 10,
+            TokenPurpose::Operator | TokenPurpose::User => 10,
         }
     }
 }

@@ -1,6 +1,7 @@
 //! A small world in which random steps become requests about things that exist, or nearly do.
 
 mod devices;
+pub mod people;
 mod placement;
 
 use pnet_base::MacAddr;
@@ -30,7 +31,7 @@ pub struct Step {
 }
 
 pub fn step() -> impl Strategy<Value = Step> {
-    (0..82u8, any::<u16>(), any::<u16>(), prop::bool::weighted(0.2)).prop_map(|(action, a, b, keyed)| Step {
+    (0..88u8, any::<u16>(), any::<u16>(), prop::bool::weighted(0.2)).prop_map(|(action, a, b, keyed)| Step {
         action,
         a,
         b,
@@ -227,6 +228,7 @@ impl World {
             }),
             73..=77 => fencing_step(state, step, any_host),
             78..=81 => placement::step(state, step, vm, any_host, report),
+            82..=87 => people::step(state, step, vm, leader),
             17 if b.is_multiple_of(3) => webhook_step(state, step, leader),
             17 => (Actor::Duty(leader), leader, Command::HostSuspect { host: any_host }),
             18 => (Actor::Duty(leader), leader, Command::HostLost { host: any_host }),

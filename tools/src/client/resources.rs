@@ -10,6 +10,7 @@ use hostd_api::guest::{AgentView, DEFAULT_EXEC_WAIT_S, Exec, ExecAnswer, Freeze,
 use hostd_api::host::{
     DeviceAnswer, DrainView, FenceDeviceBody, HostFence, HostPatch, HostView, PowerRequest, SpmView,
 };
+use hostd_api::people::{DirectoryBody, DirectoryView, RoleBinding, RolesQuery, UserPatch, UserTokenCreate, UserView};
 use hostd_api::read::{Item, List, ReadQuery};
 use hostd_api::rehearsal::{RehearsalView, Suppose};
 use hostd_api::sample::{SamplePage, SamplesQuery};
@@ -73,6 +74,42 @@ impl Client {
 
     pub async fn token_revoke(&self, token: TokenId) -> Result<WriteAnswer, ClientError> {
         self.delete(&["v1", "tokens", &token.to_string()]).await
+    }
+
+    pub async fn users(&self) -> Result<List<UserView>, ClientError> {
+        self.get(&["v1", "users"], &ReadQuery::default()).await
+    }
+
+    pub async fn user_set(&self, user: &str, patch: &UserPatch) -> Result<WriteAnswer, ClientError> {
+        self.patch(&["v1", "users", user], patch).await
+    }
+
+    pub async fn user_remove(&self, user: &str) -> Result<WriteAnswer, ClientError> {
+        self.delete(&["v1", "users", user]).await
+    }
+
+    pub async fn user_token_create(&self, user: &str, request: &UserTokenCreate) -> Result<TokenCreated, ClientError> {
+        self.post(&["v1", "users", user, "tokens"], request).await
+    }
+
+    pub async fn roles(&self, query: &RolesQuery) -> Result<List<RoleBinding>, ClientError> {
+        self.get(&["v1", "roles"], query).await
+    }
+
+    pub async fn role_set(&self, binding: &RoleBinding) -> Result<WriteAnswer, ClientError> {
+        self.put(&["v1", "roles"], binding).await
+    }
+
+    pub async fn directories(&self) -> Result<List<DirectoryView>, ClientError> {
+        self.get(&["v1", "directories"], &ReadQuery::default()).await
+    }
+
+    pub async fn directory_set(&self, name: &str, body: &DirectoryBody) -> Result<WriteAnswer, ClientError> {
+        self.put(&["v1", "directories", name], body).await
+    }
+
+    pub async fn directory_remove(&self, name: &str) -> Result<WriteAnswer, ClientError> {
+        self.delete(&["v1", "directories", name]).await
     }
 
     pub async fn hosts(&self) -> Result<List<HostView>, ClientError> {

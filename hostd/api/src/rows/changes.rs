@@ -63,6 +63,16 @@ impl Rows {
         (rows != Rows::of(after)).then_some(rows)
     }
 
+    /// What is left for somebody who sees these VMs, and neither hosts nor alarms; none when that is nothing.
+    pub fn narrowed(mut self, sees: impl Fn(VmId) -> bool) -> Option<Rows> {
+        self.vms.retain(|row| sees(row.id));
+        self.gone.vms.retain(|id| sees(*id));
+        let Rows { seq, at, vms, clusters, site, gone, hosts: _, alarms: _ } = self;
+        let nothing = Rows { seq, at, ..Rows::default() };
+        let rows = Rows { vms, clusters, site, gone: Gone { hosts: Vec::new(), ..gone }, ..nothing.clone() };
+        (rows != nothing).then_some(rows)
+    }
+
     fn of(scene: &Scene) -> Rows {
         Rows { seq: scene.fold.head.seq, at: scene.fold.stamp.at_ms, ..Rows::default() }
     }

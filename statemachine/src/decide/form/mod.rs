@@ -6,6 +6,7 @@ mod spec;
 pub(in crate::decide) use spec::{migration_policy, slots, vm_spec};
 
 use super::Context;
+use crate::command::Actor;
 use crate::ids::VmId;
 use crate::names;
 use crate::rejection::Rejection;
@@ -39,6 +40,8 @@ pub(in crate::decide) fn vm_name(context: &Context<'_>, name: &str) -> Result<St
     let name = names::vm(name).map_err(|why| invalid("vm name", why))?;
     match name.parse::<VmId>() {
         Ok(id) if context.state.vms.contains(&id) => Err(invalid("vm name", "it is the id of another VM")),
+        // The ids of VMs to come can be worked out, and what is meant for those would reach this one.
+        Ok(_) if matches!(context.request.actor, Actor::User { .. }) => Err(invalid("vm name", "it looks like an id")),
         _ => Ok(name),
     }
 }

@@ -10,6 +10,7 @@ mod commands;
 mod exit;
 mod import;
 mod output;
+mod password;
 mod terminal;
 mod typed;
 mod wait;

@@ -4,6 +4,7 @@ mod devices;
 mod first_boot;
 mod guest;
 mod parts;
+mod people;
 mod scheduling;
 mod values;
 mod vm;
@@ -12,6 +13,7 @@ pub use devices::*;
 pub use first_boot::*;
 pub use guest::*;
 pub use parts::*;
+pub use people::*;
 pub use scheduling::*;
 pub use values::*;
 pub use vm::*;
@@ -80,6 +82,15 @@ Example:
     /// Tokens: admission of hosts, and access to the API
     #[command(subcommand)]
     Token(TokenCommand),
+    /// People who sign in
+    #[command(subcommand)]
+    User(UserCommand),
+    /// What users and groups may do
+    #[command(subcommand)]
+    Role(RoleCommand),
+    /// LDAP, Active Directory and OpenID Connect
+    #[command(subcommand)]
+    Directory(DirectoryCommand),
     /// The site as a whole
     #[command(subcommand)]
     Site(SiteCommand),

@@ -168,7 +168,8 @@ fn query(args: &EventsArgs, names: &Names) -> EventsQuery {
 /// Names of what is there now. What was there before keeps its id.
 async fn names(context: &Context) -> Result<Names, Failure> {
     let mut names = Names::default();
-    for host in context.client.hosts().await?.items {
+    // A user with a few VMs is not shown the hosts.
+    for host in context.client.hosts().await.map(|hosts| hosts.items).unwrap_or_default() {
         names.learn(format!("host/{}", host.id), &host.name);
     }
     for vm in context.client.vms().await?.items {

@@ -10,6 +10,7 @@ mod guest;
 mod host;
 mod import;
 mod loopback;
+mod people;
 mod power;
 mod recover;
 mod rehearse;
@@ -28,7 +29,10 @@ use clap::CommandFactory;
 use hostd_api::difference::DiffQuery;
 use tools::client::{Client, ClientError};
 
-use crate::args::{AffinityCommand, Cli, ClusterCommand, Command, Format, HostCommand, StateCommand, VmCommand};
+use crate::args::{
+    AffinityCommand, Cli, ClusterCommand, Command, Format, HostCommand, RoleCommand, StateCommand, UserCommand,
+    VmCommand,
+};
 use crate::exit::Failure;
 use crate::output;
 
@@ -49,7 +53,7 @@ pub async fn run(cli: Cli) -> Result<(), Failure> {
         return written.map_err(|error| Failure::Local(format!("cannot write into {}: {error}", directory.display())));
     }
     if cli.at.is_some() && !has_a_past(&cli.command) {
-        let why = "--at is for what lists and shows hosts, VMs, clusters and affinity groups, for `why` and `spm`";
+        let why = "--at is for what lists and shows hosts, VMs, clusters, affinity groups, users and roles, for `why` and `spm`";
         return Err(Failure::Usage(why.to_owned()));
     }
     let options = cli.connection.options().map_err(Failure::Usage)?;
@@ -61,7 +65,7 @@ pub async fn run(cli: Cli) -> Result<(), Failure> {
         return ask(&Context { client, format: cli.output }, cli.command).await;
     }
     if !changes_the_log(&cli.command) {
-        let why = "--dry-run is for what changes VMs, hosts, clusters, affinity groups, tokens, fencing and the site; this would be done";
+        let why = "--dry-run is for what changes VMs, hosts, clusters, affinity groups, tokens, people, fencing and the site; this would be done";
         return Err(Failure::Usage(why.to_owned()));
     }
     let context = Context { client: client.trying(), format: cli.output };
@@ -73,11 +77,11 @@ pub async fn run(cli: Cli) -> Result<(), Failure> {
 
 /// Whether hostd can say what a command would do.
 fn changes_the_log(command: &Command) -> bool {
-    use Command::{Affinity, Cluster, Fencing, Host, Import, Site, Token, Vm, Webhook};
+    use Command::{Affinity, Cluster, Directory, Fencing, Host, Import, Role, Site, Token, User, Vm, Webhook};
     matches!(
         command,
         Import(_) | Webhook(_) | Vm(_) | Host(_) | Cluster(_) | Affinity(_) | Token(_) | Site(_) | Fencing(_)
-    )
+    ) || matches!(command, User(_) | Role(_) | Directory(_))
 }
 
 /// Whether a command only reads what hosts can tell of a former state.
@@ -88,6 +92,7 @@ fn has_a_past(command: &Command) -> bool {
         Command::Cluster(command) => matches!(command, ClusterCommand::List),
         Command::Affinity(command) => matches!(command, AffinityCommand::List | AffinityCommand::Status),
         Command::Why { .. } | Command::Spm => true,
+        Command::User(UserCommand::List) | Command::Role(RoleCommand::List { .. }) => true,
         _ => false,
     }
 }
@@ -99,6 +104,9 @@ async fn ask(context: &Context, command: Command) -> Result<(), Failure> {
         Command::Leave => site::leave(context).await,
         Command::Status => output::show(context.format, &context.client.status().await?),
         Command::Token(command) => token::run(context, command).await,
+        Command::User(command) => people::user(context, command).await,
+        Command::Role(command) => people::role(context, command).await,
+        Command::Directory(command) => people::directory(context, command).await,
         Command::Site(command) => site::run(context, command).await,
         Command::Fencing(command) => power::run(context, command).await,
         Command::Rehearse(command) => rehearse::run(context, command).await,

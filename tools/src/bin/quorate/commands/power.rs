@@ -1,10 +1,7 @@
 //! `quorate fencing ...`, and `quorate host power`.
 
 use std::collections::BTreeMap;
-use std::fs::File;
-use std::path::Path;
 
-use hostd_api::SecretText;
 use hostd_api::host::{DeviceAnswer, FenceDeviceBody, PowerRequest};
 use hostd_api::site::SitePatch;
 use statemachine::state::{PowerAction, PowerOutcome};
@@ -12,10 +9,8 @@ use statemachine::state::{PowerAction, PowerOutcome};
 use super::Context;
 use crate::args::{FenceDeviceArgs, FencingCommand, Wait};
 use crate::exit::Failure;
-use crate::output;
 use crate::wait::{self, Look};
-
-const PASSWORD_MAX_BYTES: usize = 4096;
+use crate::{output, password};
 
 pub async fn run(context: &Context, command: FencingCommand) -> Result<(), Failure> {
     let client = &context.client;
@@ -49,7 +44,7 @@ async fn add(context: &Context, args: FenceDeviceArgs) -> Result<(), Failure> {
     let FenceDeviceArgs { host, name, agent, option, password_file, order } = args;
     let mut secrets = BTreeMap::new();
     if let Some(path) = password_file {
-        secrets.insert("password".to_owned(), SecretText::new(password(&path)?));
+        secrets.insert("password".to_owned(), password::read(&path)?);
     }
     let options = option.into_iter().collect();
     let body = FenceDeviceBody { name: name.clone(), agent, options, secrets, order };
@@ -59,22 +54,6 @@ async fn add(context: &Context, args: FenceDeviceArgs) -> Result<(), Failure> {
         answer.seq
     );
     output::done(context.format, &answer, &words)
-}
-
-/// The first line, as people save it.
-fn password(path: &Path) -> Result<String, Failure> {
-    let failed = |error: String| Failure::Local(format!("cannot read the password from {}: {error}", path.display()));
-    let bytes = match path == Path::new("-") {
-        true => textfile::read(std::io::stdin().lock(), PASSWORD_MAX_BYTES),
-        false => File::open(path).and_then(|file| textfile::read(file, PASSWORD_MAX_BYTES)),
-    };
-    let bytes = bytes.map_err(|error| failed(error.to_string()))?;
-    let text = textfile::decode(&bytes).and_then(textfile::Text::whole).map_err(|error| failed(error.to_string()))?;
-    let line = text.lines().next().unwrap_or_default();
-    match line.is_empty() {
-        true => Err(failed("it is empty".to_owned())),
-        false => Ok(line.to_owned()),
-    }
 }
 
 async fn test(context: &Context, host: &str) -> Result<(), Failure> {

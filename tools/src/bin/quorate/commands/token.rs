@@ -28,7 +28,7 @@ pub async fn run(context: &Context, command: TokenCommand) -> Result<(), Failure
             let created = context.client.token_create(&TokenCreate { purpose, ttl_ms, note }).await?;
             let use_it = match purpose {
                 TokenPurpose::Join => "admits one host: `quorate join TOKEN` there",
-                TokenPurpose::Admin | TokenPurpose::Operator | TokenPurpose::Viewer => {
+                TokenPurpose::Admin | TokenPurpose::Operator | TokenPurpose::Viewer | TokenPurpose::User => {
                     "keep it in a file for --token-file"
                 }
             };

@@ -32,6 +32,8 @@ use crate::output::{self, Show};
 const PORT: u16 = 7480;
 /// Streams and WebSockets of hosts say something every 5 s.
 const SILENT_FOR: Duration = Duration::from_secs(12);
+/// The page connects anew after 8 s of silence, and is not to wait for the same host again.
+const DOUBTED_AFTER: Duration = Duration::from_secs(7);
 const EVENT_STREAM: &str = "text/event-stream";
 /// Of a request that opens a WebSocket, and of the answer that does.
 const WEBSOCKET: [(HeaderName, HeaderValue); 2] = [
@@ -208,9 +210,12 @@ fn until_silent<E>(
     is_lost: impl Fn(),
 ) -> impl Stream<Item = Result<Bytes, E>> {
     futures::stream::unfold((chunks, is_lost), async |(mut chunks, is_lost)| {
-        let Ok(next) = tokio::time::timeout(SILENT_FOR, chunks.next()).await else {
-            is_lost();
-            return None;
+        let next = match tokio::time::timeout(DOUBTED_AFTER, chunks.next()).await {
+            Ok(next) => next,
+            Err(_) => {
+                is_lost();
+                tokio::time::timeout(SILENT_FOR - DOUBTED_AFTER, chunks.next()).await.ok()?
+            }
         };
         next.map(|chunk| (chunk, (chunks, is_lost)))
     })

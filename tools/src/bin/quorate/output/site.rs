@@ -147,7 +147,8 @@ pub(super) fn tokens(tokens: &[TokenView], now: Timestamp) -> String {
         };
         table.row(vec![
             token.id.to_string(),
-            word(&token.purpose) + if token.signed_in_by.is_some() { ", browser" } else { "" },
+            token.user.as_ref().map_or_else(|| word(&token.purpose), |user| format!("user {user}"))
+                + if token.signed_in_by.is_some() { ", browser" } else { "" },
             status,
             distance(token.expires, now),
             moment(token.created),

@@ -76,6 +76,7 @@ fn tokens_show_who_used_them_and_how_long_they_last() {
         created: now,
         expires: Timestamp::from_second(expires).unwrap(),
         note: String::new(),
+        user: None,
         signed_in_by: None,
     };
     let tokens =

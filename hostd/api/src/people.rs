@@ -1,0 +1,129 @@
+//! `/v1/users`, `/v1/roles`, `/v1/directories`: who may sign in, and do what.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+use statemachine::State;
+use statemachine::state::{Account, DirectoryProtocol, Principal, Scope, UserRole};
+use utoipa::{IntoParams, ToSchema};
+
+use crate::secret::SecretText;
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct UserView {
+    pub name: Account,
+    pub full_name: String,
+    pub groups: BTreeSet<Account>,
+    pub disabled: bool,
+    /// Local users without one come in by their tokens alone.
+    pub has_password: bool,
+}
+
+impl UserView {
+    pub fn all(state: &State) -> Vec<UserView> {
+        let views = state.users.iter().map(|(name, user)| UserView {
+            name: name.clone(),
+            full_name: user.full_name.clone(),
+            groups: user.groups.clone(),
+            disabled: user.disabled,
+            has_password: user.password.is_some(),
+        });
+        views.collect()
+    }
+}
+
+/// `PATCH /v1/users/{user}`: what is left out stays.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, default)]
+pub struct UserPatch {
+    pub full_name: Option<String>,
+    /// All local groups that they are in.
+    pub groups: Option<Vec<String>>,
+    /// `true` ends all their sessions and tokens.
+    pub disabled: Option<bool>,
+    /// Of a local user: 12 letters or more.
+    #[schema(value_type = Option<String>)]
+    pub password: Option<SecretText>,
+}
+
+/// `POST /v1/users/{user}/tokens`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct UserTokenCreate {
+    #[schema(example = 10_800_000)]
+    pub ttl_ms: u64,
+    #[serde(default)]
+    pub note: String,
+}
+
+/// A role as it is listed, and as `PUT /v1/roles` takes it: of a user or a group; on a VM, on a cluster, or without both on the site.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, default)]
+pub struct RoleBinding {
+    /// `null` takes away the one that they were given there.
+    pub role: Option<UserRole>,
+    pub user: Option<String>,
+    pub group: Option<String>,
+    pub cluster: Option<String>,
+    pub vm: Option<String>,
+}
+
+impl RoleBinding {
+    /// All that were given on what is wanted.
+    pub fn all(state: &State, is_wanted: impl Fn(Scope) -> bool) -> Vec<RoleBinding> {
+        let wanted = state.roles.iter().filter(|((_, scope), _)| is_wanted(*scope));
+        let bindings = wanted.map(|((principal, scope), role)| {
+            let mut binding = RoleBinding { role: Some(*role), ..RoleBinding::default() };
+            match principal {
+                Principal::User(name) => binding.user = Some(name.to_string()),
+                Principal::Group(name) => binding.group = Some(name.to_string()),
+            }
+            match scope {
+                Scope::Site => {}
+                Scope::Cluster(id) => binding.cluster = state.clusters.get(id).map(|cluster| cluster.name.clone()),
+                Scope::Vm(id) => binding.vm = state.vms.get(id).map(|vm| vm.name.clone()),
+            }
+            binding
+        });
+        bindings.collect()
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields, default)]
+#[into_params(parameter_in = Query)]
+pub struct RolesQuery {
+    /// Only those that hold for this VM: on it, on its cluster and on the site.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub vm: Option<String>,
+    /// As it was then: a seq, or a time.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[param(value_type = Option<String>)]
+    pub at: Option<crate::read::At>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct DirectoryView {
+    pub name: String,
+    pub protocol: DirectoryProtocol,
+}
+
+impl DirectoryView {
+    pub fn all(state: &State) -> Vec<DirectoryView> {
+        let all = state.directories.iter();
+        all.map(|(name, it)| DirectoryView { name: name.clone(), protocol: it.protocol.clone() }).collect()
+    }
+}
+
+/// `PUT /v1/directories/{name}`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct DirectoryBody {
+    pub protocol: DirectoryProtocol,
+    /// The authorities of its certificates, as PEM; without them, those that the hosts trust.
+    #[serde(default)]
+    pub ca: String,
+    /// The password of `bind_dn`, or the secret of `client_id`.
+    #[schema(value_type = Option<String>)]
+    pub secret: Option<SecretText>,
+}

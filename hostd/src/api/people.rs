@@ -1,0 +1,103 @@
+//! `/v1/users`, `/v1/roles`, `/v1/directories`.
+
+use axum::Json;
+use axum::extract::Path;
+use hostd_api::Problem;
+use hostd_api::people::{DirectoryBody, DirectoryView, RoleBinding, RolesQuery, UserPatch, UserTokenCreate, UserView};
+use hostd_api::read::{List, ReadQuery};
+use hostd_api::token::TokenCreated;
+use hostd_api::vm::NoBody;
+use hostd_api::write::WriteAnswer;
+use statemachine::command::Command;
+use statemachine::state::Scope;
+
+use super::extract::{Looker, Params, Write};
+use super::failure::Failure;
+use crate::operations::{people, tokens};
+
+/// Local users, and those of directories who have signed in.
+#[utoipa::path(get, path = "/v1/users", tag = "people", params(ReadQuery),
+    responses((status = 200, body = List<UserView>), (status = "default", body = Problem)))]
+pub async fn users(looker: Looker, Params(query): Params<ReadQuery>) -> Result<Json<List<UserView>>, Failure> {
+    let fold = looker.host.member.read(&query).await?;
+    Ok(Json(List { applied_seq: fold.head.seq, items: UserView::all(&fold.state) }))
+}
+
+/// Adds a user, or changes what the body names.
+#[utoipa::path(patch, path = "/v1/users/{user}", tag = "people", operation_id = "set",
+    params(("user" = String, Path, description = "`alice`, or `alice@DIRECTORY`")),
+    request_body = UserPatch, responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
+pub async fn set_user(Path(name): Path<String>, write: Write<UserPatch>) -> Result<Json<WriteAnswer>, Failure> {
+    let Write { writer, body } = write.with_secrets(&name);
+    Ok(Json(people::set_user(&writer, &name, body).await?))
+}
+
+/// Forgets a user, with their roles and tokens.
+#[utoipa::path(delete, path = "/v1/users/{user}", tag = "people", operation_id = "remove", params(("user" = String, Path)),
+    responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
+pub async fn remove_user(
+    Path(name): Path<String>,
+    Write { writer, .. }: Write<NoBody>,
+) -> Result<Json<WriteAnswer>, Failure> {
+    Ok(Json(writer.write(Command::UserRemove { user: people::user(&name)? }).await?))
+}
+
+/// Makes an API token that has a user's roles and acts in their name. Its text is in this answer and nowhere else.
+#[utoipa::path(post, path = "/v1/users/{user}/tokens", tag = "people", operation_id = "create", params(("user" = String, Path)),
+    request_body = UserTokenCreate, responses((status = 200, body = TokenCreated), (status = "default", body = Problem)))]
+pub async fn create_token(
+    Path(name): Path<String>,
+    Write { writer, body }: Write<UserTokenCreate>,
+) -> Result<Json<TokenCreated>, Failure> {
+    Ok(Json(tokens::create_for(&writer, people::user(&name)?, body).await?))
+}
+
+/// Who was given which role on what.
+#[utoipa::path(get, path = "/v1/roles", tag = "people", params(RolesQuery),
+    responses((status = 200, body = List<RoleBinding>), (status = "default", body = Problem)))]
+pub async fn roles(looker: Looker, Params(query): Params<RolesQuery>) -> Result<Json<List<RoleBinding>>, Failure> {
+    let fold = looker.host.member.read(&ReadQuery { at: query.at, ..ReadQuery::default() }).await?;
+    let vm = query.vm.map(|name| looker.caller.vm(&fold.state, &name)).transpose()?;
+    let scopes = vm.map(|(id, vm)| [Scope::Site, Scope::Cluster(vm.cluster), Scope::Vm(id)]);
+    let items = RoleBinding::all(&fold.state, |scope| scopes.is_none_or(|scopes| scopes.contains(&scope)));
+    Ok(Json(List { applied_seq: fold.head.seq, items }))
+}
+
+/// Gives a role in the place of the one that they had there, or takes that away.
+#[utoipa::path(put, path = "/v1/roles", tag = "people", operation_id = "set", request_body = RoleBinding,
+    responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
+pub async fn set_role(Write { writer, body }: Write<RoleBinding>) -> Result<Json<WriteAnswer>, Failure> {
+    Ok(Json(people::set_role(&writer, body).await?))
+}
+
+/// LDAP servers and providers of OpenID Connect, without their secrets.
+#[utoipa::path(get, path = "/v1/directories", tag = "people", params(ReadQuery),
+    responses((status = 200, body = List<DirectoryView>), (status = "default", body = Problem)))]
+pub async fn directories(
+    looker: Looker,
+    Params(query): Params<ReadQuery>,
+) -> Result<Json<List<DirectoryView>>, Failure> {
+    let fold = looker.host.member.read(&query).await?;
+    Ok(Json(List { applied_seq: fold.head.seq, items: DirectoryView::all(&fold.state) }))
+}
+
+/// Its people may sign in from now on. It is asked first, and refused if it does not answer as it should.
+#[utoipa::path(put, path = "/v1/directories/{name}", tag = "people", operation_id = "set", params(("name" = String, Path)),
+    request_body = DirectoryBody, responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
+pub async fn set_directory(
+    Path(name): Path<String>,
+    write: Write<DirectoryBody>,
+) -> Result<Json<WriteAnswer>, Failure> {
+    let Write { writer, body } = write.with_secrets(&name);
+    Ok(Json(people::set_directory(&writer, name, body).await?))
+}
+
+/// Forgets a directory, its users, and the roles that they and its groups were given.
+#[utoipa::path(delete, path = "/v1/directories/{name}", tag = "people", operation_id = "remove", params(("name" = String, Path)),
+    responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
+pub async fn remove_directory(
+    Path(name): Path<String>,
+    Write { writer, .. }: Write<NoBody>,
+) -> Result<Json<WriteAnswer>, Failure> {
+    Ok(Json(writer.write(Command::DirectoryRemove { name }).await?))
+}

@@ -1,0 +1,61 @@
+//! Users, roles and directories: names as they are typed become those of the log, passwords hashes, and a directory is tried before it is kept.
+
+use hostd_api::people::{DirectoryBody, RoleBinding, UserPatch};
+use hostd_api::problem::Code;
+use hostd_api::write::WriteAnswer;
+use hostd_api::{Problem, find};
+use statemachine::Rejection;
+use statemachine::command::{Command, UserChange};
+use statemachine::state::{Account, Directory, Principal, Scope};
+
+use super::Writer;
+use crate::people::{self, password};
+use crate::power::secrets;
+
+pub fn user(typed: &str) -> Result<Account, Problem> {
+    Account::user(typed).map_err(|why| Problem::from(&Rejection::Invalid { field: "user name".to_owned(), why }))
+}
+
+fn group(typed: &str) -> Result<Account, Problem> {
+    Account::group(typed).map_err(|why| Problem::from(&Rejection::Invalid { field: "group name".to_owned(), why }))
+}
+
+pub async fn set_user(writer: &Writer, name: &str, patch: UserPatch) -> Result<WriteAnswer, Problem> {
+    let UserPatch { full_name, groups, disabled, password } = patch;
+    let groups = groups.map(|groups| groups.iter().map(|name| group(name)).collect()).transpose()?;
+    let (user, mut change) = (user(name)?, UserChange { full_name, groups, disabled, password: None });
+    if let Some(password) = password {
+        change.password = Some(password::hash(&password).await?);
+    }
+    writer.write(Command::UserSet { user, change }).await
+}
+
+pub async fn set_role(writer: &Writer, binding: RoleBinding) -> Result<WriteAnswer, Problem> {
+    let principal = match (&binding.user, &binding.group) {
+        (Some(name), None) => Principal::User(user(name)?),
+        (None, Some(name)) => Principal::Group(group(name)?),
+        _ => return Err(Problem::new(Code::BadRequest, "a role is either of a `user` or of a `group`")),
+    };
+    let scope = match (&binding.cluster, &binding.vm) {
+        (None, None) => Scope::Site,
+        (Some(name), None) => Scope::Cluster(writer.named(|state| find::cluster(state, name)).await?),
+        (None, Some(name)) => Scope::Vm(writer.vm(name).await?),
+        _ => return Err(Problem::new(Code::BadRequest, "a role is not on a `cluster` and on a `vm` at once")),
+    };
+    writer.write(Command::RoleSet { principal, scope, role: binding.role }).await
+}
+
+pub async fn set_directory(writer: &Writer, name: String, body: DirectoryBody) -> Result<WriteAnswer, Problem> {
+    let member = &writer.host.member;
+    let command =
+        |directory: &Directory| Command::DirectorySet { name: name.clone(), directory: directory.clone().into() };
+    let mut directory = Directory { protocol: body.protocol.clone(), ca: body.ca.clone(), secret: None };
+    // What the rules have against it is known at once, and by a leader of any release.
+    member.rehearse(writer.actor(), command(&directory)).await?;
+    if let Some(secret) = &body.secret {
+        directory.secret =
+            Some(secrets::seal_named(member, secrets::DIRECTORY, &name, secret.expose().to_owned()).await?);
+    }
+    directory.protocol = people::try_out(member, &name, body).await?;
+    writer.write(command(&directory)).await
+}

@@ -1,0 +1,199 @@
+//! Who somebody is: by a [`password`] that the site keeps, or by the word of a directory, in [`ldap`] or [`oidc`] (ADR 0029).
+//!
+//! ```text
+//! browser -> any host -> the leader, which can open the directory's secret -> directory
+//!               `-> Command::UserSignIn, with what the directory said
+//! ```
+//!
+//! Whether that person may come in, and do what, is `statemachine::decide`'s to say.
+
+mod ldap;
+pub mod oidc;
+pub mod password;
+
+use std::sync::Weak;
+use std::time::Duration;
+
+use bytes::Bytes;
+use consensus::node::PeerHandler;
+use consensus::transport::{PeerKind, Refusal};
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use hostd_api::people::DirectoryBody;
+use hostd_api::problem::Code;
+use hostd_api::session::{OidcSignIn, PasswordSignIn};
+use hostd_api::words::printable;
+use hostd_api::{Problem, SecretText, find};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use statemachine::command::Proof;
+use statemachine::state::{Account, DirectoryProtocol, User};
+use tokio::sync::Semaphore;
+use tokio_util::task::AbortOnDropHandle;
+
+use crate::member::Member;
+use crate::peer::kind;
+use crate::power::secrets;
+use crate::trust;
+
+/// For all that a directory is asked at one sign-in.
+const ANSWER_WITHIN: Duration = Duration::from_secs(20);
+/// And for the way to the leader and back.
+const HOP: Duration = Duration::from_secs(2);
+/// Strangers start these questions, and heartbeats share their connection.
+static ASKED_AT_ONCE: Semaphore = Semaphore::const_new(16);
+
+/// What somebody shows to a directory.
+#[derive(Serialize, Deserialize)]
+pub enum Credentials {
+    Password(PasswordSignIn),
+    Code(OidcSignIn),
+}
+
+/// What a directory says of somebody, as it says it.
+#[derive(Debug, PartialEq, Eq)]
+struct Person {
+    name: String,
+    subject: String,
+    full_name: String,
+    groups: Vec<String>,
+}
+
+/// Why a directory does not vouch for somebody.
+#[derive(Debug, PartialEq, Eq)]
+enum Denial {
+    WrongPassword,
+    /// It cannot be asked, or its answer is of no use.
+    Failed(String),
+}
+
+impl From<String> for Denial {
+    fn from(why: String) -> Denial {
+        Denial::Failed(why)
+    }
+}
+
+/// What a host asks of the leader.
+#[derive(Serialize, Deserialize)]
+enum Ask {
+    Try { name: String, directory: DirectoryBody },
+    Identify(Credentials),
+}
+
+/// Finds out whether a directory answers as it is described. The description, with what the directory says of itself.
+pub async fn try_out(member: &Member, name: &str, directory: DirectoryBody) -> Result<DirectoryProtocol, Problem> {
+    ask(member, &Ask::Try { name: name.to_owned(), directory }).await
+}
+
+pub async fn identify(member: &Member, credentials: Credentials) -> Result<(Account, Proof), Problem> {
+    ask(member, &Ask::Identify(credentials)).await
+}
+
+async fn ask<T: DeserializeOwned>(member: &Member, ask: &Ask) -> Result<T, Problem> {
+    let busy = |_| Problem::new(Code::Busy, "many sign in on this host at once").action("try again in a moment");
+    let _turn = ASKED_AT_ONCE.try_acquire().map_err(busy)?;
+    let leader = member.raft().leader.ok_or_else(|| Problem::new(Code::NoLeader, "no leader is known"))?;
+    let broken = |error: serde_json::Error| Problem::new(Code::Internal, error.to_string());
+    let body = Bytes::from(serde_json::to_vec(ask).map_err(broken)?);
+    let called = member.node().peer_call(leader, kind::DIRECTORY, body, ANSWER_WITHIN + HOP).await;
+    let answer =
+        called.map_err(|error| Problem::new(Code::Retry, format!("the leader asks no directory now: {error}")))?;
+    serde_json::from_slice(&answer).map_err(broken)?
+}
+
+/// The leader, asked by other hosts and by itself.
+pub struct DirectoryHandler(pub Weak<Member>);
+
+impl PeerHandler for DirectoryHandler {
+    fn call(&self, _: statemachine::HostId, _: PeerKind, body: Bytes) -> BoxFuture<'static, Result<Bytes, Refusal>> {
+        let member = self.0.clone();
+        async move {
+            let member = member.upgrade().ok_or_else(|| Refusal::new("this host is stopping"))?;
+            let json = match serde_json::from_slice(&body).map_err(|_| Refusal::new("not a question to a directory"))? {
+                Ask::Try { name, directory } => serde_json::to_vec(&bounded(&name, tried(directory)).await),
+                Ask::Identify(credentials) => serde_json::to_vec(&identified(&member, credentials).await),
+            };
+            json.map(Bytes::from).map_err(|error| Refusal::new(error.to_string()))
+        }
+        .boxed()
+    }
+}
+
+async fn tried(DirectoryBody { mut protocol, ca, secret }: DirectoryBody) -> Result<DirectoryProtocol, Denial> {
+    let tls = trust::tls(&ca)?;
+    match &mut protocol {
+        DirectoryProtocol::Ldap(directory) => ldap::try_out(directory, tls, secret).await?,
+        DirectoryProtocol::Oidc(provider) => oidc::discover(provider, tls).await?,
+    }
+    Ok(protocol)
+}
+
+async fn identified(member: &Member, credentials: Credentials) -> Result<(Account, Proof), Problem> {
+    let (Credentials::Password(PasswordSignIn { directory: name, .. })
+    | Credentials::Code(OidcSignIn { directory: name, .. })) = &credentials;
+    let name = name.clone();
+    let directory = find::directory(&member.fold().state, &name).map_err(|rejection| Problem::from(&rejection))?;
+    let secret = directory.secret.as_ref().map(|sealed| secrets::open_named(member, secrets::DIRECTORY, &name, sealed));
+    bounded(&name.clone(), async move {
+        let (tls, secret) = (trust::tls(&directory.ca)?, secret.transpose()?.map(SecretText::new));
+        let person = match (&directory.protocol, &credentials) {
+            (DirectoryProtocol::Ldap(it), Credentials::Password(shown)) => {
+                ldap::identify(it, tls, secret, shown).await?
+            }
+            (DirectoryProtocol::Oidc(it), Credentials::Code(shown)) => oidc::identify(it, tls, secret, shown).await?,
+            _ => return Err("people sign in there in another way; load the page anew".to_owned().into()),
+        };
+        Ok(person.of(&name)?)
+    })
+    .await
+}
+
+/// In a task of its own: the LDAP library panics at some answers that are no LDAP.
+async fn bounded<T: Send + 'static>(
+    directory: &str,
+    talk: impl Future<Output = Result<T, Denial>> + Send + 'static,
+) -> Result<T, Problem> {
+    let why = match tokio::time::timeout(ANSWER_WITHIN, AbortOnDropHandle::new(tokio::spawn(talk))).await {
+        Ok(Ok(Ok(answer))) => return Ok(answer),
+        Ok(Ok(Err(Denial::WrongPassword))) => return Err(password::wrong()),
+        Ok(Ok(Err(Denial::Failed(why)))) => why,
+        Ok(Err(_)) => "its answer is not understood".to_owned(),
+        Err(_) => format!("it does not answer within {} s", ANSWER_WITHIN.as_secs()),
+    };
+    Err(Problem::new(Code::DirectoryFailed, shortened(&format!("directory {directory}: {why}"), 1024)))
+}
+
+impl Person {
+    /// In the site's own terms. Groups whose names cannot be kept have no roles either, and are left out.
+    fn of(self, directory: &str) -> Result<(Account, Proof), String> {
+        let Person { name, subject, full_name, groups } = self;
+        let user = Account::user(&format!("{name}@{directory}"));
+        let user = user.map_err(|why| format!("it calls this user {name:?}: {why}"))?;
+        let groups = groups.iter().filter_map(|group| Account::group(&format!("{group}@{directory}")).ok()).collect();
+        // It is only ever compared.
+        let subject = blake3::hash(subject.as_bytes()).to_hex().to_string();
+        Ok((user, Proof::Directory { subject, full_name: shortened(&full_name, User::MAX_TEXT), groups }))
+    }
+}
+
+fn shortened(text: &str, bytes: usize) -> String {
+    printable(&text[..text.floor_char_boundary(bytes)])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_directory_names_nobody_but_its_own() {
+        let groups = ["Domain Admins", "ops@local", "a\u{202e}b"].map(str::to_owned).into();
+        let person =
+            Person { name: "Root@local".to_owned(), subject: "1".to_owned(), full_name: "김\n".repeat(99), groups };
+        let (user, Proof::Directory { full_name, groups, .. }) = person.of("corp").unwrap() else {
+            panic!("a password")
+        };
+        assert_eq!((user.as_str(), user.directory()), ("root@local@corp", "corp"));
+        assert_eq!(groups.iter().map(Account::as_str).collect::<Vec<_>>(), ["domain admins@corp", "ops@local@corp"]);
+        assert_eq!(full_name, "김 ".repeat(64));
+    }
+}

@@ -1,0 +1,253 @@
+//! OpenID Connect: the authorization code flow with PKCE.
+//!
+//! No host remembers a sign-in that is under way, so any may end it. The page keeps one secret, the verifier; challenge, state and nonce follow from
+//! it. A code that somebody else got hold of is worth nothing without it.
+
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use consensus::causes::in_full;
+use hostd_api::SecretText;
+use hostd_api::session::{OidcSignIn, OidcStarted};
+use jsonwebtoken::errors::ErrorKind;
+use jsonwebtoken::jwk::{AlgorithmParameters, Jwk};
+use jsonwebtoken::{DecodingKey, Validation};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use reqwest::{Client, RequestBuilder, Url};
+use ring::digest::{SHA256, digest};
+use rustls::ClientConfig;
+use serde::Deserialize;
+use serde_json::Value;
+use statemachine::state::OidcProvider;
+
+use super::Person;
+use crate::trust;
+
+const DISCOVERY: &str = "/.well-known/openid-configuration";
+const ANSWER_MAX_BYTES: usize = 1 << 20;
+/// A client's id and secret are encoded as in a form before they go into their header (RFC 6749, 2.3.1).
+const IN_FORM: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
+
+/// What a provider says of itself.
+#[derive(Deserialize)]
+struct Metadata {
+    issuer: String,
+    authorization_endpoint: String,
+    token_endpoint: String,
+    jwks_uri: String,
+    userinfo_endpoint: Option<String>,
+    token_endpoint_auth_methods_supported: Option<Vec<String>>,
+}
+
+/// Fills in what the provider says of itself.
+pub(super) async fn discover(provider: &mut OidcProvider, tls: ClientConfig) -> Result<(), String> {
+    let metadata = metadata(&trust::https(tls)?, &provider.issuer).await?;
+    provider.authorization_endpoint = secure(&metadata.authorization_endpoint)?.into();
+    provider.issuer = metadata.issuer;
+    Ok(())
+}
+
+/// Where a browser goes, and what it keeps until it is back.
+pub fn start(provider: &OidcProvider, redirect_uri: &str) -> Result<OidcStarted, String> {
+    let verifier = SecretText::new(URL_SAFE_NO_PAD.encode(rand::random::<[u8; 32]>()));
+    let (mut url, state) = (secure(&provider.authorization_endpoint)?, derived("state", &verifier));
+    let scopes = provider.scopes.as_deref().unwrap_or("profile email").split([' ', ',']);
+    let scopes: Vec<&str> = ["openid"].into_iter().chain(scopes.filter(|it| !["", "openid"].contains(it))).collect();
+    url.query_pairs_mut().extend_pairs([
+        ("response_type", "code"),
+        ("client_id", &provider.client_id),
+        ("redirect_uri", redirect_uri),
+        ("scope", &scopes.join(" ")),
+        ("state", &state),
+        ("nonce", &derived("nonce", &verifier)),
+        ("code_challenge", &derived("", &verifier)),
+        ("code_challenge_method", "S256"),
+    ]);
+    Ok(OidcStarted { url: url.into(), state, verifier })
+}
+
+pub(super) async fn identify(
+    provider: &OidcProvider,
+    tls: ClientConfig,
+    secret: Option<SecretText>,
+    shown: &OidcSignIn,
+) -> Result<Person, String> {
+    let client = trust::https(tls)?;
+    let metadata = metadata(&client, &provider.issuer).await?;
+    let tokens = json(redemption(&client, provider, &metadata, secret, shown)?).await?;
+    let keys = json(client.get(secure(&metadata.jwks_uri)?)).await?;
+    let id_token = tokens["id_token"].as_str().ok_or("it sends no ID token")?;
+    let claims = verified(provider, id_token, &keys, &shown.verifier)?;
+    let is_whole = [user_claim(provider), groups_claim(provider)].iter().all(|name| claim(&claims, name).is_some());
+    let more = match (&metadata.userinfo_endpoint, tokens["access_token"].as_str()) {
+        (Some(url), Some(token)) if !is_whole => json(client.get(secure(url)?).bearer_auth(token)).await?,
+        _ => Value::Null,
+    };
+    person(provider, &claims, &more)
+}
+
+/// The request that has a code changed for tokens.
+fn redemption(
+    client: &Client,
+    provider: &OidcProvider,
+    metadata: &Metadata,
+    secret: Option<SecretText>,
+    shown: &OidcSignIn,
+) -> Result<RequestBuilder, String> {
+    let mut request = client.post(secure(&metadata.token_endpoint)?);
+    let mut form = vec![
+        ("grant_type", "authorization_code"),
+        ("code", shown.code.expose()),
+        ("redirect_uri", &shown.redirect_uri),
+        ("code_verifier", shown.verifier.expose()),
+    ];
+    let methods = metadata.token_endpoint_auth_methods_supported.as_ref();
+    let takes_header = methods.is_none_or(|methods| methods.iter().any(|it| it == "client_secret_basic"));
+    match secret.as_ref().map(SecretText::expose) {
+        Some(secret) if takes_header => {
+            let [id, secret] = [provider.client_id.as_str(), secret].map(|text| utf8_percent_encode(text, IN_FORM));
+            request = request.basic_auth(id, Some(secret));
+        }
+        secret => {
+            form.push(("client_id", &provider.client_id));
+            form.extend(secret.map(|secret| ("client_secret", secret)));
+        }
+    }
+    Ok(request.form(&form))
+}
+
+/// The claims of an ID token that this provider has signed, for this client and this sign-in, and that is good now.
+fn verified(provider: &OidcProvider, id_token: &str, keys: &Value, verifier: &SecretText) -> Result<Value, String> {
+    let header = jsonwebtoken::decode_header(id_token).map_err(refused)?;
+    // One by one: a set may have kinds that are not known here. A shared secret that is published proves nothing.
+    let keys = keys["keys"].as_array().into_iter().flatten().filter_map(|key| Jwk::deserialize(key).ok());
+    let mut keys = keys.filter(|key| !matches!(key.algorithm, AlgorithmParameters::OctetKey(_)));
+    let key = keys.find(|key| header.kid.is_none() || key.common.key_id == header.kid);
+    let key = DecodingKey::from_jwk(&key.ok_or("its ID token is signed by none of its keys")?).map_err(refused)?;
+    let mut validation = Validation::new(header.alg);
+    validation.set_issuer(&[&provider.issuer]);
+    validation.set_audience(&[&provider.client_id]);
+    validation.set_required_spec_claims(&["exp", "iss", "aud", "sub"]);
+    let claims = jsonwebtoken::decode::<Value>(id_token, &key, &validation).map_err(refused)?.claims;
+    let is_ours = claims.get("azp").is_none_or(|party| *party == provider.client_id);
+    match is_ours && claims["nonce"] == derived("nonce", verifier) {
+        true => Ok(claims),
+        false => Err("its ID token is of another sign-in".to_owned()),
+    }
+}
+
+fn refused(error: jsonwebtoken::errors::Error) -> String {
+    let why = match error.kind() {
+        ErrorKind::InvalidSignature => "it is not signed by the key that it names",
+        ErrorKind::InvalidIssuer => "it is of another issuer",
+        ErrorKind::InvalidAudience => "it is for another client",
+        ErrorKind::ExpiredSignature => "it has expired; compare the clocks of the provider and the hosts",
+        _ => &error.to_string(),
+    };
+    format!("its ID token is refused: {why}")
+}
+
+/// `more`: what the userinfo endpoint said, where the ID token does not say all.
+fn person(provider: &OidcProvider, claims: &Value, more: &Value) -> Result<Person, String> {
+    let said = |name: &str| claim(claims, name).or_else(|| claim(more, name).filter(|_| more["sub"] == claims["sub"]));
+    let text = |name: &str| said(name).and_then(Value::as_str).map(str::to_owned);
+    let by = user_claim(provider);
+    let name =
+        text(by).ok_or_else(|| format!("it does not say the {by} of users; an administrator sets --user-claim"))?;
+    if by == "email" && !said("email_verified").is_some_and(|it| *it == true || *it == "true") {
+        return Err(format!("it has not verified the address {name}"));
+    }
+    let groups = match said(groups_claim(provider)) {
+        Some(Value::Array(groups)) => groups.iter().filter_map(Value::as_str).map(str::to_owned).collect(),
+        _ => text(groups_claim(provider)).into_iter().collect(),
+    };
+    Ok(Person { name, subject: text("sub").unwrap_or_default(), full_name: text("name").unwrap_or_default(), groups })
+}
+
+/// By its name, or by a path like `realm_access.roles`.
+fn claim<'a>(claims: &'a Value, name: &str) -> Option<&'a Value> {
+    claims.get(name).or_else(|| name.split('.').try_fold(claims, |within, part| within.get(part)))
+}
+
+fn user_claim(provider: &OidcProvider) -> &str {
+    provider.user_claim.as_deref().unwrap_or("preferred_username")
+}
+
+fn groups_claim(provider: &OidcProvider) -> &str {
+    provider.groups_claim.as_deref().unwrap_or("groups")
+}
+
+/// Without a purpose it is the challenge of PKCE.
+fn derived(purpose: &str, verifier: &SecretText) -> String {
+    URL_SAFE_NO_PAD.encode(digest(&SHA256, format!("{purpose}{}", verifier.expose()).as_bytes()))
+}
+
+/// People paste an issuer with its last slash or without, or the address of this document.
+async fn metadata(client: &Client, issuer: &str) -> Result<Metadata, String> {
+    let issuer = issuer.trim().trim_end_matches(DISCOVERY).trim_end_matches('/');
+    let document = json(client.get(secure(&format!("{issuer}{DISCOVERY}"))?)).await?;
+    let metadata =
+        Metadata::deserialize(&document).map_err(|error| format!("{issuer} is no OpenID provider: {error}"))?;
+    match metadata.issuer.trim_end_matches('/') == issuer {
+        true => Ok(metadata),
+        false => Err(format!("it calls itself {}; give that as --issuer", metadata.issuer)),
+    }
+}
+
+fn secure(url: &str) -> Result<Url, String> {
+    Url::parse(url).ok().filter(|url| url.scheme() == "https").ok_or_else(|| format!("{url} is no https:// address"))
+}
+
+async fn json(request: RequestBuilder) -> Result<Value, String> {
+    let failed = |error: reqwest::Error| trust::unreached(in_full(&error));
+    let (mut response, mut body) = (request.send().await.map_err(failed)?, Vec::new());
+    while let Some(piece) = response.chunk().await.map_err(failed)? {
+        body.extend_from_slice(&piece);
+        if body.len() > ANSWER_MAX_BYTES {
+            return Err(format!("{} answers with more than {ANSWER_MAX_BYTES} bytes", response.url()));
+        }
+    }
+    let answer: Value = serde_json::from_slice(&body).unwrap_or_default();
+    if response.status().is_success() && answer.is_object() {
+        return Ok(answer);
+    }
+    // Not its `error_description`, in which some providers repeat the code.
+    let why = answer["error"].as_str().unwrap_or("nothing of OpenID Connect");
+    Err(format!("{} answers {} with {why}", response.url(), response.status()))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn provider(user_claim: &str, groups_claim: &str) -> OidcProvider {
+        OidcProvider {
+            issuer: "https://id.example".to_owned(),
+            client_id: "quorate".to_owned(),
+            scopes: None,
+            user_claim: Some(user_claim.to_owned()),
+            groups_claim: Some(groups_claim.to_owned()),
+            authorization_endpoint: String::new(),
+        }
+    }
+
+    #[test]
+    fn claims_are_found_where_providers_put_them() {
+        let claims = json!({"sub": "1", "upn": "ann", "realm": {"roles": ["a", 7]}, "https://x.example/g": "b"});
+        let groups = |name: &str, more: Value| person(&provider("upn", name), &claims, &more).unwrap().groups;
+        assert_eq!(groups("realm.roles", Value::Null), ["a"]);
+        assert_eq!(groups("https://x.example/g", Value::Null), ["b"]);
+        assert_eq!(groups("groups", json!({"sub": "1", "groups": ["c"]})), ["c"]);
+        assert!(groups("groups", json!({"sub": "2", "groups": ["c"]})).is_empty(), "those are somebody else's");
+    }
+
+    #[test]
+    fn an_address_that_anybody_could_have_typed_is_no_name() {
+        let named = |claims| person(&provider("email", "groups"), &claims, &Value::Null).map(|person| person.name);
+        assert_eq!(named(json!({"email": "a@x", "email_verified": true})).as_deref(), Ok("a@x"));
+        assert!(named(json!({"email": "a@x", "email_verified": false})).unwrap_err().contains("not verified"));
+        assert!(named(json!({"email": "a@x"})).unwrap_err().contains("not verified"));
+        assert!(named(json!({})).unwrap_err().contains("--user-claim"));
+    }
+}

@@ -1,0 +1,124 @@
+// A user is added, changed or removed; and one's own password.
+
+import { useState } from "react";
+import { session, write } from "../api.ts";
+import { shellWord } from "../clean.ts";
+import { Dialog } from "../parts/dialog.tsx";
+import { Choice, Field } from "../parts/field.tsx";
+import { isLocal, LOCAL, type UserView } from "../people.ts";
+import { useWords } from "../words/index.ts";
+import { done } from "./deeds.ts";
+
+const pathOf = (name: string) => `/v1/users/${encodeURIComponent(name.trim())}`;
+
+/** Without a `user`, a new one, who is none of those `known`. */
+export function UserDialog({ user, known, close }: { user: UserView | null; known: readonly UserView[]; close: () => void }) {
+  const words = useWords();
+  const texts = words.people;
+  const [name, setName] = useState(user?.name ?? "");
+  const [fullName, setFullName] = useState(user?.full_name ?? "");
+  const groupsBefore = user?.groups.filter(isLocal).join(", ") ?? "";
+  const [groups, setGroups] = useState(groupsBefore);
+  const [password, setPassword] = useState("");
+  const [maySignIn, setMaySignIn] = useState(user?.disabled ? "no" : "yes");
+  const typed = name.trim().toLowerCase();
+  const isTaken = !user && known.some((other) => [typed, `${typed}@${LOCAL}`].includes(other.name));
+  const title = user ? words.doing.changeOf(name) : texts.addUser;
+  // What was changed here alone: somebody else may have disabled them meanwhile.
+  const body = {
+    ...(fullName !== user?.full_name && { full_name: fullName }),
+    ...(groups !== groupsBefore && { groups: groups.split(",").filter((it) => it.trim()) }),
+    ...(user?.disabled === (maySignIn === "yes") && { disabled: !user.disabled }),
+    ...(password && { password }),
+  };
+  return (
+    <Dialog
+      title={title}
+      does={words.doing.save}
+      isReady={typed !== "" && !isTaken}
+      submit={() => write({ method: "PATCH", path: pathOf(name), body }).then(() => done.set(title))}
+      close={close}
+    >
+      {!user && <Field label={texts.userName} value={name} change={setName} {...(isTaken && { means: texts.nameTaken })} autoFocus />}
+      {(!user || isLocal(name)) && (
+        <>
+          <Field label={texts.fullName} value={fullName} change={setFullName} />
+          <Field
+            label={user ? texts.newPassword : texts.password}
+            type="password"
+            value={password}
+            change={setPassword}
+            means={texts.passwordMeans}
+            autoComplete="new-password"
+          />
+        </>
+      )}
+      <Field label={texts.localGroups} value={groups} change={setGroups} means={texts.groupsMean} />
+      {user && (
+        <Choice
+          label={texts.maySignIn}
+          value={maySignIn}
+          change={setMaySignIn}
+          of={[
+            ["yes", words.yes],
+            ["no", texts.mayNotSignIn],
+          ]}
+        />
+      )}
+    </Dialog>
+  );
+}
+
+export function RemoveUserDialog({ name, close }: { name: string; close: () => void }) {
+  const words = useWords();
+  const title = words.people.removeUser(name);
+  return (
+    <Dialog
+      title={title}
+      does={words.doing.devices.remove}
+      isLossy
+      command={`quorate user remove ${shellWord(name)}`}
+      submit={() => write({ method: "DELETE", path: pathOf(name) }).then(() => done.set(title))}
+      close={close}
+    >
+      <p>
+        {words.people.removeMeans} {!isLocal(name) && words.people.mayComeBack}
+      </p>
+    </Dialog>
+  );
+}
+
+export function PasswordDialog({ close }: { close: () => void }) {
+  const words = useWords();
+  const texts = words.people;
+  const [old, setOld] = useState("");
+  const [next, setNext] = useState("");
+  const [again, setAgain] = useState("");
+  return (
+    <Dialog
+      title={texts.changePassword}
+      does={words.doing.save}
+      isReady={next !== "" && next === again}
+      submit={() => session.changePassword({ old, new: next }).then(() => done.set(texts.changePassword))}
+      close={close}
+    >
+      <Field label={texts.oldPassword} type="password" value={old} change={setOld} autoComplete="current-password" autoFocus />
+      <Field
+        label={texts.newPassword}
+        type="password"
+        value={next}
+        change={setNext}
+        means={texts.passwordMeans}
+        autoComplete="new-password"
+      />
+      <Field
+        label={texts.onceMore}
+        type="password"
+        value={again}
+        change={setAgain}
+        {...(!next.startsWith(again) && { means: texts.differ })}
+        autoComplete="new-password"
+      />
+    </Dialog>
+  );
+}

@@ -1,0 +1,126 @@
+// Who may sign in, and do what.
+
+import { SearchInput } from "@patternfly/react-core/dist/esm/components/SearchInput";
+import EditIcon from "@patternfly/react-icons/dist/esm/icons/pencil-alt-icon";
+import RemoveIcon from "@patternfly/react-icons/dist/esm/icons/times-icon";
+import { useState } from "react";
+import { Link } from "wouter";
+import { DoButton } from "../doing/do-button.tsx";
+import { RemoveUserDialog, UserDialog } from "../doing/user.tsx";
+import { SEARCH_ID } from "../frame/keys.ts";
+import { useItem } from "../item.ts";
+import { Commands } from "../parts/commands.tsx";
+import { Entries } from "../parts/entries.tsx";
+import { Page, Section } from "../parts/page.tsx";
+import { Roles } from "../parts/roles.tsx";
+import type { DirectoryView, UserView } from "../people.ts";
+import { useWords } from "../words/index.ts";
+
+const GROUPS_SHOWN = 3;
+
+export function PeoplePage() {
+  const words = useWords();
+  const texts = words.people;
+  const [query, setQuery] = useState("");
+  const commands = [
+    [texts.addUser, "quorate user set alice --password"],
+    [texts.giveRole, "quorate role grant operator --user alice --vm web1"],
+    ["LDAP, Active Directory", "quorate directory set-ldap --help"],
+    ["OpenID Connect", "quorate directory set-oidc --help"],
+  ] as const;
+  return (
+    <Page title={texts.title} actions={<Commands of={commands} />}>
+      <div className="search">
+        <SearchInput
+          searchInputId={SEARCH_ID}
+          aria-label={texts.search}
+          placeholder={texts.search}
+          value={query}
+          onChange={(_, value) => setQuery(value)}
+          onClear={() => setQuery("")}
+          resetButtonLabel={words.clear}
+        />
+      </div>
+      <div className="columns">
+        <div>
+          <Users query={query} />
+          <Roles query={query} />
+        </div>
+        <div>
+          <Directories />
+        </div>
+      </div>
+    </Page>
+  );
+}
+
+function Users({ query }: { query: string }) {
+  const words = useWords();
+  const texts = words.people;
+  const users = useItem<UserView[]>("/v1/users");
+  const [asked, ask] = useState<{ set: UserView | null } | { remove: string } | null>(null);
+  const close = () => ask(null);
+  const groupsOf = ({ groups }: UserView) => [
+    ...groups.slice(0, GROUPS_SHOWN),
+    ...(groups.length > GROUPS_SHOWN ? [words.more(groups.length - GROUPS_SHOWN)] : []),
+  ];
+  return (
+    <Section
+      title={texts.users}
+      beside={
+        <DoButton variant="link" isInline onClick={() => ask({ set: null })}>
+          {texts.addUser}
+        </DoButton>
+      }
+    >
+      <Entries of={users} query={query} none={texts.noUsers} text={(user) => [user.name, user.full_name, ...user.groups].join(" ")}>
+        {(user) => (
+          <li key={user.name}>
+            <Link href={`/events?by=${encodeURIComponent(user.name)}`} title={texts.eventsOf(user.name)}>
+              {user.name}
+            </Link>
+            <span>{user.full_name}</span>
+            <span className="aside">{user.disabled ? <strong>{texts.disabled}</strong> : groupsOf(user).join(", ")}</span>
+            <div>
+              <DoButton
+                variant="plain"
+                icon={<EditIcon />}
+                aria-label={words.doing.changeOf(user.name)}
+                onClick={() => ask({ set: user })}
+              />
+              <DoButton
+                variant="plain"
+                icon={<RemoveIcon />}
+                aria-label={texts.removeUser(user.name)}
+                onClick={() => ask({ remove: user.name })}
+              />
+            </div>
+          </li>
+        )}
+      </Entries>
+      {asked &&
+        ("set" in asked ? (
+          <UserDialog user={asked.set} known={users.value ?? []} close={close} />
+        ) : (
+          <RemoveUserDialog name={asked.remove} close={close} />
+        ))}
+    </Section>
+  );
+}
+
+function Directories() {
+  const texts = useWords().people;
+  return (
+    <Section title={texts.directories}>
+      <Entries of={useItem<DirectoryView[]>("/v1/directories")} none={texts.noDirectories} text={({ name }) => name}>
+        {({ name, protocol: { ldap, oidc } }) => (
+          <li key={name} className="directory">
+            <strong>{name}</strong>
+            <span className="aside">{ldap ? "LDAP" : "OpenID Connect"}</span>
+            <code>{ldap?.urls.join(" ") ?? oidc?.issuer}</code>
+          </li>
+        )}
+      </Entries>
+    </Section>
+  );
+}

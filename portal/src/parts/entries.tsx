@@ -1,0 +1,37 @@
+// A list that a host was asked for: the first that match a search, and how many more there are.
+
+import type { ReactNode } from "react";
+import { useWords } from "../words/index.ts";
+import { Sentence } from "./command.tsx";
+import { Refused } from "./refused.tsx";
+
+const SHOWN = 50;
+
+interface Props<T> {
+  of: { value: T[] | null; error: Error | null };
+  query?: string;
+  /** What is searched. */
+  text: (entry: T) => string;
+  /** What to do first, where there are none at all. */
+  none: string;
+  children: (entry: T) => ReactNode;
+}
+
+export function Entries<T>({ of: { value, error }, query = "", text, none, children }: Props<T>) {
+  const words = useWords();
+  if (!value) return error && <Refused error={error} />;
+  const terms = query.toLowerCase().split(/\s+/);
+  const found = value.filter((entry) => terms.every((term) => text(entry).toLowerCase().includes(term)));
+  if (found.length === 0)
+    return (
+      <p className="aside">
+        <Sentence text={value.length === 0 ? none : words.nothingFound} />
+      </p>
+    );
+  return (
+    <>
+      <ul className="entries">{found.slice(0, SHOWN).map(children)}</ul>
+      {found.length > SHOWN && <p className="aside">{words.more(found.length - SHOWN)}</p>}
+    </>
+  );
+}

@@ -1,0 +1,53 @@
+// Who has which role: all of the site, or those that hold for one VM.
+
+import RemoveIcon from "@patternfly/react-icons/dist/esm/icons/times-icon";
+import { useState } from "react";
+import { Link } from "wouter";
+import { DoButton } from "../doing/do-button.tsx";
+import { GrantDialog, RevokeDialog } from "../doing/role.tsx";
+import { useItem } from "../item.ts";
+import type { RoleBinding } from "../people.ts";
+import type { VmRow } from "../rows.ts";
+import { useWords } from "../words/index.ts";
+import { Entries } from "./entries.tsx";
+import { Section } from "./page.tsx";
+
+export function Roles({ vm, query = "" }: { vm?: VmRow; query?: string }) {
+  const texts = useWords().people;
+  const bindings = useItem<RoleBinding[]>(vm ? `/v1/roles?vm=${vm.id}` : "/v1/roles");
+  const [asked, ask] = useState<RoleBinding | "new" | null>(null);
+  const close = () => ask(null);
+  return (
+    <Section
+      title={texts.roles}
+      beside={
+        <DoButton variant="link" isInline onClick={() => ask("new")}>
+          {texts.giveRole}
+        </DoButton>
+      }
+    >
+      <Entries of={bindings} query={query} none={texts.noRoles} text={texts.binding}>
+        {(binding) => (
+          <li key={texts.binding(binding)}>
+            <span>{texts.who(binding)}</span>
+            <span>{texts.roleNames[binding.role]}</span>
+            {binding.vm && !vm ? (
+              <Link href={`/vms/${encodeURIComponent(binding.vm)}`}>{texts.what(binding)}</Link>
+            ) : (
+              <span>{texts.what(binding)}</span>
+            )}
+            <div>
+              <DoButton
+                variant="plain"
+                icon={<RemoveIcon />}
+                aria-label={`${texts.takeAway}: ${texts.binding(binding)}`}
+                onClick={() => ask(binding)}
+              />
+            </div>
+          </li>
+        )}
+      </Entries>
+      {asked && (asked === "new" ? <GrantDialog vm={vm?.name} close={close} /> : <RevokeDialog binding={asked} close={close} />)}
+    </Section>
+  );
+}

@@ -1,0 +1,168 @@
+// Who vouches for people in the tests, on loopback: Debian's slapd, and a small provider of OpenID Connect that can be told to lie.
+
+import { type ChildProcess, execFileSync, spawn } from "node:child_process";
+import { createHash, generateKeyPairSync, type KeyObject, randomUUID, sign } from "node:crypto";
+import { once } from "node:events";
+import { mkdirSync, readFileSync, writeFileSync } from "node:fs";
+import type { IncomingMessage, ServerResponse } from "node:http";
+import { createServer, type Server } from "node:https";
+import { type AddressInfo, connect } from "node:net";
+import { join } from "node:path";
+import { text } from "node:stream/consumers";
+import { freePort, until } from "./site.ts";
+
+/** Leaves `ca.pem`, and by that authority `server.pem` and `server.key` for 127.0.0.1. */
+export function certify(folder: string): void {
+  const make = (name: string, more: string) =>
+    execFileSync(
+      "openssl",
+      `req -x509 -newkey rsa:2048 -nodes -subj /CN=${name} -keyout ${name}.key -out ${name}.pem ${more}`.trim().split(" "),
+      { cwd: folder, stdio: "ignore" },
+    );
+  make("ca", "");
+  make("server", "-CA ca.pem -CAkey ca.key -addext subjectAltName=IP:127.0.0.1 -addext basicConstraints=CA:FALSE");
+}
+
+export const BASE = "dc=example,dc=com";
+export const READER = `uid=reader,${BASE}`;
+export const HOSTILE_NAME = "Alice <img src=x onerror=alert(1)>";
+
+const person = (uid: string, cn: string) =>
+  `dn: uid=${uid},${BASE}\nobjectClass: inetOrgPerson\nuid: ${uid}\ncn: ${cn}\nsn: ${uid}\nuserPassword: ${uid}'s password`;
+
+const ENTRIES = [
+  `dn: ${BASE}\nobjectClass: domain\ndc: example`,
+  person("reader", "Reader"),
+  person("alice", HOSTILE_NAME),
+  person("bob", "Bob Park"),
+  person("carol", "Carol Lee"),
+  `dn: cn=Virt Admins,${BASE}\nobjectClass: groupOfNames\ncn: Virt Admins\nmember: uid=alice,${BASE}`,
+  `dn: cn=web,${BASE}\nobjectClass: posixGroup\ncn: web\ngidNumber: 100\nmemberUid: bob`,
+];
+
+export class Slapd {
+  private constructor(
+    private readonly process: ChildProcess,
+    readonly urls: [startTls: string, tls: string],
+  ) {}
+
+  /** It shows nothing to strangers, takes nothing without TLS, and as Active Directory it takes a bind without a password. */
+  static async start(folder: string, name: string): Promise<Slapd> {
+    const [data, config] = [join(folder, name), join(folder, `${name}.conf`)];
+    mkdirSync(data);
+    writeFileSync(
+      config,
+      [
+        ...["core", "cosine", "nis", "inetorgperson"].map((schema) => `include /etc/ldap/schema/${schema}.schema`),
+        "modulepath /usr/lib/ldap",
+        "moduleload back_mdb",
+        `TLSCertificateFile ${folder}/server.pem`,
+        `TLSCertificateKeyFile ${folder}/server.key`,
+        "security tls=1",
+        "allow bind_anon_dn",
+        "database mdb",
+        `suffix "${BASE}"`,
+        `directory ${data}`,
+        "access to * by users read by anonymous auth\n",
+      ].join("\n"),
+    );
+    // Replicas have the same ids.
+    const entries = ENTRIES.map((entry, index) => `${entry}\nentryUUID: 00000000-0000-1000-8000-00000000000${index}\n`);
+    execFileSync("/usr/sbin/slapadd", ["-f", config], { input: entries.join("\n") });
+    const ports = [await freePort(), await freePort()] as const;
+    const urls: [string, string] = [`ldap://127.0.0.1:${ports[0]}`, `ldaps://127.0.0.1:${ports[1]}`];
+    const process = spawn("/usr/sbin/slapd", ["-d", "0", "-f", config, "-h", urls.join(" ")], { stdio: "ignore" });
+    await until("slapd listens", () => once(connect(ports[1], "127.0.0.1").end(), "connect"));
+    return new Slapd(process, urls);
+  }
+
+  async stop(): Promise<void> {
+    if (this.process.kill("SIGKILL")) await once(this.process, "exit");
+  }
+}
+
+export const CLIENT = { id: "quorate", secret: "a secret: with+signs" };
+
+/** How an ID token differs from a good one. */
+export interface Lie {
+  claims?: object;
+  alg?: string;
+  key?: KeyObject;
+}
+
+export const newKeys = () => generateKeyPairSync("rsa", { modulusLength: 2048 });
+
+/** Everybody who comes is dana. Her groups are told by the userinfo endpoint alone. */
+export class Provider {
+  lie: Lie = {};
+  private readonly keys = newKeys();
+  private readonly codes = new Map<string, URLSearchParams>();
+
+  private constructor(private readonly server: Server) {
+    server.on("request", (request: IncomingMessage, response: ServerResponse) => void this.answer(request, response));
+  }
+
+  static async start(folder: string): Promise<Provider> {
+    const server = createServer({ cert: readFileSync(join(folder, "server.pem")), key: readFileSync(join(folder, "server.key")) });
+    await once(server.listen(0, "127.0.0.1"), "listening");
+    return new Provider(server);
+  }
+
+  get issuer(): string {
+    return `https://127.0.0.1:${(this.server.address() as AddressInfo).port}`;
+  }
+
+  /** Where a browser that came to `url` is sent back to. */
+  authorize(url: string): URL {
+    const [asked, code] = [new URL(url, this.issuer).searchParams, randomUUID()];
+    this.codes.set(code, asked);
+    return new URL(`?${new URLSearchParams({ code, state: asked.get("state") ?? "" })}`, asked.get("redirect_uri") ?? "");
+  }
+
+  stop(): void {
+    this.server.close().closeAllConnections();
+  }
+
+  private async answer(request: IncomingMessage, response: ServerResponse): Promise<void> {
+    const [{ url = "", headers }, { issuer }] = [request, this];
+    if (url.startsWith("/authorize")) return void response.writeHead(302, { location: this.authorize(url).href }).end();
+    const form = new URLSearchParams(await text(request));
+    const answers: Record<string, () => object> = {
+      "/.well-known/openid-configuration": () => ({
+        issuer,
+        authorization_endpoint: `${issuer}/authorize`,
+        token_endpoint: `${issuer}/token`,
+        userinfo_endpoint: `${issuer}/userinfo`,
+        jwks_uri: `${issuer}/keys`,
+      }),
+      "/keys": () => ({ keys: [{ kty: "unheard of" }, { ...this.keys.publicKey.export({ format: "jwk" }), kid: "1" }] }),
+      "/token": () => this.tokens(form, headers.authorization),
+      "/userinfo": () => (headers.authorization === "Bearer access" ? { sub: "4711", groups: ["Auditors"] } : { error: "invalid_token" }),
+    };
+    const body = answers[url]?.() ?? { error: "not_found" };
+    response.writeHead("error" in body ? 400 : 200, { "content-type": "application/json" }).end(JSON.stringify(body));
+  }
+
+  private tokens(form: URLSearchParams, authorization = ""): object {
+    if (authorization !== `Basic ${btoa(`${CLIENT.id}:${encodeURIComponent(CLIENT.secret)}`)}`) return { error: "invalid_client" };
+    const code = form.get("code") ?? "";
+    const asked = this.codes.get(code);
+    this.codes.delete(code);
+    const challenge = createHash("sha256")
+      .update(form.get("code_verifier") ?? "")
+      .digest("base64url");
+    if (asked?.get("code_challenge") !== challenge || asked.get("redirect_uri") !== form.get("redirect_uri"))
+      return { error: "invalid_grant" };
+    const { claims, alg = "RS256", key = this.keys.privateKey } = this.lie;
+    const dana = { sub: "4711", preferred_username: "Dana@example.com", name: "최다나" };
+    const good = { iss: this.issuer, aud: CLIENT.id, exp: Math.floor(Date.now() / 1000) + 300, nonce: asked.get("nonce"), ...dana };
+    const signed = [
+      { alg, kid: "1" },
+      { ...good, ...claims },
+    ]
+      .map((part) => Buffer.from(JSON.stringify(part)).toString("base64url"))
+      .join(".");
+    const signature = alg === "none" ? "" : sign("sha256", Buffer.from(signed), key).toString("base64url");
+    return { access_token: "access", token_type: "Bearer", id_token: `${signed}.${signature}` };
+  }
+}

@@ -1,0 +1,229 @@
+//! Users, their roles and their directories.
+
+use super::context::found;
+use super::{Context, Decided, form, session, site};
+use crate::codec;
+use crate::command::{Actor, Proof, UserChange};
+use crate::event::{
+    DirectoryDefined, DirectoryRemoved, Event, RoleGranted, RoleRevoked, TokenAssigned, TokenRevoked, UserDefined,
+    UserRemoved,
+};
+use crate::ids::TokenId;
+use crate::names;
+use crate::rejection::{Noun, Rejection};
+use crate::state::{Account, Directory, Principal, Roles, Scope, Sealed, TokenPurpose, TokenStatus, User, UserRole};
+
+/// Five for each VM of a full site.
+const ROLES_MAX: usize = 100_000;
+
+/// A new user, or a change of one. Those of a directory may be set before they sign in for the first time.
+pub(super) fn user_set(context: &Context<'_>, name: &Account, change: &UserChange) -> Result<Decided, Rejection> {
+    let UserChange { full_name, groups, disabled, password } = change.clone();
+    let mut user = context.state.users.get(name).cloned().unwrap_or_default();
+    if let Some(groups) = groups {
+        if let Some(group) = groups.iter().find(|group| !group.is_local()) {
+            return Err(form::invalid("groups", format!("who is in {group}, its directory says; name a local group")));
+        }
+        user.groups.retain(|group| !group.is_local());
+        user.groups.extend(groups);
+    }
+    if password.is_some() && !name.is_local() {
+        return Err(form::invalid("password", format!("that of {name} is kept by its directory; change it there")));
+    }
+    user.full_name = full_name.unwrap_or(user.full_name);
+    user.disabled = disabled.unwrap_or(user.disabled);
+    // Whoever knew the old password is signed out, except where the new one was typed.
+    let is_other_browser =
+        |token| context.state.sessions.contains(&token) && context.request.actor.token() != Some(token);
+    let ends = |token: &TokenId| user.disabled || password.is_some() && is_other_browser(*token);
+    let ended: Vec<Event> = tokens_of(context, name).filter(ends).map(|token| TokenRevoked { token }.into()).collect();
+    user.password = password.or(user.password);
+    Ok(Decided::many(defined(context, name, user)?.into_iter().chain(ended).collect()))
+}
+
+pub(super) fn user_remove(context: &Context<'_>, name: &Account) -> Result<Decided, Rejection> {
+    known(context, name)?;
+    Ok(Decided::one(UserRemoved { user: name.clone() }))
+}
+
+/// Of whoever asks, who has shown the old one.
+pub(super) fn password_change(context: &Context<'_>, old: &Sealed, new: &Sealed) -> Result<Decided, Rejection> {
+    let name = asker(context)?;
+    check_password(known(context, name)?, name, old)?;
+    user_set(context, name, &UserChange { password: Some(new.clone()), ..UserChange::default() })
+}
+
+/// A directory may know thousands who have no business here: somebody whom the site does not know comes in only with a role.
+pub(super) fn sign_in(context: &Context<'_>, secret_hash: &[u8; 32], proof: &Proof) -> Result<Decided, Rejection> {
+    let name = asker(context)?;
+    let before = context.state.users.get(name);
+    let mut user = before.cloned().unwrap_or_default();
+    check_enabled(&user, name)?;
+    match proof {
+        Proof::Password(hash) => check_password(&user, name, hash)?,
+        Proof::Directory { subject, full_name, groups } => {
+            if name.is_local() || groups.iter().any(|group| group.directory() != name.directory()) {
+                return Err(refused(name, "a directory speaks of its own users and groups alone"));
+            }
+            if user.subject.get_or_insert_with(|| subject.clone()) != subject {
+                let why = format!("another person had this name before; `quorate user remove {name}` forgets that one");
+                return Err(refused(name, why));
+            }
+            user.full_name.clone_from(full_name);
+            user.groups.retain(Account::is_local);
+            user.groups.extend(groups.iter().cloned());
+        }
+    }
+    if before.is_none() && Roles::of(context.state, name, &user).is_empty() {
+        let why =
+            format!("they have no role here; an administrator gives one: `quorate role grant viewer --user {name}`");
+        return Err(refused(name, why));
+    }
+    let mut decided = session::sign_in_user(context, name, secret_hash)?;
+    decided.events.extend(defined(context, name, user)?);
+    Ok(decided)
+}
+
+/// For programs and the command line: it has the roles that its user has at each moment.
+pub(super) fn token_create(
+    context: &Context<'_>,
+    name: &Account,
+    secret_hash: &[u8; 32],
+    ttl_ms: u64,
+    note: &str,
+) -> Result<Decided, Rejection> {
+    check_enabled(known(context, name)?, name)?;
+    let mut decided = site::token_create(context, TokenPurpose::User, secret_hash, ttl_ms, note)?;
+    decided.events.push(TokenAssigned { token: TokenId(context.seq.0), user: name.clone() }.into());
+    Ok(decided)
+}
+
+/// Somebody has one role on a thing, or none.
+pub(super) fn role_set(
+    context: &Context<'_>,
+    principal: &Principal,
+    scope: Scope,
+    role: Option<UserRole>,
+) -> Result<Decided, Rejection> {
+    check_principal(context, principal)?;
+    match scope {
+        Scope::Site => {}
+        Scope::Cluster(cluster) => context.cluster(cluster).map(drop)?,
+        Scope::Vm(vm) => context.vm(vm).map(drop)?,
+    }
+    // A slip of the pen would be a role for whoever is called so one day.
+    if let Principal::User(name) = principal
+        && name.is_local()
+    {
+        known(context, name)?;
+    }
+    let principal = principal.clone();
+    match (context.state.roles.get(&(principal.clone(), scope)).copied(), role) {
+        (None, None) => {
+            let why = format!("{} was given none there; `quorate role list` shows who was", principal.account());
+            Err(form::invalid("role", why))
+        }
+        (had, _) if had == role => Ok(Decided::nothing()),
+        (None, _) if context.state.roles.len() >= ROLES_MAX => {
+            Err(form::invalid("role", format!("{ROLES_MAX} are given already; give roles to groups, or on clusters")))
+        }
+        (_, Some(role)) => Ok(Decided::one(RoleGranted { principal, scope, role })),
+        (Some(role), None) => Ok(Decided::one(RoleRevoked { principal, scope, role })),
+    }
+}
+
+pub(super) fn directory_set(context: &Context<'_>, name: &str, directory: &Directory) -> Result<Decided, Rejection> {
+    names::device(name).map_err(|why| form::invalid("directory name", why))?;
+    if name == Account::LOCAL {
+        return Err(form::invalid("directory name", "the site's own users are called so; choose another"));
+    }
+    if codec::encode(directory).len() > Directory::MAX_BYTES {
+        let why =
+            format!("it has more than {} KiB; give only the authority of its certificate", Directory::MAX_BYTES >> 10);
+        return Err(form::invalid("directory", why));
+    }
+    match context.state.directories.get(name) {
+        Some(known) if **known == *directory => Ok(Decided::nothing()),
+        None if context.state.directories.len() >= Directory::MAX => {
+            Err(form::invalid("directory", format!("a site has at most {}", Directory::MAX)))
+        }
+        _ => Ok(Decided::one(DirectoryDefined { name: name.to_owned(), directory: directory.clone().into() })),
+    }
+}
+
+pub(super) fn directory_remove(context: &Context<'_>, name: &str) -> Result<Decided, Rejection> {
+    found(context.state.directories.get(name), Noun::Directory, name)?;
+    Ok(Decided::one(DirectoryRemoved { name: name.to_owned() }))
+}
+
+/// Browsers and API tokens that were not revoked, the oldest first. Expired ones too: the next leader's clock may be behind.
+pub(super) fn tokens_of(context: &Context<'_>, name: &Account) -> impl Iterator<Item = TokenId> {
+    let theirs = context.state.token_users.iter().filter(move |(_, user)| *user == name).map(|(token, _)| *token);
+    theirs.filter(|token| context.state.tokens.get(token).is_some_and(|it| it.status == TokenStatus::Valid))
+}
+
+/// What makes the user so; nothing where they are.
+fn defined(context: &Context<'_>, name: &Account, user: User) -> Result<Option<Event>, Rejection> {
+    check_principal(context, &Principal::User(name.clone()))?;
+    form::text("full name", &user.full_name, User::MAX_TEXT)?;
+    form::text("subject", user.subject.as_deref().unwrap_or_default(), User::MAX_TEXT)?;
+    if user.groups.len() > User::MAX_GROUPS {
+        return Err(form::invalid("groups", format!("a user is in at most {}", User::MAX_GROUPS)));
+    }
+    user.groups.iter().try_for_each(|group| check_principal(context, &Principal::Group(group.clone())))?;
+    match context.state.users.get(name) {
+        Some(before) if *before == user => Ok(None),
+        None if context.state.users.len() >= User::MAX => {
+            Err(form::invalid("user", format!("a site has at most {}; `quorate user remove NAME`", User::MAX)))
+        }
+        _ => Ok(Some(UserDefined { user: name.clone(), definition: user }.into())),
+    }
+}
+
+/// Is the name as names are kept, and its directory there?
+fn check_principal(context: &Context<'_>, principal: &Principal) -> Result<(), Rejection> {
+    let name = principal.account();
+    let (field, normal) = match principal {
+        Principal::User(_) => ("user name", Account::user(name.as_str())),
+        Principal::Group(_) => ("group name", Account::group(name.as_str())),
+    };
+    let normal = normal.map_err(|why| form::invalid(field, why))?;
+    if normal != *name {
+        return Err(form::invalid(field, format!("it is written {normal}")));
+    }
+    if name.is_local() || context.state.directories.get(name.directory()).is_some() {
+        return Ok(());
+    }
+    let why = format!("{} is no directory of `quorate directory list`; a local name ends in @local", name.directory());
+    Err(form::invalid(field, why))
+}
+
+fn check_enabled(user: &User, name: &Account) -> Result<(), Rejection> {
+    match user.disabled {
+        true => Err(refused(name, format!("they are disabled; `quorate user set {name} --enable` ends that"))),
+        false => Ok(()),
+    }
+}
+
+/// The host that compared a password may have been behind the log.
+fn check_password(user: &User, name: &Account, compared: &Sealed) -> Result<(), Rejection> {
+    match user.password.as_ref() == Some(compared) {
+        true => Ok(()),
+        false => Err(refused(name, "their password has just been changed")),
+    }
+}
+
+fn known<'a>(context: &Context<'a>, name: &Account) -> Result<&'a User, Rejection> {
+    found(context.state.users.get(name), Noun::User, name)
+}
+
+fn asker<'a>(context: &Context<'a>) -> Result<&'a Account, Rejection> {
+    match &context.request.actor {
+        Actor::User { name, .. } => Ok(name),
+        _ => Err(form::invalid("user", "whoever asks this is none")),
+    }
+}
+
+fn refused(name: &Account, why: impl Into<String>) -> Rejection {
+    Rejection::Forbidden { who: format!("user {name}"), why: why.into() }
+}

@@ -1,0 +1,198 @@
+//! Users, their groups, and the roles that both have on the site, a cluster or a VM (ADR 0029).
+//!
+//! A group is no more than a name that users carry and roles are given to. What a role allows is `decide/permission.rs`'s to say.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use super::{Sealed, State, TokenPurpose};
+use crate::ids::{ClusterId, TokenId, VmId};
+use crate::names;
+
+/// The name of a user or a group with that of its directory, in small letters: `alice@corp`.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, ToSchema)]
+#[serde(transparent)]
+pub struct Account(String);
+
+impl Account {
+    /// In the place of a directory: the site itself keeps it.
+    pub const LOCAL: &str = "local";
+    /// Letters before the directory.
+    const MAX: usize = 128;
+
+    /// As people type it; without a directory it is local. Lists of actors and entities are divided by blanks and commas, so a user has neither.
+    pub fn user(typed: &str) -> Result<Account, String> {
+        Account::of(typed, "._-+@$'")
+    }
+
+    /// Directories have groups like `Domain Admins` and `/ops/berlin`.
+    pub fn group(typed: &str) -> Result<Account, String> {
+        Account::of(typed, "._-+@$' /:&(),=#")
+    }
+
+    fn of(typed: &str, signs: &str) -> Result<Account, String> {
+        let typed = names::normal(&typed.trim().to_lowercase());
+        let (name, directory) = typed.rsplit_once('@').unwrap_or((&typed, Account::LOCAL));
+        if let Some(sign) = name.chars().find(|sign| !names::is_letter(*sign) && !signs.contains(*sign)) {
+            return Err(format!("{sign:?} is in it, and a name has only letters, digits and {signs}"));
+        }
+        if !(1..=Account::MAX).contains(&name.chars().count()) {
+            return Err(format!("a name has 1 to {} letters", Account::MAX));
+        }
+        names::device(directory).map_err(|why| format!("behind its last @ stands a directory, and {why}"))?;
+        Ok(Account(format!("{name}@{directory}")))
+    }
+
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+
+    pub fn directory(&self) -> &str {
+        self.0.rsplit_once('@').map_or("", |(_, directory)| directory)
+    }
+
+    pub fn is_local(&self) -> bool {
+        self.directory() == Account::LOCAL
+    }
+}
+
+impl fmt::Display for Account {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
+pub struct User {
+    pub full_name: String,
+    /// Local ones, as an administrator said; and those of the user's directory, as that said at the last sign-in.
+    pub groups: BTreeSet<Account>,
+    pub disabled: bool,
+    /// What the directory knows this person by for good, from the first sign-in on: whoever gets the name later does not get its roles.
+    pub subject: Option<String>,
+    /// Of a local user: a salted hash, which is kept out of all answers as sealed secrets are.
+    pub password: Option<Sealed>,
+}
+
+impl User {
+    /// That a site needs before it has any.
+    pub const FEATURE_LEVEL: u32 = 10;
+    /// Of one site.
+    pub const MAX: usize = 20_000;
+    /// As many as Windows takes.
+    pub const MAX_GROUPS: usize = 1024;
+    /// Bytes of a full name, and of a subject.
+    pub const MAX_TEXT: usize = 256;
+}
+
+/// Who has a role.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum Principal {
+    User(Account),
+    Group(Account),
+}
+
+impl Principal {
+    pub fn account(&self) -> &Account {
+        match self {
+            Principal::User(account) | Principal::Group(account) => account,
+        }
+    }
+}
+
+/// What a role is on. One on the site holds for all clusters, one on a cluster for all of its VMs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum Scope {
+    Site,
+    Cluster(ClusterId),
+    Vm(VmId),
+}
+
+impl Scope {
+    pub fn in_words(self) -> &'static str {
+        match self {
+            Scope::Site => "the site",
+            Scope::Cluster(_) => "the cluster",
+            Scope::Vm(_) => "the VM",
+        }
+    }
+}
+
+/// Each allows what those before it do.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum UserRole {
+    Viewer,
+    Operator,
+    Admin,
+}
+
+impl fmt::Display for UserRole {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            UserRole::Viewer => "viewer",
+            UserRole::Operator => "operator",
+            UserRole::Admin => "admin",
+        })
+    }
+}
+
+/// The token that may do everywhere what the role may where it holds.
+impl From<UserRole> for TokenPurpose {
+    fn from(role: UserRole) -> TokenPurpose {
+        match role {
+            UserRole::Viewer => TokenPurpose::Viewer,
+            UserRole::Operator => TokenPurpose::Operator,
+            UserRole::Admin => TokenPurpose::Admin,
+        }
+    }
+}
+
+/// All roles of one user, by name and by groups: the highest on each thing.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Roles(BTreeMap<Scope, UserRole>);
+
+impl Roles {
+    pub fn of(state: &State, name: &Account, user: &User) -> Roles {
+        let groups = user.groups.iter().cloned().map(Principal::Group);
+        let mut roles = BTreeMap::new();
+        for principal in groups.chain([Principal::User(name.clone())]) {
+            let from_the_first = state.roles.iter_from((principal.clone(), Scope::Site));
+            for ((_, scope), role) in from_the_first.take_while(|((holder, _), _)| *holder == principal) {
+                let highest = roles.entry(*scope).or_insert(*role);
+                *highest = (*highest).max(*role);
+            }
+        }
+        Roles(roles)
+    }
+
+    /// The highest on this, or on what it is in.
+    pub fn on(&self, state: &State, scope: Scope) -> Option<UserRole> {
+        let cluster = match scope {
+            Scope::Vm(vm) => state.vms.get(&vm).map(|vm| Scope::Cluster(vm.cluster)),
+            Scope::Site | Scope::Cluster(_) => None,
+        };
+        [scope, Scope::Site].into_iter().chain(cluster).filter_map(|scope| self.0.get(&scope).copied()).max()
+    }
+
+    pub fn sees(&self, state: &State, vm: VmId) -> bool {
+        self.on(state, Scope::Vm(vm)).is_some()
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+}
+
+impl State {
+    /// Of the user whose token this is; none of any other token.
+    pub fn roles_of(&self, token: TokenId) -> Roles {
+        let roles = |name| Some(Roles::of(self, name, self.users.get(name)?));
+        self.token_users.get(&token).and_then(roles).unwrap_or_default()
+    }
+}

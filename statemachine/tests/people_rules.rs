@@ -1,0 +1,165 @@
+//! Users: who comes in, which roles they have, and what ends when they go. What each role allows is in `rights.txt`.
+
+#[allow(dead_code, reason = "other stories use the rest")]
+mod cluster;
+#[allow(dead_code, reason = "its names and its directory, and not its dice")]
+mod world;
+
+use cluster::Cluster;
+use statemachine::command::{Actor, Command, Proof, UserChange, VmChange, VmSpecChange};
+use statemachine::ids::{ClusterId, HostId, TokenId};
+use statemachine::state::*;
+use world::people::{account, directory};
+
+/// With the directory `corp`, the local user `ann`, and the VMs `web` and `db`.
+fn site() -> Cluster {
+    let mut cluster = Cluster::of(1);
+    cluster.root(Command::DirectorySet { name: "corp".to_owned(), directory: directory().into() }).unwrap();
+    set(&mut cluster, "ann", UserChange { password: Some(Sealed(vec![1])), ..UserChange::default() });
+    for name in ["web", "db"] {
+        cluster.root(Cluster::define(name, 1, 64, RunStrategy::Manual)).unwrap();
+    }
+    cluster
+}
+
+fn set(cluster: &mut Cluster, user: &str, change: UserChange) {
+    cluster.root(Command::UserSet { user: account(user), change }).unwrap();
+}
+
+fn grant(cluster: &mut Cluster, principal: Principal, scope: Scope, role: UserRole) {
+    cluster.root(Command::RoleSet { principal, scope, role: Some(role) }).unwrap();
+}
+
+fn sign_in(cluster: &mut Cluster, user: &str, proof: Proof) -> Result<Actor, String> {
+    let secret_hash = Fingerprint::of(&cluster.fold.head.seq.0.to_be_bytes()).0;
+    let actor = |token| Actor::User { name: account(user), token, address: None };
+    ask(cluster, &actor(None), Command::UserSignIn { secret_hash, proof })?;
+    Ok(actor(Some(TokenId(cluster.fold.head.seq.0))))
+}
+
+fn ann(cluster: &mut Cluster) -> Actor {
+    sign_in(cluster, "ann", Proof::Password(Sealed(vec![1]))).unwrap()
+}
+
+fn bob(cluster: &mut Cluster, subject: &str, groups: &[&str]) -> Result<Actor, String> {
+    let groups = groups.iter().map(|name| account(name)).collect();
+    sign_in(cluster, "bob@corp", Proof::Directory { subject: subject.to_owned(), full_name: String::new(), groups })
+}
+
+fn ask(cluster: &mut Cluster, actor: &Actor, command: Command) -> Result<(), String> {
+    cluster.ask(actor.clone(), HostId(1), command).map(drop).map_err(|rejection| rejection.to_string())
+}
+
+fn role(cluster: &Cluster, actor: &Actor, scope: Scope) -> Option<UserRole> {
+    cluster.fold.state.roles_of(actor.token().unwrap()).on(&cluster.fold.state, scope)
+}
+
+fn is_in(cluster: &Cluster, actor: &Actor) -> bool {
+    cluster.fold.state.tokens.get(&actor.token().unwrap()).is_some_and(|token| token.fault(cluster.clock_ms).is_none())
+}
+
+#[test]
+fn names_are_one_however_they_are_typed() {
+    for (typed, kept) in
+        [(" Ann ", "ann@local"), ("Ju\u{308}rgen@CORP", "j\u{fc}rgen@corp"), ("a@x.example@sso", "a@x.example@sso")]
+    {
+        assert_eq!(account(typed).as_str(), kept);
+    }
+    for typed in ["", "@corp", "a@", "a b", "a,b", "a\u{202e}b", "<b>", &"a".repeat(129)] {
+        assert!(Account::user(typed).is_err(), "{typed:?}");
+    }
+}
+
+#[test]
+fn the_highest_role_counts_by_name_or_group_on_a_vm_or_around_it() {
+    let mut cluster = site();
+    let (ann, [web, db]) = (ann(&mut cluster), ["web", "db"].map(|name| Scope::Vm(cluster.vm(name))));
+    grant(&mut cluster, Principal::User(account("ann")), web, UserRole::Viewer);
+    grant(&mut cluster, Principal::Group(account("ops")), web, UserRole::Admin);
+    grant(&mut cluster, Principal::Group(account("ops")), Scope::Cluster(ClusterId(1)), UserRole::Operator);
+    grant(&mut cluster, Principal::Group(account("ann")), Scope::Site, UserRole::Admin);
+    let roles = |cluster: &Cluster| [web, db, Scope::Site].map(|scope| role(cluster, &ann, scope));
+    assert_eq!(roles(&cluster), [Some(UserRole::Viewer), None, None], "a group of her name is not she");
+    set(&mut cluster, "ann", UserChange { groups: Some([account("ops")].into()), ..UserChange::default() });
+    assert_eq!(roles(&cluster), [Some(UserRole::Admin), Some(UserRole::Operator), None]);
+}
+
+#[test]
+fn who_administers_one_vm_cannot_give_it_the_disk_or_the_id_of_another() {
+    let mut cluster = site();
+    let (ann, vm) = (ann(&mut cluster), cluster.vm("web"));
+    grant(&mut cluster, Principal::User(account("ann")), Scope::Vm(vm), UserRole::Admin);
+    let change = |spec| Command::VmChange { vm, change: VmChange { spec, ..VmChange::default() } };
+    let (none, disks) = (VmSpecChange::default, || vec![Disk::raw("loot", "/srv/db")]);
+    ask(&mut cluster, &ann, change(VmSpecChange { vcpus: Some(2), ..none() })).unwrap();
+    for spec in [
+        VmSpecChange { disks: Some(disks()), ..none() },
+        VmSpecChange { plug: Devices { disks: disks(), ..Devices::default() }, ..none() },
+        VmSpecChange { initrd: Some("/srv/db".to_owned()), ..none() },
+    ] {
+        let refused = ask(&mut cluster, &ann, change(spec)).unwrap_err();
+        assert_eq!(refused, "user ann@local may not do this: it needs the role admin on the cluster");
+    }
+    let name =
+        statemachine::ids::vm_id(cluster.fold.state.site.as_ref().unwrap().id, cluster.fold.head.seq.next().next());
+    let change = VmChange { name: Some(name.to_string()), ..VmChange::default() };
+    assert!(ask(&mut cluster, &ann, Command::VmChange { vm, change }).unwrap_err().contains("looks like an id"));
+}
+
+#[test]
+fn a_directory_says_who_is_in_its_groups_at_each_sign_in() {
+    let mut cluster = site();
+    assert!(bob(&mut cluster, "1", &["ops@corp"]).unwrap_err().contains("quorate role grant viewer --user bob@corp"));
+    grant(&mut cluster, Principal::Group(account("ops@corp")), Scope::Site, UserRole::Admin);
+    let first = bob(&mut cluster, "1", &["ops@corp"]).unwrap();
+    assert_eq!(role(&cluster, &first, Scope::Site), Some(UserRole::Admin));
+    assert!(bob(&mut cluster, "1", &["ops@local"]).unwrap_err().contains("its own users and groups"));
+    assert!(bob(&mut cluster, "2", &["ops@corp"]).unwrap_err().contains("another person had this name"));
+    bob(&mut cluster, "1", &[]).unwrap();
+    assert_eq!(role(&cluster, &first, Scope::Site), None, "in his other browser too");
+}
+
+#[test]
+fn a_new_password_signs_the_other_browsers_out_and_the_old_one_nobody_in() {
+    let mut cluster = site();
+    let (here, there) = (ann(&mut cluster), ann(&mut cluster));
+    ask(&mut cluster, &here, Command::PasswordChange { old: Sealed(vec![1]), new: Sealed(vec![2]) }).unwrap();
+    assert_eq!([is_in(&cluster, &here), is_in(&cluster, &there)], [true, false]);
+    assert!(sign_in(&mut cluster, "ann", Proof::Password(Sealed(vec![1]))).unwrap_err().contains("just been changed"));
+}
+
+#[test]
+fn whoever_is_disabled_or_removed_is_out_and_leaves_no_role_to_an_heir() {
+    let disable = UserChange { disabled: Some(true), ..UserChange::default() };
+    for (end, why) in [
+        (Command::UserSet { user: account("bob@corp"), change: disable }, "disabled"),
+        (Command::UserRemove { user: account("bob@corp") }, "no role"),
+        (Command::DirectoryRemove { name: "corp".to_owned() }, "no role"),
+    ] {
+        let mut cluster = site();
+        grant(&mut cluster, Principal::User(account("bob@corp")), Scope::Site, UserRole::Admin);
+        let (ann, before) = (ann(&mut cluster), bob(&mut cluster, "1", &[]).unwrap());
+        cluster.root(end).unwrap();
+        assert_eq!([is_in(&cluster, &ann), is_in(&cluster, &before)], [true, false]);
+        assert!(bob(&mut cluster, "1", &[]).unwrap_err().contains(why));
+    }
+}
+
+#[test]
+fn the_token_of_a_user_acts_under_no_other_name() {
+    let mut cluster = site();
+    grant(&mut cluster, Principal::User(account("ann")), Scope::Site, UserRole::Admin);
+    let token = ann(&mut cluster).token();
+    for actor in [Actor::Token(token.unwrap()), Actor::User { name: account("bob@corp"), token, address: None }] {
+        assert!(ask(&mut cluster, &actor, Command::VoterCount { voters: 5 }).unwrap_err().contains("somebody else's"));
+    }
+}
+
+#[test]
+fn many_browsers_of_one_user_push_out_nobody_elses() {
+    let mut cluster = site();
+    grant(&mut cluster, Principal::User(account("bob@corp")), Scope::Site, UserRole::Viewer);
+    let bob = bob(&mut cluster, "1", &[]).unwrap();
+    let anns: Vec<Actor> = (0..=Session::MAX).map(|_| ann(&mut cluster)).collect();
+    assert_eq!([&bob, &anns[0], &anns[1]].map(|actor| is_in(&cluster, actor)), [true, false, true]);
+}

@@ -1,0 +1,111 @@
+//! `quorate user ...`, `role ...`, `directory ...`.
+
+use std::fs::File;
+use std::path::Path;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use hostd_api::people::{DirectoryBody, RoleBinding, RolesQuery, UserPatch, UserTokenCreate};
+use statemachine::state::{Directory, DirectoryProtocol, LdapDirectory, OidcProvider, UserRole};
+
+use super::Context;
+use crate::args::{BindingArgs, DirectoryArgs, DirectoryCommand, RoleCommand, UserArgs, UserCommand};
+use crate::exit::Failure;
+use crate::wait::humane;
+use crate::{output, password};
+
+/// How a certificate begins in DER, which is what Windows exports: a sequence whose length has two bytes.
+const DER: [u8; 2] = [0x30, 0x82];
+
+pub async fn user(context: &Context, command: UserCommand) -> Result<(), Failure> {
+    let Context { client, format } = context;
+    match command {
+        UserCommand::List => output::show(*format, &client.users().await?),
+        UserCommand::Set(UserArgs { user, full_name, group, password: asks, password_file, disable, enable }) => {
+            let password =
+                password_file.as_deref().map(password::read).or_else(|| asks.then(password::ask)).transpose()?;
+            let groups = group.map(|groups| groups.into_iter().filter(|name| !name.trim().is_empty()).collect());
+            let patch = UserPatch { full_name, groups, disabled: (disable || enable).then_some(disable), password };
+            let answer = client.user_set(&user, &patch).await?;
+            output::done(*format, &answer, &format!("user {user} is set (seq {})", answer.seq))
+        }
+        UserCommand::Token { user, ttl, note } => {
+            let ttl_ms = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);
+            let created = client.user_token_create(&user, &UserTokenCreate { ttl_ms, note }).await?;
+            let advice =
+                format!("token {} acts as {user} for {}; keep it in a file for --token-file", created.id, humane(ttl));
+            output::advise(*format, &advice);
+            output::show(*format, &created)
+        }
+        UserCommand::Remove { user } => {
+            let answer = client.user_remove(&user).await?;
+            output::done(*format, &answer, &format!("user {user} is removed (seq {})", answer.seq))
+        }
+    }
+}
+
+pub async fn role(context: &Context, command: RoleCommand) -> Result<(), Failure> {
+    let (role, BindingArgs { user, group, cluster, vm }) = match command {
+        RoleCommand::List { vm } => {
+            return output::show(context.format, &context.client.roles(&RolesQuery { vm, at: None }).await?);
+        }
+        RoleCommand::Grant { role, binding } => (Some(UserRole::from(role)), binding),
+        RoleCommand::Revoke(binding) => (None, binding),
+    };
+    let binding = RoleBinding { role, user, group, cluster, vm };
+    let answer = context.client.role_set(&binding).await?;
+    let [who, what] = output::who_and_what(&binding);
+    let has = role.map_or_else(|| "has lost its role".to_owned(), |role| format!("is {role}"));
+    output::done(context.format, &answer, &format!("{who} {has} on {what} (seq {})", answer.seq))
+}
+
+pub async fn directory(context: &Context, command: DirectoryCommand) -> Result<(), Failure> {
+    match command {
+        DirectoryCommand::List => output::show(context.format, &context.client.directories().await?),
+        DirectoryCommand::SetLdap { common, url: urls, base_dn, group_base_dn, bind_dn, user_attribute } => {
+            let directory = LdapDirectory { urls, base_dn, group_base_dn, bind_dn, user_attribute };
+            set(context, common, DirectoryProtocol::Ldap(directory)).await
+        }
+        DirectoryCommand::SetOidc { common, issuer, client_id, scopes, user_claim, groups_claim } => {
+            let provider = OidcProvider {
+                issuer,
+                client_id,
+                scopes,
+                user_claim,
+                groups_claim,
+                authorization_endpoint: String::new(),
+            };
+            set(context, common, DirectoryProtocol::Oidc(provider)).await?;
+            let advice = "at the provider, allow the redirect URI https://ADDRESS:7443/signed-in for each address that people open";
+            output::advise(context.format, advice);
+            Ok(())
+        }
+        DirectoryCommand::Remove { name } => {
+            let answer = context.client.directory_remove(&name).await?;
+            output::done(context.format, &answer, &format!("directory {name} is removed (seq {})", answer.seq))
+        }
+    }
+}
+
+async fn set(context: &Context, args: DirectoryArgs, protocol: DirectoryProtocol) -> Result<(), Failure> {
+    let DirectoryArgs { name, secret_file, ca_file } = args;
+    let secret = secret_file.as_deref().map(password::read).transpose()?;
+    let ca = ca_file.as_deref().map(certificates).transpose()?.unwrap_or_default();
+    let answer = context.client.directory_set(&name, &DirectoryBody { protocol, ca, secret }).await?;
+    let next = format!("its people come in once they have a role: `quorate role grant viewer --group NAME@{name}`");
+    output::done(context.format, &answer, &format!("directory {name} answers (seq {}); {next}", answer.seq))
+}
+
+/// As PEM.
+fn certificates(path: &Path) -> Result<String, Failure> {
+    let failed = |why: String| Failure::Local(format!("cannot read certificates from {}: {why}", path.display()));
+    let bytes = File::open(path).and_then(|file| textfile::read(file, Directory::MAX_BYTES));
+    let bytes = bytes.map_err(|error| failed(error.to_string()))?;
+    if bytes.starts_with(&DER) {
+        return Ok(format!("-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n", STANDARD.encode(bytes)));
+    }
+    match textfile::decode(&bytes).map_err(|error| failed(error.to_string()))?.as_str() {
+        "" => Err(failed("it is empty".to_owned())),
+        text => Ok(text.to_owned()),
+    }
+}

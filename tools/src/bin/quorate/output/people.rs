@@ -1,0 +1,59 @@
+//! Users, roles and directories.
+
+use hostd_api::people::{DirectoryView, RoleBinding, UserView};
+use hostd_api::read::List;
+use statemachine::state::{Account, DirectoryProtocol};
+
+use super::Show;
+use super::table::{Table, or_dash};
+
+impl Show for List<UserView> {
+    fn table(&self) -> String {
+        let mut table = Table::with_header(&["NAME", "FULL NAME", "SIGNS IN", "GROUPS"]);
+        for user in &self.items {
+            let signs_in = match user {
+                UserView { disabled: true, .. } => "disabled",
+                UserView { has_password: true, .. } => "by password",
+                _ if user.name.is_local() => "by token",
+                _ => "by directory",
+            };
+            let groups = user.groups.iter().map(Account::as_str).collect::<Vec<_>>().join(", ");
+            let said = |text: &str| or_dash(Some(text).filter(|text| !text.is_empty()));
+            table.row(vec![user.name.to_string(), said(&user.full_name), signs_in.to_owned(), said(&groups)]);
+        }
+        table.render()
+    }
+}
+
+impl Show for List<RoleBinding> {
+    fn table(&self) -> String {
+        let mut table = Table::with_header(&["WHO", "ROLE", "ON"]);
+        for binding in &self.items {
+            let [who, what] = who_and_what(binding);
+            table.row(vec![who, or_dash(binding.role), what]);
+        }
+        table.render()
+    }
+}
+
+/// `user alice@corp`, `vm web1`.
+pub fn who_and_what(binding: &RoleBinding) -> [String; 2] {
+    let named = |noun: &str, name: &Option<String>| name.as_ref().map(|name| format!("{noun} {name}"));
+    let who = named("user", &binding.user).or_else(|| named("group", &binding.group));
+    let what = named("vm", &binding.vm).or_else(|| named("cluster", &binding.cluster));
+    [who.unwrap_or_default(), what.unwrap_or_else(|| "the site".to_owned())]
+}
+
+impl Show for List<DirectoryView> {
+    fn table(&self) -> String {
+        let mut table = Table::with_header(&["NAME", "PROTOCOL", "ADDRESS"]);
+        for DirectoryView { name, protocol } in &self.items {
+            let (protocol, address) = match protocol {
+                DirectoryProtocol::Ldap(directory) => ("LDAP", directory.urls.join(", ")),
+                DirectoryProtocol::Oidc(provider) => ("OpenID Connect", provider.issuer.clone()),
+            };
+            table.row(vec![name.clone(), protocol.to_owned(), address]);
+        }
+        table.render()
+    }
+}

@@ -1,0 +1,70 @@
+//! Passwords come from files or from the terminal, never from the command line, which every user of the machine sees.
+
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::Path;
+
+use hostd_api::SecretText;
+
+use crate::exit::Failure;
+use crate::terminal::RawMode;
+
+const MAX_BYTES: usize = 4096;
+
+/// The first line, as people save it; `-` is standard input.
+pub fn read(path: &Path) -> Result<SecretText, Failure> {
+    let failed = |error: String| Failure::Local(format!("cannot read the password from {}: {error}", path.display()));
+    let bytes = match path == Path::new("-") {
+        true => textfile::read(io::stdin().lock(), MAX_BYTES),
+        false => File::open(path).and_then(|file| textfile::read(file, MAX_BYTES)),
+    };
+    let bytes = bytes.map_err(|error| failed(error.to_string()))?;
+    let text = textfile::decode(&bytes).and_then(textfile::Text::whole).map_err(|error| failed(error.to_string()))?;
+    match text.split(['\r', '\n']).next().unwrap_or_default() {
+        "" => Err(failed("its first line is empty".to_owned())),
+        line => Ok(SecretText::new(line)),
+    }
+}
+
+/// A new one, typed twice and not shown. In raw mode, so that Ctrl-C leaves no terminal without its echo behind.
+pub fn ask() -> Result<SecretText, Failure> {
+    let terminal = RawMode::enter().ok().filter(RawMode::is_terminal);
+    let _raw =
+        terminal.ok_or_else(|| Failure::Usage("--password asks on a terminal; use --password-file -".to_owned()))?;
+    let typed = |prompt: &str| {
+        eprint!("{prompt}: ");
+        let line = line_of(io::stdin().lock().bytes().map_while(Result::ok));
+        eprint!("\r\n");
+        line.ok_or_else(|| Failure::Local("no password was typed; nothing was changed".to_owned()))
+    };
+    match (typed("New password")?, typed("Once more")?) {
+        (first, second) if first == second => Ok(SecretText::new(first)),
+        _ => Err(Failure::Local("the two differ; nothing was changed".to_owned())),
+    }
+}
+
+/// Keys up to Enter, with Backspace and Ctrl-U; nothing after Ctrl-C or Ctrl-D.
+fn line_of(keys: impl Iterator<Item = u8>) -> Option<String> {
+    let mut line = Vec::new();
+    for key in keys.take(MAX_BYTES) {
+        match key {
+            b'\r' | b'\n' => return String::from_utf8(line).ok(),
+            0x03 | 0x04 => break,
+            0x08 | 0x7f => line.truncate(String::from_utf8_lossy(&line).char_indices().last().map_or(0, |(at, _)| at)),
+            0x15 => line.clear(),
+            key => line.push(key),
+        }
+    }
+    None
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_slip_is_taken_back_letter_by_letter() {
+        assert_eq!(line_of("no\x15ab김\x7fc\rrest".bytes()).as_deref(), Some("abc"));
+        assert_eq!(line_of("abc\x03\r".bytes()), None);
+    }
+}
