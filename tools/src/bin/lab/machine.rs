@@ -136,6 +136,12 @@ fn credentials(host: HostId) -> [String; 2] {
         .map(|(name, value)| format!("{name}={}", BASE64.encode(value)))
 }
 
+/// Whether the emulator that was started last has ended by an assertion of its own.
+pub fn broke_off(dir: &LabDir, id: HostId) -> bool {
+    let log = std::fs::read_to_string(dir.qemu_log(id)).unwrap_or_default();
+    log.lines().last().is_some_and(|line| line.to_lowercase().contains("assertion"))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

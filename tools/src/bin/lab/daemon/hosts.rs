@@ -193,6 +193,8 @@ impl Hosts {
         }
         let log_path = self.dir.qemu_log(id);
         let log = OpenOptions::new().create(true).append(true).open(&log_path).context("open the emulator's log")?;
+        // So that its last line is never that of an earlier one.
+        std::io::Write::write_all(&mut &log, b"power on\n").context("write the emulator's log")?;
         let mut command = net::inside(&config.netns, machine::EMULATOR);
         command.args(machine::arguments(&self.dir, &config, &images, id));
         command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
@@ -230,7 +232,7 @@ impl Hosts {
         loop {
             let state = self.host_state(id)?;
             if state.qemu.is_none() {
-                if starts == STARTS || !self.emulator_broke_off(id) {
+                if starts == STARTS || !machine::broke_off(&self.dir, id) {
                     bail!("{id} ended before it was up\n{}", self.last_words(id));
                 }
                 starts += 1;
@@ -301,11 +303,6 @@ impl Hosts {
     fn emulator_words(&self, id: HostId) -> String {
         let text = std::fs::read(self.dir.qemu_log(id)).unwrap_or_default();
         String::from_utf8_lossy(&text).lines().last().unwrap_or_default().to_owned()
-    }
-
-    /// By an assertion of its own, and not because the host was turned off.
-    fn emulator_broke_off(&self, id: HostId) -> bool {
-        self.emulator_words(id).to_lowercase().contains("assertion")
     }
 
     /// The end of the serial log and of the emulator's log, for an error's reader.

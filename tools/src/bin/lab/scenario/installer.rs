@@ -9,7 +9,6 @@ use super::readme::{self, ANSWER_WITHIN};
 use super::stage::Stage;
 use super::table::Table;
 use crate::image::installer;
-use crate::nbd::VARIABLES;
 use crate::state::HostId;
 
 const SECTION: &str = "## Your own disks and installers";
@@ -23,15 +22,15 @@ const PICTURE: &str = "/tmp/installer.png";
 const DISC: &str = "shared";
 const DISK: &str = "shared1";
 
-/// Until it asks, on the serial port and on the screen. How many seconds that took.
+/// Until it asks, on the serial port and on the screen. How many seconds that took. By BIOS: UEFI loads it for so long that the emulator may
+/// break off.
 pub async fn boots(stage: &Stage, host: HostId) -> Result<f64> {
     stage.say("who brings no disk brings an installer's ISO image");
     let image = installer::build(&stage.dir, &mut |text| println!("{text}"))?;
     stage.fill_shared_disk(DISC, &image)?;
     let shared = |export: &str| format!("/dev/disk/by-id/virtio-{export}");
-    let (disk, variables, disc) = (format!("id=root,path={}", shared(DISK)), shared(VARIABLES), shared(DISC));
-    let words =
-        ["vm", "create", "db2", "--memory", "1GiB", "--disk", &disk, "--uefi-variables", &variables, "--cdrom", &disc];
+    let (disk, disc) = (format!("id=root,path={}", shared(DISK)), shared(DISC));
+    let words = ["vm", "create", "db2", "--memory", "1GiB", "--disk", &disk, "--firmware", "bios", "--cdrom", &disc];
     stage.quorate(host, &words).await?;
     let since_ns = stage.now_ns();
     stage.quorate(host, &["vm", "start", "db2", "--host", &host.to_string()]).await?;

@@ -20,7 +20,7 @@ use crate::control::{self, LinkChange, PowerAction, Request};
 use crate::image::run;
 use crate::paths::LabDir;
 use crate::state::{HostId, LabConfig, System};
-use crate::{clock, lifecycle};
+use crate::{clock, lifecycle, machine};
 
 /// Of a site, where there are as many hosts.
 const VOTERS: usize = 3;
@@ -334,6 +334,9 @@ impl Stage {
                 Ok(None) => None,
                 Err(error) => Some(error),
             };
+            if let Some(host) = self.hosts().find(|host| machine::broke_off(&self.dir, *host)) {
+                bail!("{what}: the emulator of {host} broke off (docs/operations/lab.md, Limits of the emulator)");
+            }
             if Instant::now() > deadline {
                 let why = last.map(|error| format!(" ({error:#})")).unwrap_or_default();
                 bail!("{what}: not within {:.0} s{why}", limit.as_secs_f64());
