@@ -185,7 +185,7 @@ fn disk(device: Node<'_, '_>) -> Result<FoundDisk, String> {
 }
 
 /// That of SCSI disks depends on the controller, which their address names.
-fn bus(disk: Node<'_, '_>, devices: Node<'_, '_>) -> DiskBus {
+fn bus(disk: Node<'_, '_>, devices: Node<'_, '_>) -> Option<DiskBus> {
     let index = attribute(disk, "address", "controller").unwrap_or("0");
     let is_virtio = |controller: Node<'_, '_>| {
         controller.has_tag_name("controller")
@@ -194,8 +194,9 @@ fn bus(disk: Node<'_, '_>, devices: Node<'_, '_>) -> DiskBus {
             && controller.attribute("model").is_some_and(|model| model.starts_with("virtio"))
     };
     match attribute(disk, "target", "bus") {
-        Some("scsi") if devices.children().any(is_virtio) => DiskBus::Scsi,
-        _ => DiskBus::Virtio,
+        Some("scsi") if devices.children().any(is_virtio) => Some(DiskBus::Scsi),
+        Some("virtio") => Some(DiskBus::Virtio),
+        _ => None,
     }
 }
 

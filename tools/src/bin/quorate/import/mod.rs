@@ -31,6 +31,10 @@ const NO_VARIABLES: &str = "its UEFI boot entries: its disk must have \\EFI\\BOO
 const NO_KEYS: &str = "the keys in its TPM: it gets a new one, and a disk that was locked with the old one asks for its recovery key; \
      have that at hand, or before you copy the disk suspend BitLocker in the old machine (`manage-bde -protectors -disable C: -rebootcount 0`)";
 
+/// A system that never had a virtio disk may not find its own.
+const NO_CONTROLLER: &str = "the controller of its first disk, which becomes virtio; before you copy it, give the old machine that driver: \
+     `virtio_blk` in the initramfs of Linux, `viostor` of virtio-win in Windows, loaded at boot";
+
 /// The image that was in a drive.
 fn medium(image: &str) -> String {
     format!("the image {image} in its CD-ROM drive; `quorate vm change NAME --cdrom PATH` puts one in")
@@ -75,8 +79,8 @@ pub struct FoundDisk {
     pub source: Source,
     pub read_only: bool,
     pub shareable: bool,
-    /// Its initramfs may hold the driver of this one alone.
-    pub bus: DiskBus,
+    /// Its initramfs may hold the driver of this one alone. None: SATA, IDE, or SCSI of another make.
+    pub bus: Option<DiskBus>,
 }
 
 /// Where the content of a disk is.
@@ -159,6 +163,9 @@ impl Found {
             Some(name) => name.clone(),
             None => plain_name(&self.name, &mut not_taken)?,
         };
+        if self.disks.first().is_some_and(|disk| disk.bus.is_none()) {
+            not_taken.push(NO_CONTROLLER.to_owned());
+        }
         let mut copy = Vec::new();
         let mut ids = BTreeSet::new();
         let disks: Vec<DiskBody> =
@@ -264,7 +271,7 @@ impl FoundDisk {
                 (path, DiskFormat::Qcow2)
             }
         };
-        let Self { read_only, shareable, bus, .. } = self;
+        let (read_only, shareable, bus) = (self.read_only, self.shareable, self.bus.unwrap_or(DiskBus::Virtio));
         DiskBody { id, path, format, format_is_said: true, read_only, shareable, bus, ..DiskBody::default() }
     }
 }

@@ -51,9 +51,10 @@ pub fn read(envelope: Node<'_, '_>, path: &str) -> Result<Found, String> {
         attribute(node, "key") == Some("firmware")
             && attribute(node, "value").is_some_and(|value| value.eq_ignore_ascii_case("efi"))
     };
-    // oVirt's chipsets with their firmware: 1 is QEMU's older machine, 3 and 4 are UEFI.
-    found.virtio_transitional = all("BiosType").any(|kind| kind.text() == Some("1"));
-    found.by_uefi = all("Config").any(is_efi) || all("BiosType").any(|kind| matches!(kind.text(), Some("3" | "4")));
+    // oVirt's chipsets with their firmware, each one less than in its API: QEMU's older machine, then Q35 with BIOS, UEFI, Secure Boot.
+    let chipset = all("BiosType").find_map(|kind| kind.text()).map(str::trim);
+    (found.virtio_transitional, found.secure_boot) = (chipset == Some("0"), chipset == Some("3"));
+    found.by_uefi = all("Config").any(is_efi) || matches!(chipset, Some("2" | "3"));
     if all("OperatingSystemSection").any(is_windows) {
         // None of these products gives Windows a clock in UTC unless it is told to.
         (found.os, found.in_local_time) = (OsKind::Windows, true);
@@ -85,7 +86,7 @@ pub fn read(envelope: Node<'_, '_>, path: &str) -> Result<Found, String> {
                 let controller = || text(item, "Parent").and_then(|parent| controllers.get(parent).copied());
                 let source = Source::Elsewhere(quoted(&format!("{directory}/{file}")));
                 let name = format!("disk{}", found.disks.len() + 1);
-                let bus = interface.or_else(controller).map_or(DiskBus::Virtio, bus);
+                let bus = interface.or_else(controller).and_then(bus);
                 found.disks.push(FoundDisk { name, source, bus, ..FoundDisk::default() });
             }
             resource::ETHERNET => {
@@ -107,9 +108,13 @@ pub fn read(envelope: Node<'_, '_>, path: &str) -> Result<Found, String> {
 }
 
 /// `VirtIO_SCSI` is oVirt's word, `VirtioSCSI` that of VirtualBox.
-fn bus(interface: &str) -> DiskBus {
+fn bus(interface: &str) -> Option<DiskBus> {
     let plain: String = interface.to_lowercase().chars().filter(char::is_ascii_alphanumeric).collect();
-    if plain == "virtioscsi" { DiskBus::Scsi } else { DiskBus::Virtio }
+    match plain.as_str() {
+        "virtioscsi" => Some(DiskBus::Scsi),
+        "virtio" => Some(DiskBus::Virtio),
+        _ => None,
+    }
 }
 
 /// VMware has `vmw:osType="windows9_64Guest"`, VirtualBox `<vbox:OSType>Windows10_64`, oVirt `<Description>windows_2022`.

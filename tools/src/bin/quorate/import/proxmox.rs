@@ -111,7 +111,11 @@ pub fn read(text: &str, path: &str) -> Result<Found, String> {
         match (kind, place.parse::<u8>()) {
             ("scsi" | "virtio" | "sata" | "ide", Ok(_)) => match disk(key, value) {
                 Ok(disk) => {
-                    let bus = if kind == "scsi" && scsi_is_virtio { DiskBus::Scsi } else { DiskBus::Virtio };
+                    let bus = match kind {
+                        "scsi" if scsi_is_virtio => Some(DiskBus::Scsi),
+                        "virtio" => Some(DiskBus::Virtio),
+                        _ => None,
+                    };
                     let disk = FoundDisk { bus, ..disk };
                     disks.push((boot_order(&settings, key), kind, place.parse::<u8>().ok(), disk));
                 }

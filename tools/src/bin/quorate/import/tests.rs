@@ -147,7 +147,10 @@ fn an_envelope_names_the_files_of_its_disks() {
         ["qemu-img convert -p -O qcow2 exports/app-disk001.vmdk /var/lib/quorate/images/app-disk1.qcow2"]
     );
     assert_eq!(vm.definition.spec.nics.expect("one")[0].bridge, "VM Network", "which --bridge has to name anew");
-    assert_eq!((vm.definition.spec.cdroms, vm.not_taken), (Some(vec![String::new()]), Vec::new()));
+    assert_eq!(
+        (vm.definition.spec.cdroms, vm.not_taken),
+        (Some(vec![String::new()]), vec![super::NO_CONTROLLER.to_owned()])
+    );
 }
 
 #[test]
@@ -202,10 +205,22 @@ fn a_machine_of_the_older_kind_keeps_the_ids_of_its_virtio_devices() {
         (PROXMOX.replace("bios: seabios", "machine: pc-q35-8.1"), (None, false)),
         (PROXMOX.replace("bios: seabios", "bios: ovmf"), (None, false)),
         (many, (None, true)),
-        (ovirt("1"), (Some(true), false)),
-        (ovirt("2"), (None, false)),
+        (ovirt("0"), (Some(true), false)),
+        (ovirt("1"), (None, false)),
     ] {
         assert_eq!(ids(&text), found, "{text}");
+    }
+}
+
+#[test]
+fn ovirt_numbers_its_firmware_from_zero() {
+    use MachineType::{QBios1, QUefi1};
+    for (number, machine, secure_boot) in
+        [(0, QBios1, None), (1, QBios1, None), (2, QUefi1, None), (3, QUefi1, Some(true))]
+    {
+        let text = OVF.replace("<VirtualSystem", &format!("<BiosType>{number}</BiosType><VirtualSystem"));
+        let spec = import(&text, "x", &Wishes::default()).definition.spec;
+        assert_eq!((spec.machine, spec.secure_boot), (Some(machine), secure_boot), "{number}");
     }
 }
 
