@@ -323,6 +323,10 @@ impl api::Process for Daemon {
 
     fn no_host(&self) -> Problem {
         self.barred.get().cloned().unwrap_or_else(|| {
+            if self.config.identity_dir().join(CERTIFICATE_FILE).exists() {
+                return Problem::new(Code::Retry, "this host is starting, and reads its log")
+                    .action("ask again in a moment");
+            }
             let problem = Problem::new(Code::Uninitialised, "this host belongs to no site");
             problem.action("run `quorate init` on the first host, `quorate join TOKEN` on the others")
         })

@@ -28,6 +28,14 @@ async fn a_bare_host_says_how_to_begin_and_takes_orders_from_its_own_root_only()
 }
 
 #[tokio::test]
+async fn a_host_that_still_reads_its_log_does_not_ask_for_a_new_site() {
+    let host = TestHost::bare("h1");
+    crate::bootstrap::init::prepare(host.daemon.config(), "lab", 1_800_000_000_000).unwrap();
+    let refused = host.get("/v1/vms").await;
+    assert_eq!((refused.0, sentence(&refused).contains("is starting")), (StatusCode::SERVICE_UNAVAILABLE, true));
+}
+
+#[tokio::test]
 async fn a_vm_is_defined_read_changed_and_deleted() {
     let host = TestHost::first("h1").await;
     let (status, created) = host.post("/v1/vms", WEB1).await;
