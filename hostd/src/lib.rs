@@ -11,7 +11,7 @@
 //! - [`config`]: `hostd.toml`. [`cluster`]: the door to consensus. [`peer`]: hostd to hostd. [`facts`]: what this host tells about itself.
 //! - [`past`]: the state as it was. [`member`]: this host as a member of a site: proposals, reads. [`placing`]: hosts are asked before they get a VM. [`certificates`].
 //! - [`agent`]: makes running guests equal to the permits of this host. [`lease`]: keeps them confirmed. [`migration`]: they move.
-//!   [`guest_agent`]: what the agent inside a guest says of it, and does for us. [`network`]: its cards. [`watchdog`].
+//!   [`guest_agent`]: what the agent inside a guest says of it, and does for us. [`network`]: its cards. [`watchdog`]. [`bootable`]: why one will not boot.
 //! - [`grants`]: the leader's side of leases; silence of hosts. [`duties`]: what a leader owes the cluster.
 //! - [`renewal`]: certificates that never run out, and clocks. [`drain`]: what becomes of guests when their host shuts down. [`upgrade`].
 //!   [`sign_in`]: browsers that are expected. [`stream`]: the log for its readers; [`webhooks`]: for those who are sent it; [`rows`]: what follows
@@ -32,6 +32,7 @@ pub mod agent;
 pub mod alarms;
 pub mod api;
 pub mod auth;
+pub mod bootable;
 pub mod bootstrap;
 pub mod certificates;
 pub mod cluster;

@@ -1,7 +1,7 @@
 // The frame around all pages, and which page an address names.
 
 import { useEffect } from "react";
-import { Route, Router, Switch, useLocation } from "wouter";
+import { Link, Route, Router, Switch, useLocation } from "wouter";
 import type { Session } from "./api.ts";
 import { CreatePage } from "./pages/create.tsx";
 import { EventsPage } from "./pages/events.tsx";
@@ -40,6 +40,7 @@ export function Portal() {
 }
 
 function Framed({ session, place }: { session: Session; place: string }) {
+  const words = useWords();
   const seesSite = useSeesSite();
   return (
     <div className={["portal", moment !== null && "then", !seesSite && "narrow"].filter(Boolean).join(" ")}>
@@ -47,6 +48,11 @@ function Framed({ session, place }: { session: Session; place: string }) {
       {seesSite && <Navigation />}
       <div className="content">
         <Banners />
+        {!seesSite && place !== "/" && place !== "/vms" && (
+          <Link href="/" className="back">
+            ‹ {words.people.myVms}
+          </Link>
+        )}
         <Unbroken place={place}>
           <Pages />
         </Unbroken>

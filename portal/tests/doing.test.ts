@@ -1,6 +1,7 @@
 // What people do in the portal, on true hosts and with a true guest: forms, questions and refusals.
 
 import assert from "node:assert/strict";
+import { writeFileSync } from "node:fs";
 import { after, before, test } from "node:test";
 import type { Browser } from "playwright-core";
 import { button, type Cookies, hindrances, isSidewaysScrolled, launch, rootOn, visit, type Visitor } from "./browser.ts";
@@ -64,6 +65,18 @@ test("a VM is shut off with a question", { skip }, async () => {
   await sheet.take(page, "power off");
   await page.getByRole("dialog").getByRole("button", { name: "Power off" }).click();
   await page.getByText("Down since").waitFor({ timeout: PLENTY_MS });
+  await context.close();
+});
+
+test("a disk that its firmware will not boot is said, until that is mended", async () => {
+  writeFileSync(site.image("legacy.raw"), typewriter());
+  site.first.quorate("vm", "create", "legacy", "--disk", `id=root,path=${site.image("legacy.raw")}`);
+  const { page, context } = await on("/vms/legacy");
+  const line = page.getByText("quorate vm change legacy --firmware bios");
+  const words = (await line.innerText()).split(" ");
+  await sheet.take(page, "other firmware");
+  site.first.quorate(...words.slice(1));
+  await line.waitFor({ state: "detached" });
   await context.close();
 });
 

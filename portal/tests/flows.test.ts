@@ -7,7 +7,7 @@ import type { Browser, Page } from "playwright-core";
 import { button, type Cookies, hindrances, launch, rootOn, visit } from "./browser.ts";
 import { end, noKvm, speaking } from "./guest.ts";
 import { Sheet } from "./sheet.ts";
-import { Site } from "./site.ts";
+import { noMoves, Site } from "./site.ts";
 
 let site: Site;
 let browser: Browser;
@@ -33,7 +33,7 @@ after(async () => {
 
 /** What is typed or chosen in a field is not counted. */
 function flow(name: string, clicks: number, from: string, go: (page: Page) => Promise<void>): void {
-  test(`${name}: ${clicks} ${clicks === 1 ? "click" : "clicks"}`, { skip: noKvm() }, async () => {
+  test(`${name}: ${clicks} ${clicks === 1 ? "click" : "clicks"}`, { skip: noKvm() || noMoves }, async () => {
     const { page, context, complaints } = await visit(browser, { as: root });
     await page.addInitScript(() =>
       addEventListener("mousedown", () => sessionStorage.setItem("clicks", String(Number(sessionStorage.getItem("clicks")) + 1)), true),
@@ -64,7 +64,7 @@ flow("create and start a VM", 3, "/vms", async (page) => {
   await page.getByText("Installer, firmware, Windows").click();
   await page.getByLabel("Boots by").selectOption("BIOS");
   await button(page, "Create and start").click();
-  await page.getByText("Up on n").waitFor();
+  await page.getByText(/^Up on n/).waitFor();
 });
 
 flow("start", 1, "/vms", async (page) => {

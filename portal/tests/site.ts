@@ -1,6 +1,6 @@
 // A site of real hosts on this machine's loopback, in a folder of its own, by the programs that were built. Its VMs need not run.
 
-import { type ChildProcess, execFile, execFileSync, spawn } from "node:child_process";
+import { type ChildProcess, execFile, execFileSync, spawn, spawnSync } from "node:child_process";
 import { once } from "node:events";
 import { chmodSync, mkdirSync, mkdtempSync, openSync, rmSync, writeFileSync } from "node:fs";
 import type { IncomingMessage } from "node:http";
@@ -13,6 +13,19 @@ import { json } from "node:stream/consumers";
 import { promisify } from "node:util";
 
 export const PROGRAMS = process.env.QUORATE_PROGRAMS ?? "";
+
+/** Runs a program without this machine's control groups and systemd: there a guest's group on one host would be its group on all. */
+const APART = [
+  "unshare",
+  "--mount",
+  "sh",
+  "-ec",
+  'for at in /sys/fs/cgroup /run/systemd; do [ ! -d $at ] || mount -t tmpfs none $at; done; exec "$@"',
+  "sh",
+] as const;
+
+/** Why no guest can move between these hosts. */
+export const noMoves = spawnSync(APART[0], [...APART.slice(1), "true"]).status !== 0 && "only root can make mount namespaces";
 
 /** The texts in an answer of the API; a refusal has a `detail`. */
 export type Answer = Partial<Record<string, string>>;
@@ -56,7 +69,8 @@ export class Host {
 
   async start(): Promise<void> {
     const log = openSync(join(this.folder, "log"), "a");
-    this.process = spawn(join(PROGRAMS, "hostd"), ["--config", join(this.folder, "hostd.toml")], { stdio: ["ignore", log, log] });
+    const [program, ...words] = [...(noMoves ? [] : APART), join(PROGRAMS, "hostd"), "--config", join(this.folder, "hostd.toml")];
+    this.process = spawn(program, words, { stdio: ["ignore", log, log] });
     await until(`hostd of ${this.name} answers; its log is ${this.folder}/log`, () => this.quorate("status"));
   }
 

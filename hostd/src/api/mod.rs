@@ -5,6 +5,7 @@
 //! of the local fold unless the caller asks for more. What serves is known here as a [`Process`] alone. Start at [`router`].
 
 mod affinity;
+mod boot;
 mod clusters;
 mod console;
 mod difference;
@@ -168,6 +169,7 @@ fn operations() -> OpenApiRouter<Api> {
         .routes(routes!(vms::cancel_migration))
         .routes(routes!(vms::suspend))
         .routes(routes!(vms::why))
+        .routes(routes!(boot::doubts))
         .routes(routes!(console::open))
         .routes(routes!(console::screen))
         .routes(routes!(console::picture))

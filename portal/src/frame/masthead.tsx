@@ -20,6 +20,7 @@ export function Masthead({ session }: { session: Session }) {
   const name = useSignal(site, (it) => it.site.name);
   const [isSearching, setSearching] = useState(false);
   const seesSite = useSeesSite();
+  const search = seesSite ? words.searchAll : words.people.goToVm;
   useKeys(() => setSearching(true));
   return (
     <header className="masthead">
@@ -33,10 +34,10 @@ export function Masthead({ session }: { session: Session }) {
         className="everywhere"
         icon={<SearchIcon />}
         onClick={() => setSearching(true)}
-        aria-label={words.searchAll}
+        aria-label={search}
         aria-keyshortcuts="Control+K"
       >
-        <span className="wide">{words.searchAll}</span> <kbd className="wide">Ctrl K</kbd>
+        <span className="wide">{search}</span> <kbd className="wide">Ctrl K</kbd>
       </Button>
       <Freshness />
       {seesSite && <Clock />}

@@ -171,7 +171,7 @@ function Details({ row, view }: { row: HostRow; view: HostView }) {
     <>
       <Section title={words.ifLost}>
         <p>
-          <Sentence text={capital(view.fencing)} />
+          <Sentence text={capital(words.reason(view.fencing))} />
         </p>
         <Facts
           of={[

@@ -11,6 +11,7 @@ import { DoButton } from "../doing/do-button.tsx";
 import { RefusedHere } from "../doing/refused-here.tsx";
 import { VmButtons } from "../doing/vm-actions.tsx";
 import { moment } from "../moment.ts";
+import { BootDoubts } from "../parts/boot-doubts.tsx";
 import { Charts } from "../parts/charts.tsx";
 import { Commands } from "../parts/commands.tsx";
 import { History } from "../parts/log.tsx";
@@ -61,6 +62,7 @@ function Known({ row }: { row: VmRow }) {
           </span>
         </p>
       )}
+      {view && moment === null && <BootDoubts row={row} view={view} />}
       {error && <Refused error={error} />}
       <div className="columns">
         <div>
@@ -78,6 +80,7 @@ function Known({ row }: { row: VmRow }) {
           )}
           {seesSite && !why?.waiting && why?.placement && row.host !== null && (
             <Section title={words.whyHere}>
+              {why.placement.chosen !== row.host && <p>{words.notThere}</p>}
               <Why explanation={why.placement} isWaiting={false} />
             </Section>
           )}

@@ -16,7 +16,7 @@ export function Machine({ row, view }: { row: VmRow; view: VmView | null }) {
   const spec = view?.spec;
   /** What it runs with now, and what it gets when it starts again. */
   const next = (now: string, then: string | undefined) =>
-    then === undefined || then === now ? (
+    !view?.spec_pending || then === undefined || then === now ? (
       now
     ) : (
       <>

@@ -15,7 +15,7 @@ export function Why({ explanation, isWaiting }: { explanation: Explanation; isWa
       {reasons.length > 0 && (
         <ul>
           {reasons.map((reason) => (
-            <li key={reason}>{reason}</li>
+            <li key={reason}>{words.reason(reason)}</li>
           ))}
         </ul>
       )}

@@ -193,7 +193,9 @@ export const en = {
   ),
   whyHere: "Why here",
   whyWaits: "Why it waits",
-  chosen: (host: string, considered: number) => `${host} was the best of ${plural(considered, "host", "hosts")}.`,
+  chosen: (host: string, considered: number) =>
+    considered === 1 ? `${host} was the only host to choose.` : `${host} was the best of ${plural(considered, "host", "hosts")}.`,
+  notThere: "It was to move, and has not arrived. For that move:",
   fitsNowhere: (considered: number) =>
     `${considered === 0 ? "Its cluster has no host." : considered === 1 ? "The only host cannot run it now." : `None of ${considered} hosts can run it now.`} It starts by itself when one can.`,
   ranks: "Ranks of the hosts",

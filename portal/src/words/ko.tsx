@@ -168,6 +168,7 @@ export const ko: Words = {
   ),
   whyHere: "이 호스트에 있는 이유",
   whyWaits: "대기하는 이유",
+  notThere: "이동하려 했으나 도착하지 않았습니다. 그 이동에서는:",
   chosen: (host, considered) => `호스트 ${count(considered)}개 중 ${host} 호스트가 가장 적합했습니다.`,
   fitsNowhere: (considered) =>
     `${considered === 0 ? "클러스터에 호스트가 없습니다." : `호스트 ${count(considered)}개 중 지금 실행할 수 있는 호스트가 없습니다.`} 가능해지면 자동으로 시작합니다.`,

@@ -7,6 +7,14 @@ const detail = (why: string) => (why ? ` (${reasonInKorean(why)})` : "");
 
 export const messagesInKorean: MessageWords = {
   "vm-fits-nowhere": ({ why }) => `실행할 수 있는 호스트가 없습니다${detail(why)}. 가능해지면 자동으로 시작합니다.`,
+  "no-iso": ({ vm, path }) =>
+    `${path} 파일은 ISO 이미지가 아닙니다. 압축을 풀거나 다시 내려받거나, 다른 이미지를 넣으십시오: \`quorate vm change ${vm} --cdrom PATH\``,
+  "disk-is-wrapped": ({ path, name }) =>
+    `${path} 파일은 ${name} 형식이라 부팅할 수 없습니다. 압축을 풀거나 변환하십시오: \`qemu-img convert -O qcow2 FILE NEW.qcow2\``,
+  "other-firmware": ({ vm, path, name }) =>
+    `${path} 디스크는 다른 펌웨어용으로 보입니다. 바꾼 뒤 전원을 껐다 켜십시오: \`quorate vm change ${vm} --firmware ${name}\``,
+  "no-boot-loader": ({ vm, path }) =>
+    `${path} 디스크에 부트 로더가 없어 네트워크로만 부팅할 수 있습니다. 디스크 전체의 이미지를 쓰거나 운영 체제를 설치하십시오: \`quorate vm change ${vm} --cdrom PATH\``,
   "vm-waits": ({ vm, why }) => `${vm} 가상 머신이 호스트를 기다립니다${detail(why)}. 가능해지면 자동으로 시작합니다.`,
   "vm-host-silent": ({ host }) =>
     `${host} 호스트가 응답하지 않습니다. 게스트는 그곳에서 실행 중일 수 있습니다: \`quorate host show ${host}\``,

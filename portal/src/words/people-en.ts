@@ -44,7 +44,7 @@ export const peopleInEnglish = {
   on: "On",
   oneVm: "One VM",
   oneCluster: "All VMs of a cluster",
-  nameMeans: "`alice` is local, `alice@corp` is of the directory corp.",
+  nameMeans: "alice is local, alice@corp is of the directory corp.",
   takeAway: "Take away",
   takeRoleAway: "Take this role away?",
   takeAwayMeans: "Pages and consoles that are open by it close within 5 seconds.",
@@ -63,6 +63,7 @@ export const peopleInEnglish = {
   onceMore: "Once more",
   differ: "The two differ.",
 
+  goToVm: "Go to a VM",
   myVms: "My VMs",
   noneOfYours: "No VM is yours yet",
   askForOne: (name: string) => `Ask an administrator to give ${name} a role on one. It then appears here by itself.`,

@@ -45,7 +45,7 @@ export const peopleInKorean: typeof peopleInEnglish = {
   on: "범위",
   oneVm: "가상 머신 하나",
   oneCluster: "클러스터의 모든 가상 머신",
-  nameMeans: "로컬은 `alice`, corp 디렉터리는 `alice@corp` 형식입니다.",
+  nameMeans: "로컬은 alice, corp 디렉터리는 alice@corp 형식입니다.",
   takeAway: "회수",
   takeRoleAway: "역할을 회수하시겠습니까?",
   takeAwayMeans: "이 역할로 열린 페이지와 콘솔은 5초 안에 닫힙니다.",
@@ -64,6 +64,7 @@ export const peopleInKorean: typeof peopleInEnglish = {
   onceMore: "새 비밀번호 확인",
   differ: "두 비밀번호가 다릅니다.",
 
+  goToVm: "가상 머신으로 이동",
   myVms: "내 가상 머신",
   noneOfYours: "아직 가상 머신이 없습니다",
   askForOne: (name) => `관리자에게 ${name} 사용자의 역할을 요청하십시오. 역할을 받으면 여기에 바로 나타납니다.`,

@@ -18,6 +18,18 @@ const REASONS: readonly (readonly [RegExp, string])[] = [
   [/\bits cluster has no host\b/g, "클러스터에 호스트가 없습니다"],
   [/\bcannot be opened on this host\b/g, "이 호스트에서 열 수 없음"],
   [/("[^"]*") is not an absolute path without \. and \.\. in it/g, "$1: /로 시작하고 . 또는 ..가 없는 경로를 입력하십시오"],
+  // Of what the loss of a host would mean.
+  [
+    /\bwhen it is lost, (.+) switches it off, and its highly available guests start elsewhere/g,
+    "$1 장치가 전원을 끄고, 고가용성 가상 머신은 다른 호스트에서 시작합니다",
+  ],
+  [
+    /\bwhen it is lost, its highly available guests start elsewhere within half a minute/g,
+    "고가용성 가상 머신은 30초 안에 다른 호스트에서 시작합니다",
+  ],
+  [/\bwhen it is lost, its guests wait for a person's word/g, "가상 머신은 관리자의 확인을 기다립니다"],
+  [/\bit has no watchdog that would reset it/g, "호스트를 재시작할 워치독이 없습니다"],
+  [/\bits clock may stand still while it does not run, as that of a virtual machine/g, "가상 머신처럼 멈춘 동안 시계도 멈출 수 있습니다"],
   // Of who asks.
   [/\bit needs the role (\w+) on the VM/g, "가상 머신에 대한 $1 역할이 필요합니다"],
   [/\bit needs the role (\w+) on the cluster/g, "클러스터에 대한 $1 역할이 필요합니다"],

@@ -13,6 +13,7 @@ use hostd_api::host::{
 use hostd_api::people::{DirectoryBody, DirectoryView, RoleBinding, RolesQuery, UserPatch, UserTokenCreate, UserView};
 use hostd_api::read::{Item, List, ReadQuery};
 use hostd_api::rehearsal::{RehearsalView, Suppose};
+use hostd_api::rows::Message;
 use hostd_api::sample::{SamplePage, SamplesQuery};
 use hostd_api::session::{SessionView, SignInLink};
 use hostd_api::site::{InitRequest, JoinRequest, LeaveRequest, Membership, SitePatch, SiteUpgrade};
@@ -316,6 +317,11 @@ impl Client {
     /// `thaw`, `set-time` or `reboot`.
     pub async fn guest_order(&self, vm: &str, verb: &str) -> Result<Obeyed, ClientError> {
         self.post_once(&["v1", "vms", vm, "agent", verb], &NoBody {}, GUEST_ANSWERS_WITHIN).await
+    }
+
+    /// Why its firmware will find nothing to boot, as of this seq or later.
+    pub async fn boot_doubts(&self, vm: &str, seq: Seq) -> Result<List<Message>, ClientError> {
+        self.get_once(&["v1", "vms", vm, "boot"], &at_least(Some(seq))).await
     }
 
     pub async fn why(&self, vm: &str) -> Result<Item<WhyView>, ClientError> {

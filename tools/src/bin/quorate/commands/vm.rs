@@ -94,11 +94,13 @@ fn definition(args: CreateArgs) -> Result<VmCreate, Failure> {
     let files = first_boot_files(&args.machine.first_boot)?;
     args.machine.apply(&body.name, files, &mut body.spec);
     args.scheduling.apply(&mut body.scheduling);
-    match body.spec.kernel.is_some() || body.spec.disks.as_ref().is_some_and(|disks| !disks.is_empty()) {
+    let has_disk = body.spec.disks.as_ref().is_some_and(|disks| !disks.is_empty());
+    match body.spec.kernel.is_some() || has_disk || body.spec.cdroms.is_some() {
         true => Ok(body),
-        false => {
-            Err(Failure::Usage("nothing to boot: name a disk with --disk, or a kernel with --kernel PATH".to_owned()))
-        }
+        false => Err(Failure::Usage(
+            "nothing to boot: name a disk with --disk, an ISO image with --cdrom, or a kernel with --kernel PATH"
+                .to_owned(),
+        )),
     }
 }
 
@@ -118,6 +120,9 @@ async fn change(context: &Context, args: ChangeArgs) -> Result<(), Failure> {
         )));
     }
     let answer = context.client.vm_change(&args.vm, &patch).await?;
+    if patch.spec.is_some() {
+        warn_of_boot(context, &args.vm, answer.seq).await;
+    }
     output::done(context.format, &answer, &format!("vm {} is changed (seq {})", args.vm, answer.seq))
 }
 
@@ -181,6 +186,7 @@ async fn start(
     created: Option<String>,
 ) -> Result<(), Failure> {
     let answer = WriteAnswer { id: created, ..context.client.vm_start(vm, &VmStart { host }).await? };
+    warn_of_boot(context, vm, answer.seq).await;
     if !wait.wait {
         return output::done(context.format, &answer, &format!("vm {vm} is being started (seq {})", answer.seq));
     }
@@ -213,9 +219,21 @@ async fn migrate(context: &Context, vm: &str, host: Option<String>, wait: Wait) 
     )
 }
 
+/// For people alone. What they asked for is done, also where this finds no answer.
+async fn warn_of_boot(context: &Context, vm: &str, seq: statemachine::Seq) {
+    if context.format == Format::Table
+        && let Ok(doubts) = context.client.boot_doubts(vm, seq).await
+    {
+        doubts.items.iter().for_each(|doubt| output::advise(context.format, &doubt.text));
+    }
+}
+
 async fn show(context: &Context, vm: &str) -> Result<(), Failure> {
     let shown = context.client.vm(vm, None).await?;
     output::show(context.format, &shown)?;
+    if shown.item.spec.machine.has_firmware() {
+        warn_of_boot(context, vm, shown.applied_seq).await;
+    }
     // Hosts are asked for this, so it is no part of what programs poll.
     if context.format == Format::Table
         && shown.item.status == VmStatus::WaitForLaunch

@@ -1,0 +1,50 @@
+//! `/v1/vms/{vm}/boot`: what [`crate::bootable`] has to say. The host that runs the VM answers; of one that does not run, the host that is asked.
+
+use std::time::Duration;
+
+use axum::Json;
+use axum::extract::Path;
+use hostd_api::Problem;
+use hostd_api::problem::Code;
+use hostd_api::read::{List, ReadQuery};
+use hostd_api::rows::Message;
+use tokio::sync::Semaphore;
+
+use super::extract::{Looker, Params};
+use super::failure::Failure;
+use crate::auth::Caller;
+use crate::bootable;
+
+const PATIENCE: Duration = Duration::from_secs(2);
+/// Storage that hangs keeps a thread for each.
+static AT_ONCE: Semaphore = Semaphore::const_new(4);
+
+/// Why its firmware will find nothing to boot, and what would help; none where nothing speaks against it.
+#[utoipa::path(get, path = "/v1/vms/{vm}/boot", tag = "vms", params(("vm" = String, Path, description = "Name or id"), ReadQuery),
+    responses((status = 200, body = List<Message>), (status = "default", body = Problem)))]
+pub async fn doubts(
+    Looker { host, caller }: Looker,
+    Path(name): Path<String>,
+    Params(query): Params<ReadQuery>,
+) -> Result<Json<List<Message>>, Failure> {
+    let fold = host.member.read(&query).await?;
+    let ((id, vm), applied_seq) = (caller.vm(&fold.state, &name)?, fold.head.seq);
+    let (name, spec, able) = (vm.name.clone(), vm.spec.clone(), host.able.clone());
+    // A host that asks is not sent on.
+    let there = vm.permit.map(|it| it.host).filter(|it| *it != host.member.own() && !matches!(caller, Caller::Host(_)));
+    let look = async {
+        if let Some(there) = there.filter(|_| spec.machine.has_firmware()) {
+            return host
+                .member
+                .peers()
+                .get_json(&fold, there, &format!("/v1/vms/{id}/boot?min_seq={applied_seq}"))
+                .await;
+        }
+        let turn = AT_ONCE.acquire().await;
+        let looked =
+            tokio::task::spawn_blocking(move || (bootable::doubts(&name, &spec, able.allowed_paths()), turn).0);
+        Ok(List { applied_seq, items: looked.await.map_err(|error| Problem::new(Code::Internal, error.to_string()))? })
+    };
+    let late = |_| Problem::new(Code::HostUnreachable, "its host or its storage does not answer in time");
+    Ok(Json(tokio::time::timeout(PATIENCE, look).await.map_err(late)??))
+}

@@ -1,0 +1,125 @@
+//! Why firmware will find nothing to boot, by the first sectors of a VM's disks and ISO images. Firmware says it on a screen that nobody may look at,
+//! and the VM is `Up` all the same.
+//!
+//! These are words and no refusals: an empty disk is right for a guest that boots from its network. What cannot be read here is not spoken of.
+
+mod qcow2;
+#[cfg(test)]
+mod tests;
+
+use std::fs::File;
+use std::io::Read;
+use std::path::{Path, PathBuf};
+
+use hostd_api::rows::Message;
+use statemachine::state::{DiskFormat, MachineType, VmSpec};
+use vmm_control::DiskConfig;
+use vmm_control::open::shell_word;
+
+use crate::agent::guest_files;
+
+/// They hold a partition table, and the first volume descriptor of an ISO image.
+const HEAD_BYTES: usize = 64 << 10;
+/// The type of an EFI system partition, as GPT stores it.
+const ESP: [u8; 16] = uuid::uuid!("c12a7328-f81f-11d2-ba4b-00a0c93ec93b").to_bytes_le();
+/// Types of partitions in an MBR in which UEFI looks: FAT, and its own.
+const FAT: [u8; 7] = [0x01, 0x04, 0x06, 0x0b, 0x0c, 0x0e, 0xef];
+/// How files begin that hold a disk, and are none themselves.
+const WRAPPED: [(&[u8], &str); 9] = [
+    (b"KDMV", "VMDK"),
+    (b"# Disk DescriptorFile", "VMDK"),
+    (b"vhdxfile", "VHDX"),
+    (b"conectix", "VHD"),
+    (b"<<< ", "VDI"),
+    (b"\xfd7zXZ\0", "xz"),
+    (b"\x1f\x8b\x08", "gzip"),
+    (b"\x28\xb5\x2f\xfd", "zstd"),
+    (b"PK\x03\x04", "zip"),
+];
+
+/// Blocks on the storage of the VM's files.
+pub fn doubts(name: &str, spec: &VmSpec, allowed: &[PathBuf]) -> Vec<Message> {
+    let images: Vec<&String> = spec.cdroms.iter().filter(|image| !image.is_empty()).collect();
+    let is_no_iso = |image: &&&String| {
+        let head = guest_files::medium(image, allowed).ok().and_then(|medium| head_of_file(&medium.path));
+        head.is_some_and(|head| !is_iso(&head))
+    };
+    let mut doubts: Vec<Message> = images.iter().filter(is_no_iso).map(|image| no_iso(name, image)).collect();
+    if spec.machine.has_firmware() && doubts.len() == images.len() {
+        let of_each = spec.disks.iter().map(|disk| {
+            let head = head_of_disk(&guest_files::disk_config(disk, allowed).ok()?)?;
+            doubt_of_disk(name, spec.machine, &disk.path, &head)
+        });
+        // One that may boot is enough, and of others the first is the one that was meant to.
+        doubts.extend(of_each.collect::<Option<Vec<_>>>().into_iter().flatten().next());
+    }
+    doubts
+}
+
+/// ISO 9660, or UDF alone.
+fn is_iso(head: &[u8]) -> bool {
+    matches!(&head[0x8001..0x8006], b"CD001" | b"BEA01")
+}
+
+fn no_iso(vm: &str, path: &str) -> Message {
+    let text = format!(
+        "{path} is no ISO image, so the guest will not read it; unpack it or download it again, or put another in: \
+         `quorate vm change {vm} --cdrom PATH`"
+    );
+    Message::new("no-iso", [("vm", vm.to_owned()), ("path", path.to_owned())], text)
+}
+
+fn doubt_of_disk(vm: &str, machine: MachineType, path: &str, head: &[u8]) -> Option<Message> {
+    let about = |name: &str| [("vm", vm.to_owned()), ("path", path.to_owned()), ("name", name.to_owned())];
+    if let Some((_, format)) = WRAPPED.iter().find(|(magic, _)| head.starts_with(magic)) {
+        let word = shell_word(Path::new(path));
+        let text = format!(
+            "{path} is a {format} file, in which firmware finds no disk; unpack an archive, or convert an image: \
+             `qemu-img convert -O qcow2 {word} NEW.qcow2`"
+        );
+        return Some(Message::new("disk-is-wrapped", about(format), text));
+    }
+    let is_marked = head[510..512] == [0x55, 0xaa];
+    let by_bios = is_marked && head[..440].iter().any(|byte| *byte != 0);
+    let in_gpt = head.chunks(128).any(|entry| entry.starts_with(&ESP));
+    let in_mbr = head[446..510].chunks(16).any(|entry| FAT.contains(&entry[4]));
+    let unpartitioned = [54, 82].iter().any(|at| head[*at..].starts_with(b"FAT"));
+    let by_uefi = is_marked && (in_gpt || in_mbr || unpartitioned);
+    let (fits, other_fits, lacks, other) = match machine {
+        MachineType::QBios1 => (by_bios, by_uefi, "boot sector", "uefi"),
+        _ => (by_uefi, by_bios, "EFI system partition", "bios"),
+    };
+    match (fits, other_fits) {
+        (true, _) => None,
+        (false, true) => {
+            let text = format!(
+                "{path} has no {lacks}, and looks made for other firmware; `quorate vm change {vm} --firmware {other}`, \
+                 then power it off and start it"
+            );
+            Some(Message::new("other-firmware", about(other), text))
+        }
+        (false, false) => {
+            let text = format!(
+                "{path} has no boot loader, so the guest boots from its network or not at all; take the image of a whole disk, \
+                 or install a system: `quorate vm change {vm} --cdrom PATH`"
+            );
+            Some(Message::new("no-boot-loader", [("vm", vm.to_owned()), ("path", path.to_owned())], text))
+        }
+    }
+}
+
+/// As the guest reads it: each image over the one below it.
+fn head_of_disk(disk: &DiskConfig) -> Option<Vec<u8>> {
+    let mut layers = disk.backing.iter().rev().map(|it| (&it.path, it.format)).chain([(&disk.path, disk.format)]);
+    layers.try_fold(vec![0; HEAD_BYTES], |below, (path, format)| match format {
+        DiskFormat::Raw => head_of_file(path),
+        DiskFormat::Qcow2 => qcow2::over(path, below),
+    })
+}
+
+fn head_of_file(path: &Path) -> Option<Vec<u8>> {
+    let mut head = Vec::new();
+    File::open(path).ok()?.take(HEAD_BYTES as u64).read_to_end(&mut head).ok()?;
+    head.resize(HEAD_BYTES, 0);
+    Some(head)
+}

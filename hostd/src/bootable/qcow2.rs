@@ -1,0 +1,42 @@
+//! The first bytes of a qcow2 image. The library that guests' disks go through trusts an image's tables, and so runs in the sandbox of a vmm alone;
+//! here root follows two pointers for each cluster, inside the one file.
+
+use std::fs::File;
+use std::io::{Read, Seek, SeekFrom};
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+
+use flate2::read::DeflateDecoder;
+use vmm_control::image::header::{self, HEADER_REGION_BYTES};
+
+const OFFSET: u64 = 0x00ff_ffff_ffff_fe00;
+const COMPRESSED: u64 = 1 << 62;
+const ZEROS: u64 = 1;
+
+/// `head`, with what this image has in its place. None of an image that cannot be read.
+pub fn over(path: &Path, mut head: Vec<u8>) -> Option<Vec<u8>> {
+    let (mut file, mut start) = (&File::open(path).ok()?, Vec::new());
+    file.take(HEADER_REGION_BYTES as u64).read_to_end(&mut start).ok()?;
+    let header = header::parse(path, &start, file.seek(SeekFrom::End(0)).ok()?).ok()?;
+    let in_a_table = header.cluster_bytes() / 8;
+    for (cluster, number) in head.chunks_mut(header.cluster_bytes() as usize).zip(0..) {
+        let table = entry(file, header.l1_offset, number / in_a_table)? & OFFSET;
+        match if table == 0 { 0 } else { entry(file, table, number % in_a_table)? } {
+            entry if entry & COMPRESSED != 0 => {
+                // The bits above count its sectors.
+                file.seek(SeekFrom::Start(entry & ((1 << (70 - header.cluster_bits)) - 1))).ok()?;
+                DeflateDecoder::new(file.take(2 * header.cluster_bytes())).read_exact(cluster).ok()?;
+            }
+            entry if entry & ZEROS != 0 => cluster.fill(0),
+            entry if entry & OFFSET != 0 => file.read_exact_at(cluster, entry & OFFSET).ok()?,
+            _ => {}
+        }
+    }
+    Some(head)
+}
+
+fn entry(file: &File, table: u64, index: u64) -> Option<u64> {
+    let mut bytes = [0; 8];
+    file.read_exact_at(&mut bytes, table.checked_add(8 * index)?).ok()?;
+    Some(u64::from_be_bytes(bytes))
+}

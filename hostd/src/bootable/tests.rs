@@ -1,0 +1,74 @@
+//! Images as `qemu-img`, `xorriso` and GRUB make them.
+
+use std::process::Command;
+
+use statemachine::state::{BackingImage, Disk};
+use tempfile::TempDir;
+
+use super::*;
+
+const MAKE: &str = r"
+    truncate -s 1M empty.raw uefi.raw
+    cp /usr/lib/grub/i386-pc/boot.img bios.raw; truncate -s 446 bios.raw; truncate -s 1M bios.raw
+    put() { printf $3 | dd of=$1 bs=1 seek=$2 conv=notrunc; }
+    put bios.raw 510 '\x55\xaa'; put uefi.raw 510 '\x55\xaa'
+    put uefi.raw 2816 '\x28\x73\x2a\xc1\x1f\xf8\xd2\x11\xba\x4b\x00\xa0\xc9\x3e\xc9\x3b'
+    qemu-img convert -f raw -c -O qcow2 uefi.raw cloud.qcow2
+    qemu-img convert -f raw -O qcow2 -o cluster_size=512 uefi.raw small.qcow2
+    qemu-img create -f qcow2 -b cloud.qcow2 -F qcow2 top.qcow2
+    qemu-img convert -f raw -O vmdk bios.raw moved.vmdk
+    echo '<html>404</html>' >page.iso; xorriso -as mkisofs -o good.iso page.iso";
+
+fn images() -> TempDir {
+    let folder = TempDir::new().unwrap();
+    let made = Command::new("bash").args(["-ec", MAKE]).current_dir(&folder).output().unwrap();
+    assert!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
+    folder
+}
+
+fn codes(folder: &TempDir, machine: MachineType, files: &str) -> String {
+    let path = |name: &str| folder.path().join(name).display().to_string();
+    let mut spec = VmSpec { machine, ..VmSpec::default() };
+    for name in files.split(' ') {
+        let format = if name.ends_with(".qcow2") { DiskFormat::Qcow2 } else { DiskFormat::Raw };
+        let backing = (name == "top.qcow2").then(|| BackingImage { path: path("cloud.qcow2"), format });
+        match name.ends_with(".iso") {
+            true => spec.cdroms.push(path(name)),
+            false => spec.disks.push(Disk { format, backing: Vec::from_iter(backing), ..Disk::raw("d", &path(name)) }),
+        }
+    }
+    doubts("web", &spec, &[folder.path().to_owned()]).into_iter().map(|it| it.code).collect::<Vec<_>>().join(" ")
+}
+
+#[test]
+fn what_firmware_will_not_boot_is_said_and_nothing_else() {
+    let folder = images();
+    for (files, by_bios, by_uefi) in [
+        ("bios.raw", "", "other-firmware"),
+        ("uefi.raw", "other-firmware", ""),
+        ("cloud.qcow2", "other-firmware", ""),
+        ("small.qcow2", "other-firmware", ""),
+        ("top.qcow2", "other-firmware", ""),
+        ("moved.vmdk", "disk-is-wrapped", "disk-is-wrapped"),
+        ("empty.raw uefi.raw", "no-boot-loader", ""),
+        ("empty.raw elsewhere.raw", "", ""),
+        ("empty.raw good.iso", "", ""),
+        ("bios.raw page.iso", "no-iso", "no-iso other-firmware"),
+    ] {
+        let said = [MachineType::QBios1, MachineType::QUefi1].map(|machine| codes(&folder, machine, files));
+        assert_eq!(said, [by_bios, by_uefi], "{files}");
+    }
+    assert_eq!(codes(&folder, MachineType::QDirect1, "empty.raw"), "", "a kernel needs no boot loader");
+}
+
+#[test]
+fn tables_that_point_anywhere_are_not_spoken_of() {
+    let folder = images();
+    let path = folder.path().join("cloud.qcow2");
+    let good = std::fs::read(&path).unwrap();
+    // Its two tables are its fourth and fifth cluster.
+    for (at, entry) in [(3 << 16, u64::MAX), (4 << 16, u64::MAX), (4 << 16, 1 << 62), (4 << 16, 1 << 50)] {
+        std::fs::write(&path, [&good[..at], &entry.to_be_bytes(), &good[at + 8..]].concat()).unwrap();
+        assert_eq!(codes(&folder, MachineType::QBios1, "cloud.qcow2"), "", "{entry:#x} at {at:#x}");
+    }
+}

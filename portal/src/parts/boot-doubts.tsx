@@ -1,0 +1,26 @@
+// Why a VM's firmware will find nothing to boot. Its disks are read for that, so it is asked when the VM has changed and not with each event.
+
+import { useEffect, useState } from "react";
+import { item } from "../api.ts";
+import type { Message, VmRow } from "../rows.ts";
+import type { VmView } from "../views.ts";
+import { Said } from "./message.tsx";
+import { Shape } from "./status.tsx";
+
+export function BootDoubts({ row: { id, status }, view }: { row: VmRow; view: VmView }) {
+  const [doubts, setDoubts] = useState<Message[]>([]);
+  const spec = JSON.stringify(view.spec);
+  useEffect(() => {
+    const stop = new AbortController();
+    item<Message[]>(`/v1/vms/${id}/boot`, stop.signal).then(setDoubts, () => stop.signal.aborted || setDoubts([]));
+    return () => stop.abort();
+  }, [id, status, spec]);
+  return doubts.map((doubt) => (
+    <p key={doubt.text} className="banner">
+      <Shape tone="bad" />
+      <span>
+        <Said message={doubt} />
+      </span>
+    </p>
+  ));
+}
