@@ -14,6 +14,8 @@ STAMP := target/.setup-done
 SECONDS := 60
 # Tests on taps need root and /dev/net/tun; where either is missing they are left out, and nextest counts them as skipped.
 WITHOUT_TAPS := $(shell [ "$$(id -u)" = 0 ] && [ -w /dev/net/tun ] || echo "and not test(/with_tun/)")
+# Tests of storage under a guest need KVM.
+WITHOUT_KVM := $(shell [ -w /dev/kvm ] || echo "and not test(/with_kvm/)")
 # What earlier releases stored is opened in namespaces of its own, for which one must be root.
 WITHOUT_COMPAT := $(shell unshare --net --mount --pid --fork true 2>/dev/null || echo "and not binary(compat)")
 
@@ -48,10 +50,10 @@ test: setup ## Every test; the lab's run in emulated hosts
 	@$(if $(WITHOUT_COMPAT),echo "compat/check is left out: no namespaces can be made here; run it as root")
 	$(PORTAL)
 	cargo build --workspace --bins --tests
-	cargo nextest run --workspace -E 'all() $(WITHOUT_TAPS) $(WITHOUT_COMPAT)'
+	cargo nextest run --workspace -E 'all() $(WITHOUT_TAPS) $(WITHOUT_KVM) $(WITHOUT_COMPAT)'
 
 test-fast: ## Tests that need no emulator
-	cargo nextest run --workspace -E 'not binary(lab_stories) $(WITHOUT_TAPS) $(WITHOUT_COMPAT)'
+	cargo nextest run --workspace -E 'not binary(lab_stories) $(WITHOUT_TAPS) $(WITHOUT_KVM) $(WITHOUT_COMPAT)'
 
 lint: ## Format, clippy, the portal's types and rules
 	cargo fmt --all --check
@@ -60,7 +62,7 @@ lint: ## Format, clippy, the portal's types and rules
 	portal/lint
 
 shows: build ## The long runs behind docs/operations/measured.md (about an hour)
-	for story in demo join guest first-boot uefi screen import netboot agent storage migrate host-loss plug suspend restart failover lease minority recover clocks poweroff; do $(SUDO) $(LAB) show $$story; done
+	for story in demo join guest first-boot uefi screen import netboot agent storage domains migrate host-loss plug suspend restart failover lease minority recover clocks poweroff; do $(SUDO) $(LAB) show $$story; done
 
 fuzz: setup ## Every fuzz target for SECONDS (60)
 	cargo fuzz --version >/dev/null 2>&1 || cargo install --locked cargo-fuzz

@@ -30,7 +30,7 @@ impl From<HostStatus> for Class {
         match status {
             HostStatus::Initializing | HostStatus::Up | HostStatus::PreparingForMaintenance => Class::Up,
             HostStatus::Maintenance => Class::Resting,
-            HostStatus::Connecting | HostStatus::NonResponsive => Class::Trouble,
+            HostStatus::Connecting | HostStatus::NonResponsive | HostStatus::NonOperational => Class::Trouble,
         }
     }
 }

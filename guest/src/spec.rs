@@ -108,6 +108,12 @@ impl VmSpec {
         self.disks.iter().flat_map(Disk::volumes).chain(variables).chain(self.media())
     }
 
+    /// Both name the same files, devices and bridges of their hosts.
+    pub fn reaches_the_same_as(&self, other: &VmSpec) -> bool {
+        let bridges = self.nics.iter().map(|nic| &nic.bridge).eq(other.nics.iter().map(|nic| &nic.bridge));
+        bridges && self.volumes().eq(other.volumes()) && (&self.kernel, &self.initrd) == (&other.kernel, &other.initrd)
+    }
+
     /// Its CD-ROM drives, by the names that a vmm has for them, and what is to be in each. No device of a definition has a capital letter.
     pub fn drives(&self) -> impl Iterator<Item = (String, &str)> {
         (1..).zip(&self.cdroms).map(|(number, image): (u32, _)| (format!("CD{number}"), &**image))

@@ -43,6 +43,7 @@ pub fn messages(host: &Host) -> Vec<Message> {
     alarms.extend(unlike_the_log(member, &fold));
     alarms.extend(lost_hosts(&fold));
     alarms.extend(host.checks.alarms(&fold.state).into_iter().take(GUESTS_SHOWN));
+    alarms.extend(host.storage.alarms(&fold.state).into_iter().take(GUESTS_SHOWN));
     alarms.extend(setbacks(&fold));
     alarms.extend(stuck_webhooks(host, &fold));
     alarms.extend(reservations(&fold));

@@ -9,6 +9,7 @@ use std::sync::{Arc, Weak};
 use consensus::node::PeerHandler;
 use consensus::store::event_store::EventStore;
 use hostd_api::chart::HistoryQuestion;
+use storage::volumes::Volumes;
 use thiserror::Error;
 use tokio::sync::watch;
 
@@ -39,6 +40,8 @@ use crate::rows::Live;
 use crate::samples::warehouse::{HistoryHandler, Warehouse};
 use crate::samples::{self, Sampler};
 use crate::sign_in::SignIns;
+use crate::storage::resolve::Resolver;
+use crate::storage::{Log, Storage};
 use crate::stream::log::LogSource;
 use crate::stream::rendered::Rendered;
 use crate::upgrade::Upgrades;
@@ -60,6 +63,7 @@ pub struct Host {
     /// The site as those see it who look.
     pub rows: Live,
     pub agent: Arc<AgentHandle>,
+    pub storage: Arc<Storage>,
     pub drain: Arc<Drain>,
     /// What guests need of this host.
     pub able: Arc<Able>,
@@ -88,7 +92,9 @@ impl Host {
     pub async fn start(config: &Config, member: Arc<Member>) -> Result<Host, HostError> {
         let cluster: Arc<dyn Cluster> = Arc::new(member.node().clone());
         let grants = Grants::spawn(grants::keeper::Timers::from(config), cluster.clone());
-        let agent_config = AgentConfig::from(config);
+        let volumes = Arc::new(Volumes::new(config.run_dir.join("volumes")));
+        let stored = Resolver::new(volumes.clone(), cluster.watch_fold());
+        let agent_config = AgentConfig { stored: stored.clone(), ..AgentConfig::from(config) };
         let able = Arc::new(Able::from(&agent_config));
         member.node().set_peer_handler(Arc::new(router(config, &member, &grants, &able)));
         tokio::spawn(renewal::keep(Arc::downgrade(&member), grants.clone()));
@@ -115,6 +121,10 @@ impl Host {
         let dialer = Arc::new(HttpsDialer { member: member.clone(), channels: config.migration.connections });
         let agent = agent::spawn(agent_config, dialer, cluster.clone(), facts, lease.grant(), publish).await?;
         let agent = Arc::new(agent);
+        let (runtime, ending) = (tokio::runtime::Handle::current(), member.cancel().clone());
+        let log = Log { cluster: cluster.clone(), grant: lease.grant(), runtime, ending };
+        let storage = Storage::new(config, log, volumes, stored, agent.clone());
+        tokio::spawn(member.cancel().clone().run_until_cancelled_owned(storage.clone().keep()));
         let sampler = Sampler {
             cluster: cluster.clone(),
             agent: agent.clone(),
@@ -133,6 +143,7 @@ impl Host {
             events,
             rows: Live::default(),
             webhooks,
+            storage,
             able,
             checks,
             drain: Drain::new(cluster.clone(), agent.clone(), config.shutdown),

@@ -64,6 +64,7 @@ pub mod scrape;
 pub mod serve;
 pub mod sign_in;
 pub mod standing;
+pub mod storage;
 pub mod stream;
 #[cfg(test)]
 pub mod test_host;

@@ -6,6 +6,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use axum::body::Body;
+use axum::extract::Request;
+use axum::response::Response;
 use bytes::Bytes;
 use consensus::causes::in_full;
 use consensus::node::PeerHandler;
@@ -102,6 +105,23 @@ impl PeerClients {
         let request = client.post(format!("{base}{path}")).json(body).timeout(within);
         let response = request.send().await.map_err(|error| unreachable_host(fold, host, &error))?;
         json_of(fold, host, response).await
+    }
+
+    /// Passes a request on with its body, and its answer back, each as it comes.
+    pub async fn forward(&self, fold: &Fold, host: HostId, request: Request) -> Result<Response, Problem> {
+        let ((client, base), (parts, body)) = (self.client(fold, host)?, request.into_parts());
+        let path = parts.uri.path_and_query().map_or("", |path| path.as_str());
+        let mut request = client.request(parts.method.clone(), format!("{base}{path}"));
+        for (name, value) in
+            parts.headers.iter().filter(|(name, _)| ["range", "content-range", "if-match"].contains(&name.as_str()))
+        {
+            request = request.header(name, value);
+        }
+        if !parts.method.is_safe() {
+            request = request.body(reqwest::Body::wrap_stream(body.into_data_stream()));
+        }
+        let response = request.send().await.map_err(|error| unreachable_host(fold, host, &error))?;
+        Ok(Response::<reqwest::Body>::from(response).map(Body::new))
     }
 
     /// Opens a stream on another host: raw bytes after its 101.

@@ -63,7 +63,7 @@ pub async fn considered_on(cluster: &dyn Cluster, fold: &Fold, command: Command,
 
 /// Of a VM that waits for a host: why none can run it. Hosts are asked through `cluster`; in a former state they cannot be.
 pub async fn obstacle(cluster: Option<&dyn Cluster>, fold: &Fold, id: VmId, vm: &Vm) -> Option<Explanation> {
-    if !vm.waits() || fold.state.suspensions.contains(&id) {
+    if !vm.waits() || fold.state.waits_for_storage(id, vm) || fold.state.suspensions.contains(&id) {
         return None;
     }
     let objections = match cluster {
@@ -76,7 +76,10 @@ pub async fn obstacle(cluster: Option<&dyn Cluster>, fold: &Fold, id: VmId, vm: 
 /// A guest that is suspended resumes where it is, or nowhere.
 fn is_due(fold: &Fold, placing: Placing, vm: &Vm) -> bool {
     let moves = matches!(placing, Placing::Migrate { .. });
-    fold.state.feature_level() >= 4 && moves == vm.permit.is_some() && !fold.state.suspensions.contains(&placing.vm())
+    !fold.state.waits_for_storage(placing.vm(), vm)
+        && fold.state.feature_level() >= 4
+        && moves == vm.permit.is_some()
+        && !fold.state.suspensions.contains(&placing.vm())
 }
 
 /// What the hosts that the scheduler likes better than the first able one have against this VM. One that the cluster starts again may do

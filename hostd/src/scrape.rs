@@ -89,6 +89,23 @@ impl Metrics {
             self.lease_remaining_seconds.set(remaining_ms as f64 / 1e3);
         }
         set_all(&self.host_guests, host.agent.running().iter().map(|guest| phase_name(&guest.phase).to_owned()));
+        self.set_storage(host, &host.member.fold().state);
+    }
+
+    fn set_storage(&self, host: &Host, state: &State) {
+        self.storage_probe_seconds.reset();
+        self.storage_bytes.reset();
+        self.storage_stale_writes.reset();
+        for (id, domain) in state.domains.iter() {
+            let (name, Some(latency)) = (domain.name.as_str(), host.storage.latency(*id)) else { continue };
+            self.storage_probe_seconds.with_label_values(&[name]).set(latency.as_secs_f64());
+            self.storage_stale_writes.with_label_values(&[name]).set(state.facts_of_domain(*id).stale_writes as i64);
+            for (kind, bytes) in
+                state.domain_space(*id).into_iter().flat_map(|it| [("total", it.total_bytes), ("free", it.free_bytes)])
+            {
+                self.storage_bytes.with_label_values(&[name, kind]).set(bytes as i64);
+            }
+        }
     }
 
     fn set_usage(&self, sample: &Sample) {

@@ -1,10 +1,11 @@
 //! Commands: what somebody wants, or what a host saw. One accepted command is one batch of events.
 
 mod people;
+mod request;
+mod storage;
 mod vm_change;
 
 use std::collections::BTreeSet;
-use std::net::IpAddr;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -23,81 +24,9 @@ use crate::state::{
 };
 
 pub use people::{Proof, UserChange};
+pub use request::{Actor, IdempotencyKey, Request};
+pub use storage::{DiskOrigin, DomainChange, NewDisk, Original, StorageCommand, StorageReport};
 pub use vm_change::{LaterChange, MachineChange, VmChange, VmSpecChange};
-
-/// Who asks. It is part of every batch, and rules depend on it.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub enum Actor {
-    /// root on a host's Unix socket.
-    Root(HostId),
-    /// The bearer of an API token.
-    Token(TokenId),
-    /// A host about itself and its guests, proven by its certificate.
-    Host(HostId),
-    /// A duty of the leader (planner, grant keeper), which runs on this host.
-    Duty(HostId),
-    /// A machine that joins, before it is a host; the token it shows is in the command.
-    Joiner,
-    /// The bearer of an API token, and the address it came from. Sites below [`Actor::ADDRESS_LEVEL`] have [`Actor::Token`].
-    TokenFrom(TokenId, IpAddr),
-    /// A person, by name, so that the log says who it was when their token is long forgotten. Without a token: at their sign-in. Level 10.
-    User { name: Account, token: Option<TokenId>, address: Option<IpAddr> },
-}
-
-impl Actor {
-    pub const ADDRESS_LEVEL: u32 = 8;
-
-    /// Without the address: whoever moves is still the same.
-    pub fn who(&self) -> Actor {
-        match self {
-            Actor::TokenFrom(token, _) => Actor::Token(*token),
-            Actor::User { name, token, .. } => Actor::User { name: name.clone(), token: *token, address: None },
-            who => who.clone(),
-        }
-    }
-
-    /// What they have shown.
-    pub fn token(&self) -> Option<TokenId> {
-        match *self {
-            Actor::Token(token) | Actor::TokenFrom(token, _) => Some(token),
-            Actor::User { token, .. } => token,
-            _ => None,
-        }
-    }
-
-    /// Where the request came from, when not from a host of the site.
-    pub fn address(&self) -> Option<IpAddr> {
-        match self {
-            Actor::TokenFrom(_, address) => Some(*address),
-            Actor::User { address, .. } => *address,
-            _ => None,
-        }
-    }
-}
-
-/// A retry with the same key and the same body is answered as the first time was; the same key with another
-/// body is a conflict.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct IdempotencyKey {
-    /// Chosen by the client, at most [`IdempotencyKey::MAX_LEN`] bytes.
-    pub key: String,
-    /// blake3 of the request body as the client sent it.
-    pub body_hash: [u8; 32],
-}
-
-impl IdempotencyKey {
-    pub const MAX_LEN: usize = 128;
-}
-
-/// A command on its way to the decider.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Request {
-    pub actor: Actor,
-    /// The host whose API or agent received it.
-    pub origin: HostId,
-    pub idempotency: Option<IdempotencyKey>,
-    pub command: Command,
-}
 
 /// A host's report carries its incarnation and a counter that only rises within it; `decide` drops older ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -550,6 +479,9 @@ pub enum Command {
     DirectoryRemove {
         name: String,
     },
+
+    // -- since level 11
+    Storage(Box<StorageCommand>),
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -641,6 +573,7 @@ impl Command {
             | Command::RoleSet { .. }
             | Command::DirectorySet { .. }
             | Command::DirectoryRemove { .. } => User::FEATURE_LEVEL,
+            Command::Storage(_) => crate::storage::FEATURE_LEVEL,
             // All others are as old as the first release.
             _ => 1,
         }

@@ -21,6 +21,11 @@ pub fn departure(state: &State, id: VmId, vm: &Vm) -> Departure {
         _ if vm.granted_spec.as_ref().is_some_and(|spec| spec.cpu.model == CpuModel::HostNested) => {
             Some(format!("it has nested virtualization and cannot move: `quorate vm stop {}`", vm.name))
         }
+        _ if has_local_disk(state, vm) => {
+            return Departure::Stays(
+                "it has a disk on a local storage domain: `quorate disk move DISK DOMAIN`".to_owned(),
+            );
+        }
         None | Some(GuestStatus::PoweringUp) => return Departure::Stays("it is just starting".to_owned()),
         Some(GuestStatus::Up | GuestStatus::PausedUser) => None,
         Some(_) => Some(format!("it stands still by an error, and cannot move: `quorate vm show {}`", vm.name)),
@@ -32,6 +37,11 @@ pub fn departure(state: &State, id: VmId, vm: &Vm) -> Departure {
         (Eviction::Migrate | Eviction::MigrateOrRestart, None) => Departure::Moves,
         (Eviction::Migrate, Some(why)) => Departure::Stays(why),
     }
+}
+
+fn has_local_disk(state: &State, vm: &Vm) -> bool {
+    let domains = state.domains_under(vm.granted_spec.iter().flat_map(|spec| crate::storage::disks_of(spec)));
+    domains.iter().filter_map(|id| state.domains.get(id)).any(|domain| domain.place.only_host().is_some())
 }
 
 /// Does the guest shut down because its host is emptied? It is wanted all the same, and starts elsewhere.

@@ -30,6 +30,10 @@ use crate::state::{
     MigrationProgress, PowerAction, PowerOutcome, Principal, ReleaseClass, RunStrategy, SchedulingPolicy, Scope,
     SignedInBy, TokenPurpose, User, UserRole, VmScheduling, VmSpec, Webhook,
 };
+use crate::storage::{
+    self, Attempt, DiskId, Domain, DomainId, Job, JobId, JobKind, PoolMember, Progress, Snapshot, SnapshotId,
+    SnapshotSchedule, Space, SpaceLevel, Step, StoredDisk, StoredVolume, Template, TemplateId, VmPool, VolumeId,
+};
 
 /// An event as it is stored.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -262,7 +266,50 @@ events! {
     67 SuspensionAborted { vm: VmId, suspension: MigrationId, host: HostId, reason: AbortReason, detail: String }
     /// What it had in memory is given up.
     68 SuspensionDiscarded { vm: VmId, suspension: MigrationId, host: HostId }
+
+    /// A storage domain is new, or changed.
+    100 DomainDefined { domain: DomainId, definition: Domain }
+    /// The site forgets it, with its disks and volumes.
+    101 DomainRemoved { domain: DomainId, name: String }
+    /// A host does not reach it, or does again.
+    102 DomainObserved { domain: DomainId, name: String, host: HostId, trouble: Option<String> }
+    103 DomainSpaceReported { domain: DomainId, name: String, space: Space, level: SpaceLevel }
+    /// This host writes its records from here on, under this token.
+    104 DomainKeeperChanged { domain: DomainId, host: HostId, generation: u64 }
+    /// A host came back with work whose token is over: an attempt at a job, or a record.
+    105 StaleWriteRefused { domain: DomainId, host: HostId, token: u64, job: Option<JobId> }
+    /// A disk is new, or changed.
+    106 DiskDefined { disk: DiskId, definition: StoredDisk }
+    107 DiskRemoved { disk: DiskId, name: String }
+    /// A volume is allocated, has grown, or lies on another.
+    108 VolumeDefined { volume: VolumeId, definition: StoredVolume }
+    /// Its space is free.
+    109 VolumeRemoved { volume: VolumeId }
+    /// A snapshot is new, or other volumes hold it.
+    110 SnapshotDefined { vm: VmId, snapshot: SnapshotId, definition: Snapshot }
+    111 SnapshotRemoved { vm: VmId, snapshot: SnapshotId, name: String }
+    /// The VM is as it was then. With its memory it is suspended on this host.
+    112 SnapshotRestored { vm: VmId, snapshot: SnapshotId, name: String, host: HostId, suspension: Option<MigrationId> }
+    113 SnapshotScheduleChanged { vm: VmId, schedule: Option<SnapshotSchedule> }
+    114 TemplateDefined { template: TemplateId, definition: Template }
+    115 TemplateRemoved { template: TemplateId, name: String }
+    116 PoolDefined { name: String, pool: VmPool }
+    117 PoolRemoved { name: String }
+    118 PoolMemberChanged { vm: VmId, member: PoolMember }
+    119 JobOrdered { job: JobId, definition: Box<Job> }
+    120 JobProgressed { job: JobId, progress: Progress }
+    /// A step is done, and these are left.
+    121 JobAdvanced { job: JobId, steps: Vec<Step> }
+    122 JobEnded { job: JobId, kind: JobKind, subject: String, vm: Option<VmId>, failure: Option<String> }
+    /// A host is to do these tasks; its token is the seq of this batch.
+    123 AttemptBegan { attempt: Attempt }
+    /// It counts no more. Its volumes stay its own until it has ended.
+    124 AttemptFenced { job: JobId, token: Seq, host: HostId }
+    125 AttemptEnded { job: JobId, token: Seq, host: HostId, failure: Option<String> }
 }
+
+/// The kinds of events about storage.
+const OF_STORAGE: std::ops::RangeInclusive<u16> = 100..=125;
 
 /// What proved that an epoch runs no more (invariant R2).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -353,6 +400,7 @@ impl Event {
             Event::SignedIn(e) => e.purpose.feature_level().max(9),
             Event::VmObservedExit(VmObservedExit { reason: ExitReason::HostFenced, .. }) => 5,
             Event::VmPermitReleased(e) => e.evidence.feature_level(),
+            _ if OF_STORAGE.contains(&self.kind()) => storage::FEATURE_LEVEL,
             _ => 1,
         }
     }
@@ -361,6 +409,8 @@ impl Event {
     pub fn entities(&self) -> Vec<String> {
         let host = |id: &HostId| format!("host/{id}");
         let vm = |id: &VmId| format!("vm/{id}");
+        let domain = |id: &DomainId| format!("domain/{id}");
+        let job = |id: &JobId| format!("job/{id}");
         let user = |name: &Account| format!("user/{name}");
         match self {
             Event::SiteInitialised(e) => vec![format!("site/{}", e.site)],
@@ -453,6 +503,32 @@ impl Event {
             Event::SuspensionCompleted(e) => vec![vm(&e.vm), host(&e.host)],
             Event::SuspensionAborted(e) => vec![vm(&e.vm), host(&e.host)],
             Event::SuspensionDiscarded(e) => vec![vm(&e.vm), host(&e.host)],
+            Event::DomainDefined(e) => vec![domain(&e.domain)],
+            Event::DomainRemoved(e) => vec![domain(&e.domain)],
+            Event::DomainSpaceReported(e) => vec![domain(&e.domain)],
+            Event::DomainObserved(e) => vec![domain(&e.domain), host(&e.host)],
+            Event::DomainKeeperChanged(e) => vec![domain(&e.domain), host(&e.host)],
+            Event::StaleWriteRefused(e) => vec![domain(&e.domain), host(&e.host)],
+            Event::DiskDefined(e) => vec![format!("disk/{}", e.disk)],
+            Event::DiskRemoved(e) => vec![format!("disk/{}", e.disk)],
+            Event::VolumeDefined(e) => vec![format!("volume/{}", e.volume)],
+            Event::VolumeRemoved(e) => vec![format!("volume/{}", e.volume)],
+            Event::SnapshotDefined(e) => vec![vm(&e.vm)],
+            Event::SnapshotRemoved(e) => vec![vm(&e.vm)],
+            Event::SnapshotRestored(e) => vec![vm(&e.vm)],
+            Event::SnapshotScheduleChanged(e) => vec![vm(&e.vm)],
+            Event::PoolMemberChanged(e) => vec![vm(&e.vm)],
+            Event::TemplateDefined(e) => vec![format!("template/{}", e.template)],
+            Event::TemplateRemoved(e) => vec![format!("template/{}", e.template)],
+            Event::PoolDefined(e) => vec![format!("pool/{}", e.name)],
+            Event::PoolRemoved(e) => vec![format!("pool/{}", e.name)],
+            Event::JobOrdered(e) => [job(&e.job)].into_iter().chain(e.definition.vm.iter().map(vm)).collect(),
+            Event::JobEnded(e) => [job(&e.job)].into_iter().chain(e.vm.iter().map(vm)).collect(),
+            Event::JobProgressed(e) => vec![job(&e.job)],
+            Event::JobAdvanced(e) => vec![job(&e.job)],
+            Event::AttemptFenced(e) => vec![job(&e.job)],
+            Event::AttemptEnded(e) => vec![job(&e.job)],
+            Event::AttemptBegan(e) => vec![job(&e.attempt.job)],
             Event::SpmGranted(e) => vec![format!("data_center/{}", e.data_center), host(&e.host)],
             Event::SpmReleased(e) => vec![format!("data_center/{}", e.data_center), host(&e.host)],
         }

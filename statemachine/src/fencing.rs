@@ -42,6 +42,7 @@ fn released_by(state: &State, host: HostId, evidence: ReleaseEvidence) -> usize 
 
 fn manages_storage(state: &State, host: HostId) -> bool {
     state.data_centers.values().any(|it| it.spm.is_some_and(|spm| spm.host == host))
+        || state.attempts.values().any(|attempt| attempt.host == host && !attempt.fenced)
 }
 
 /// What may be proven of this host, in its time, if anything waits for that.

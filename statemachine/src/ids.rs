@@ -91,6 +91,30 @@ seq_id! {
     /// One attempt to move a guest, to another host or to sleep: the seq of the batch that began it.
     MigrationId
 }
+seq_id! {
+    /// Long work on storage: the seq of the batch that ordered it.
+    JobId
+}
+uuid_id! {
+    /// A storage domain. This id and those of what lies on it go with it to other sites.
+    DomainId
+}
+uuid_id! {
+    /// A disk on a storage domain.
+    DiskId
+}
+uuid_id! {
+    /// One layer of a disk.
+    VolumeId
+}
+uuid_id! {
+    /// A snapshot of a VM.
+    SnapshotId
+}
+uuid_id! {
+    /// One version of a template.
+    TemplateId
+}
 uuid_id! {
     /// One Quorate installation: one Raft cluster, one log, one certificate authority.
     SiteId
@@ -137,11 +161,17 @@ impl From<Epoch> for Seq {
 /// The id of the VM that is defined by batch `seq` of `site`: RFC 9562 version 8 over a hash,
 /// so that `decide` stays a function and no host invents an id.
 pub fn vm_id(site: SiteId, seq: Seq) -> VmId {
-    let mut hasher = blake3::Hasher::new();
-    hasher.update(b"quorate vm id\0");
-    hasher.update(site.0.as_bytes());
-    hasher.update(&seq.0.to_be_bytes());
+    VmId(derived(b"quorate vm id\0", site, seq, &[]))
+}
+
+/// Likewise for the things of storage, of which one batch makes several. A site that was recovered gives seqs again, whose volumes may exist.
+pub(crate) fn storage_id(site: SiteId, seq: Seq, generation: u32, number: u32) -> Uuid {
+    derived(b"quorate storage id\0", site, seq, &[generation.to_be_bytes(), number.to_be_bytes()].concat())
+}
+
+fn derived(purpose: &[u8], site: SiteId, seq: Seq, more: &[u8]) -> Uuid {
+    let hash = blake3::hash(&[purpose, site.0.as_bytes(), &seq.0.to_be_bytes(), more].concat());
     let mut bytes = [0; 16];
-    bytes.copy_from_slice(&hasher.finalize().as_bytes()[..16]);
-    VmId(uuid::Builder::from_custom_bytes(bytes).into_uuid())
+    bytes.copy_from_slice(&hash.as_bytes()[..16]);
+    uuid::Builder::from_custom_bytes(bytes).into_uuid()
 }

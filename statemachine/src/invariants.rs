@@ -10,6 +10,7 @@ use crate::state::{
     HostUsage, Liveness, MigrationPhase, OpenVolumes, Principal, Remembered, Scope, State, SuspensionPhase,
     TokenStatus, Vm,
 };
+use crate::storage::extents;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Violation {
@@ -28,11 +29,34 @@ fn violation(invariant: &'static str, what: String) -> Violation {
     Violation { invariant, what }
 }
 
+fn check_storage(state: &State, found: &mut Vec<Violation>) {
+    for (_, domain) in state.domains.iter().filter(|(id, domain)| !extents::is_sound(state, **id, &domain.layout)) {
+        found.push(violation("S2", format!("an extent of domain {} has two owners", domain.name)));
+    }
+    let mut written = BTreeSet::new();
+    let frozen: BTreeSet<_> = state.snapshots.values().flat_map(|snapshot| snapshot.all_volumes()).collect();
+    for (id, disk) in state.disks.iter() {
+        if disk.top.is_some_and(|top| !written.insert(top) || frozen.contains(&top)) {
+            found.push(violation("S2", format!("disk {} writes what another disk or a snapshot is", disk.name)));
+        }
+        if state.disk_names.get(&disk.name) != Some(id) || state.disk_names.len() != state.disks.len() {
+            found.push(violation("E2", format!("the name index differs from disk {}", disk.name)));
+        }
+    }
+    let mut locked = BTreeSet::new();
+    for (id, job) in state.jobs.iter() {
+        if !job.locks.iter().all(|disk| locked.insert(*disk)) {
+            found.push(violation("S1", format!("job {id} has a disk that another has too")));
+        }
+    }
+}
+
 /// Everything that must hold of one state.
 pub fn check(state: &State) -> Vec<Violation> {
     let mut found = Vec::new();
     check_capacity(state, &mut found);
     check_volumes(state, &mut found);
+    check_storage(state, &mut found);
     let index = |(key, remembered): (_, &Remembered)| state.remembered_order.get(&remembered.seq) == Some(key);
     if state.remembered.len() != state.remembered_order.len() || !state.remembered.iter().all(index) {
         found.push(violation("E2", "the order of remembered answers differs from the answers".to_owned()));

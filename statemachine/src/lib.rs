@@ -16,6 +16,7 @@
 //! - [`names`]: what hosts, VMs and their devices may be called.
 //! - [`fencing`]: what can prove that a lost host runs nothing, and why it does not.
 //! - [`evacuation`]: how guests leave a host in maintenance, and what keeps those that stay.
+//! - [`storage`]: domains, disks, snapshots, templates, and the jobs that work on them.
 //! - [`planner`]: the commands that the leader's duties owe the cluster, as a function of the state.
 //! - [`rehearsal`]: what would become of guests if a host were lost, by the same rules.
 //! - [`invariants`]: R2, R3, S1, S2, E2 as functions, shared by tests, fuzzing and the simulation.
@@ -45,6 +46,7 @@ pub mod rejection;
 pub mod scheduler;
 pub mod stamp;
 pub mod state;
+pub mod storage;
 pub mod upgrade;
 pub mod view;
 

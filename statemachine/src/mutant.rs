@@ -44,9 +44,20 @@ pub enum Mutant {
     FencedWithinLease,
     /// A fence device is believed while a lease of its host may last.
     DeviceBelievedAtOnce,
+    /// Storage work counts whatever its token is.
+    TokenNotCompared,
+    /// A host takes a job while another may still be at it.
+    TakeoverBeforeEvidence,
+    /// What a fenced host may still write is given to others.
+    FencedVolumesReused,
 }
 
 impl Mutant {
+    /// Those that the simulation of storage has to catch.
+    pub const OF_STORAGE: [Mutant; 3] =
+        [Mutant::TokenNotCompared, Mutant::TakeoverBeforeEvidence, Mutant::FencedVolumesReused];
+
+    /// Those that the simulation of a whole site has to catch.
     pub const ALL: [Mutant; 19] = [
         Mutant::VoteNotSynced,
         Mutant::AppendNotSynced,

@@ -47,7 +47,12 @@ fn leader_change(state: &State, leader: HostId) -> Option<Command> {
 /// VMs that should run and have no permit, by priority. One that does not fit is asked for less and less often, so it keeps none behind
 /// it waiting.
 fn placements(state: &State) -> impl Iterator<Item = Command> {
-    let mut waiting: Vec<VmId> = state.vms.iter().filter(|(_, vm)| vm.waits()).map(|(id, _)| *id).collect();
+    let mut waiting: Vec<VmId> = state
+        .vms
+        .iter()
+        .filter(|(id, vm)| vm.waits() && !state.waits_for_storage(**id, vm))
+        .map(|(id, _)| *id)
+        .collect();
     waiting.sort_by_key(|vm| Reverse(state.priority(*vm)));
     waiting.into_iter().map(|vm| Command::VmPlace { vm })
 }
@@ -112,6 +117,7 @@ fn spm_grants(state: &State, leader: HostId) -> impl Iterator<Item = Command> {
     vacant.filter_map(move |(data_center, _)| {
         let member = |cluster| state.clusters.get(cluster).is_some_and(|it| it.data_center == *data_center);
         let candidates = state.hosts.iter().filter(|(_, host)| member(&host.cluster) && view::may_be_spm(host));
+        let candidates = candidates.filter(|(id, _)| state.lacks_storage(**id).is_none());
         let best = candidates.max_by_key(|(id, host)| (**id == leader, host.spm_priority, Reverse(**id)));
         best.map(|(host, _)| Command::SpmGrant { data_center: *data_center, host: *host })
     })

@@ -19,6 +19,12 @@ pub enum Noun {
     AffinityGroup,
     User,
     Directory,
+    Domain,
+    Disk,
+    Snapshot,
+    Template,
+    Pool,
+    Job,
 }
 
 impl fmt::Display for Noun {
@@ -32,6 +38,12 @@ impl fmt::Display for Noun {
             Noun::AffinityGroup => "affinity group",
             Noun::User => "user",
             Noun::Directory => "directory",
+            Noun::Domain => "storage",
+            Noun::Disk => "disk",
+            Noun::Snapshot => "snapshot",
+            Noun::Template => "template",
+            Noun::Pool => "pool",
+            Noun::Job => "job",
         })
     }
 }
@@ -110,6 +122,8 @@ pub enum Rejection {
          quorate on all hosts (`quorate host list` shows versions)"
     )]
     FeatureLevel { needed: u32, level: u32 },
+    #[error("{noun} {name} is in the wrong state: {why}")]
+    StorageState { noun: Noun, name: String, why: String },
 }
 
 /// What a rejection is, for HTTP statuses and exit codes.
@@ -145,6 +159,7 @@ impl Rejection {
             | Rejection::MacInUse { .. }
             | Rejection::IdempotencyConflict { .. }
             | Rejection::SpmHeld { .. }
+            | Rejection::StorageState { .. }
             | Rejection::FeatureLevel { .. } => RejectionClass::Conflict,
         }
     }
@@ -172,6 +187,7 @@ impl Rejection {
             Rejection::HostRemoved { .. } => "host-removed",
             Rejection::SpmHeld { .. } => "spm-held",
             Rejection::FeatureLevel { .. } => "feature-level",
+            Rejection::StorageState { .. } => "storage-state",
         }
     }
 }

@@ -16,6 +16,8 @@ pub enum HostStatus {
     Maintenance,
     Connecting,
     NonResponsive,
+    /// It does not reach a required storage domain that others do.
+    NonOperational,
 }
 
 /// oVirt's `VMStatus`, as far as VMs reach it here.

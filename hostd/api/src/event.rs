@@ -18,8 +18,9 @@ use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use statemachine::command::Actor;
-use statemachine::event::{VmDefined, VmSpecChanged};
+use statemachine::event::{SnapshotDefined, TemplateDefined, VmDefined, VmSpecChanged};
 use statemachine::state::{Account, VmSpec};
+use statemachine::storage::{Snapshot, Template};
 use statemachine::{Batch, Event, HostId, Seq, SiteId, State};
 use thiserror::Error;
 use utoipa::{IntoParams, ToSchema};
@@ -153,7 +154,10 @@ impl EventView {
             }
         }
         let mut event = serde_json::from_value(Value::Object([(self.kind.clone(), data)].into_iter().collect()))?;
-        if let Event::VmDefined(VmDefined { spec, .. }) | Event::VmSpecChanged(VmSpecChanged { spec, .. }) = &mut event
+        if let Event::VmDefined(VmDefined { spec, .. })
+        | Event::VmSpecChanged(VmSpecChanged { spec, .. })
+        | Event::SnapshotDefined(SnapshotDefined { definition: Snapshot { spec, .. }, .. })
+        | Event::TemplateDefined(TemplateDefined { definition: Template { spec, .. }, .. }) = &mut event
         {
             Arc::make_mut(spec).names_cards = names_cards;
         }
@@ -194,7 +198,10 @@ fn data_of(event: &Event) -> Value {
 
 fn spec_of(event: &Event) -> Option<&VmSpec> {
     match event {
-        Event::VmDefined(VmDefined { spec, .. }) | Event::VmSpecChanged(VmSpecChanged { spec, .. }) => Some(spec),
+        Event::VmDefined(VmDefined { spec, .. })
+        | Event::VmSpecChanged(VmSpecChanged { spec, .. })
+        | Event::SnapshotDefined(SnapshotDefined { definition: Snapshot { spec, .. }, .. })
+        | Event::TemplateDefined(TemplateDefined { definition: Template { spec, .. }, .. }) => Some(spec),
         _ => None,
     }
 }
@@ -306,7 +313,22 @@ impl EventFilter {
         if let Some(kind) = filter.kinds.iter().find(|kind| !known(kind)) {
             return Err(FilterError::UnknownKind(shortened(kind)));
         }
-        let entities = ["vm", "host", "token", "cluster", "data_center", "site", "user", "directory"];
+        let entities = [
+            "vm",
+            "host",
+            "token",
+            "cluster",
+            "data_center",
+            "site",
+            "user",
+            "directory",
+            "domain",
+            "disk",
+            "volume",
+            "template",
+            "pool",
+            "job",
+        ];
         if let Some(entity) = filter.entities.iter().find(|term| !is_term_of(term, &entities)) {
             return Err(FilterError::NotAnEntity(shortened(entity)));
         }

@@ -61,6 +61,6 @@ pub fn affinity_group(state: &State, text: &str) -> Result<AffinityGroupId, Reje
 }
 
 /// What was asked for goes back in an error; not more of it than a name may have, and nothing that moves a cursor.
-fn shortened(text: &str) -> String {
+pub(crate) fn shortened(text: &str) -> String {
     text.chars().filter(|c| !c.is_control()).take(64).collect()
 }

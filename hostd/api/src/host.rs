@@ -229,6 +229,7 @@ pub struct CertificateView {
 pub(crate) fn status_in(state: &State, id: HostId, host: &Host) -> HostStatus {
     match host_status(host) {
         HostStatus::Up if state.shutdowns.contains(&id) => HostStatus::PreparingForMaintenance,
+        HostStatus::Up if state.lacks_storage(id).is_some() => HostStatus::NonOperational,
         status => status,
     }
 }

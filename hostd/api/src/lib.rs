@@ -7,6 +7,7 @@
 //! - [`status`], [`site`], [`cluster`], [`host`], [`vm`] with [`spec`], [`token`], [`digest`]: bodies by resource. Those that show state have a constructor
 //!   from `State`, so that every client sees the same folded statuses. [`difference`]: of two states.
 //! - [`action`]: what can be done now with a VM or a host, and why not.
+//! - [`storage`]: domains, disks, snapshots, templates, pools, jobs.
 //! - [`guest`]: what is asked of the agent inside a guest.
 //! - [`support`]: what helps to find out what is wrong with a host.
 //! - [`sample`]: what hosts measure; [`usage`]: what happened between two samples; [`chart`]: a line of that.
@@ -43,6 +44,7 @@ pub mod site;
 pub mod snapshot;
 pub mod spec;
 pub mod status;
+pub mod storage;
 pub mod support;
 pub mod time;
 pub mod token;

@@ -83,6 +83,8 @@ pub enum Code {
     RolesChanged,
     /// No host has a `dwhd` that answers.
     NoWarehouse,
+    /// Storage is not as it should be for this, or has failed.
+    StorageFailed,
     /// The daemon stops.
     ShuttingDown,
     /// A defect or a broken disk; the log of the host has more.
@@ -122,6 +124,7 @@ impl Code {
             Code::DirectoryFailed => ("directory-failed", 502, "A directory failed"),
             Code::RolesChanged => ("roles-changed", 409, "The reader has other roles"),
             Code::NoWarehouse => ("no-warehouse", 409, "No warehouse answers"),
+            Code::StorageFailed => ("storage-failed", 409, "Storage has refused or failed"),
             Code::ShuttingDown => ("shutting-down", 503, "The daemon stops"),
             Code::Internal => ("internal", 500, "The host failed"),
         }
@@ -182,6 +185,12 @@ impl Problem {
             Some(action) => format!("{}; {action}", self.detail.trim_end_matches('.')),
             None => self.detail.clone(),
         }
+    }
+}
+
+impl From<Rejection> for Problem {
+    fn from(rejection: Rejection) -> Self {
+        Problem::from(&rejection)
     }
 }
 

@@ -84,6 +84,10 @@ fn without_secrets(entry: StateEntry) -> Option<StateEntry> {
             Arc::make_mut(&mut directory).secret.iter_mut().for_each(|secret| secret.0.clear());
             Some(StateEntry::Directory(name, directory))
         }
+        StateEntry::Domain(id, mut domain) => {
+            domain.secret.iter_mut().for_each(|secret| secret.0.clear());
+            Some(StateEntry::Domain(id, domain))
+        }
         entry => Some(entry),
     }
 }

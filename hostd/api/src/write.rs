@@ -32,6 +32,9 @@ fn created_id(created: Created) -> String {
         Created::Host(id) => id.to_string(),
         Created::Vm(id) => id.to_string(),
         Created::Token(id) => id.to_string(),
+        Created::Domain(id) => id.to_string(),
+        Created::Disk(id) => id.to_string(),
+        Created::Template(id) => id.to_string(),
         Created::Cluster(id) => id.to_string(),
         Created::AffinityGroup(id) => id.to_string(),
     }

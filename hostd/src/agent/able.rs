@@ -18,6 +18,7 @@ use super::guest_files::{self, GuestIdentity, GuestPlaces};
 use crate::lease::clock::Boottime;
 use crate::network::tap;
 use crate::placing::Question;
+use crate::storage::resolve::{Resolved, Resolver};
 
 /// What an answer depends on.
 #[derive(Debug, Clone)]
@@ -26,6 +27,7 @@ pub struct Able {
     vmm: PathBuf,
     vms_dir: PathBuf,
     allowed_paths: Vec<PathBuf>,
+    stored: Resolver,
 }
 
 impl From<&AgentConfig> for Able {
@@ -35,6 +37,7 @@ impl From<&AgentConfig> for Able {
             vmm: config.vmm.clone(),
             vms_dir: config.vms_dir.clone(),
             allowed_paths: config.allowed_paths.clone(),
+            stored: config.stored.clone(),
         }
     }
 }
@@ -65,6 +68,11 @@ impl Able {
         &self.allowed_paths
     }
 
+    /// With the files that this host has for its stored disks. Blocks on their storage.
+    pub fn resolve(&self, spec: &VmSpec) -> Result<Resolved, guest_files::GuestFilesError> {
+        self.stored.resolve(spec, &self.allowed_paths)
+    }
+
     fn check_files(&self, question: &Question) -> Result<(), guest_files::GuestFilesError> {
         let identity = GuestIdentity {
             vm: question.vm,
@@ -79,7 +87,8 @@ impl Able {
             has_run: false,
         };
         let places = GuestPlaces { run_dir: self.vms_dir.clone(), mark: self.vms_dir.join("mark") };
-        guest_files::vmm_config(&identity, &question.spec, &self.allowed_paths, places).map(drop)
+        let here = self.resolve(&question.spec)?;
+        guest_files::vmm_config(&identity, &here.spec, &here.allowed, places).map(drop)
     }
 }
 
@@ -125,7 +134,7 @@ mod tests {
         fs::write(dir.join("kernel"), "k").unwrap();
         fs::write(dir.join("kvm"), "").unwrap();
         let [kvm, vmm] = ["kvm", "kernel"].map(|file| dir.join(file));
-        Able { kvm, vmm, vms_dir: dir.to_owned(), allowed_paths: vec![dir.to_owned()] }
+        Able { kvm, vmm, vms_dir: dir.to_owned(), allowed_paths: vec![dir.to_owned()], stored: Resolver::default() }
     }
 
     fn question(dir: &Path) -> Question {

@@ -90,6 +90,7 @@ impl Host {
             marks_dir: self.dir.path().join("marks"),
             suspended_dir: self.dir.path().join("asleep"),
             vmm: self.dir.path().join("vmm"),
+            stored: Default::default(),
             allowed_paths: vec![self.dir.path().to_owned()],
             stop: StopTimers::default(),
         };

@@ -115,6 +115,8 @@ fn status(config: &VmmConfig) -> Status {
         watchdog_expired: 0,
         devices: Vec::new(),
         files_wanted: Vec::new(),
+        switch: None,
+        written: Default::default(),
         media: Default::default(),
         ejected: Default::default(),
     }

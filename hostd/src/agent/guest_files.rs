@@ -43,6 +43,8 @@ pub enum GuestFilesError {
         "{VARIABLES_FILE} {path} is not there; if it stayed behind when the disk moved, move it there too; for new ones, which may not know what to boot: touch {path}"
     )]
     NoVariables { path: PathBuf },
+    #[error("disk {disk} cannot be opened on this host: {why}")]
+    Stored { disk: String, why: String },
     #[error("the definition does not make a guest: {0}")]
     Definition(#[from] vmm_control::ConfigError),
 }

@@ -29,6 +29,7 @@ use crate::lease::clock::Boottime;
 use crate::migration::Dialer;
 use crate::network::NetworkError;
 use crate::network::tap::Tap;
+use crate::storage::resolve::Resolver;
 
 #[derive(Debug, Error)]
 pub enum LaunchError {
@@ -110,6 +111,7 @@ pub struct Launcher {
     pub(super) suspended: SuspendedGuests,
     pub vmm: PathBuf,
     pub allowed_paths: Vec<PathBuf>,
+    pub stored: Resolver,
     pub groups: Groups,
     /// Those of the guests that run.
     pub agents: Agents,
@@ -135,7 +137,12 @@ impl Launcher {
         self.marks.prepare_for(identity.vm, user)?;
         let mark = self.marks.path(identity.vm, identity.epoch);
         let places = GuestPlaces { run_dir: run_dir.of_process(), mark };
-        let mut config = guest_files::vmm_config(identity, spec, &self.allowed_paths, places)?;
+        let here = self.stored.resolve(spec, &self.allowed_paths)?;
+        let mut config = guest_files::vmm_config(identity, &here.spec, &here.allowed, places)?;
+        // A medium goes by what the definition calls it.
+        for (drive, image) in config.cdroms.iter_mut().zip(&spec.cdroms) {
+            drive.medium.iter_mut().for_each(|medium| medium.name.clone_from(image));
+        }
         if let Some(first_boot) = &spec.first_boot {
             run_dir.write_seed(&lock, &first_boot::image(identity.vm, spec, first_boot)?)?;
             config.disks.push(first_boot::disk(&run_dir));

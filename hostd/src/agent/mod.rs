@@ -27,13 +27,13 @@ pub mod load;
 mod machine;
 pub mod marks;
 pub mod plan;
-mod plug;
+pub(crate) mod plug;
 pub mod probes;
 mod processor;
 pub mod reconcile;
 pub mod reports;
 pub mod run_dir;
-mod suspended;
+pub(crate) mod suspended;
 mod user;
 mod view;
 pub mod vmm_client;
@@ -64,6 +64,7 @@ use crate::config::Config;
 use crate::guest_agent::agents::{Agent, Agents};
 use crate::lease::record::ConfirmedGrant;
 use crate::migration::Dialer;
+use crate::storage::resolve::Resolver;
 
 #[derive(Debug, Clone)]
 pub struct AgentConfig {
@@ -73,6 +74,7 @@ pub struct AgentConfig {
     pub suspended_dir: PathBuf,
     pub vmm: PathBuf,
     pub allowed_paths: Vec<PathBuf>,
+    pub stored: Resolver,
     pub stop: StopTimers,
 }
 
@@ -84,6 +86,7 @@ impl From<&Config> for AgentConfig {
             suspended_dir: config.suspended_dir(),
             vmm: config.vmm.clone(),
             allowed_paths: config.allowed_paths.clone(),
+            stored: Resolver::default(),
             stop: StopTimers { power_off_ms: config.timers.shutdown_ms, ..StopTimers::default() },
         }
     }
@@ -116,6 +119,7 @@ pub async fn spawn(
         suspended: SuspendedGuests::at(config.suspended_dir),
         vmm: config.vmm,
         allowed_paths: config.allowed_paths,
+        stored: config.stored,
         groups: Groups::detect(),
         agents: Agents::default(),
         dialer,

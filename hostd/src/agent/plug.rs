@@ -6,6 +6,7 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
 
+use serde::de::DeserializeOwned;
 use statemachine::ids::{Epoch, VmId};
 use statemachine::state::{Nic, VmSpec};
 use thiserror::Error;
@@ -63,7 +64,7 @@ pub fn plug(launcher: &Launcher, vm: VmId, epoch: Epoch, device: &Device) -> Res
     match device {
         Device::Disk(disk) => {
             // Its storage may hang for as long as it likes: only then is the guest looked for that it is for.
-            let mut config = guest_files::disk_config(disk, &launcher.allowed_paths)?;
+            let mut config = launcher.stored.disk_config(disk, &launcher.allowed_paths)?;
             guest_files::ask_device(&mut config);
             let files = open(&config)?;
             let filled = fill_last_block(&config, &files);
@@ -91,12 +92,13 @@ fn open(disk: &DiskConfig) -> Result<Vec<OwnedFd>, PlugError> {
 /// Gives the process of a guest the files of a disk that it wants. One that does not want them any more refuses them.
 pub fn hand_files(launcher: &Launcher, vm: VmId, epoch: Epoch, disk: &str, spec: &VmSpec) -> Result<(), PlugError> {
     let config = match spec.disks.iter().find(|known| known.id == disk) {
-        Some(known) => guest_files::disk_config(known, &launcher.allowed_paths)?,
+        Some(known) => launcher.stored.disk_config(known, &launcher.allowed_paths)?,
         None if disk == first_boot::DISK && spec.first_boot.is_some() => {
             first_boot::disk(&RunDir::of(&launcher.vms_dir, vm))
         }
         None if disk == guest_files::VARIABLES && spec.uefi_variables.is_some() => {
-            guest_files::variables_of(spec, &launcher.allowed_paths)?
+            let here = launcher.stored.resolve(spec, &launcher.allowed_paths)?;
+            guest_files::variables_of(&here.spec, &here.allowed)?
         }
         None => return Err(PlugError::NotItsDisk(disk.to_owned())),
     };
@@ -111,7 +113,7 @@ pub fn set_medium(launcher: &Launcher, vm: VmId, epoch: Epoch, drive: &str, imag
     let (name, bytes, files) = match image {
         "" => (None, 0, Vec::new()),
         image => {
-            let medium = guest_files::medium(image, &launcher.allowed_paths)?;
+            let medium = launcher.stored.medium(image, &launcher.allowed_paths)?;
             let mut file = lock::open(&medium.path, false, Claim::Read).map_err(failed)?;
             let bytes = file.seek(SeekFrom::End(0)).map_err(failed)?;
             (Some(medium.name), bytes, vec![OwnedFd::from(file)])
@@ -130,7 +132,7 @@ pub fn unplug(launcher: &Launcher, vm: VmId, epoch: Epoch, device: &str) -> Resu
 
 /// A connection of its own, because a descriptor may go with a question. It leads to the process that runs the guest of this epoch, for as long
 /// as it lives: what is asked over it reaches no other, which may not have the device (S2).
-struct Line {
+pub struct Line {
     path: PathBuf,
     reader: BufReader<UnixStream>,
 }
@@ -140,18 +142,27 @@ impl Line {
         Line::at(RunDir::of(&launcher.vms_dir, vm).control_socket(), vm, epoch)
     }
 
-    fn at(path: PathBuf, vm: VmId, epoch: Epoch) -> Result<Line, PlugError> {
+    pub fn at(path: PathBuf, vm: VmId, epoch: Epoch) -> Result<Line, PlugError> {
         let stream = UnixStream::connect(&path).map_err(|source| PlugError::Socket { path: path.clone(), source })?;
         let mut line = Line { path, reader: BufReader::new(stream) };
-        let hello = line.call(Call::Hello, &[])?.unwrap_or_default();
-        let hello: Hello = serde_json::from_value(hello).map_err(|error| PlugError::Nonsense(error.to_string()))?;
+        let hello: Hello = line.answer(Call::Hello)?;
         match hello.vm == vm.0 && hello.epoch == epoch.0 {
             true => Ok(line),
             false => Err(PlugError::Superseded),
         }
     }
 
-    fn ask(&mut self, call: Call, descriptors: &[OwnedFd]) -> Result<(), PlugError> {
+    pub fn answer<T: DeserializeOwned>(&mut self, call: Call) -> Result<T, PlugError> {
+        let answer = self.call(call, &[])?.unwrap_or_default();
+        serde_json::from_value(answer).map_err(|error| PlugError::Nonsense(error.to_string()))
+    }
+
+    /// The bytes that the call turns this connection into.
+    pub fn into_stream(mut self, call: Call) -> Result<impl Read, PlugError> {
+        self.ask(call, &[]).map(|()| self.reader)
+    }
+
+    pub fn ask(&mut self, call: Call, descriptors: &[OwnedFd]) -> Result<(), PlugError> {
         self.call(call, descriptors).map(drop)
     }
 

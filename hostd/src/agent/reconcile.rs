@@ -167,6 +167,9 @@ impl Loop {
         let facts = self.own.facts.borrow().clone();
         let going_down = self.own.going_down.borrow().clone();
         let host = self.own.cluster.host();
+        // Restoring a snapshot with memory makes such files too.
+        let here = fold.state.suspensions.iter().filter(|(_, it)| it.host == host && !it.is_saving());
+        self.suspended.extend(here.map(|(vm, suspension)| (*vm, suspension.id)));
         let logged = fold.state.hosts.get(&host).and_then(|host| host.facts.watchdog_timeout_ms);
         let view = View {
             host,

@@ -60,7 +60,7 @@ impl SuspendedGuests {
         SuspendedGuests { dir }
     }
 
-    fn path(&self, vm: VmId, suspension: MigrationId) -> PathBuf {
+    pub fn path(&self, vm: VmId, suspension: MigrationId) -> PathBuf {
         self.dir.join(format!("{vm}.{suspension}"))
     }
 
@@ -113,7 +113,7 @@ impl SuspendedGuests {
     }
 
     /// The directory, and its name in the one above, as lasting as what will lie in it.
-    fn make(&self) -> io::Result<()> {
+    pub fn make(&self) -> io::Result<()> {
         fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.dir)?;
         self.dir.parent().map_or(Ok(()), |above| fs::File::open(above)?.sync_all())
     }

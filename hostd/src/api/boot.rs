@@ -8,6 +8,7 @@ use hostd_api::Problem;
 use hostd_api::problem::Code;
 use hostd_api::read::{List, ReadQuery};
 use hostd_api::rows::Message;
+use statemachine::storage::disks_of;
 use tokio::sync::Semaphore;
 
 use super::extract::{Looker, Params};
@@ -30,8 +31,17 @@ pub async fn doubts(
     let fold = host.member.read(&query).await?;
     let ((id, vm), applied_seq) = (caller.vm(&fold.state, &name)?, fold.head.seq);
     let (name, spec, able) = (vm.name.clone(), vm.spec.clone(), host.able.clone());
+    let own = host.member.own();
+    let is_out_of_reach = |domain| fold.state.out_of_reach(domain, own).is_some();
+    if vm.permit.is_none()
+        && (fold.state.waits_for_storage(id, vm)
+            || fold.state.domains_under(disks_of(&spec)).into_iter().any(is_out_of_reach))
+    {
+        return Ok(Json(List { applied_seq, items: Vec::new() }));
+    }
+    let called = fold.state.with_disk_names(&spec);
     // A host that asks is not sent on.
-    let there = vm.permit.map(|it| it.host).filter(|it| *it != host.member.own() && !matches!(caller, Caller::Host(_)));
+    let there = vm.permit.map(|it| it.host).filter(|it| *it != own && !matches!(caller, Caller::Host(_)));
     let look = async {
         if let Some(there) = there.filter(|_| spec.machine.has_firmware()) {
             return host
@@ -41,8 +51,9 @@ pub async fn doubts(
                 .await;
         }
         let turn = AT_ONCE.acquire().await;
-        let looked =
-            tokio::task::spawn_blocking(move || (bootable::doubts(&name, &spec, able.allowed_paths()), turn).0);
+        let doubts =
+            move || able.resolve(&spec).map(|here| bootable::doubts_as(&name, &here.spec, &here.allowed, &called));
+        let looked = tokio::task::spawn_blocking(move || (doubts().unwrap_or_default(), turn).0);
         Ok(List { applied_seq, items: looked.await.map_err(|error| Problem::new(Code::Internal, error.to_string()))? })
     };
     let late = |_| Problem::new(Code::HostUnreachable, "its host or its storage does not answer in time");

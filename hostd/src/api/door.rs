@@ -59,8 +59,9 @@ fn admitted(request: &Request) -> Result<Speaker, Problem> {
     if speaker == Speaker::Elsewhere && !only_reads {
         return Err(Refusal::Elsewhere.into());
     }
-    // What a form of any page can send is no JSON.
-    if !request.body().is_end_stream() && !is_json(headers) {
+    // What a form of any page can send is no JSON, and no file by PUT.
+    let is_file = request.method() == Method::PUT && has_type(headers, "application/octet-stream");
+    if !request.body().is_end_stream() && !has_type(headers, "application/json") && !is_file {
         let problem = Problem::new(Code::NotJson, "the body is not said to be JSON");
         return Err(problem.action("send `Content-Type: application/json`"));
     }
@@ -93,10 +94,10 @@ fn is_this_machine(host: &str) -> bool {
     ["localhost", "127.0.0.1", "[::1]"].iter().any(|own| name.eq_ignore_ascii_case(own))
 }
 
-fn is_json(headers: &HeaderMap) -> bool {
+fn has_type(headers: &HeaderMap, wanted: &str) -> bool {
     let kind = headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default();
     let essence = kind.split(';').next().unwrap_or_default();
-    essence.trim().eq_ignore_ascii_case("application/json")
+    essence.trim().eq_ignore_ascii_case(wanted)
 }
 
 /// What a browser that signed in shows.

@@ -8,14 +8,18 @@ mod affinity;
 mod boot;
 mod clusters;
 mod console;
+mod content;
 mod difference;
 mod digest;
+mod disks;
+mod domains;
 mod door;
 mod events;
 mod extract;
 mod failure;
 mod guests;
 mod hosts;
+mod jobs;
 mod list;
 mod migrations;
 mod observe;
@@ -28,9 +32,11 @@ mod rows;
 mod samples;
 mod sessions;
 mod site;
+mod snapshots;
 mod sse;
 mod state;
 mod support;
+mod templates;
 mod tokens;
 mod viewer;
 mod vms;
@@ -179,6 +185,32 @@ fn operations() -> OpenApiRouter<Api> {
         .routes(routes!(guests::thaw))
         .routes(routes!(guests::set_time))
         .routes(routes!(guests::reboot))
+        .routes(routes!(domains::list, domains::add))
+        .routes(routes!(domains::import))
+        .routes(routes!(domains::show, domains::change, domains::remove))
+        .routes(routes!(domains::extend))
+        .routes(routes!(domains::discover))
+        .routes(routes!(disks::list, disks::create))
+        .routes(routes!(disks::show, disks::change, disks::remove))
+        .routes(routes!(disks::resize))
+        .routes(routes!(disks::relocate))
+        .routes(routes!(disks::paths))
+        .routes(routes!(disks::adopt))
+        .routes(routes!(content::download, content::upload))
+        .routes(routes!(content::extents))
+        .routes(routes!(snapshots::list, snapshots::create))
+        .routes(routes!(snapshots::remove))
+        .routes(routes!(snapshots::restore))
+        .routes(routes!(snapshots::schedule, snapshots::unschedule))
+        .routes(routes!(templates::list, templates::create))
+        .routes(routes!(templates::remove))
+        .routes(routes!(templates::clone))
+        .routes(routes!(templates::pools))
+        .routes(routes!(templates::set_pool, templates::remove_pool))
+        .routes(routes!(templates::take))
+        .routes(routes!(jobs::list))
+        .routes(routes!(jobs::show))
+        .routes(routes!(jobs::cancel))
         .routes(routes!(events::stream))
         .routes(routes!(rows::stream))
         .routes(routes!(webhooks::list))

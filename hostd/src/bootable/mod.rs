@@ -39,16 +39,21 @@ const WRAPPED: [(&[u8], &str); 9] = [
 
 /// Blocks on the storage of the VM's files.
 pub fn doubts(name: &str, spec: &VmSpec, allowed: &[PathBuf]) -> Vec<Message> {
-    let images: Vec<&String> = spec.cdroms.iter().filter(|image| !image.is_empty()).collect();
-    let is_no_iso = |image: &&&String| {
+    doubts_as(name, spec, allowed, spec)
+}
+
+/// The same, where people know its disks as they are `called`, and not by their files.
+pub fn doubts_as(name: &str, spec: &VmSpec, allowed: &[PathBuf], called: &VmSpec) -> Vec<Message> {
+    let images: Vec<_> = spec.cdroms.iter().zip(&called.cdroms).filter(|(image, _)| !image.is_empty()).collect();
+    let is_no_iso = |(image, _): &&(&String, &String)| {
         let head = guest_files::medium(image, allowed).ok().and_then(|medium| head_of_file(&medium.path));
         head.is_some_and(|head| !is_iso(&head))
     };
-    let mut doubts: Vec<Message> = images.iter().filter(is_no_iso).map(|image| no_iso(name, image)).collect();
+    let mut doubts: Vec<Message> = images.iter().filter(is_no_iso).map(|(_, image)| no_iso(name, image)).collect();
     if spec.machine.has_firmware() && doubts.len() == images.len() {
-        let of_each = spec.disks.iter().map(|disk| {
+        let of_each = spec.disks.iter().zip(&called.disks).map(|(disk, called)| {
             let head = head_of_disk(&guest_files::disk_config(disk, allowed).ok()?)?;
-            doubt_of_disk(name, spec.machine, &disk.path, &head)
+            doubt_of_disk(name, spec.machine, &called.path, &head)
         });
         // One that may boot is enough, and of others the first is the one that was meant to.
         doubts.extend(of_each.collect::<Option<Vec<_>>>().into_iter().flatten().next());

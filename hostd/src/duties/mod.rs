@@ -285,8 +285,8 @@ async fn trim_events(cluster: Arc<dyn Cluster>, counters: Arc<DutyCounters>, ret
     }
 }
 
-/// The storage manager releases its permit itself once it is put into maintenance: nobody else may. There is
-/// no storage work in this release that would have to end first.
+/// The storage manager releases its permit itself once it is put into maintenance, or lacks a domain that others have: nobody else may.
+/// What it is working on has tokens of its own, and goes on.
 async fn give_up_storage(cluster: Arc<dyn Cluster>) {
     let own = cluster.host();
     let (mut fold, mut leadership) = (cluster.watch_fold(), cluster.leadership());
@@ -294,13 +294,14 @@ async fn give_up_storage(cluster: Arc<dyn Cluster>) {
         let applied = fold.borrow_and_update().clone();
         leadership.borrow_and_update();
         let in_maintenance = |host: &statemachine::state::Host| host.administrative == Administrative::Maintenance;
-        if applied.state.hosts.get(&own).is_some_and(in_maintenance) || applied.state.shutdowns.contains(&own) {
+        let is_unfit = applied.state.shutdowns.contains(&own) || applied.state.lacks_storage(own).is_some();
+        if applied.state.hosts.get(&own).is_some_and(in_maintenance) || is_unfit {
             let held = applied.state.data_centers.iter().filter(|(_, it)| it.spm.is_some_and(|spm| spm.host == own));
             for (data_center, _) in held {
                 let command = Command::SpmRelease { data_center: *data_center };
                 let request = Request { actor: Actor::Host(own), origin: own, idempotency: None, command };
                 match cluster.propose(request).await {
-                    Ok(_) => tracing::info!(%data_center, "the storage manager's duty is given up for maintenance"),
+                    Ok(_) => tracing::info!(%data_center, "the storage manager's duty is given up"),
                     Err(error) => {
                         tracing::warn!(%data_center, "the storage manager's duty is not given up yet: {error}");
                         tokio::time::sleep(LOOK_EVERY).await;

@@ -65,6 +65,11 @@ metrics! {
     raft_learners: IntGauge = "quorate_raft_learners", "Members without a vote.";
     raft_proposals: IntCounterVec["outcome"] = "quorate_raft_proposals_total", "Commands sent to the leader through this host, by outcome.";
 
+    // -- storage domains
+    storage_probe_seconds: GaugeVec["domain"] = "quorate_storage_probe_seconds", "Time that this host's last read of a storage domain took.";
+    storage_bytes: IntGaugeVec["domain", "kind"] = "quorate_storage_bytes", "Size and free space of a storage domain.";
+    storage_stale_writes: IntGaugeVec["domain"] = "quorate_storage_stale_writes", "Work that came under a token that was over, and was refused.";
+
     // -- disk and peers
     disk_wal_syncs: IntGauge = "quorate_disk_wal_syncs", "Write groups synced to the write-ahead log since the start.";
     disk_wal_sync_seconds: Gauge = "quorate_disk_wal_sync_seconds", "Time spent in those syncs.";

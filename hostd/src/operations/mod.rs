@@ -8,6 +8,7 @@ pub mod actions;
 pub mod affinity;
 pub mod clusters;
 mod disks;
+pub mod domains;
 pub mod hosts;
 pub mod people;
 pub mod power;
@@ -31,6 +32,7 @@ use crate::auth::Caller;
 use crate::host::Host;
 
 /// Somebody who may change things, with one request.
+#[derive(Clone)]
 pub struct Writer {
     pub host: Arc<Host>,
     pub caller: Caller,
@@ -54,7 +56,7 @@ impl Writer {
     }
 
     /// A name that this host does not know yet may have been given a moment ago elsewhere.
-    async fn named<T>(&self, find: impl Fn(&State) -> Result<T, Rejection>) -> Result<T, Problem> {
+    pub async fn named<T>(&self, find: impl Fn(&State) -> Result<T, Rejection>) -> Result<T, Problem> {
         if let Ok(found) = find(&self.host.member.fold().state) {
             return Ok(found);
         }

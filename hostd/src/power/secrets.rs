@@ -19,6 +19,7 @@ use serde::{Deserialize, Serialize};
 use statemachine::fencing;
 use statemachine::ids::{HostId, Seq};
 use statemachine::state::{FenceDevice, Sealed};
+use statemachine::storage::DomainId;
 
 use super::agents::Device;
 use crate::cluster::Cluster;
@@ -91,6 +92,8 @@ enum Ask {
     Seal { host: HostId, device: String, secrets: BTreeMap<String, String> },
     /// Open what an order needs that names the one who asks.
     Open { host: HostId, order: Seq },
+    /// Open the CHAP password of a storage domain, to which every host logs in.
+    Domain(DomainId),
 }
 
 fn seal_of(member: &Member) -> Result<Seal, String> {
@@ -109,9 +112,10 @@ pub fn devices(member: &Member, host: HostId) -> Result<Vec<Device>, String> {
 /// Webhooks and directories have no host.
 const NO_HOST: HostId = HostId(0);
 pub const WEBHOOK: &str = "webhook";
+pub const DOMAIN: &str = "domain";
 pub const DIRECTORY: &str = "directory";
 
-/// Has the leader seal the secret of a [`WEBHOOK`] or a [`DIRECTORY`].
+/// Has the leader seal the secret of a [`WEBHOOK`], a [`DOMAIN`] or a [`DIRECTORY`].
 pub async fn seal_named(member: &Member, kind: &str, name: &str, secret: String) -> Result<Sealed, Problem> {
     let secrets = BTreeMap::from([(name.to_owned(), secret)]);
     let sealed = seal(member, NO_HOST, kind, secrets).await?;
@@ -164,6 +168,14 @@ pub async fn fetch(cluster: &dyn Cluster, host: HostId, order: Seq) -> Result<Ve
     Err(format!("nobody tells the passwords of its fence devices: {why}"))
 }
 
+/// The CHAP password of a storage domain, from the leader.
+pub async fn of_domain(cluster: &dyn Cluster, domain: DomainId) -> Result<String, String> {
+    let leader = lease::leader(*cluster.leadership().borrow(), cluster.host()).ok_or("no leader tells its password")?;
+    let body = serde_json::to_vec(&Ask::Domain(domain)).map_err(|error| error.to_string())?;
+    let answer = cluster.peer_call(leader, kind::SECRETS, Bytes::from(body), ANSWER_WITHIN).await;
+    serde_json::from_slice(&answer.map_err(|error| error.to_string())?).map_err(|error| error.to_string())
+}
+
 /// Voters, asked by other hosts and by themselves.
 pub struct SecretsHandler(pub Weak<Member>);
 
@@ -187,6 +199,10 @@ async fn answer(member: &Member, from: HostId, ask: Ask) -> Result<Vec<u8>, Stri
                 (option.clone(), seal.close(&place(host, &device, option), secret).0)
             };
             serde_json::to_vec(&secrets.iter().map(close).collect::<BTreeMap<_, _>>())
+        }
+        Ask::Domain(id) => {
+            let sealed = member.fold().state.domains.get(&id).and_then(|domain| domain.secret.clone());
+            serde_json::to_vec(&open_named(member, DOMAIN, &id.to_string(), &sealed.ok_or("it has no password")?)?)
         }
         Ask::Open { host, order } => {
             // A host that was away may hold an order for open that is long over, and ask itself.

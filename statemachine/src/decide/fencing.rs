@@ -63,6 +63,7 @@ fn release(context: &Context<'_>, host: HostId, evidence: ReleaseEvidence) -> Ve
     }
     let managed = context.state.data_centers.iter().filter(|(_, it)| it.spm.is_some_and(|spm| spm.host == host));
     events.extend(managed.map(|(data_center, _)| SpmReleased { data_center: *data_center, host }.into()));
+    events.extend(super::storage::fence(context.state, host));
     for (vm, _, Permit { epoch, release, .. }) in context.state.permits_on(host) {
         if events.len() + EVENTS_OF_A_GUEST > EVENTS_MAX {
             break;

@@ -15,6 +15,7 @@ use crate::state::{
     AbortReason, Administrative, CpuModel, Created, Evacuee, ExitReason, Fingerprint, HostMachine, HostProcessor,
     Liveness, Permit, SignedInBy, TokenPurpose, TokenStatus,
 };
+use crate::storage::Domain;
 
 /// Hosts of a site. openraft carries the voters and four standby learners, all others pull; 500 were measured.
 pub const HOSTS_MAX: usize = 500;
@@ -191,7 +192,12 @@ pub(super) fn remove(context: &Context<'_>, host: HostId) -> Result<Decided, Rej
             "it is the storage manager and gives that up within seconds of maintenance; try again".to_owned(),
         );
     }
-    let removed = std::iter::once(HostRemoved { host }.into());
+    if let Some(Domain { name, .. }) = context.state.domains.values().find(|it| it.place.only_host() == Some(host)) {
+        return refused(format!(
+            "storage domain {name} is local to it; move its disks, then `quorate storage remove {name} --force`"
+        ));
+    }
+    let removed = super::storage::forget_host(context, host)?.into_iter().chain([HostRemoved { host }.into()]);
     Ok(Decided::many(removed.chain(session::ends_with(context, SignedInBy::Root(host))).collect()))
 }
 

@@ -51,6 +51,7 @@ pub(super) fn start(context: &Context<'_>, vm: VmId, pinned: Option<HostId>) -> 
         }
         None => suspension::check_awake(context, vm, known)?,
     }
+    super::storage::attach::check_idle(context.state, vm, known)?;
     let observed = known.observed.map(|observed| observed.status);
     if !matches!(observed, Some(GuestStatus::Up | GuestStatus::PausedUser)) {
         return Err(wrong_state(

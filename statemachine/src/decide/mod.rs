@@ -21,6 +21,7 @@ mod room;
 mod session;
 mod site;
 mod spm;
+mod storage;
 mod suspension;
 mod upgrade;
 mod vm;
@@ -206,6 +207,7 @@ fn judge(context: &Context<'_>) -> Result<Decided, Rejection> {
 
         Command::EventsTrim { upto } => site::events_trim(context, *upto),
 
+        Command::Storage(command) => storage::judge(context, command),
         Command::SpmGrant { data_center, host } => spm::grant(context, *data_center, *host),
         Command::SpmRelease { data_center } => spm::release(context, *data_center),
     }

@@ -4,7 +4,7 @@
 //! is about. `tests/rights.txt` shows everybody's rights to every command.
 
 use super::Context;
-use crate::command::{Actor, Command, Placing, Request, VmSubject};
+use crate::command::{Actor, Command, Placing, Request, StorageCommand, VmSubject};
 use crate::ids::{HostId, TokenId, VmId};
 use crate::rejection::Rejection;
 use crate::state::{Account, Scope, State, TokenPurpose, UserRole};
@@ -63,6 +63,19 @@ impl Role {
         }
     }
 
+    fn may_store(self, command: &StorageCommand) -> bool {
+        use StorageCommand::*;
+        match command {
+            Report { host, .. } => self == Role::Host(*host),
+            DomainSweep { .. } | DiskMerge { .. } | PoolFill { .. } | PoolRefresh { .. } => self == Role::Duty,
+            SnapshotCreate { .. } | SnapshotRemove { .. } | JobCancel { .. } => {
+                matches!(self, Role::Duty | Role::Administrator)
+            }
+            PoolTake { .. } => self.has(Right::Operate),
+            _ => self == Role::Administrator,
+        }
+    }
+
     fn may(self, command: &Command, state: &State) -> bool {
         match command {
             Command::ReportHost { report, .. }
@@ -108,6 +121,7 @@ impl Role {
             Command::VmMigrate { .. } | Command::Considered { placing: Placing::Migrate { .. }, .. } => {
                 self == Role::Duty || self.has(Right::Operate)
             }
+            Command::Storage(command) => self.may_store(command),
             Command::HostPower { .. } => matches!(self, Role::Duty | Role::Administrator),
             Command::HostJoin { .. } => self == Role::Stranger,
             Command::SignIn { .. } | Command::SignOut => {
@@ -259,6 +273,18 @@ fn scope(context: &Context<'_>) -> Scope {
         Command::VmDefine { cluster, .. } | Command::VmSchedule { subject: VmSubject::Define { cluster, .. }, .. } => {
             context.cluster_or_default(*cluster).map_or(Scope::Site, Scope::Cluster)
         }
+        Command::Storage(command) => match &**command {
+            StorageCommand::SnapshotCreate { vm, .. }
+            | StorageCommand::SnapshotRemove { vm, .. }
+            | StorageCommand::SnapshotSchedule { vm, .. } => Scope::Vm(*vm),
+            // It may bring back files and bridges that were taken from the VM.
+            StorageCommand::SnapshotRestore { vm, snapshot, .. } => {
+                let (then, now) = (context.state.snapshots.get(&(*vm, *snapshot)), context.state.vms.get(vm));
+                let reaches_more = then.zip(now).is_some_and(|(then, now)| !then.spec.reaches_the_same_as(&now.spec));
+                if reaches_more { cluster_of(vm) } else { Scope::Vm(*vm) }
+            }
+            _ => Scope::Site,
+        },
         _ => Scope::Site,
     }
 }

@@ -41,6 +41,7 @@ pub(super) fn site(context: &Context<'_>, generation: u32, ca: Fingerprint) -> R
             let end = VmObservedExit { vm, epoch, host, counter, reason, detail };
             events.extend(context.release_permit(end, ReleaseEvidence::Operator));
         }
+        events.extend(super::storage::forget_host(context, gone)?);
         let managed = context.state.data_centers.iter().filter(|(_, it)| it.spm.is_some_and(|spm| spm.host == gone));
         events.extend(managed.map(|(data_center, _)| SpmReleased { data_center: *data_center, host: gone }.into()));
         let held = |event: &Event| events.contains(event);

@@ -22,6 +22,7 @@ fn check_below(state: &State, events: &[Event], limit: u64) -> Result<(), Reject
                 | Event::TokenCreated(_)
                 | Event::SignedIn(_)
                 | Event::HostJoined(_)
+                | Event::TemplateDefined(_)
         )
     };
     if state.bytes() < limit || !events.iter().any(adds) {

@@ -25,7 +25,8 @@ use crate::state::{
 /// - 8: where the bearers of tokens ask from; machines with firmware.
 /// - 9: browsers that sign in.
 /// - 10: operators; users, roles and directories.
-pub const FEATURE_LEVEL: u32 = 10;
+/// - 11: storage domains, and all that is on them.
+pub const FEATURE_LEVEL: u32 = 11;
 /// Tokens that are remembered at once; old ones that cannot be used any more make room.
 const TOKENS_MAX: usize = 1000;
 /// Those of users are counted apart, so that a busy morning keeps no host from joining.

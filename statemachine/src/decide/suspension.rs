@@ -34,6 +34,7 @@ pub(super) fn start(context: &Context<'_>, vm: VmId) -> Result<Decided, Rejectio
         };
     }
     let permit = running(known, "suspended")?;
+    super::storage::attach::check_idle(context.state, vm, known)?;
     if context.state.migrations.contains(&vm) {
         return Err(is_on_its_way(known));
     }

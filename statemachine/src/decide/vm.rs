@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::context::{is_on_its_way, running, wrong_state};
+use super::storage::attach;
 use super::{Context, Decided, affinity, devices, form, migration, suspension};
 use crate::command::{ReportId, VmChange, VmSchedulingChange, VmSubject};
 use crate::event::{
@@ -16,6 +17,7 @@ use crate::state::{
     AbortReason, Created, Desired, DiskFault, ExitReason, GuestFacts, GuestStatus, Nic, RunStrategy, StopMode, Vm,
     VmSpec, Volume,
 };
+use crate::storage::disks_of;
 
 /// Definitions in a site.
 const VMS_MAX: usize = 20_000;
@@ -28,19 +30,25 @@ pub(super) fn define(
     run_strategy: RunStrategy,
 ) -> Result<Decided, Rejection> {
     let name = &*form::vm_name(context, name)?;
-    let spec = &form::vm_spec(context, name, spec, None)?;
+    let site = context.state.site.as_ref().map_or_else(SiteId::default, |site| site.id);
+    let (vm, mut spec) = (ids::vm_id(site, context.seq), spec.clone());
+    let mut events = attach::settle(context, vm, name, &mut spec)?;
+    let spec = form::vm_spec(context, name, &spec, None)?;
     if context.state.vm_by_name(name).is_some() {
         return Err(Rejection::NameTaken { noun: Noun::Vm, name: name.to_owned() });
     }
+    let cluster = context.cluster_or_default(cluster)?;
+    check_room(context, vm, &spec)?;
+    events.push(VmDefined { vm, name: name.to_owned(), cluster, spec: Arc::new(spec), run_strategy }.into());
+    Ok(Decided::many(events).creating(Created::Vm(vm)))
+}
+
+/// For one VM more, and the addresses of its cards.
+pub(super) fn check_room(context: &Context<'_>, vm: VmId, spec: &VmSpec) -> Result<(), Rejection> {
     if context.state.vms.len() >= VMS_MAX {
         return Err(form::invalid("vm", format!("a site holds at most {VMS_MAX} VMs")));
     }
-    let cluster = context.cluster_or_default(cluster)?;
-    let site = context.state.site.as_ref().map_or_else(SiteId::default, |site| site.id);
-    let vm = ids::vm_id(site, context.seq);
-    check_macs(context, vm, spec)?;
-    let defined = VmDefined { vm, name: name.to_owned(), cluster, spec: Arc::new(spec.clone()), run_strategy };
-    Ok(Decided::one(defined).creating(Created::Vm(vm)))
+    check_macs(context, vm, spec)
 }
 
 pub(super) fn change(context: &Context<'_>, vm: VmId, change: &VmChange) -> Result<Decided, Rejection> {
@@ -57,6 +65,7 @@ pub(super) fn change(context: &Context<'_>, vm: VmId, change: &VmChange) -> Resu
         return Err(form::invalid("unplug", format!("{} has no disk or network card {id}", known.name)));
     }
     let mut spec = change.spec.over(&known.spec);
+    events.extend(attach::settle(context, vm, &known.name, &mut spec)?);
     // A definition that comes once more as it is: its host is to try again, or to put in again what the guest has ejected.
     let wants_media_again = change.spec.names_media() && devices::lacks_medium(context, vm, known);
     if spec != *known.spec {
@@ -121,7 +130,7 @@ pub(super) fn schedule(
 }
 
 /// Two cards of one address on a network take each other's frames, so a site has every address once.
-fn check_macs(context: &Context<'_>, vm: VmId, spec: &VmSpec) -> Result<(), Rejection> {
+pub(super) fn check_macs(context: &Context<'_>, vm: VmId, spec: &VmSpec) -> Result<(), Rejection> {
     for (index, nic) in spec.nics.iter().enumerate() {
         let mac = nic.mac_of(vm);
         let same = |other: &&Nic, of: VmId| other.mac_of(of) == mac;
@@ -155,7 +164,9 @@ pub(super) fn delete(context: &Context<'_>, vm: VmId) -> Result<Decided, Rejecti
         let why = format!("it runs, or may run; stop it first: `quorate vm stop {}`", known.name);
         return Err(wrong_state(known, why));
     }
-    Ok(Decided::one(VmDeleted { vm }))
+    let mut events = attach::remains(context.state, vm, known)?;
+    events.push(VmDeleted { vm }.into());
+    Ok(Decided::many(events))
 }
 
 /// Starting a VM that never runs makes it one that always does, as `virtctl start` does for KubeVirt.
@@ -164,6 +175,16 @@ pub(super) fn start(context: &Context<'_>, vm: VmId, pinned: Option<HostId>) -> 
     if let Some(host) = pinned {
         context.host(host)?;
     }
+    let mut decided = want_running(context, vm)?;
+    if known.permit.is_none() {
+        decided.events.extend(permit(context, vm, known, pinned)?);
+    }
+    Ok(decided)
+}
+
+/// The leader finds it a host.
+pub(super) fn want_running(context: &Context<'_>, vm: VmId) -> Result<Decided, Rejection> {
+    let known = context.vm(vm)?;
     let mut events: Vec<Event> = Vec::new();
     if known.run_strategy == RunStrategy::Halted {
         events.push(VmRunStrategyChanged { vm, run_strategy: RunStrategy::Always }.into());
@@ -176,7 +197,6 @@ pub(super) fn start(context: &Context<'_>, vm: VmId, pinned: Option<HostId>) -> 
         (None, Desired::Stopped(_)) => events.push(VmDesiredChanged { vm, desired: Desired::Running }.into()),
         (None, Desired::Running) => {}
     }
-    events.extend(permit(context, vm, known, pinned)?);
     Ok(Decided::many(events))
 }
 
@@ -190,6 +210,10 @@ pub(super) fn place(context: &Context<'_>, vm: VmId) -> Result<Decided, Rejectio
 
 /// Chooses a host and grants the permit.
 fn permit(context: &Context<'_>, vm: VmId, known: &Vm, pinned: Option<HostId>) -> Result<Vec<Event>, Rejection> {
+    if context.state.waits_for_storage(vm, known) {
+        // It is placed when storage is done. A wish for a host would not be remembered until then.
+        return pinned.map_or(Ok(()), |_| attach::check_idle(context.state, vm, known)).map(|()| Vec::new());
+    }
     let (mut known, mut pinned) = (known.clone(), pinned);
     if let Some((suspension, saved)) = context.state.suspensions.get(&vm).and_then(|it| Some((it, it.suspended()?))) {
         let home = context.host(suspension.host)?;
@@ -200,6 +224,7 @@ fn permit(context: &Context<'_>, vm: VmId, known: &Vm, pinned: Option<HostId>) -
         known.granted_spec = Some(saved.spec.clone());
     }
     let spec = known.granted_spec.as_ref().unwrap_or(&known.spec);
+    attach::check_usable(context.state, &known, &disks_of(spec).collect::<Vec<_>>())?;
     check_volumes(context, vm, &known.name, spec.volumes())?;
     let (host, boot, explanation) = context.choose_host(&known, pinned)?;
     let release = known.spec.release_class();

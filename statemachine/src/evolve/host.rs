@@ -149,6 +149,7 @@ pub(super) fn removed(state: &mut State, e: &event::HostRemoved, at: At) {
     affinity::forget_host(state, e.host);
     state.evacuees.retain(|_, evacuee| evacuee.from != e.host);
     state.upgrades.remove(&e.host);
+    state.domain_troubles.retain(|(host, _), _| *host != e.host);
     state.fencings.remove(&e.host);
     state.removed_hosts.insert(e.host, at.seq);
     // Their files are gone with it.

@@ -9,6 +9,7 @@ mod host;
 mod migration;
 mod people;
 mod site;
+mod storage;
 mod suspension;
 mod usage;
 mod vm;
@@ -141,5 +142,40 @@ pub fn evolve(state: &mut State, event: &Event, at: At) {
         Event::SuspensionCompleted(e) => suspension::completed(state, e),
         Event::SuspensionAborted(e) => drop(state.suspensions.remove(&e.vm)),
         Event::SuspensionDiscarded(e) => drop(state.suspensions.remove(&e.vm)),
+
+        Event::DomainDefined(e) => storage::domain_defined(state, e),
+        Event::DomainRemoved(e) => storage::domain_removed(state, e),
+        Event::DomainObserved(e) => storage::domain_observed(state, e),
+        Event::DomainSpaceReported(e) => storage::note(state, e.domain, |facts| facts.space = Some(e.space)),
+        Event::DomainKeeperChanged(e) => storage::note(state, e.domain, |facts| {
+            (facts.generation, facts.keeper) = (e.generation, Some((e.host, at.seq)));
+        }),
+        Event::StaleWriteRefused(e) => storage::note(state, e.domain, |facts| facts.stale_writes += 1),
+        Event::DiskDefined(e) => storage::disk_defined(state, e),
+        Event::DiskRemoved(e) => storage::disk_removed(state, e),
+        Event::VolumeDefined(e) => state.volumes.insert(e.volume, e.definition.clone()),
+        Event::VolumeRemoved(e) => drop(state.volumes.remove(&e.volume)),
+        Event::SnapshotDefined(e) => state.snapshots.insert((e.vm, e.snapshot), e.definition.clone()),
+        Event::SnapshotRemoved(e) => drop(state.snapshots.remove(&(e.vm, e.snapshot))),
+        Event::SnapshotRestored(e) => storage::snapshot_restored(state, e),
+        Event::SnapshotScheduleChanged(e) => match e.schedule {
+            Some(schedule) => state.snapshot_schedules.insert(e.vm, schedule),
+            None => drop(state.snapshot_schedules.remove(&e.vm)),
+        },
+        Event::TemplateDefined(e) => state.templates.insert(e.template, e.definition.clone()),
+        Event::TemplateRemoved(e) => drop(state.templates.remove(&e.template)),
+        Event::PoolDefined(e) => state.pools.insert(e.name.clone(), e.pool),
+        Event::PoolRemoved(e) => {
+            state.pools.remove(&e.name);
+            state.pool_members.retain(|_, member| member.pool != e.name);
+        }
+        Event::PoolMemberChanged(e) => state.pool_members.insert(e.vm, e.member.clone()),
+        Event::JobOrdered(e) => state.jobs.insert(e.job, (*e.definition).clone()),
+        Event::JobProgressed(e) => state.jobs.update(&e.job, |job| job.progress = e.progress),
+        Event::JobAdvanced(e) => storage::job_advanced(state, e),
+        Event::JobEnded(e) => storage::job_ended(state, e, at),
+        Event::AttemptBegan(e) => storage::attempt_began(state, e, at),
+        Event::AttemptFenced(e) => storage::attempt_fenced(state, e),
+        Event::AttemptEnded(e) => storage::attempt_ended(state, e),
     }
 }

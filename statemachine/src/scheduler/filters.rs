@@ -9,6 +9,7 @@ use super::affinity::About;
 use super::{Candidate, Question};
 use crate::mutant::{self, Mutant};
 use crate::state::{Administrative, Host, Liveness, Migration, PolicyName, SchedulingPolicy};
+use crate::storage::disks_of;
 
 /// Append-only: it is stored in explanations.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
@@ -38,6 +39,8 @@ pub enum FilterName {
     Busy,
     /// Level 5: its room is kept for highly available guests of a host that is lost.
     HaReservation,
+    /// Level 11: the host does not reach a storage domain of its disks, or a required one.
+    Storage,
 }
 
 impl fmt::Display for FilterName {
@@ -58,6 +61,7 @@ impl fmt::Display for FilterName {
             FilterName::Labels => "Labels",
             FilterName::Busy => "Busy",
             FilterName::HaReservation => "HaReservation",
+            FilterName::Storage => "Storage",
         })
     }
 }
@@ -70,6 +74,7 @@ const FILTERS: &[(FilterName, Filter)] = &[
     (FilterName::Migration, migration),
     (FilterName::HostStatus, host_status),
     (FilterName::ClusterInMaintenance, cluster_in_maintenance),
+    (FilterName::Storage, storage),
     (FilterName::Labels, labels),
     (FilterName::VmToHostAffinity, vm_to_host_affinity),
     (FilterName::VmAffinity, vm_affinity),
@@ -143,6 +148,13 @@ fn cluster_in_maintenance(question: &Question<'_>, _: &Candidate<'_>) -> Objecti
     let maintenance = question.cluster.scheduling.policy == PolicyName::ClusterMaintenance;
     (maintenance && question.vm.permit.is_none() && !question.vm.spec.highly_available)
         .then(|| "the cluster is in maintenance and starts highly available VMs only".to_owned())
+}
+
+fn storage(question: &Question<'_>, candidate: &Candidate<'_>) -> Objection {
+    let state = question.state;
+    let domains = state.domains_under(disks_of(question.spec()));
+    let lacking = domains.into_iter().find_map(|domain| state.out_of_reach(domain, candidate.id));
+    lacking.or_else(|| state.lacks_storage(candidate.id))
 }
 
 fn labels(question: &Question<'_>, candidate: &Candidate<'_>) -> Objection {

@@ -14,6 +14,10 @@ use super::{
 };
 use crate::digest::Digest;
 use crate::ids::{AffinityGroupId, BootId, ClusterId, DataCenterId, HostId, Seq, SiteId, TokenId, VmId};
+use crate::storage::{
+    Attempt, DiskId, Domain, DomainFacts, DomainId, EndedJob, Job, JobId, PoolMember, Snapshot, SnapshotId,
+    SnapshotSchedule, StoredDisk, StoredVolume, Template, TemplateId, VmPool, VolumeId,
+};
 
 macro_rules! maps {
     ($($variant:ident: $field:ident, $key:ty => $value:ty;)*) => {
@@ -113,6 +117,20 @@ maps! {
     TokenUser: token_users, TokenId => Account;
     Role: roles, (Principal, Scope) => UserRole;
     Directory: directories, String => Arc<Directory>;
+    Domain: domains, DomainId => Domain;
+    DomainFacts: domain_facts, DomainId => DomainFacts;
+    DomainTrouble: domain_troubles, (HostId, DomainId) => String;
+    Disk: disks, DiskId => StoredDisk;
+    DiskName: disk_names, String => DiskId;
+    Volume: volumes, VolumeId => StoredVolume;
+    Snapshot: snapshots, (VmId, SnapshotId) => Snapshot;
+    SnapshotSchedule: snapshot_schedules, VmId => SnapshotSchedule;
+    Template: templates, TemplateId => Template;
+    Pool: pools, String => VmPool;
+    PoolMember: pool_members, VmId => PoolMember;
+    Job: jobs, JobId => Job;
+    Attempt: attempts, Seq => Attempt;
+    EndedJob: ended_jobs, JobId => EndedJob;
 }
 
 #[cfg(test)]

@@ -62,6 +62,10 @@ use imbl::OrdMap;
 
 use crate::digest::{Digest, DigestMap};
 use crate::ids::{AffinityGroupId, BootId, ClusterId, DataCenterId, HostId, Seq, SiteId, TokenId};
+use crate::storage::{
+    Attempt, DiskId, Domain, DomainFacts, DomainId, EndedJob, Job, JobId, PoolMember, Snapshot, SnapshotId,
+    SnapshotSchedule, StoredDisk, StoredVolume, Template, TemplateId, VmPool, VolumeId,
+};
 
 /// A new map has a line here, one in `default`, and one in [`image`], which writes it to snapshots and counts it into the digest.
 #[derive(Debug, Clone, PartialEq)]
@@ -143,6 +147,23 @@ pub struct State {
     pub roles: DigestMap<(Principal, Scope), UserRole>,
     /// Who vouches for people, by name. Level 10.
     pub directories: DigestMap<String, Arc<Directory>>,
+    /// Level 11, as all of storage.
+    pub domains: DigestMap<DomainId, Domain>,
+    pub domain_facts: DigestMap<DomainId, DomainFacts>,
+    /// Why hosts do not reach domains.
+    pub domain_troubles: DigestMap<(HostId, DomainId), String>,
+    pub disks: DigestMap<DiskId, StoredDisk>,
+    pub disk_names: DigestMap<String, DiskId>,
+    pub volumes: DigestMap<VolumeId, StoredVolume>,
+    pub snapshots: DigestMap<(VmId, SnapshotId), Snapshot>,
+    pub snapshot_schedules: DigestMap<VmId, SnapshotSchedule>,
+    pub templates: DigestMap<TemplateId, Template>,
+    pub pools: DigestMap<String, VmPool>,
+    pub pool_members: DigestMap<VmId, PoolMember>,
+    pub jobs: DigestMap<JobId, Job>,
+    /// By their tokens.
+    pub attempts: DigestMap<Seq, Attempt>,
+    pub ended_jobs: DigestMap<JobId, EndedJob>,
     pub remembered: DigestMap<RememberedKey, Remembered>,
     /// Insertion order of `remembered`, so that it can be bounded. An index: neither digested nor written down.
     pub remembered_order: OrdMap<Seq, RememberedKey>,
@@ -194,6 +215,20 @@ impl Default for State {
             leaders: DigestMap::new("leader"),
             webhooks: DigestMap::new("webhook"),
             webhook_cursors: DigestMap::new("webhook_cursor"),
+            domains: DigestMap::new("domain"),
+            domain_facts: DigestMap::new("domain_fact"),
+            domain_troubles: DigestMap::new("domain_trouble"),
+            disks: DigestMap::new("disk"),
+            disk_names: DigestMap::new("disk_name"),
+            volumes: DigestMap::new("volume"),
+            snapshots: DigestMap::new("snapshot"),
+            snapshot_schedules: DigestMap::new("snapshot_schedule"),
+            templates: DigestMap::new("template"),
+            pools: DigestMap::new("pool"),
+            pool_members: DigestMap::new("pool_member"),
+            jobs: DigestMap::new("job"),
+            attempts: DigestMap::new("attempt"),
+            ended_jobs: DigestMap::new("ended_job"),
             remembered: DigestMap::new("remembered"),
             remembered_order: OrdMap::new(),
             open_volumes: OpenVolumes::default(),
@@ -259,7 +294,7 @@ impl State {
     /// May guests go there, as far as its state says?
     pub fn takes_guests(&self, host: HostId) -> bool {
         let up = |it: &Host| it.administrative == Administrative::Active && it.liveness == Liveness::Alive;
-        self.hosts.get(&host).is_some_and(up) && !self.shutdowns.contains(&host)
+        self.hosts.get(&host).is_some_and(up) && !self.shutdowns.contains(&host) && self.lacks_storage(host).is_none()
     }
 
     pub fn priority(&self, vm: VmId) -> u8 {

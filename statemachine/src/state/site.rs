@@ -248,4 +248,7 @@ pub enum Created {
     Token(crate::ids::TokenId),
     Cluster(ClusterId),
     AffinityGroup(AffinityGroupId),
+    Domain(crate::ids::DomainId),
+    Disk(crate::ids::DiskId),
+    Template(crate::ids::TemplateId),
 }

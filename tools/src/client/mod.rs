@@ -5,6 +5,7 @@
 //!   costs a second and never does a thing twice (docs/design/hazards.md, *repeated command*).
 //! - [`resources`]: the API's resources as methods.
 //! - [`events`]: the stream, resumed by its cursor; [`sse`]: its wire format.
+//! - [`storage`]: uploads and downloads.
 //! - [`console`]: a guest's console as a byte stream.
 //! - [`forward`]: requests of a browser, passed on.
 
@@ -15,6 +16,7 @@ pub mod events;
 pub mod forward;
 pub mod resources;
 pub mod sse;
+pub mod storage;
 
 use std::time::Duration;
 

@@ -35,7 +35,7 @@ pub use exit::{ExitError, ExitReason, ExitReport};
 pub use host::{HostProcessor, HugePages};
 pub use protocol::{
     Call, DiskFault, ErrorCode, Fault, Hello, IncomingState, IncomingStatus, LiveLimits, Message, Notice, PanicKind,
-    PauseReason, ProtocolError, Reply, Request, RunState, SaveState, SaveStatus, Status,
+    PauseReason, ProtocolError, Reply, Request, RunState, SaveState, SaveStatus, Status, SwitchState, SwitchStatus,
 };
 
 /// The longest lease that exists: a lease lasts 12 s from the send time of the host's heartbeat, plus half a second

@@ -75,8 +75,9 @@ use crate::{DeviceStatus, DiskConfig, NicConfig};
 /// `restore_attach`, `run`, `saving`, `incoming`; `guest_panicked`, `watchdog_expired` and the pauses for them, `panic`, `panics`,
 /// `balloon_set`; `plug_disk`, `plug_nic`, `unplug`, `set_link`, `not_found`, `devices`, and the `slot` of a configuration's disks and
 /// network cards. 4: `live`, which an older one ignores: it stops the guest at once. 5: `disk_files`, `files_wanted`. 6: `set_medium`,
-/// `media`, `ejected`, `screen_attach`, `screen_goes_on`, `picture_attach`.
-pub const PROTOCOL_VERSION: u32 = 6;
+/// `media`, `ejected`, `screen_attach`, `screen_goes_on`, `picture_attach`. 7: `close_disks`, `stage_disk`, `open_disks`, `switch`,
+/// `written`.
+pub const PROTOCOL_VERSION: u32 = 7;
 /// The longest line in either direction, with its end.
 pub const MAX_LINE_BYTES: usize = 64 << 10;
 /// Clients that ask and are answered, at one time.
@@ -153,6 +154,13 @@ pub enum Call {
     PlugDisk { config: Box<DiskConfig> },
     /// Brings the open files of a disk of [`Status::files_wanted`]: its own, then those under it, nearest first.
     DiskFiles { epoch: u64, disk: String },
+    /// Stops all disks at one moment and closes the files of these; the guest runs on. [`Status::switch`] says when that is done, or has failed.
+    /// Either way they stand until `open_disks`.
+    CloseDisks { disks: Vec<String> },
+    /// Brings the files that a closed disk is to have, as for `disk_files`. They read as those before, and may be of a larger disk.
+    StageDisk { config: Box<DiskConfig> },
+    /// Opens what was staged, and lets the disks go on. [`Status::switch`] is gone then.
+    OpenDisks,
     /// Puts another ISO image into a CD-ROM drive, whose open file comes with the line, or takes out what is in it. A guest that has locked the
     /// drive is asked for it first, and the call refused as `not_now` until it has opened it.
     SetMedium {
@@ -583,107 +591,30 @@ pub struct Status {
     /// Drives that are empty because the guest has ejected what was put into them.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub ejected: BTreeSet<String>,
+    /// Present from `close_disks` until they are open again.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub switch: Option<SwitchStatus>,
+    /// How far each qcow2 image was written since it was opened, or was to be: one on a device has to grow in time.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub written: BTreeMap<String, u64>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SwitchStatus {
+    pub state: SwitchState,
+    /// Those that need files.
+    pub disks: Vec<String>,
+    /// Of the last closing or opening.
+    pub failure: Option<String>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum SwitchState {
+    Closing,
+    Closed,
+    Opening,
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn requests_survive_the_wire() {
-        for call in [
-            Call::Hello,
-            Call::Status,
-            Call::Confirm { epoch: 4, deadline_ns: u64::MAX },
-            Call::Reset { id: 9 },
-            Call::GoOn { migration: 7 },
-            Call::BalloonSet { bytes: 1 << 40 },
-            Call::ConsoleAttach,
-            Call::AgentAttach,
-            Call::SaveAttach { migration: None, live: None },
-            Call::SaveAttach { migration: Some(77), live: None },
-            Call::SaveAttach { migration: Some(77), live: Some(LiveLimits::default()) },
-            Call::SaveAttach {
-                migration: None,
-                live: Some(LiveLimits { downtime_ms: 20, bytes_per_second: Some(1 << 20), timeout_ms: Some(9) }),
-            },
-            Call::RestoreAttach,
-            Call::Run { epoch: 42, deadline_ns: None, started_marker: "/started/42".into() },
-            Call::Run { epoch: 42, deadline_ns: Some(7), started_marker: "/started/42".into() },
-            Call::PlugDisk { config: Box::new(DiskConfig { id: "data".into(), slot: Some(3), ..Default::default() }) },
-            Call::DiskFiles { epoch: 41, disk: "data".into() },
-            Call::Unplug { id: "data".into(), force: true },
-            Call::SetLink { nic: "lan".into(), up: false },
-        ] {
-            let request = Request { id: 3, call };
-            let line = request.encode();
-            assert_eq!(line.iter().filter(|b| **b == b'\n').count(), 1);
-            assert_eq!(Request::decode(&line).unwrap(), request);
-        }
-    }
-
-    #[test]
-    fn an_unplug_asks_unless_it_says_otherwise() {
-        let request = Request::decode(br#"{"id":1,"method":"unplug","params":{"id":"data"}}"#).unwrap();
-        assert_eq!(request.call, Call::Unplug { id: "data".into(), force: false });
-    }
-
-    #[test]
-    fn a_copy_is_live_only_when_that_is_asked_for() {
-        let call = |params: &str| {
-            let line = format!(r#"{{"id":1,"method":"save_attach","params":{params}}}"#);
-            Request::decode(line.as_bytes()).map(|request| request.call)
-        };
-        let stopped = Call::SaveAttach { migration: Some(7), live: None };
-        assert_eq!(call(r#"{"migration":7}"#).unwrap(), stopped);
-        for none in ["{}", "null"] {
-            assert_eq!(call(none).unwrap(), Call::SaveAttach { migration: None, live: None });
-        }
-        let live = Call::SaveAttach { migration: None, live: Some(LiveLimits::default()) };
-        assert_eq!(call(r#"{"live":{}}"#).unwrap(), live);
-        assert!(call(r#"{"live":{"downtime_ms":0}}"#).is_err());
-        assert!(call(r#"{"live":{"bytes_per_second":65535}}"#).is_err());
-        assert!(call(r#"{"live":{"bytes_per_second":65536}}"#).is_ok());
-    }
-
-    #[test]
-    fn empty_params_are_no_params() {
-        for line in [
-            r#"{"id":1,"method":"status"}"#,
-            r#"{"id":1,"method":"status","params":{}}"#,
-            r#"{"id":1,"method":"status","params":null}"#,
-        ] {
-            assert_eq!(Request::decode(line.as_bytes()).unwrap().call, Call::Status);
-        }
-        let save = br#"{"id":1,"method":"save_attach"}"#;
-        assert_eq!(Request::decode(save).unwrap().call, Call::SaveAttach { migration: None, live: None });
-    }
-
-    #[test]
-    fn nonsense_is_refused_with_the_id_where_it_has_one() {
-        let unknown = Request::decode(br#"{"id":5,"method":"explode"}"#).unwrap_err();
-        assert!(matches!(unknown, ProtocolError::NotARequest { id: Some(5), .. }));
-        for line in [
-            &b"not json"[..],
-            br#"{"id":-1,"method":"status"}"#,
-            br#"{"id":1,"method":"status","more":1}"#,
-            br#"{"id":1,"method":"confirm"}"#,
-            br#"{"id":1,"method":"confirm","params":{"epoch":"x","deadline_ns":1}}"#,
-            br#"{"id":1,"method":"run","params":{"epoch":0,"started_marker":"/started/0"}}"#,
-            br#"{"id":1,"method":"run","params":{"epoch":42,"started_marker":"started"}}"#,
-            br#"{"id":1,"method":"run","params":{"epoch":42}}"#,
-        ] {
-            assert!(Request::decode(line).is_err());
-        }
-        assert!(matches!(Request::decode(&vec![b' '; MAX_LINE_BYTES + 1]), Err(ProtocolError::TooLong)));
-    }
-
-    #[test]
-    fn replies_and_notices_are_told_apart() {
-        let reply = Message::Reply(Reply::ok(1, 5));
-        let notice = Message::Notice(Notice::Paused { reason: PauseReason::LeaseExpired, quiesced: true });
-        for message in [reply, notice] {
-            assert_eq!(Message::decode(&message.encode()).unwrap(), message);
-        }
-    }
-}
+mod tests;

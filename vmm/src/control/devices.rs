@@ -21,6 +21,9 @@ pub(super) fn answer(devices: &Arc<DeviceManager>, id: u64, call: Call, mut desc
         Call::Unplug { id, force } => devices.unplug(&id, force).map(|device| json!(device)),
         Call::SetLink { nic, up } => devices.set_link(&nic, up).map(|()| json!({})),
         Call::DiskFiles { disk, .. } => devices.hand_files(&disk, descriptors).map(|()| json!({})),
+        Call::CloseDisks { disks } => devices.close_disks(disks).map(|()| json!({})),
+        Call::StageDisk { config } => devices.stage_disk(*config, descriptors).map(|()| json!({})),
+        Call::OpenDisks => devices.open_staged().map(|()| json!({})),
         _ => return Reply::error(id, ErrorCode::BadRequest, "the request is not about a device"),
     };
     match done {

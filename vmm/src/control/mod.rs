@@ -333,13 +333,17 @@ impl Control {
                 let wrong = ConfirmError::WrongEpoch { mine: running.lease.epoch(), asked: epoch };
                 Reply::error(id, code_of(wrong), wrong.to_string())
             }
-            call @ Call::DiskFiles { .. } => devices::answer(&running.devices, id, call, descriptors),
-            call @ (Call::PlugDisk { .. } | Call::PlugNic { .. } | Call::Unplug { .. } | Call::SetLink { .. }) => {
-                match self.may_change(running) {
-                    Ok(()) => devices::answer(&running.devices, id, call, descriptors),
-                    Err(words) => Reply::error(id, ErrorCode::NotNow, words),
-                }
+            call @ (Call::DiskFiles { .. } | Call::StageDisk { .. } | Call::OpenDisks) => {
+                devices::answer(&running.devices, id, call, descriptors)
             }
+            call @ (Call::PlugDisk { .. }
+            | Call::PlugNic { .. }
+            | Call::Unplug { .. }
+            | Call::SetLink { .. }
+            | Call::CloseDisks { .. }) => match self.may_change(running) {
+                Ok(()) => devices::answer(&running.devices, id, call, descriptors),
+                Err(words) => Reply::error(id, ErrorCode::NotNow, words),
+            },
         };
         Answer::Reply(reply)
     }
@@ -376,6 +380,9 @@ impl Control {
         let running = self.running.get().ok_or_else(|| not_now("the process is starting"))?;
         if running.incoming.as_ref().is_some_and(|incoming| incoming.status().is_some()) {
             return Err(not_now(NOT_HERE_YET));
+        }
+        if migration.is_some() && running.devices.switch_status().is_some() {
+            return Err(not_now("its disks are getting other files"));
         }
         running.devices.check_settled().map_err(|refusal| not_now(&refusal.to_string()))?;
         let machine = self.machine().ok_or_else(|| not_now("the guest is restarting or ending"))?;
@@ -475,6 +482,8 @@ impl Control {
             panics: running.incidents.panics(),
             watchdog_expired: running.incidents.watchdog_expired(),
             devices: running.devices.status(),
+            switch: running.devices.switch_status(),
+            written: running.devices.written(),
             files_wanted: running.devices.files_wanted(),
             media: running.cdroms.media(),
             ejected: running.cdroms.ejected(),

@@ -318,6 +318,10 @@ impl Lease {
         }
     }
 
+    pub fn disk_gate(&self) -> &DiskGate {
+        &self.disk_gate
+    }
+
     /// Ends the lease thread.
     pub fn end(&self) {
         self.state().ended = true;

@@ -65,7 +65,9 @@ pub trait Quiesce: Send + Sync {
 const CLOSED: u64 = 1 << 63;
 /// The guest is being saved: what is parked belongs to the saved state.
 const HELD: u64 = 1 << 62;
-const SHUT: u64 = CLOSED | HELD;
+/// Disks get other files.
+const SWITCHING: u64 = 1 << 61;
+const SHUT: u64 = CLOSED | HELD | SWITCHING;
 
 /// The gate before each submission of I/O. All disks of a guest share one.
 ///
@@ -117,6 +119,15 @@ impl DiskGate {
 
     pub fn release(&self) {
         self.state.fetch_and(!HELD, Ordering::SeqCst);
+    }
+
+    /// Likewise, and independently of both.
+    pub fn begin_switch(&self) {
+        self.state.fetch_or(SWITCHING, Ordering::SeqCst);
+    }
+
+    pub fn end_switch(&self) {
+        self.state.fetch_and(!SWITCHING, Ordering::SeqCst);
     }
 
     pub fn is_open(&self) -> bool {

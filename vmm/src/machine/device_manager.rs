@@ -10,9 +10,11 @@
 //! devices of now; one that is being opened meanwhile waits for it.
 
 mod saved;
+mod switch;
 
 use std::collections::BTreeMap;
 use std::os::fd::OwnedFd;
+use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Instant;
@@ -74,6 +76,7 @@ pub struct DeviceManager {
     connecting: Mutex<()>,
     /// Held while the lease is told which disks it guards, so that no older list replaces a newer one.
     guarding: Mutex<()>,
+    switch: Mutex<Option<switch::Switch>>,
     events: Sender<Event>,
 }
 
@@ -103,6 +106,7 @@ impl DeviceManager {
             files_came: Condvar::new(),
             connecting: Mutex::new(()),
             guarding: Mutex::new(()),
+            switch: Mutex::new(None),
             events,
         });
         let weak = Arc::downgrade(&manager);
@@ -185,6 +189,13 @@ impl DeviceManager {
     pub fn files_wanted(&self) -> Vec<String> {
         let wanting = self.storage().into_iter().filter(|disk| disk.files().is_wanted());
         wanting.map(|disk| disk.name().to_owned()).collect()
+    }
+
+    /// How far the images of disks were written.
+    pub fn written(&self) -> BTreeMap<String, u64> {
+        let of =
+            |disk: &Arc<BlockHandle>| Some((disk.name().to_owned(), disk.files().written()?.load(Ordering::Relaxed)));
+        self.disks().iter().filter_map(of).filter(|(_, end)| *end > 0).collect()
     }
 
     pub fn status(&self) -> Vec<DeviceStatus> {

@@ -10,7 +10,9 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use vmm_control::{ConfigError, DeviceConfig, DeviceKind, DeviceState, DeviceStatus, ErrorCode, Fault, VmmConfig};
+use vmm_control::{
+    ConfigError, DeviceConfig, DeviceKind, DeviceState, DeviceStatus, DiskConfig, ErrorCode, Fault, VmmConfig,
+};
 
 use crate::devices::block::files::FilesRefusal;
 use crate::pci::topology::slot_address;
@@ -48,6 +50,10 @@ pub enum Refusal {
     TakenAway { id: String },
     #[error("the lease of this guest is over")]
     LeaseOver,
+    #[error("disks of this guest are getting other files")]
+    Switching,
+    #[error("no disks of this guest are closed")]
+    NotClosed,
     #[error("no tap came with the request; send its descriptor with the line")]
     NoTap,
     #[error(transparent)]
@@ -70,6 +76,7 @@ impl Refusal {
             Self::Leaving { .. } | Self::Coming { .. } | Self::TakenAway { .. } | Self::Busy | Self::LeaseOver => {
                 ErrorCode::NotNow
             }
+            Self::Switching | Self::NotClosed => ErrorCode::NotNow,
             Self::NotFound { .. } => ErrorCode::NotFound,
             Self::Thread { .. } => ErrorCode::Failed,
         }
@@ -209,6 +216,17 @@ impl Inventory {
             return Err(Refusal::Busy);
         }
         Ok(Plug::Open(self.enter(slot, device, State::Opening { abandoned: false })))
+    }
+
+    /// The next machine opens the disk as this one has it now.
+    pub fn set_files(&mut self, new: &DiskConfig) {
+        for entry in self.entries.values_mut() {
+            if let DeviceConfig::Disk(disk) = &mut entry.config
+                && disk.id == new.id
+            {
+                (disk.path, disk.format, disk.backing) = (new.path.clone(), new.format, new.backing.clone());
+            }
+        }
     }
 
     /// The configuration as it would be with one device more.

@@ -18,7 +18,11 @@ pub(super) fn of_vm(scene: &Scene, id: VmId, vm: &Vm, status: VmStatus) -> Optio
     let name = || ("vm", vm.name.clone());
     match status {
         VmStatus::WaitForLaunch if vm.permit.is_none() => {
-            scene.beside.vm_notices.get(&id).cloned().or_else(|| setback(scene, id, vm))
+            let busy = state.job_of_vm(id, vm).map(|(job, _)| {
+                let text = format!("it starts when job {job} is done with its disks: `quorate job wait {job}`");
+                Message::new("vm-waits-for-job", [name(), ("job", job.to_string())], text)
+            });
+            busy.or_else(|| scene.beside.vm_notices.get(&id).cloned()).or_else(|| setback(scene, id, vm))
         }
         VmStatus::Unknown => {
             let host = state.hosts.get(&vm.permit?.host)?.name.clone();

@@ -7,7 +7,7 @@ pub(in crate::decide) use spec::{migration_policy, slots, vm_spec};
 
 use super::Context;
 use crate::command::Actor;
-use crate::ids::VmId;
+use crate::ids::{DiskId, VmId};
 use crate::names;
 use crate::rejection::Rejection;
 use crate::state::Capacity;
@@ -75,7 +75,15 @@ pub(in crate::decide) fn capacity(capacity: &Capacity) -> Result<(), Rejection> 
     Ok(())
 }
 
-fn path(field: &str, path: &str) -> Result<(), Rejection> {
+/// A path, or a stored disk.
+fn place(field: &str, place: &str) -> Result<(), Rejection> {
+    match DiskId::of_path(place) {
+        Some(disk) if disk.path() == place => Ok(()),
+        _ => path(field, place),
+    }
+}
+
+pub(in crate::decide) fn path(field: &str, path: &str) -> Result<(), Rejection> {
     text(field, path, PATH_MAX)?;
     let climbs = path.split('/').any(|part| part == ".." || part == ".");
     match path.starts_with('/') && !climbs && !path.ends_with('/') {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
-use super::{DISK_ID_MAX, device, invalid, path, text};
+use super::{DISK_ID_MAX, device, invalid, path, place, text};
 use crate::decide::Context;
 use crate::first_boot::{self, FirstBootError};
 use crate::ids::VmId;
@@ -46,10 +46,14 @@ fn follow_disk(known: &VmSpec, spec: &mut VmSpec) {
     let directory = |disk: &Disk| disk.path.rsplit_once('/').map(|(directory, _)| directory.to_owned());
     if let Some((before, now)) = before.zip(now)
         && directory(before) != directory(now)
-        && !now.path.starts_with("/dev/")
+        && is_file(&now.path)
     {
         spec.uefi_variables = Some(format!("{}{VARIABLES_ENDING}", now.path));
     }
+}
+
+fn is_file(path: &str) -> bool {
+    path.starts_with('/') && !path.starts_with("/dev/")
 }
 
 /// The first that no other VM writes.
@@ -58,7 +62,7 @@ fn own_disk(spec: &VmSpec) -> Option<&Disk> {
 }
 
 fn beside_disk(spec: &VmSpec) -> Option<String> {
-    own_disk(spec).filter(|disk| !disk.path.starts_with("/dev/")).map(|disk| format!("{}{VARIABLES_ENDING}", disk.path))
+    own_disk(spec).filter(|disk| is_file(&disk.path)).map(|disk| format!("{}{VARIABLES_ENDING}", disk.path))
 }
 
 /// What UEFI firmware keeps of a guest belongs to the system on the first disk that is its own, and lies beside it unless another place is named.
@@ -79,7 +83,7 @@ fn variables(spec: &mut VmSpec) -> Result<(), Rejection> {
         })?);
     }
     let path = spec.uefi_variables.as_deref().unwrap_or_default();
-    super::path("uefi variables", path)?;
+    place("uefi variables", path)?;
     let own = Volume { path, read_only: false, shareable: false };
     match spec.disks.iter().flat_map(Disk::volumes).any(|volume| volume.clashes(&own)) {
         true => Err(invalid("uefi variables", format!("{path} is a disk of the VM; name another file for them"))),
@@ -282,7 +286,7 @@ fn disks(disks: &[Disk]) -> Result<(), Rejection> {
             return Err(invalid("disk id", format!("{} is longer than {DISK_ID_MAX} bytes", disk.id)));
         }
         device("disk id", &disk.id)?;
-        path("disk path", &disk.path)?;
+        place("disk path", &disk.path)?;
         image(disk)?;
         disk.rate_limit.as_ref().map_or(Ok(()), rate_limit)?;
         let clashes = |other: &Disk| disk.volumes().any(|volume| other.volumes().any(|held| held.clashes(&volume)));
@@ -300,7 +304,7 @@ fn cdroms(spec: &VmSpec) -> Result<(), Rejection> {
     }
     let written: Vec<_> = spec.volumes().filter(|volume| !volume.read_only).collect();
     spec.media().try_for_each(|medium| {
-        path("cdrom", medium.path)?;
+        place("cdrom", medium.path)?;
         match written.iter().any(|volume| volume.path == medium.path) {
             true => Err(invalid("cdrom", format!("{} is what the VM writes; name an ISO image", medium.path))),
             false => Ok(()),

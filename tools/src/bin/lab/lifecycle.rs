@@ -43,6 +43,9 @@ pub async fn up(dir: &LabDir, config: LabConfig, binaries: &Path, timeout_s: u64
     for (debian, host) in images.debian.iter().flat_map(|debian| config.host_ids().map(move |host| (debian, host))) {
         image::lay_disk(&debian.disk, &dir.own_disk(host))?;
     }
+    for (lun, gib) in config.system.luns().iter().filter(|(lun, _)| !dir.shared_disk(lun).exists()) {
+        std::fs::File::create(dir.shared_disk(lun)).and_then(|file| file.set_len(gib << 30)).context("create a LUN")?;
+    }
     let state = LabState::new(config.clone());
     state.save(dir)?;
     net::create(&config)?;

@@ -75,13 +75,13 @@ pub fn arguments(dir: &LabDir, config: &LabConfig, images: &Images, host: HostId
     add("vga", "none".to_owned());
 
     let (kernel, initrd) = match &images.debian {
-        Some(debian) if config.system == System::Debian => (&debian.kernel, &debian.initrd),
+        Some(debian) if config.system.is_debian() => (&debian.kernel, &debian.initrd),
         _ => (&images.host_kernel, &images.host_initrd),
     };
     add("kernel", kernel.display().to_string());
     add("initrd", initrd.display().to_string());
     add("append", kernel_command_line(host, config.system));
-    if config.system == System::Debian {
+    if config.system.is_debian() {
         for credential in credentials(host) {
             add("smbios", format!("type=11,value=io.systemd.credential.binary:{credential}"));
         }
@@ -113,6 +113,12 @@ pub fn arguments(dir: &LabDir, config: &LabConfig, images: &Images, host: HostId
         let sharing = if export == OWN_DISK { "" } else { ",share-rw=on" };
         add("device", format!("virtio-blk-pci,drive={export},serial={export},write-cache=on{sharing}"));
     }
+    for (lun, _) in config.system.luns() {
+        let cache = json!({"no-flush": true});
+        let file = json!({"driver": "file", "node-name": lun, "filename": dir.shared_disk(lun), "locking": "off", "cache": cache});
+        add("blockdev", file.to_string());
+        add("device", format!("virtio-blk-pci,drive={lun},serial={lun},share-rw=on"));
+    }
     add("device", "virtio-rng-pci".to_owned());
     add("device", "i6300esb".to_owned());
     arguments.extend(["-nodefaults", "-no-user-config"].map(str::to_owned));
@@ -124,7 +130,9 @@ fn kernel_command_line(host: HostId, system: System) -> String {
     let common = "console=ttyS0 panic=-1 quiet clocksource=tsc tsc=reliable";
     match system {
         // For the parameter of kvm see `image/host.rs`.
-        System::Debian => format!("{common} root=/dev/vda rw kvm.min_timer_period_us=100000"),
+        System::Debian | System::DebianWithStorage => {
+            format!("{common} root=/dev/vda rw kvm.min_timer_period_us=100000")
+        }
         System::Small | System::SmallWithQemu => format!("{common} hid={}", host.0),
     }
 }
@@ -169,6 +177,7 @@ mod tests {
             host_initrd: "/i".into(),
             guest_kernel: "/gk".into(),
             guest_initrd: "/gi".into(),
+            guest_agent_initrd: "/gai".into(),
             root_disk: "/rd".into(),
             debian: None,
         };

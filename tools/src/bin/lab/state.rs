@@ -68,6 +68,24 @@ pub enum System {
     SmallWithQemu,
     /// Debian with systemd and nothing of ours: what users have.
     Debian,
+    /// The same with the clients and servers of NFS, iSCSI and LVM, and with LUNs
+    DebianWithStorage,
+}
+
+impl System {
+    pub fn is_debian(self) -> bool {
+        matches!(self, System::Debian | System::DebianWithStorage)
+    }
+
+    /// Shared disks beside those of the block server, with their GiB: plain files, as fast as the emulator, which never lose a write.
+    pub fn luns(self) -> &'static [(&'static str, u64)] {
+        match self {
+            System::DebianWithStorage => {
+                &[("lun1", 32), ("lun2", 4), ("lun3", 8), ("lun4", 8), ("nas", 32), ("bundle", 1)]
+            }
+            _ => &[],
+        }
+    }
 }
 
 /// What was asked for with `lab up`.

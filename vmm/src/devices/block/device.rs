@@ -26,7 +26,7 @@ const NAME: &str = "block";
 
 /// A disk as a virtio device: virtio-blk, or a controller of virtio-scsi with the disk behind it. Its work is done by its thread.
 pub struct Block {
-    geometry: Geometry,
+    bus: DiskBus,
     link: Arc<Link>,
     /// Requests that came with a saved state, until the driver's queue is there.
     pending: Mutex<Vec<Request>>,
@@ -61,8 +61,8 @@ impl Block {
             direct = direct.is_some(),
             "disk opened"
         );
-        let link = thread::start(&config, geometry.clone(), gate, Some((backend, direct)), faults)?;
-        Ok(Self::made(config, files, geometry, facts, link))
+        let link = thread::start(&config, geometry, gate, Some((backend, direct)), faults)?;
+        Ok(Self::made(config, files, facts, link))
     }
 
     /// A disk whose file another process still writes. It is looked at once, and
@@ -85,19 +85,19 @@ impl Block {
         faults: Arc<dyn DiskFaults>,
     ) -> Result<(Arc<Self>, Arc<BlockHandle>), BlockError> {
         let geometry = Geometry::on(&config, &facts);
-        let link = thread::start(&config, geometry.clone(), gate, None, faults)?;
-        Ok(Self::made(config, files, geometry, facts, link))
+        let link = thread::start(&config, geometry, gate, None, faults)?;
+        Ok(Self::made(config, files, facts, link))
     }
 
     fn made(
         config: BlockConfig,
         files: Arc<DiskFiles>,
-        geometry: Geometry,
         facts: FileFacts,
         link: Arc<Link>,
     ) -> (Arc<Self>, Arc<BlockHandle>) {
-        let handle = Arc::new(BlockHandle { config, files, facts, link: Arc::clone(&link) });
-        (Arc::new(Self { geometry, link, pending: Mutex::default() }), handle)
+        let (name, bus) = (config.name.clone(), config.bus);
+        let handle = Arc::new(BlockHandle { name, files, known: Mutex::new((config, facts)), link: Arc::clone(&link) });
+        (Arc::new(Self { bus, link, pending: Mutex::default() }), handle)
     }
 
     /// A disk on a backend of the test's own.
@@ -110,8 +110,8 @@ impl Block {
         faults: Arc<dyn DiskFaults>,
     ) -> (Arc<Self>, Arc<BlockHandle>) {
         let geometry = Geometry::on(&config, &facts);
-        let link = thread::start(&config, geometry.clone(), gate, Some((backend, None)), faults).unwrap();
-        Self::made(config, DiskFiles::by_path(), geometry, facts, link)
+        let link = thread::start(&config, geometry, gate, Some((backend, None)), faults).unwrap();
+        Self::made(config, DiskFiles::by_path(), facts, link)
     }
 }
 
@@ -123,7 +123,7 @@ impl Block {
 
 impl VirtioDevice for Block {
     fn kind(&self) -> DeviceKind {
-        let (id, name) = match self.geometry.bus {
+        let (id, name) = match self.bus {
             DiskBus::Virtio => (2, NAME),
             DiskBus::Scsi => (8, "scsi"),
         };
@@ -131,29 +131,29 @@ impl VirtioDevice for Block {
     }
 
     fn features(&self) -> u64 {
-        match self.geometry.bus {
-            DiskBus::Virtio => self.geometry.features(),
+        match self.bus {
+            DiskBus::Virtio => self.link.geometry().features(),
             DiskBus::Scsi => virtio_scsi::FEATURES,
         }
     }
 
     fn queue_sizes(&self) -> &'static [u16] {
-        match self.geometry.bus {
+        match self.bus {
             DiskBus::Virtio => &[QUEUE_SIZE],
             DiskBus::Scsi => virtio_scsi::QUEUE_SIZES,
         }
     }
 
     fn read_config(&self, offset: u64, data: &mut [u8]) {
-        match self.geometry.bus {
-            DiskBus::Virtio => read_registers(&self.geometry.config_bytes(), offset, data),
+        match self.bus {
+            DiskBus::Virtio => read_registers(&self.link.geometry().config_bytes(), offset, data),
             DiskBus::Scsi => read_registers(&virtio_scsi::config_bytes(), offset, data),
         }
     }
 
     fn activate(&self, mut activation: Activation) -> Result<(), DeviceError> {
         let pending = std::mem::take(&mut *locked(&self.pending));
-        let (index, control) = match self.geometry.bus {
+        let (index, control) = match self.bus {
             DiskBus::Virtio => (0, None),
             DiskBus::Scsi => (
                 virtio_scsi::REQUEST_QUEUE,
@@ -164,7 +164,8 @@ impl VirtioDevice for Block {
             // A driver that enables no queue asks for nothing.
             return Ok(());
         };
-        let fits = |request: &Request| request.head < queue.size() && request.fits(&self.geometry, &activation.memory);
+        let fits =
+            |request: &Request| request.head < queue.size() && request.fits(&self.link.geometry(), &activation.memory);
         // Each was taken from the ring and not answered. More may be missing: those of a queue that is broken.
         let QueuePosition { next_avail, next_used } = queue.position();
         let heads: HashSet<u16> = pending.iter().map(|request| request.head).collect();
@@ -181,7 +182,7 @@ impl VirtioDevice for Block {
             control,
             kicks: control_kick.into_iter().chain([kick]).collect(),
             interrupt: activation.interrupt,
-            write_through: self.geometry.bus == DiskBus::Virtio && activation.features & 1 << VIRTIO_BLK_F_FLUSH == 0,
+            write_through: self.bus == DiskBus::Virtio && activation.features & 1 << VIRTIO_BLK_F_FLUSH == 0,
             pending,
         })))
     }
@@ -196,7 +197,7 @@ impl VirtioDevice for Block {
 
     fn positions(&self) -> Result<Vec<QueuePosition>, DeviceError> {
         let Standing { position, control, .. } = self.standing()?;
-        Ok(match self.geometry.bus {
+        Ok(match self.bus {
             DiskBus::Virtio => position.into_iter().collect(),
             // Nothing is ever taken from the queue for events, which is between them.
             DiskBus::Scsi => vec![control.unwrap_or_default(), QueuePosition::default(), position.unwrap_or_default()],
@@ -204,12 +205,12 @@ impl VirtioDevice for Block {
     }
 
     fn save(&self) -> Result<serde_json::Value, DeviceError> {
-        encode_state(NAME, &SavedBlock::of(&self.geometry, &self.standing()?.pending))
+        encode_state(NAME, &SavedBlock::of(&self.link.geometry(), &self.standing()?.pending))
     }
 
     fn restore(&self, saved: serde_json::Value) -> Result<(), DeviceError> {
         let saved: SavedBlock = decode_state(NAME, saved)?;
-        saved.check(&self.geometry)?;
+        saved.check(&self.link.geometry())?;
         *locked(&self.pending) = saved.requests();
         Ok(())
     }

@@ -81,6 +81,7 @@ impl OpenDisk {
             Ok((Layer::new(path.to_owned(), format, opened.file, opened.direct), opened.facts))
         };
         let (top, facts) = layer(0, &config.path, DiskFormat::Qcow2, !config.read_only)?;
+        files.written().into_iter().for_each(|end| top.file.note_writes_in(end));
         let mut layers = vec![top];
         for (under, image) in config.backing.iter().enumerate() {
             layers.push(layer(under + 1, &image.path, image.format, false)?.0);

@@ -17,6 +17,7 @@ use std::fs::{File, OpenOptions};
 use std::io;
 use std::os::fd::OwnedFd;
 use std::path::Path;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use rustix::fs::{OFlags, fcntl_getfl};
@@ -48,7 +49,7 @@ pub enum DiskFiles {
 
 pub struct HandedFiles {
     disk: String,
-    layers: usize,
+    layers: AtomicUsize,
     writes: bool,
     held: Mutex<Held>,
     on_want: OnWant,
@@ -59,6 +60,10 @@ struct Held {
     /// Empty when they are gone.
     files: Vec<File>,
     wanted: bool,
+    /// hostd works on them, and brings them unasked.
+    is_taken_back: bool,
+    /// The end of the furthest write to the image.
+    written: Arc<AtomicU64>,
     /// Of the disk, when it was last looked at.
     facts: Option<FileFacts>,
 }
@@ -72,7 +77,7 @@ impl DiskFiles {
     pub fn handed(config: &DiskConfig, files: Vec<OwnedFd>, on_want: OnWant) -> Result<Arc<Self>, FilesRefusal> {
         let handed = HandedFiles {
             disk: config.id.clone(),
-            layers: config.backing.len() + 1,
+            layers: AtomicUsize::new(config.backing.len() + 1),
             writes: !config.read_only,
             held: Mutex::default(),
             on_want,
@@ -108,7 +113,7 @@ impl DiskFiles {
         };
         {
             let mut held = locked(&handed.held);
-            held.wanted = held.files.is_empty();
+            held.wanted = held.files.is_empty() && !held.is_taken_back;
             if !held.wanted {
                 return;
             }
@@ -137,6 +142,31 @@ impl DiskFiles {
         }
     }
 
+    /// Closes them, and asks for none until they are [`replace`](Self::replace)d.
+    pub fn take_back(&self) {
+        if let Some(mut held) = self.held() {
+            *held = Held { is_taken_back: true, facts: held.facts, ..Held::default() };
+        }
+    }
+
+    pub fn is_taken_back(&self) -> bool {
+        self.held().is_some_and(|held| held.is_taken_back)
+    }
+
+    /// Takes those of another chain.
+    pub fn replace(&self, config: &DiskConfig, files: Vec<OwnedFd>) -> Result<(), FilesRefusal> {
+        let Self::Handed(handed) = self else { return Err(FilesRefusal::NotWanted { disk: config.id.clone() }) };
+        handed.layers.store(config.backing.len() + 1, Ordering::SeqCst);
+        let files = handed.usable(files)?;
+        let mut held = locked(&handed.held);
+        (held.files, held.is_taken_back) = (files, false);
+        Ok(())
+    }
+
+    pub fn written(&self) -> Option<Arc<AtomicU64>> {
+        self.held().map(|held| Arc::clone(&held.written))
+    }
+
     /// What was found when they were here.
     pub fn facts(&self) -> Option<FileFacts> {
         self.held()?.facts
@@ -150,12 +180,17 @@ impl DiskFiles {
 }
 
 impl HandedFiles {
-    fn take(&self, files: Vec<OwnedFd>) -> Result<(), FilesRefusal> {
+    fn usable(&self, files: Vec<OwnedFd>) -> Result<Vec<File>, FilesRefusal> {
         let files = self.counted(files)?;
         let may_write = |file: &File| fcntl_getfl(file).is_ok_and(|flags| flags.contains(OFlags::RDWR));
         if self.writes && !files.first().is_some_and(may_write) {
             return Err(FilesRefusal::ReadOnly { disk: self.disk.clone() });
         }
+        Ok(files)
+    }
+
+    fn take(&self, files: Vec<OwnedFd>) -> Result<(), FilesRefusal> {
+        let files = self.usable(files)?;
         let mut held = locked(&self.held);
         if !held.wanted {
             return Err(FilesRefusal::NotWanted { disk: self.disk.clone() });
@@ -166,7 +201,7 @@ impl HandedFiles {
     }
 
     fn counted(&self, files: Vec<OwnedFd>) -> Result<Vec<File>, FilesRefusal> {
-        let (expected, came) = (self.layers, files.len());
+        let (expected, came) = (self.layers.load(Ordering::SeqCst), files.len());
         match came == expected {
             true => Ok(files.into_iter().map(File::from).collect()),
             false => Err(FilesRefusal::Count { disk: self.disk.clone(), expected, came }),
@@ -176,8 +211,6 @@ impl HandedFiles {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::atomic::{AtomicUsize, Ordering};
-
     use vmm_control::open::{Access, open_files};
 
     use super::*;

@@ -27,7 +27,7 @@ impl Moved {
         let gate = DiskGate::new();
         gate.hold();
         let faults = Arc::new(Faults::default());
-        let config = guest.handle.config.clone();
+        let config = crate::sync::locked(&guest.handle.known).0.clone();
         let (block, handle) = Block::closed(config, DiskFiles::by_path(), gate.clone(), faults).unwrap();
         let function =
             VirtioPci::new(block, guest.driver.memory.clone(), &*FakeMsi::new(), FakeIoEvents::new()).unwrap();

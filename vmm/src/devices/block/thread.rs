@@ -9,11 +9,12 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use nix::poll::{PollTimeout, poll};
+use vmm_control::DiskConfig;
 
 use super::BlockError;
 use super::backend::Backend;
-use super::config::{BlockConfig, Geometry};
-use super::disk::{self, FileFacts, ReopenError};
+use super::config::{BlockConfig, Geometry, SECTOR_BYTES};
+use super::disk::{self, FileFacts, OpenDisk, ReopenError};
 use super::engine::{Engine, Served, Standing};
 use super::fault::DiskFaults;
 use super::files::DiskFiles;
@@ -64,6 +65,8 @@ pub(super) enum Command {
         done: Sender<()>,
     },
     Standing(Sender<Option<Standing>>),
+    /// To so many sectors.
+    Resize(u64),
     /// Requests that failed are tried again.
     Retry,
     Look,
@@ -81,6 +84,8 @@ pub(super) struct Link {
     resets_done: AtomicU64,
     /// The thread has ended and left nothing in the kernel.
     ended: AtomicBool,
+    /// Its capacity may grow.
+    geometry: Mutex<Geometry>,
 }
 
 impl Link {
@@ -111,6 +116,10 @@ impl Link {
         standing.recv_timeout(ANSWER).map_err(|_| DeviceError::NoAnswer { device: "block" })
     }
 
+    pub(super) fn geometry(&self) -> Geometry {
+        locked(&self.geometry).clone()
+    }
+
     pub(super) fn metrics(&self) -> &Arc<BlockMetrics> {
         &self.metrics
     }
@@ -133,7 +142,7 @@ pub(super) fn start(
     let name = config.name.as_str();
     let failed = |source| BlockError::Thread { disk: name.to_owned(), source };
     let metrics = Arc::new(BlockMetrics::default());
-    let mut engine = Engine::new(config, geometry, gate, Arc::clone(&metrics));
+    let mut engine = Engine::new(config, geometry.clone(), gate, Arc::clone(&metrics));
     if let Some((backend, direct)) = backend {
         engine.open(backend, direct);
     }
@@ -146,6 +155,7 @@ pub(super) fn start(
         resets_asked: AtomicU64::new(0),
         resets_done: AtomicU64::new(0),
         ended: AtomicBool::new(false),
+        geometry: Mutex::new(geometry),
     });
     let thread = DiskThread {
         name: name.to_owned(),
@@ -286,6 +296,11 @@ impl DiskThread {
             Command::Standing(answer) => {
                 let _ = answer.send(self.engine.standing());
             }
+            Command::Resize(sectors) => {
+                if let (true, Some(active)) = (self.engine.resize(sectors), &self.active) {
+                    active.interrupt.config_changed();
+                }
+            }
             Command::Retry => self.engine.retry(),
             Command::Look | Command::Stop | Command::End(_) => {}
         }
@@ -343,19 +358,20 @@ impl DiskThread {
 
 /// A disk from the outside: quiesce, metrics. The machine keeps one for each disk.
 pub struct BlockHandle {
-    pub(super) config: BlockConfig,
+    pub(super) name: String,
     pub(super) files: Arc<DiskFiles>,
-    pub(super) facts: FileFacts,
+    /// What its files are, and what was found of them.
+    pub(super) known: Mutex<(BlockConfig, FileFacts)>,
     pub(super) link: Arc<Link>,
 }
 
 impl BlockHandle {
     pub fn name(&self) -> &str {
-        &self.config.name
+        &self.name
     }
 
     pub fn facts(&self) -> FileFacts {
-        self.facts
+        locked(&self.known).1
     }
 
     pub fn files(&self) -> &Arc<DiskFiles> {
@@ -392,7 +408,7 @@ impl BlockHandle {
     }
 
     fn no_answer(&self) -> QuiesceError {
-        QuiesceError::NoAnswer { disk: self.config.name.clone() }
+        QuiesceError::NoAnswer { disk: self.name.clone() }
     }
 }
 
@@ -408,7 +424,7 @@ impl Quiesce for BlockHandle {
             Err(RecvTimeoutError::Disconnected) => Err(self.no_answer()),
             Err(RecvTimeoutError::Timeout) => match self.metrics().in_flight.get() {
                 0 => Err(self.no_answer()),
-                in_flight => Err(QuiesceError::StillInFlight { disk: self.config.name.clone(), in_flight }),
+                in_flight => Err(QuiesceError::StillInFlight { disk: self.name.clone(), in_flight }),
             },
         }
     }
@@ -421,10 +437,10 @@ impl Quiesce for BlockHandle {
         match closed.recv_timeout(ANSWER) {
             Ok(true) => self.files.let_go(),
             Ok(false) => {
-                tracing::error!(disk = %self.config.name, "the disk was not closed: it has requests in the kernel");
+                tracing::error!(disk = %self.name, "the disk was not closed: it has requests in the kernel");
             }
             Err(_) => {
-                tracing::error!(disk = %self.config.name, "the disk was not closed in time: its file system hangs");
+                tracing::error!(disk = %self.name, "the disk was not closed in time: its file system hangs");
             }
         }
     }
@@ -442,15 +458,40 @@ impl Quiesce for BlockHandle {
         if self.has_ended() {
             return Ok(());
         }
-        let path = || self.config.path.display().to_string();
-        let disk = disk::reopen(&self.config, &self.files, self.facts).map_err(|error| match error {
-            ReopenError::Open(source) => QuiesceError::Reopen { disk: self.config.name.clone(), path: path(), source },
-            ReopenError::Changed(what) => QuiesceError::Changed { disk: self.config.name.clone(), path: path(), what },
+        let (config, facts) = locked(&self.known).clone();
+        let path = || config.path.display().to_string();
+        let disk = disk::reopen(&config, &self.files, facts).map_err(|error| match error {
+            ReopenError::Open(source) => QuiesceError::Reopen { disk: self.name.clone(), path: path(), source },
+            ReopenError::Changed(what) => QuiesceError::Changed { disk: self.name.clone(), path: path(), what },
         })?;
+        self.serve_from(disk, path())
+    }
+}
+
+impl BlockHandle {
+    /// Opens a closed disk from other files. A driver of virtio-blk is told if it has grown; one of virtio-scsi has to ask.
+    pub fn open_as(&self, new: &DiskConfig) -> Result<(), QuiesceError> {
+        let (before, facts) = locked(&self.known).clone();
+        let config = BlockConfig { path: new.path.clone(), format: new.format, backing: new.backing.clone(), ..before };
+        let path = config.path.display().to_string();
+        let changed = |what| QuiesceError::Changed { disk: self.name.clone(), path: path.clone(), what };
+        let disk = OpenDisk::open(&config, &self.files).map_err(|error| changed(crate::error::chain(&error)))?;
+        if disk.facts.bytes < facts.bytes {
+            return Err(changed(format!("it has {} bytes, and had {}", disk.facts.bytes, facts.bytes)));
+        }
+        *locked(&self.known) = (config, disk.facts);
+        let block = u64::from(self.link.geometry().block_bytes);
+        let sectors = disk.facts.bytes / block * block / SECTOR_BYTES;
+        locked(&self.link.geometry).capacity_sectors = sectors;
+        self.link.send(Command::Resize(sectors)).map_err(|_| self.no_answer())?;
+        self.serve_from(disk, path)
+    }
+
+    fn serve_from(&self, disk: OpenDisk, path: String) -> Result<(), QuiesceError> {
         let direct = disk.direct;
-        let backend = disk.into_backend(&self.config.name).map_err(|error| QuiesceError::Reopen {
-            disk: self.config.name.clone(),
-            path: path(),
+        let backend = disk.into_backend(&self.name).map_err(|error| QuiesceError::Reopen {
+            disk: self.name.clone(),
+            path,
             source: std::io::Error::other(error),
         })?;
         let (done, opened) = channel();

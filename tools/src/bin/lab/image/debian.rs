@@ -13,6 +13,7 @@ use super::kernel;
 use super::packages::{program, run};
 use crate::nbd::OWN_DISK_BYTES;
 use crate::paths::LabDir;
+use crate::state::System;
 
 const RELEASE: &str = "trixie";
 
@@ -20,6 +21,9 @@ const RELEASE: &str = "trixie";
 /// Firmware and TPM are what apt takes along with our package, where it has an archive.
 const PACKAGES: &str =
     "systemd-sysv,udev,dbus,linux-image-cloud-amd64,initramfs-tools,iproute2,qemu-guest-agent,seabios,ovmf,swtpm";
+
+/// What apt takes along for storage, the other ends of that, and what the scripts of `lab/domains` need.
+const STORAGE: &str = ",qemu-utils,nfs-common,lvm2,open-iscsi,nfs-kernel-server,tgt,e2fsprogs,python3,jq,curl";
 
 /// What an installer would leave: the network is systemd's, and the caches are of the present files.
 const SETTLE: &str = r#"rm -f "$1/etc/hostname" && chroot "$1" systemctl enable systemd-networkd && chroot "$1" ldconfig && touch "$1/etc/.updated" "$1/var/.updated""#;
@@ -40,18 +44,19 @@ pub struct DebianHost {
 }
 
 /// Made once (two minutes), and kept with the lab's downloads.
-pub fn build(dir: &LabDir, say: &mut dyn FnMut(&str)) -> Result<DebianHost> {
-    let made_of = format!("{RELEASE} {PACKAGES} {SETTLE} {LEFT_OUT:?} {OWN_DISK_BYTES}");
+pub fn build(dir: &LabDir, system: System, say: &mut dyn FnMut(&str)) -> Result<DebianHost> {
+    let packages = [PACKAGES, if system == System::DebianWithStorage { STORAGE } else { "" }].concat();
+    let made_of = format!("{RELEASE} {packages} {SETTLE} {LEFT_OUT:?} {OWN_DISK_BYTES}");
     let home = dir.cache().join(format!("debian-host-{}", &blake3::hash(made_of.as_bytes()).to_hex()[..16]));
     if !home.exists() {
         say(&format!("making a host of Debian {RELEASE}, once"));
-        make(dir, &home)?;
+        make(dir, &packages, &home)?;
     }
     let kernel = kernel::unpacked(dir, &newest(&home, KERNEL)?)?;
     Ok(DebianHost { kernel, initrd: newest(&home, INITRD)?, disk: home.join("disk") })
 }
 
-fn make(dir: &LabDir, home: &Path) -> Result<()> {
+fn make(dir: &LabDir, packages: &str, home: &Path) -> Result<()> {
     std::fs::create_dir_all(dir.cache()).with_context(|| format!("create {}", dir.cache().display()))?;
     let work = tempfile::tempdir_in(dir.cache()).context("make a directory for a host")?;
     // apt downloads as a user of its own.
@@ -59,7 +64,7 @@ fn make(dir: &LabDir, home: &Path) -> Result<()> {
     let (root, files) = (work.path().join("root"), work.path().join("files"));
     std::fs::create_dir(&files).context("make a directory for a host's files")?;
     let mut bootstrap = Command::new(program("mmdebstrap")?);
-    bootstrap.args(["--quiet", "--mode=root", "--variant=minbase"]).arg(format!("--include={PACKAGES}"));
+    bootstrap.args(["--quiet", "--mode=root", "--variant=minbase"]).arg(format!("--include={packages}"));
     bootstrap.args(LEFT_OUT.iter().map(|path| format!("--dpkgopt=path-exclude={path}")));
     bootstrap.arg(format!("--customize-hook={SETTLE}")).arg(RELEASE).arg(&root);
     run(&mut bootstrap)?;

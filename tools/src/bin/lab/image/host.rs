@@ -88,6 +88,7 @@ pub fn build(
         host_initrd: initrd,
         guest_kernel: guest.kernel.clone(),
         guest_initrd: guest.initrd.clone(),
+        guest_agent_initrd: guest.agent_initrd.clone(),
         root_disk: root_disk.to_owned(),
         debian: None,
     })

@@ -34,6 +34,8 @@ pub struct Images {
     pub host_initrd: PathBuf,
     pub guest_kernel: PathBuf,
     pub guest_initrd: PathBuf,
+    #[serde(default)]
+    pub guest_agent_initrd: PathBuf,
     /// What the shared disk `root` holds when a lab begins.
     pub root_disk: PathBuf,
     /// Of a lab whose hosts run Debian.
@@ -58,7 +60,7 @@ pub fn build(dir: &LabDir, binaries: &Path, system: System, say: &mut dyn FnMut(
     let root = root_disk::build(dir, &packages, root_disk::Kind::Cloud, say)?;
     let qemu = (system == System::SmallWithQemu).then(|| packages::fetch_qemu(dir, say)).transpose()?;
     let mut images = host::build(dir, &packages, &guest, &root, qemu.as_ref(), binaries, say)?;
-    images.debian = (system == System::Debian).then(|| debian::build(dir, say)).transpose()?;
+    images.debian = system.is_debian().then(|| debian::build(dir, system, say)).transpose()?;
     let text = serde_json::to_vec_pretty(&images)?;
     crate::paths::write_atomically(&dir.images().join("current.json"), &text)?;
     host::remove_old(dir, &images)?;

@@ -118,7 +118,7 @@ pub async fn tell(stage: &mut Stage, is_long: bool) -> Result<()> {
 const OOM_SCORE: &str = "cat /proc/$(pidof vmm)/oom_score_adj";
 
 /// Made of the programs beside this one.
-fn package(to: &Path) -> Result<PathBuf> {
+pub fn package(to: &Path) -> Result<PathBuf> {
     let said = run(Command::new(PACKAGER).arg(lifecycle::own_directory()?).arg(to))?;
     said.lines().last().map(PathBuf::from).context("the packager names no package")
 }

@@ -11,6 +11,7 @@ mod agent;
 pub mod beside;
 mod clocks;
 mod demo;
+mod domains;
 mod failover;
 mod fence_device;
 mod firmware;
@@ -78,6 +79,8 @@ pub enum Story {
     Agent,
     /// A guest on a qcow2 image over a base, and one whose storage is full.
     Storage,
+    /// Storage domains of each type on Debian hosts: snapshots, thin growth, the loss of the SPM, imports.
+    Domains,
     /// A guest moves between two hosts while it runs, back and forth.
     Migrate,
     /// Its source, its target or the leader loses its power on the way.
@@ -125,6 +128,7 @@ impl Story {
         match self {
             Story::Beside | Story::Firmware => System::SmallWithQemu,
             Story::Install | Story::Reboot => System::Debian,
+            Story::Domains => System::DebianWithStorage,
             _ => System::Small,
         }
     }
@@ -143,6 +147,7 @@ impl Story {
             | Story::Netboot
             | Story::Firmware
             | Story::Agent
+            | Story::Domains
             | Story::Storage => 1,
             Story::Migrate | Story::MigrateFailures | Story::Plug | Story::Suspend | Story::HostLoss | Story::Storm => {
                 1
@@ -228,6 +233,7 @@ async fn act(stage: &mut stage::Stage, story: Story, options: &StoryOptions) -> 
         Story::Plug => plug::tell(stage).await,
         Story::Suspend => suspend::tell(stage).await,
         Story::Storage => storage::tell(stage).await,
+        Story::Domains => domains::tell(stage, runs(50)).await,
         Story::Restart => restart::tell(stage, runs(50)).await,
         Story::Failover => failover::tell(stage, runs(20), options).await,
         Story::Lease => lease::tell(stage, runs(20)).await,

@@ -117,7 +117,7 @@ impl Stage {
             system,
             accelerator: options.accel.resolve()?,
             // The README's hosts have a guest each, and one an installer too.
-            memory_mib: if system == System::Debian { 3072 } else { 2048 },
+            memory_mib: if system.is_debian() { 3072 } else { 2048 },
             cpus,
             ignore_flush: options.ignore_flush,
             netns: format!("quorate-lab-{}", dir.tag()),
@@ -261,9 +261,13 @@ impl Stage {
 
     /// Runs a program in a host.
     pub async fn run(&self, host: HostId, argv: &[&str]) -> Result<Finished> {
+        self.run_within(host, argv, 90).await
+    }
+
+    pub async fn run_within(&self, host: HostId, argv: &[&str], timeout_s: u64) -> Result<Finished> {
         let argv: Vec<String> = argv.iter().map(|word| (*word).to_owned()).collect();
         let what = argv.join(" ");
-        let answer = self.ask(Request::Exec { host, argv, input: String::new(), timeout_s: 90 }).await;
+        let answer = self.ask(Request::Exec { host, argv, input: String::new(), timeout_s }).await;
         let answer = answer.with_context(|| format!("run on {host}: {what}"))?;
         let text = |field: &str| -> Result<String> {
             let bytes = BASE64.decode(answer[field].as_str().unwrap_or_default())?;

@@ -1,20 +1,26 @@
 //! The command line: noun, then verb. Every command's help ends with an example.
 
 mod devices;
+mod disks;
 mod first_boot;
 mod guest;
 mod parts;
 mod people;
 mod scheduling;
+mod snapshots;
+mod storage;
 mod values;
 mod vm;
 
 pub use devices::*;
+pub use disks::*;
 pub use first_boot::*;
 pub use guest::*;
 pub use parts::*;
 pub use people::*;
 pub use scheduling::*;
+pub use snapshots::*;
+pub use storage::*;
 pub use values::*;
 pub use vm::*;
 
@@ -112,6 +118,24 @@ Example:
     /// Inside a VM, by the agent that runs there
     #[command(subcommand)]
     Guest(GuestCommand),
+    /// Storage domains: directories, NFS, LUNs, iSCSI
+    #[command(subcommand)]
+    Storage(StorageCommand),
+    /// Disks and ISO images on storage domains
+    #[command(subcommand)]
+    Disk(DiskCommand),
+    /// Snapshots of VMs
+    #[command(subcommand)]
+    Snapshot(SnapshotCommand),
+    /// Templates that VMs are made of
+    #[command(subcommand)]
+    Template(TemplateCommand),
+    /// Pools of VMs of one template
+    #[command(subcommand)]
+    Pool(PoolCommand),
+    /// Long work on storage
+    #[command(subcommand)]
+    Job(JobCommand),
     /// Make a VM of a definition of libvirt, oVirt, Proxmox VE, VMware or VirtualBox
     #[command(after_help = "Examples:
   virsh dumpxml web1 >web1.xml && quorate import web1.xml --bridge default=br0
@@ -476,6 +500,12 @@ pub struct ImportArgs {
     /// Boot it by BIOS although it did by UEFI: cloud images can do both
     #[arg(long)]
     pub bios: bool,
+    /// Upload the disks of an .ova or .ovf to a storage domain
+    #[arg(long, conflicts_with_all = ["images", "show"])]
+    pub upload: bool,
+    /// That domain
+    #[arg(long, value_name = "DOMAIN", requires = "upload")]
+    pub storage: Option<String>,
     /// Print the definition, and define nothing
     #[arg(long)]
     pub show: bool,
@@ -617,6 +647,11 @@ pub struct Wait {
     /// How long --wait waits: 30s, 2m
     #[arg(long, default_value = "2m", value_parser = parse_duration)]
     pub timeout: std::time::Duration,
+}
+
+impl Wait {
+    /// For commands that always wait.
+    pub const BRIEFLY: Wait = Wait { wait: true, timeout: std::time::Duration::from_secs(120) };
 }
 
 #[cfg(test)]

@@ -7,14 +7,17 @@ use hostd_api::spec::{DiskBody, VmSpecBody};
 use statemachine::state::{MachineType, Nic};
 
 use super::{
-    CpuArgs, FirstBootArgs, FirstBootFiles, MigrationArgs, Os, Pages, Panic, Release, SchedulingArgs, Strategy, Wait,
-    Watchdog, parse_clock_offset, parse_disk, parse_duration, parse_memory_mib, parse_nic,
+    CpuArgs, DuplicateArgs, FirstBootArgs, FirstBootFiles, InstanceType, MigrationArgs, OriginArgs, Os, Pages, Panic,
+    Release, SchedulingArgs, Strategy, Wait, Watchdog, parse_clock_offset, parse_disk, parse_duration,
+    parse_memory_mib, parse_nic,
 };
 
 #[derive(Debug, Subcommand)]
 pub enum VmCommand {
     /// Define a VM
     #[command(after_help = "Examples:
+  quorate vm create web1 --image debian-13.qcow2 --size 20GiB
+  quorate vm create web2 --template debian-13 --instance-type medium --start
   quorate vm create old1 --disk id=root,path=/srv/vm/old1.qcow2,format=qcow2 --memory 2GiB --start
   quorate vm create web1 --kernel /srv/vm/vmlinuz --initrd /srv/vm/initrd.img --vcpus 2 --memory 1GiB \\
       --disk id=root,path=/srv/vm/web1.raw --cmdline 'console=ttyS0 root=/dev/vda1' --start --wait
@@ -129,7 +132,13 @@ pub enum VmCommand {
         #[arg(long, value_name = "FILE")]
         picture: Option<PathBuf>,
     },
-    /// Forget a VM that is down; its disks are left alone
+    /// Make a new VM with copies of the disks of another
+    #[command(after_help = "Example:\n  quorate vm clone web1 web1-test --snapshot before-upgrade")]
+    Clone(DuplicateArgs),
+    /// Write a VM with its own disks into an OVA on this machine, also while it runs
+    #[command(after_help = "Example:\n  quorate vm export web1 web1.ova")]
+    Export { vm: String, file: PathBuf },
+    /// Delete a VM that is down, with its snapshots and the disks that were made with it; other disks, and paths, are left alone
     #[command(after_help = "Example:\n  quorate vm stop web1 --wait && quorate vm delete web1")]
     Delete { vm: String },
 }
@@ -148,6 +157,8 @@ pub struct CreateArgs {
     /// Id of the cluster; the `Default` one when left out
     #[arg(long, value_name = "ID")]
     pub cluster: Option<u64>,
+    #[command(flatten)]
+    pub origin: OriginArgs,
     #[command(flatten)]
     pub machine: MachineArgs,
     #[command(flatten)]
@@ -219,7 +230,7 @@ pub struct MachineArgs {
     /// Where UEFI keeps its variables: a file or device on the hosts, made at the first start [default: beside the first disk]
     #[arg(long, value_name = "PATH")]
     pub uefi_variables: Option<String>,
-    /// A CD-ROM drive with this ISO image of the hosts in it, or `none`; once for each, and all of them
+    /// A CD-ROM drive with this ISO image in it: a path of the hosts, disk:NAME, or `none`; once for each, and all of them
     #[arg(long, value_name = "PATH")]
     pub cdrom: Vec<String>,
     /// The system that it is for: Windows needs more of a hypervisor than others [default: other]
@@ -247,6 +258,9 @@ pub struct MachineArgs {
     /// Kernel command line
     #[arg(long, value_name = "TEXT")]
     pub cmdline: Option<String>,
+    /// vCPUs and memory by one word, as in oVirt
+    #[arg(long, value_enum, value_name = "TYPE", ignore_case = true)]
+    pub instance_type: Option<InstanceType>,
     /// Number of virtual CPUs
     #[arg(long, value_name = "N")]
     pub vcpus: Option<u32>,
@@ -255,7 +269,7 @@ pub struct MachineArgs {
     pub memory: Option<u64>,
     /// A disk: id=NAME,path=PATH[,OPTION...]; once for each, and all of them
     ///
-    /// Options: ro; shareable; format=raw|qcow2 [raw]; backing=PATH:FORMAT, once for each image under a qcow2 one, nearest
+    /// A disk of a storage domain has the path disk:NAME. Options: ro; shareable; format=raw|qcow2 [raw]; backing=PATH:FORMAT, once for each image under a qcow2 one, nearest
     /// first; on-error=stop|report|ignore|enospc [stop]; iops=N and mib-per-second=N, what it may do at most; discard=unmap|ignore
     /// [unmap], for space that the guest frees; block-size=512|4096|device [512]; bus=virtio|scsi [virtio], for a guest that has the
     /// driver virtio_scsi and not virtio_blk; slot=N, where the guest finds it.
@@ -314,8 +328,9 @@ impl MachineArgs {
         over(&mut spec.kernel, self.kernel);
         over(&mut spec.initrd, self.initrd);
         over(&mut spec.cmdline, self.cmdline);
-        over(&mut spec.vcpus, self.vcpus);
-        over(&mut spec.memory_mib, self.memory);
+        let (vcpus, mib) = self.instance_type.map(InstanceType::vcpus_and_mib).unzip();
+        over(&mut spec.vcpus, self.vcpus.or(vcpus));
+        over(&mut spec.memory_mib, self.memory.or(mib));
         over(&mut spec.disks, (!self.disk.is_empty()).then_some(self.disk));
         over(&mut spec.nics, (!self.nic.is_empty()).then_some(self.nic));
         over(&mut spec.highly_available, self.ha);

@@ -3,9 +3,12 @@
 use std::io::Read;
 use std::path::Path;
 
+use hostd_api::storage::DiskCreate;
 use textfile::decode;
 
 use super::Context;
+use super::provision::{self, NewDisk};
+use super::upload::ImageFile;
 use crate::args::ImportArgs;
 use crate::exit::Failure;
 use crate::import::{self, Imported, Wishes};
@@ -26,8 +29,15 @@ pub async fn run(context: &Context, args: ImportArgs) -> Result<(), Failure> {
         by_bios: args.bios,
         local_time_minutes: jiff::Zoned::now().offset().seconds() / 60,
     };
-    let Imported { definition, mut copy, not_taken } =
-        import::read(text.as_str(), &path).and_then(|found| found.into_vm(&wishes)).map_err(failed)?;
+    let found = import::read(text.as_str(), &path).map_err(failed)?;
+    let files = found.files.clone();
+    let Imported { definition, mut copy, not_taken } = found.into_vm(&wishes).map_err(failed)?;
+    if args.upload && files.is_empty() {
+        return Err(failed(
+            "only an OVF brings its disks along; import it without --upload, then `quorate disk adopt`".to_owned(),
+        ));
+    }
+    copy.retain(|_| !args.upload);
     if is_ova(&args.file) && !copy.is_empty() {
         let directory = args.file.parent().filter(|parent| *parent != Path::new("")).unwrap_or(Path::new("."));
         copy.insert(
@@ -39,7 +49,14 @@ pub async fn run(context: &Context, args: ImportArgs) -> Result<(), Failure> {
         let text = serde_norway::to_string(&definition).map_err(|error| failed(error.to_string()))?;
         output::print(&text)?;
     } else {
-        let answer = context.client.vm_create(&definition).await?;
+        let answer = if args.upload {
+            let body = DiskCreate { storage: args.storage, ..DiskCreate::default() };
+            let disks =
+                files.iter().map(|name| Ok(NewDisk { body: body.clone(), file: Some(image(&args.file, name)?) }));
+            provision::with_disks(context, definition.clone(), disks.collect::<Result<_, Failure>>()?).await?
+        } else {
+            context.client.vm_create(&definition).await?
+        };
         output::done(context.format, &answer, &format!("vm {} is defined (seq {})", definition.name, answer.seq))?;
     }
     let list = |title: &str, lines: &[String]| {
@@ -50,6 +67,35 @@ pub async fn run(context: &Context, args: ImportArgs) -> Result<(), Failure> {
     list("not taken:", &not_taken);
     list("before it starts, with the old machine shut down, make its disks where the hosts find them:", &copy);
     Ok(())
+}
+
+/// A file that an envelope names, which is in its archive or below its directory.
+fn image(envelope: &Path, name: &str) -> Result<ImageFile, Failure> {
+    let failed = |why: String| Failure::Local(format!("cannot import {}: its disk {name:?} {why}", envelope.display()));
+    let unreadable = |error: std::io::Error| failed(format!("cannot be read: {error}"));
+    if !is_ova(envelope) {
+        let directory = envelope.canonicalize().map_err(unreadable)?.with_file_name("");
+        let path = directory.join(name).canonicalize().map_err(unreadable)?;
+        return if path.starts_with(directory) {
+            ImageFile::open(&path, None)
+        } else {
+            Err(failed("is outside its directory".to_owned()))
+        };
+    }
+    let mut archive = tar::Archive::new(std::fs::File::open(envelope).map_err(unreadable)?);
+    for entry in archive.entries_with_seek().map_err(unreadable)? {
+        let entry = entry.map_err(unreadable)?;
+        if entry.header().entry_type().is_file()
+            && entry.path().is_ok_and(|path| path.ends_with(name.trim_start_matches("./")))
+        {
+            return ImageFile::part(
+                envelope,
+                entry.raw_file_position()..entry.raw_file_position() + entry.size(),
+                None,
+            );
+        }
+    }
+    Err(failed("is no plain file of the archive; unpack that, and import the .ovf".to_owned()))
 }
 
 fn is_ova(path: &Path) -> bool {

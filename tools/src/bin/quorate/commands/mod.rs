@@ -5,22 +5,31 @@ mod cluster;
 mod console;
 mod definition;
 mod devices;
+mod disk;
+mod download;
 mod events;
+mod export;
 mod guest;
 mod host;
 mod import;
+mod job;
 mod loopback;
 mod people;
 mod power;
+mod provision;
 mod recover;
 mod rehearse;
 mod screen;
 mod site;
+mod snapshot;
+mod storage;
 mod store;
 mod support;
+mod template;
 mod token;
 mod top;
 mod tunnel;
+mod upload;
 mod vm;
 mod web;
 mod webhook;
@@ -30,8 +39,8 @@ use hostd_api::difference::DiffQuery;
 use tools::client::{Client, ClientError};
 
 use crate::args::{
-    AffinityCommand, Cli, ClusterCommand, Command, Format, HostCommand, RoleCommand, StateCommand, UserCommand,
-    VmCommand,
+    AffinityCommand, Cli, ClusterCommand, Command, DiskCommand, Format, HostCommand, RoleCommand, StateCommand,
+    UserCommand, VmCommand,
 };
 use crate::exit::Failure;
 use crate::output;
@@ -65,7 +74,7 @@ pub async fn run(cli: Cli) -> Result<(), Failure> {
         return ask(&Context { client, format: cli.output }, cli.command).await;
     }
     if !changes_the_log(&cli.command) {
-        let why = "--dry-run is for what changes VMs, hosts, clusters, affinity groups, tokens, people, fencing and the site; this would be done";
+        let why = "--dry-run is for what changes VMs, hosts, clusters, affinity groups, storage, tokens, people, fencing and the site; this would be done";
         return Err(Failure::Usage(why.to_owned()));
     }
     let context = Context { client: client.trying(), format: cli.output };
@@ -82,6 +91,11 @@ fn changes_the_log(command: &Command) -> bool {
         command,
         Import(_) | Webhook(_) | Vm(_) | Host(_) | Cluster(_) | Affinity(_) | Token(_) | Site(_) | Fencing(_)
     ) || matches!(command, User(_) | Role(_) | Directory(_))
+        || matches!(
+            command,
+            Command::Storage(_) | Command::Snapshot(_) | Command::Template(_) | Command::Pool(_) | Command::Job(_)
+        )
+        || matches!(command, Command::Disk(command) if !matches!(command, DiskCommand::Download { .. }))
 }
 
 /// Whether a command only reads what hosts can tell of a former state.
@@ -115,6 +129,12 @@ async fn ask(context: &Context, command: Command) -> Result<(), Failure> {
         Command::Host(command) => host::run(context, command).await,
         Command::Vm(command) => vm::run(context, command).await,
         Command::Guest(command) => guest::run(context, command).await,
+        Command::Storage(command) => storage::run(context, command).await,
+        Command::Disk(command) => disk::run(context, command).await,
+        Command::Snapshot(command) => snapshot::run(context, command).await,
+        Command::Template(command) => template::run(context, command).await,
+        Command::Pool(command) => template::pool(context, command).await,
+        Command::Job(command) => job::run(context, command).await,
         Command::Import(args) => import::run(context, args).await,
         Command::Events(events) => events::run(context, events).await,
         Command::Webhook(command) => webhook::run(context, command).await,

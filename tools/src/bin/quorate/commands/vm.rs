@@ -7,11 +7,12 @@ use hostd_api::write::WriteAnswer;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use statemachine::state::{FirstBoot, RunStrategy, StopMode};
+use statemachine::storage::{DISK_PREFIX, places_of, size_in_words};
 use statemachine::view::VmStatus;
 use statemachine::{ClusterId, Seq};
 
 use super::definition::{self, first_boot_files};
-use super::{Context, console, devices, screen};
+use super::{Context, console, devices, disk, export, provision, screen, template};
 use crate::args::{ChangeArgs, CreateArgs, Format, MachineArgs, VmCommand, Wait};
 use crate::exit::Failure;
 use crate::output;
@@ -51,6 +52,8 @@ pub async fn run(context: &Context, command: VmCommand) -> Result<(), Failure> {
         }
         VmCommand::Screen { vm, picture } => screen::run(context, &vm, picture.as_deref()).await,
         VmCommand::Console { vm, for_duration } => console::run(context, &vm, for_duration).await,
+        VmCommand::Clone(args) => template::clone(context, args).await,
+        VmCommand::Export { vm, file } => export::run(context, &vm, &file).await,
         VmCommand::Delete { vm } => {
             let answer = client.vm_delete(&vm).await?;
             output::done(context.format, &answer, &format!("vm {vm} is deleted (seq {})", answer.seq))
@@ -59,9 +62,9 @@ pub async fn run(context: &Context, command: VmCommand) -> Result<(), Failure> {
 }
 
 async fn create(context: &Context, args: CreateArgs) -> Result<(), Failure> {
-    let (start_it, wait) = (args.start, args.wait);
+    let (start_it, wait, origin) = (args.start, args.wait, args.origin.clone());
     let body = definition(args)?;
-    let answer = context.client.vm_create(&body).await?;
+    let answer = provision::create(context, body.clone(), origin).await?;
     if start_it {
         // The id rather than the name: it is the VM of this answer that is started.
         let id = answer.id.clone().unwrap_or_else(|| body.name.clone());
@@ -95,10 +98,11 @@ fn definition(args: CreateArgs) -> Result<VmCreate, Failure> {
     args.machine.apply(&body.name, files, &mut body.spec);
     args.scheduling.apply(&mut body.scheduling);
     let has_disk = body.spec.disks.as_ref().is_some_and(|disks| !disks.is_empty());
-    match body.spec.kernel.is_some() || has_disk || body.spec.cdroms.is_some() {
+    let gets_disk = args.origin.image.is_some() || args.origin.size.is_some() || args.origin.template.is_some();
+    match body.spec.kernel.is_some() || has_disk || gets_disk || body.spec.cdroms.is_some() {
         true => Ok(body),
         false => Err(Failure::Usage(
-            "nothing to boot: name a disk with --disk, an ISO image with --cdrom, or a kernel with --kernel PATH"
+            "nothing to boot: name an image with --image, a template with --template, a disk with --disk, an ISO image with --cdrom, or a kernel with --kernel PATH"
                 .to_owned(),
         )),
     }
@@ -229,7 +233,17 @@ async fn warn_of_boot(context: &Context, vm: &str, seq: statemachine::Seq) {
 }
 
 async fn show(context: &Context, vm: &str) -> Result<(), Failure> {
-    let shown = context.client.vm(vm, None).await?;
+    let mut shown = context.client.vm(vm, None).await?;
+    // People know stored disks by their names, where they may see those.
+    for (path, _) in
+        places_of(std::sync::Arc::make_mut(&mut shown.item.spec)).filter(|_| context.format == Format::Table)
+    {
+        if let Some(id) = path.strip_prefix(DISK_PREFIX)
+            && let Ok(Item { item, .. }) = disk::show(context, id).await
+        {
+            *path = format!("{DISK_PREFIX}{} ({} on {})", item.name, size_in_words(item.bytes), item.storage);
+        }
+    }
     output::show(context.format, &shown)?;
     if shown.item.spec.machine.has_firmware() {
         warn_of_boot(context, vm, shown.applied_seq).await;

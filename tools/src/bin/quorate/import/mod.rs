@@ -65,6 +65,8 @@ pub struct Found {
     pub starts_by_itself: bool,
     /// In the order in which they are tried.
     pub disks: Vec<FoundDisk>,
+    /// Of an OVF: the file of each, beside it or in its archive.
+    pub files: Vec<String>,
     /// CD-ROM drives. They come without what is in them, which may be long gone.
     pub cdroms: usize,
     pub nics: Vec<FoundNic>,

@@ -87,6 +87,7 @@ pub fn read(envelope: Node<'_, '_>, path: &str) -> Result<Found, String> {
                 let source = Source::Elsewhere(quoted(&format!("{directory}/{file}")));
                 let name = format!("disk{}", found.disks.len() + 1);
                 let bus = interface.or_else(controller).and_then(bus);
+                found.files.push((*file).to_owned());
                 found.disks.push(FoundDisk { name, source, bus, ..FoundDisk::default() });
             }
             resource::ETHERNET => {

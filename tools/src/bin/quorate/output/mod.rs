@@ -12,6 +12,7 @@ mod load;
 mod people;
 mod rehearsal;
 mod site;
+mod storage;
 mod table;
 mod vms;
 mod why;

@@ -120,6 +120,11 @@ impl Engine {
         }
     }
 
+    /// False: it had that size before.
+    pub fn resize(&mut self, sectors: u64) -> bool {
+        std::mem::replace(&mut self.disk.capacity_sectors, sectors) != sectors
+    }
+
     /// Closes the file. Refused while the kernel has requests.
     pub fn close(&mut self) -> bool {
         if self.in_flight == 0 {

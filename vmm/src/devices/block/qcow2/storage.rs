@@ -35,6 +35,8 @@ pub struct ImageFile {
     one_by_one: Mutex<()>,
     /// Something was written that is not known to be on the disk.
     unsynced: AtomicBool,
+    /// Gets the end of the furthest write, before that is tried.
+    written: OnceLock<Arc<AtomicU64>>,
     #[cfg(test)]
     pub(super) journal: super::crash_tests::Journal,
     /// Stands for a file system that is full.
@@ -53,6 +55,7 @@ impl ImageFile {
             order: OnceLock::new(),
             one_by_one: Mutex::default(),
             unsynced: AtomicBool::new(false),
+            written: OnceLock::new(),
             #[cfg(test)]
             journal: super::crash_tests::Journal::default(),
             #[cfg(test)]
@@ -63,6 +66,17 @@ impl ImageFile {
     /// No write of this process reaches the file any more, whatever is still in memory.
     pub fn fence(&self) {
         self.fenced.store(true, Ordering::SeqCst);
+    }
+
+    pub fn note_writes_in(&self, end: Arc<AtomicU64>) {
+        let _ = self.written.set(end);
+    }
+
+    fn will_write(&self, end: u64) -> io::Result<()> {
+        if let Some(written) = self.written.get() {
+            written.fetch_max(end, Ordering::Relaxed);
+        }
+        self.has_space(end)
     }
 
     /// I/O that the system refused. An error of `imago` without one is the image's own fault.
@@ -193,7 +207,7 @@ impl ImageFile {
     fn allocate(&self, mode: i32, offset: u64, len: u64) -> io::Result<()> {
         self.may_write()?;
         let end = offset.checked_add(len).ok_or(io::ErrorKind::InvalidInput)?;
-        self.has_space(end)?;
+        self.will_write(end)?;
         let (offset, len) = (file_offset(offset)?, file_offset(len)?);
         // SAFETY: the descriptor is ours.
         self.checked(i64::from(unsafe { libc::fallocate(self.file.as_raw_fd(), mode, offset, len) }))?;
@@ -333,7 +347,7 @@ impl Storage for ImageStorage {
     unsafe fn pure_writev(&self, bufv: IoVector<'_>, offset: u64) -> io::Result<()> {
         let file = &*self.file;
         file.may_write()?;
-        file.has_space(offset.saturating_add(bufv.len()))?;
+        file.will_write(offset.saturating_add(bufv.len()))?;
         // SAFETY: `bufv` outlives the list.
         let list = unsafe { bufv.as_iovec() }.to_vec();
         let done = if file.ask(|order| order.concerns(&(offset..offset + bufv.len()))).unwrap_or(false) {

@@ -1,0 +1,189 @@
+//! `/v1/disks`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+use statemachine::State;
+use statemachine::storage::{Allocation, DiskContent, DiskId, DiskOwner, Image, JobId, VolumeId, disks_of, extents};
+use utoipa::{IntoParams, ToSchema};
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, default)]
+pub struct DiskCreate {
+    pub name: String,
+    /// Default: the shared one with most space, else the local one of the host that is asked, which is made if need be.
+    pub storage: Option<String>,
+    /// Default: as what it is made of.
+    pub bytes: Option<u64>,
+    pub allocation: Option<Allocation>,
+    pub shareable: bool,
+    /// Overwritten with zeros when it is deleted.
+    pub wipe: bool,
+    /// Deleted with the VM that it is attached to.
+    pub with_vm: bool,
+    /// The file that will be sent to `PUT /v1/disks/{disk}/content`.
+    pub upload: Option<Image>,
+    /// Name or id of a disk.
+    pub copy_of: Option<String>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, default)]
+pub struct DiskPatch {
+    pub name: Option<String>,
+    pub wipe: Option<bool>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct DiskResize {
+    pub bytes: u64,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct DiskMove {
+    pub storage: String,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, default)]
+pub struct DiskAdopt {
+    pub storage: Option<String>,
+}
+
+/// Which content of a disk.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields, default)]
+#[into_params(parameter_in = Query)]
+pub struct ContentQuery {
+    /// As this snapshot of its VM has it. Needed while the guest runs.
+    pub snapshot: Option<String>,
+    /// For extents: only what has changed since this older snapshot is `dirty`.
+    pub since: Option<String>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ExtentView {
+    pub start: u64,
+    pub length: u64,
+    /// It reads as zeros, and need not be fetched.
+    pub zero: bool,
+    pub dirty: bool,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct DiskExtents {
+    /// For `If-Match` of the requests that fetch them.
+    pub etag: String,
+    /// All of the disk, in order.
+    pub extents: Vec<ExtentView>,
+}
+
+/// A disk's volumes on the host that is asked, nearest first.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct DiskPaths {
+    pub paths: Vec<String>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct UploadView {
+    pub image: Image,
+    /// So many are on the storage. The next request begins there.
+    pub received_bytes: u64,
+}
+
+/// oVirt's `ImageStatus`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub enum DiskStatus {
+    Ok,
+    /// A job has it.
+    Locked,
+    /// A part of it is on a domain that is not in this site.
+    Illegal,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct LayerView {
+    pub id: VolumeId,
+    pub allocation: Allocation,
+    /// Of a block domain.
+    pub allocated_bytes: Option<u64>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct DiskView {
+    pub id: DiskId,
+    pub name: String,
+    pub content: DiskContent,
+    pub storage: String,
+    pub status: DiskStatus,
+    pub bytes: u64,
+    pub shareable: bool,
+    pub wipe: bool,
+    pub with_vm: bool,
+    /// The names of those that it is attached to.
+    pub vms: BTreeSet<String>,
+    pub template: Option<String>,
+    /// Nearest first.
+    pub layers: Vec<LayerView>,
+    pub job: Option<JobId>,
+    pub upload: Option<UploadView>,
+}
+
+/// The names of the VMs of each disk that has any.
+pub fn attachments(state: &State) -> BTreeMap<DiskId, BTreeSet<String>> {
+    let mut attached: BTreeMap<DiskId, BTreeSet<String>> = BTreeMap::new();
+    for (id, vm) in state.vms.iter() {
+        for disk in state.specs_of(id, vm).flat_map(disks_of) {
+            attached.entry(disk).or_default().insert(vm.name.clone());
+        }
+    }
+    attached
+}
+
+impl UploadView {
+    pub fn of(state: &State, disk: DiskId) -> Option<UploadView> {
+        let (_, job) = state.job_of_disk(disk)?;
+        let image = job.image()?.clone();
+        let received_bytes = match job.steps.len() {
+            _ if job.waits_for_client() => job.progress.done_bytes,
+            1 => image.bytes,
+            _ => 0,
+        };
+        Some(UploadView { image, received_bytes })
+    }
+}
+
+impl DiskView {
+    pub fn of(state: &State, id: DiskId, vms: BTreeSet<String>) -> Option<DiskView> {
+        let (disk, chain) = (state.disks.get(&id)?, state.chain_of_disk(id).unwrap_or_default());
+        let job = state.job_of_disk(id).map(|(job, _)| job);
+        let template =
+            if let DiskOwner::Template(template) = disk.owner { state.templates.get(&template) } else { None };
+        let layers = chain.iter().map(|(id, volume)| {
+            let allocated_bytes = Some(extents::bytes(&volume.extents)).filter(|bytes| *bytes > 0);
+            LayerView { id: *id, allocation: volume.allocation, allocated_bytes }
+        });
+        Some(DiskView {
+            id,
+            name: disk.name.clone(),
+            content: disk.content,
+            storage: state.domains.get(&disk.domain).map_or_else(|| disk.domain.to_string(), |it| it.name.clone()),
+            status: match job {
+                Some(_) => DiskStatus::Locked,
+                None if chain.is_empty() => DiskStatus::Illegal,
+                None => DiskStatus::Ok,
+            },
+            bytes: chain.first().map_or(0, |(_, top)| top.bytes),
+            shareable: disk.shareable,
+            wipe: disk.wipe,
+            with_vm: disk.owner == DiskOwner::Vm,
+            vms,
+            template: template.map(|it| format!("{}@{}", it.name, it.version)),
+            layers: layers.collect(),
+            job,
+            upload: job.and_then(|_| UploadView::of(state, id)),
+        })
+    }
+}

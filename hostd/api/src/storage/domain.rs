@@ -1,0 +1,175 @@
+//! `/v1/storage`.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use statemachine::State;
+use statemachine::storage::{
+    Described, Description, DomainId, DomainPhase, DomainPlace, DomainStatus, Space, SpaceLevel,
+};
+use utoipa::ToSchema;
+
+use super::host_name;
+use crate::SecretText;
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct DomainAdd {
+    pub name: String,
+    pub place: DomainPlace,
+    /// For CHAP.
+    #[serde(default)]
+    #[schema(value_type = Option<String>)]
+    pub password: Option<SecretText>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct DomainImport {
+    pub domain: DomainAdd,
+    /// The site or engine that has not detached it is gone for good, with its guests.
+    #[serde(default)]
+    pub force: bool,
+}
+
+/// What is on a domain. With `dry_run` nothing else happens.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct DomainFound {
+    pub id: DomainId,
+    /// What it was called.
+    pub name: String,
+    pub of_ovirt: bool,
+    /// Its last owner has not detached it.
+    pub attached_elsewhere: bool,
+    pub vms: Vec<String>,
+    pub templates: Vec<String>,
+    pub disks: usize,
+    pub snapshots: usize,
+    /// What does not come along.
+    pub notes: Vec<String>,
+}
+
+impl DomainFound {
+    pub fn of(id: DomainId, description: &Description) -> DomainFound {
+        let mut found = DomainFound { id, name: description.name.clone(), ..DomainFound::default() };
+        for item in &description.items {
+            match item {
+                Described::Vm { name, .. } => found.vms.push(name.clone()),
+                Described::Template(_, template) => {
+                    found.templates.push(format!("{}@{}", template.name, template.version))
+                }
+                Described::Disk(..) => found.disks += 1,
+                Described::Snapshot(..) => found.snapshots += 1,
+                Described::Volume(..) => {}
+            }
+        }
+        found.vms.sort();
+        found
+    }
+}
+
+/// What is left out stays.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, default)]
+pub struct DomainPatch {
+    pub name: Option<String>,
+    /// `active`, `maintenance` or `detached`.
+    pub phase: Option<DomainPhase>,
+    pub required: Option<bool>,
+    pub warning_percent: Option<u8>,
+    pub critical_bytes: Option<u64>,
+    #[schema(value_type = Option<String>)]
+    pub password: Option<SecretText>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, default)]
+pub struct DomainRemove {
+    /// Also if it is not detached.
+    pub force: bool,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct DomainExtend {
+    pub luns: Vec<String>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct IscsiDiscovery {
+    #[schema(value_type = String, example = "192.0.2.7:3260")]
+    pub portal: std::net::SocketAddr,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct IscsiTargets {
+    pub targets: Vec<String>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct DomainView {
+    pub id: DomainId,
+    pub name: String,
+    /// `local`, `shared`, `nfs`, `block` or `iscsi`.
+    pub kind: String,
+    /// Its place in a few words.
+    pub location: String,
+    pub place: DomainPlace,
+    pub status: DomainStatus,
+    pub space: Option<Space>,
+    pub space_level: Option<SpaceLevel>,
+    pub required: bool,
+    pub warning_percent: u8,
+    pub critical_bytes: Option<u64>,
+    pub disks: usize,
+    /// The SPM, or the host of a local domain.
+    pub keeper: Option<String>,
+    /// The token of its records.
+    pub generation: u64,
+    /// Work that came under a token that was over, and was refused.
+    pub stale_writes: u64,
+    /// Why hosts do not reach it, by their names.
+    pub troubles: BTreeMap<String, String>,
+}
+
+impl DomainView {
+    pub fn of(state: &State, id: DomainId) -> Option<DomainView> {
+        let (domain, facts, space) = (state.domains.get(&id)?, state.facts_of_domain(id), state.domain_space(id));
+        let (kind, location) = match &domain.place {
+            DomainPlace::Local { host, path } => ("local", format!("{}:{path}", host_name(state, *host))),
+            DomainPlace::Shared { path } => ("shared", path.clone()),
+            DomainPlace::Nfs { export, .. } => ("nfs", export.clone()),
+            DomainPlace::Block { luns, iscsi: None } => ("block", luns.join(" ")),
+            DomainPlace::Block { luns, iscsi: Some(iscsi) } => {
+                ("iscsi", format!("{} LUN {}", iscsi.target, luns.join(" ")))
+            }
+        };
+        let troubles = state.domain_troubles.iter().filter(|((_, of), _)| *of == id);
+        Some(DomainView {
+            id,
+            name: domain.name.clone(),
+            kind: kind.to_owned(),
+            location,
+            place: domain.place.clone(),
+            status: state.domain_status(id, domain),
+            space,
+            space_level: space.map(|space| domain.level(space)),
+            required: domain.required,
+            warning_percent: domain.warning_percent,
+            critical_bytes: space.map(|space| domain.critical(space)),
+            disks: state.disks.values().filter(|disk| disk.domain == id).count(),
+            keeper: state.keeper(id).map(|host| host_name(state, host)),
+            generation: facts.generation,
+            stale_writes: facts.stale_writes,
+            troubles: troubles.map(|((host, _), why)| (host_name(state, *host), why.clone())).collect(),
+        })
+    }
+
+    /// By name.
+    pub fn all(state: &State) -> Vec<DomainView> {
+        let mut all: Vec<_> = state.domains.iter().filter_map(|(id, _)| DomainView::of(state, *id)).collect();
+        all.sort_by(|one, other| one.name.cmp(&other.name));
+        all
+    }
+}

@@ -1,0 +1,93 @@
+//! `/v1/jobs`.
+
+use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
+use statemachine::storage::{Job, JobId, JobKind, Progress};
+use statemachine::{State, VmId, view};
+use utoipa::ToSchema;
+
+use super::host_name;
+use crate::time;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum JobStatus {
+    Waiting,
+    Running,
+    Done,
+    Failed,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct JobView {
+    pub id: JobId,
+    pub kind: JobKind,
+    pub subject: String,
+    pub vm: Option<VmId>,
+    #[schema(value_type = String, format = DateTime)]
+    pub ordered: Timestamp,
+    pub status: JobStatus,
+    pub host: Option<String>,
+    /// Of its present step.
+    pub progress: Progress,
+    /// What it waits for, or why it failed.
+    pub detail: Option<String>,
+}
+
+impl JobView {
+    pub fn of(state: &State, id: JobId) -> Option<JobView> {
+        if let Some(job) = state.jobs.get(&id) {
+            return Some(JobView::under_way(state, id, job));
+        }
+        let job = state.ended_jobs.get(&id)?.clone();
+        let status = if job.failure.is_some() { JobStatus::Failed } else { JobStatus::Done };
+        let (ordered, progress) = (time::of_ms(job.ordered_ms), Progress::default());
+        Some(JobView {
+            id,
+            kind: job.kind,
+            subject: job.subject,
+            vm: job.vm,
+            ordered,
+            status,
+            host: None,
+            progress,
+            detail: job.failure,
+        })
+    }
+
+    fn under_way(state: &State, id: JobId, job: &Job) -> JobView {
+        let at_work = job.attempt.and_then(|token| state.attempts.get(&token)).map(|attempt| attempt.host);
+        let detail = match at_work.or_else(|| state.worker(job)) {
+            _ if job.waits_for_client() && at_work.is_none() => {
+                Some(format!("it waits for the rest of its file: `quorate disk upload FILE --name {}`", job.subject))
+            }
+            None => Some("no host is the storage manager; see `quorate host list`".to_owned()),
+            Some(host) if !view::is_up(state, host) => Some(format!(
+                "host {0} does not answer, and may still be at it; see `quorate host show {0}`",
+                host_name(state, host)
+            )),
+            Some(_) => job.trouble.clone(),
+        };
+        JobView {
+            id,
+            kind: job.kind,
+            subject: job.subject.clone(),
+            vm: job.vm,
+            ordered: time::of_ms(job.ordered_ms),
+            status: if at_work.is_some() { JobStatus::Running } else { JobStatus::Waiting },
+            host: at_work.map(|host| host_name(state, host)),
+            progress: job.progress,
+            detail,
+        }
+    }
+
+    pub fn is_over(&self) -> bool {
+        matches!(self.status, JobStatus::Done | JobStatus::Failed)
+    }
+
+    /// Those that are over first.
+    pub fn all(state: &State) -> impl Iterator<Item = JobView> {
+        let ids = state.ended_jobs.iter().map(|(id, _)| *id).chain(state.jobs.iter().map(|(id, _)| *id));
+        ids.filter_map(|id| JobView::of(state, id))
+    }
+}

@@ -1,0 +1,22 @@
+//! Storage: domains, disks, snapshots, templates, pools, and the jobs that work on them.
+//!
+//! A write that needs work answers at once. Its `seq` is the id of its job, which `GET /v1/jobs/{seq}` follows.
+
+mod disk;
+mod domain;
+pub mod find;
+mod job;
+mod snapshot;
+mod template;
+
+pub use disk::*;
+pub use domain::*;
+pub use job::*;
+pub use snapshot::*;
+pub use template::*;
+
+use statemachine::{HostId, State};
+
+fn host_name(state: &State, id: HostId) -> String {
+    state.hosts.get(&id).map_or_else(|| id.to_string(), |host| host.name.clone())
+}

@@ -1,0 +1,128 @@
+//! `/v1/templates`, `/v1/clones`, `/v1/pools`.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use statemachine::State;
+use statemachine::storage::{TemplateId, own_disks_of};
+use utoipa::ToSchema;
+
+use crate::spec::VmSpecBody;
+
+/// By names or ids.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case", deny_unknown_fields)]
+pub enum OriginalBody {
+    Vm(String),
+    Snapshot {
+        vm: String,
+        snapshot: String,
+    },
+    /// `NAME` for the newest version, or `NAME@VERSION`.
+    Template(String),
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct TemplateCreate {
+    /// One that exists gets its next version.
+    pub name: String,
+    pub from: OriginalBody,
+    #[serde(default)]
+    pub note: String,
+    #[serde(default)]
+    pub storage: Option<String>,
+    /// Takes host name, SSH host keys and machine id out of its Linux.
+    #[serde(default)]
+    pub seal: bool,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct VmClone {
+    pub name: String,
+    pub from: OriginalBody,
+    /// Copies of a template's disks, and no layers on them. Clones of anything else, and on another domain, always are.
+    #[serde(default)]
+    pub full: bool,
+    #[serde(default)]
+    pub storage: Option<String>,
+    /// What is to differ.
+    #[serde(default)]
+    pub spec: VmSpecBody,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct TemplateView {
+    pub id: TemplateId,
+    pub name: String,
+    pub version: u32,
+    pub note: String,
+    pub vcpus: u32,
+    pub memory_mib: u64,
+    /// By name.
+    pub disks: Vec<String>,
+    /// No job has its disks.
+    pub ready: bool,
+}
+
+impl TemplateView {
+    pub fn all(state: &State) -> Vec<TemplateView> {
+        let all = state.templates.iter().map(|(id, it)| TemplateView {
+            id: *id,
+            name: it.name.clone(),
+            version: it.version,
+            note: it.note.clone(),
+            vcpus: it.spec.vcpus,
+            memory_mib: it.spec.memory_mib,
+            disks: own_disks_of(&it.spec).filter_map(|disk| Some(state.disks.get(&disk)?.name.clone())).collect(),
+            ready: own_disks_of(&it.spec)
+                .all(|disk| state.chain_of_disk(disk).is_some() && state.job_of_disk(disk).is_none()),
+        });
+        let mut all: Vec<_> = all.collect();
+        all.sort_by_key(|it| (it.name.clone(), it.version));
+        all
+    }
+}
+
+/// What is left out stays. A new pool needs a template and a size.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, default)]
+pub struct PoolBody {
+    pub template: Option<String>,
+    pub size: Option<u32>,
+    pub prestarted: Option<u32>,
+    pub stateless: Option<bool>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct PoolView {
+    pub name: String,
+    pub template: String,
+    pub size: u32,
+    pub prestarted: u32,
+    pub stateless: bool,
+    /// By name: whether somebody has taken it.
+    pub vms: BTreeMap<String, bool>,
+}
+
+impl PoolView {
+    pub fn all(state: &State) -> Vec<PoolView> {
+        let all = state.pools.iter().map(|(name, pool)| PoolView {
+            name: name.clone(),
+            template: state
+                .templates
+                .get(&pool.template)
+                .map(|it| format!("{}@{}", it.name, it.version))
+                .unwrap_or_default(),
+            size: pool.size,
+            prestarted: pool.prestarted,
+            stateless: pool.stateless,
+            vms: state
+                .members_of(name)
+                .filter_map(|(vm, it)| Some((state.vms.get(&vm)?.name.clone(), it.taken)))
+                .collect(),
+        });
+        all.collect()
+    }
+}

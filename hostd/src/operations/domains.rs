@@ -1,0 +1,271 @@
+//! Domains are made, taken over and extended by the host that is asked, while the caller waits: the log names it, it does the work, and what fails
+//! leaves the log again.
+
+use std::sync::Arc;
+
+use hostd_api::problem::Code;
+use hostd_api::storage::{DomainAdd, DomainFound, DomainImport, DomainPatch, find};
+use hostd_api::write::WriteAnswer;
+use hostd_api::{Problem, SecretText};
+use statemachine::command::{DomainChange, Request, StorageCommand};
+use statemachine::decide::decide;
+use statemachine::evolve::{At, evolve};
+use statemachine::state::Sealed;
+use statemachine::storage::{Description, DomainId, DomainPlace};
+use statemachine::{State, codec};
+use storage::import::Found;
+use storage::medium::{self, Access, Medium};
+use storage::records::{self, Head};
+use storage::store::Store;
+use storage::volume_group;
+
+use super::Writer;
+use crate::power::secrets;
+use crate::storage::apart;
+
+/// Of what was found, in one command.
+const STOCK_BYTES: usize = 64 << 10;
+
+pub fn problem(error: storage::Error) -> Problem {
+    match error {
+        storage::Error::Interrupted => Problem::new(Code::Retry, error.to_string()),
+        error => Problem::new(Code::StorageFailed, crate::text::one_line(&error.to_string(), 2048)),
+    }
+}
+
+impl Writer {
+    pub async fn domain(&self, name: &str) -> Result<DomainId, Problem> {
+        self.named(|state| find::domain(state, name)).await
+    }
+
+    pub async fn domain_if_named(&self, name: Option<&str>) -> Result<Option<DomainId>, Problem> {
+        self.named(|state| name.map(|name| find::domain(state, name)).transpose()).await
+    }
+
+    /// For a new disk. A host that has no domain at all gets its built-in one.
+    pub async fn domain_for_disk(&self, name: Option<&str>) -> Result<Option<DomainId>, Problem> {
+        let (storage, host) = (&self.host.storage, self.host.member.own());
+        let _alone = storage.making_local.lock().await;
+        let state = self.host.member.fold().state.clone();
+        let has_one = state.domains.values().any(|domain| domain.place.only_host().is_none_or(|only| only == host));
+        if name.is_none() && !has_one && !self.dry_run {
+            let path = storage.config.data_dir.join("storage");
+            storage::At::at(tokio::fs::create_dir_all(&path).await, "create", &path).map_err(problem)?;
+            let own: String =
+                state.hosts.get(&host).map(|host| host.name.chars().take(58).collect()).unwrap_or_default();
+            let place = DomainPlace::Local { host, path: path.display().to_string() };
+            add(self.clone(), DomainAdd { name: format!("local-{own}"), place, password: None }).await?;
+        }
+        self.domain_if_named(name).await
+    }
+
+    /// One of the commands of such a request. They follow from what is on the storage, so none is the same when the request comes again.
+    async fn step(&self, command: StorageCommand) -> Result<WriteAnswer, Problem> {
+        self.propose(None, command.into()).await.map(WriteAnswer::from)
+    }
+
+    async fn sealed(&self, domain: DomainId, password: Option<&SecretText>) -> Result<Option<Sealed>, Problem> {
+        let Some(password) = password else { return Ok(None) };
+        secrets::seal_named(&self.host.member, secrets::DOMAIN, &domain.to_string(), password.expose().to_owned())
+            .await
+            .map(Some)
+    }
+
+    /// Blocks when it is called.
+    fn connection(&self, body: &DomainAdd, access: Access) -> impl FnOnce() -> storage::Result<Medium> + use<> {
+        let (DomainAdd { place, password, .. }, mounts) = (body.clone(), self.host.storage.mounts());
+        let none = || storage::Error::Refused("a CHAP user needs a password".to_owned());
+        move || {
+            medium::connect(
+                &place,
+                &|| password.as_ref().map(|it| it.expose().to_owned()).ok_or_else(none),
+                &mounts,
+                access,
+            )
+        }
+    }
+
+    async fn disconnect(&self, place: &DomainPlace, access: Access) {
+        let (place, mounts) = (place.clone(), self.host.storage.mounts());
+        // A mount that stays harms nobody, and is used by the next try.
+        let _ = apart(move || medium::disconnect(&place, &mounts, access)).await;
+    }
+}
+
+fn adding(domain: DomainId, body: &DomainAdd, secret: Option<Sealed>, generation: u64) -> StorageCommand {
+    StorageCommand::DomainAdd { domain, name: body.name.clone(), place: body.place.clone(), secret, generation }
+}
+
+/// What brings a domain that was added to its first use.
+fn stocking(domain: DomainId, place: &DomainPlace, description: &Description) -> Vec<StorageCommand> {
+    let mut commands = Vec::new();
+    if let DomainPlace::Block { luns, .. } = place {
+        commands.push(StorageCommand::DomainLayOut { domain, luns: luns.clone(), layout: description.layout.clone() });
+    }
+    let mut rest = description.items.iter().cloned();
+    loop {
+        let (mut items, mut bytes) = (Vec::new(), 0);
+        while let Some(item) = (bytes < STOCK_BYTES).then(|| rest.next()).flatten() {
+            bytes += codec::encode(&item).len();
+            items.push(item);
+        }
+        commands.push(StorageCommand::DomainStock { domain, items });
+        if bytes == 0 {
+            return commands;
+        }
+    }
+}
+
+/// `make` gives the store and what is on it, which becomes the first record of `generation`. Goes on when the caller has left.
+async fn establish(
+    writer: Writer,
+    body: DomainAdd,
+    (domain, generation): (DomainId, u64),
+    make: impl FnOnce(Medium) -> storage::Result<(Store, Description)> + Send + 'static,
+) -> Result<WriteAnswer, Problem> {
+    let head = Head { domain, site: writer.host.member.site(), generation, number: 0, detached: false };
+    let (connect, volumes) = (writer.connection(&body, Access::Use), writer.host.storage.volumes.clone());
+    let made = move || {
+        let (store, description) = make(connect()?)?;
+        records::publish(&store, head, &description)?;
+        volumes.admit(store);
+        Ok(description)
+    };
+    let all = async move {
+        let mut answer = writer
+            .step(adding(domain, &body, writer.sealed(domain, body.password.as_ref()).await?, generation))
+            .await?;
+        let stocked = async {
+            for command in stocking(domain, &body.place, &apart(made).await.map_err(problem)?) {
+                answer.seq = writer.step(command).await?.seq;
+            }
+            Ok::<(), Problem>(())
+        };
+        let stocked = stocked.await;
+        if stocked.is_err() && writer.step(StorageCommand::DomainRemove { domain, force: false }).await.is_ok() {
+            writer.host.storage.volumes.dismiss(domain);
+            writer.disconnect(&body.place, Access::Use).await;
+        }
+        stocked.map(|()| answer)
+    };
+    tokio::spawn(all).await.map_err(|error| Problem::new(Code::Internal, error.to_string()))?
+}
+
+pub async fn add(writer: Writer, body: DomainAdd) -> Result<WriteAnswer, Problem> {
+    let (domain, name) = (DomainId(uuid::Uuid::new_v4()), body.name.clone());
+    if writer.dry_run {
+        return writer.write(adding(domain, &body, None, 1).into()).await;
+    }
+    let make = move |medium| {
+        let store = Store::create(domain, medium)?;
+        Ok((store.clone(), Description { name, layout: store.layout, items: Vec::new() }))
+    };
+    establish(writer, body, (domain, 1), make).await
+}
+
+pub async fn import(
+    writer: Writer,
+    DomainImport { domain: mut body, force }: DomainImport,
+) -> Result<DomainFound, Problem> {
+    let state = writer.host.member.read_linearizable().await?.state.clone();
+    // Before its words reach a command line.
+    rehearse(&writer, state.clone(), vec![adding(DomainId::default(), &body, None, 1)]).await?;
+    let looked = look(&writer, &mut body, state.clone(), force).await;
+    writer.disconnect(&body.place, Access::Look).await;
+    let found = looked?;
+    let (domain, generation, site) = (found.store.id, found.generation.saturating_add(1), writer.host.member.site());
+    let commands = [vec![adding(domain, &body, None, generation)], stocking(domain, &body.place, &found.description)];
+    rehearse(&writer, state.clone(), commands.concat()).await?;
+    let (of_ovirt, attached_elsewhere) = (found.ovirt.is_some(), found.is_attached);
+    let answer =
+        DomainFound { of_ovirt, attached_elsewhere, notes: found.notes, ..DomainFound::of(domain, &found.description) };
+    let volumes = Arc::clone(&writer.host.storage.volumes);
+    let take_over = move |medium| {
+        let Found { store, mut description, ovirt, .. } = storage::import::look(&medium, &state)?;
+        if (store.id, &description) != (domain, &found.description) {
+            return Err(storage::Error::Refused(
+                "the domain has changed meanwhile, so somebody still uses it".to_owned(),
+            ));
+        }
+        let store = ovirt.map_or(Ok(store), |ovirt| ovirt.take_over(site, &mut description, &volumes))?;
+        Ok((store, description))
+    };
+    if !writer.dry_run {
+        establish(writer, body, (domain, generation), take_over).await?;
+    }
+    Ok(answer)
+}
+
+/// Puts the names of LUNs into the order in which the domain counts them.
+async fn look(writer: &Writer, body: &mut DomainAdd, state: State, force: bool) -> Result<Found, Problem> {
+    let (connect, is_meant) = (writer.connection(body, Access::Look), !writer.dry_run);
+    let looked = apart(move || {
+        let medium = connect()?;
+        let found = storage::import::look(&medium, &state)?;
+        if is_meant && found.is_attached && !force {
+            let owner = if found.ovirt.is_some() { "a data center of oVirt" } else { "another site" };
+            let words = format!(
+                "the domain is attached to {owner}; detach it there, or, if that is gone for good and none of its guests runs, add --force"
+            );
+            return Err(storage::Error::Refused(words));
+        }
+        found.ovirt.iter().filter(|_| is_meant).try_for_each(|ovirt| ovirt.check_no_host())?;
+        Ok((medium, found))
+    });
+    let (medium, found) = looked.await.map_err(problem)?;
+    if let (DomainPlace::Block { luns, .. }, Medium::Devices(named), Medium::Devices(counted)) =
+        (&mut body.place, medium, &found.store.medium)
+    {
+        *luns =
+            counted.iter().filter_map(|device| Some(luns[named.iter().position(|it| it == device)?].clone())).collect();
+    }
+    Ok(found)
+}
+
+/// On a copy of the state: what the rules would refuse is refused before anything is written to the domain.
+async fn rehearse(writer: &Writer, mut state: State, commands: Vec<StorageCommand>) -> Result<(), Problem> {
+    let (fold, actor, origin) = (writer.host.member.fold(), writer.actor(), writer.host.member.own());
+    let judged = tokio::task::spawn_blocking(move || {
+        let at = At { seq: fold.head.seq.next(), at_ms: fold.stamp.at_ms };
+        commands.into_iter().try_for_each(|command| {
+            let request = Request { actor: actor.clone(), origin, idempotency: None, command: command.into() };
+            decide(&state, &request, at.seq, fold.stamp)
+                .map(|it| it.events.iter().for_each(|event| evolve(&mut state, event, at)))
+        })
+    });
+    judged.await.map_err(|error| Problem::new(Code::Internal, error.to_string()))?.map_err(|why| Problem::from(&why))
+}
+
+pub async fn change(writer: &Writer, name: &str, patch: DomainPatch) -> Result<WriteAnswer, Problem> {
+    let (domain, DomainPatch { name, phase, required, warning_percent, critical_bytes, password }) =
+        (writer.domain(name).await?, patch);
+    let secret = writer.sealed(domain, password.as_ref()).await?;
+    let change = DomainChange { name, phase, required, warning_percent, critical_bytes, secret };
+    writer.write(StorageCommand::DomainChange { domain, change }.into()).await
+}
+
+pub async fn extend(writer: &Writer, name: &str, new: Vec<String>) -> Result<WriteAnswer, Problem> {
+    let (domain, fold) = (writer.domain(name).await?, writer.host.member.read_linearizable().await?);
+    let store = writer.host.storage.volumes.store(domain).map_err(problem)?;
+    let known = fold.state.domains.get(&domain).map(|known| (known.place.clone(), known.layout.clone()));
+    let Some((DomainPlace::Block { luns, iscsi }, before)) = known else {
+        return Err(Problem::new(Code::BadRequest, "this domain is on a file system, which its own tools make larger"));
+    };
+    let luns = [luns, new].concat();
+    let mut guessed = before.clone();
+    guessed.luns.resize(luns.len(), statemachine::storage::Lun { id: String::new(), start: 0, extents: 0 });
+    let trial = StorageCommand::DomainLayOut { domain, luns: luns.clone(), layout: guessed };
+    let tried = writer.host.member.rehearse(writer.actor(), trial.into()).await?;
+    if writer.dry_run {
+        return Ok(tried);
+    }
+    // This host is logged in already.
+    let body =
+        DomainAdd { name: String::new(), place: DomainPlace::Block { luns: luns.clone(), iscsi }, password: None };
+    let (connect, site) = (writer.connection(&body, Access::Use), writer.host.member.site());
+    let extended = apart(move || match store.probe(site).and_then(|_| connect())? {
+        Medium::Devices(devices) => volume_group::extend(&before, &devices),
+        Medium::Directory(_) => Ok(before),
+    });
+    writer.step(StorageCommand::DomainLayOut { domain, luns, layout: extended.await.map_err(problem)? }).await
+}

@@ -1,0 +1,111 @@
+//! Writes a domain's description onto it whenever that changes, as long as the log names this host for it.
+
+use std::time::{Duration, Instant};
+
+use statemachine::command::StorageReport;
+use statemachine::digest::Digest;
+use statemachine::storage::{Description, DomainId, DomainPhase};
+use statemachine::{Seq, State};
+use storage::records::{self, Head};
+use storage::{Error, Result};
+
+use super::Storage;
+
+const AGAIN: Duration = Duration::from_secs(5);
+/// It rests so many times as long as a record took, within [`AGAIN`]: a large domain that changes all the time is written less often.
+const REST: u32 = 10;
+
+pub(super) struct Keeper {
+    domain: DomainId,
+    tenure: Option<Tenure>,
+    next: Instant,
+}
+
+struct Tenure {
+    /// Of the next record.
+    head: Head,
+    /// Of all that descriptions are made of, when the last was.
+    digests: Option<[Digest; 6]>,
+    written: Option<(Description, bool)>,
+}
+
+fn digests(state: &State) -> [Digest; 6] {
+    let State { domains, disks, volumes, snapshots, templates, vms, .. } = state;
+    [domains.digest(), disks.digest(), volumes.digest(), snapshots.digest(), templates.digest(), vms.digest()]
+}
+
+impl Keeper {
+    pub(super) fn of(domain: DomainId) -> Keeper {
+        Keeper { domain, tenure: None, next: Instant::now() }
+    }
+
+    /// Up to which seq this host owes the domain nothing; `None`: it was not the time to look.
+    pub(super) fn record(&mut self, storage: &Storage) -> Option<Result<Seq>> {
+        let (began, fold) = (Instant::now(), storage.log.fold());
+        if fold.state.keeper(self.domain) != Some(storage.log.host()) {
+            self.tenure = None;
+            return Some(Ok(fold.head.seq));
+        }
+        if began < self.next || !storage.log.may_act() {
+            return None;
+        }
+        let recorded = self.write(storage);
+        self.next = Instant::now() + if recorded.is_ok() { (began.elapsed() * REST).min(AGAIN) } else { AGAIN };
+        Some(recorded)
+    }
+
+    fn begin(&self, storage: &Storage) -> Result<Tenure> {
+        let seq = storage.log.tell(StorageReport::Keep { domain: self.domain })?;
+        let state = &storage.log.fold().state;
+        let facts = state.facts_of_domain(self.domain);
+        let site = state
+            .site
+            .as_ref()
+            .filter(|_| facts.keeper == Some((storage.log.host(), seq)))
+            .ok_or(Error::Interrupted)?
+            .id;
+        let head = Head { domain: self.domain, site, generation: facts.generation, number: 0, detached: false };
+        // Another site may have taken it since it was probed, under a generation that this one would outbid.
+        storage.volumes.store(self.domain)?.probe(site)?;
+        Ok(Tenure { head, digests: None, written: None })
+    }
+
+    fn write(&mut self, storage: &Storage) -> Result<Seq> {
+        let (domain, log) = (self.domain, &storage.log);
+        let held =
+            self.tenure.take().filter(|it| it.head.generation == log.fold().state.facts_of_domain(domain).generation);
+        let begun = held.map_or_else(|| self.begin(storage), Ok)?;
+        let (tenure, fold) = (self.tenure.insert(begun), log.fold());
+        let (state, generation) = (&fold.state, tenure.head.generation);
+        if tenure.digests == Some(digests(state)) {
+            return Ok(fold.head.seq);
+        }
+        let detached = state
+            .domains
+            .get(&domain)
+            .is_some_and(|it| matches!(it.phase, DomainPhase::Detaching | DomainPhase::Detached));
+        let now = (Description::of(state, domain).ok_or(Error::Interrupted)?, detached);
+        if tenure.written.as_ref() != Some(&now) {
+            let head = Head { detached, ..tenure.head };
+            let published = records::publish(&*storage.volumes.store(domain)?, head, &now.0);
+            // After a failure the same slot again: the other has the last whole record.
+            tenure.head.number += if published.is_ok() { 1 } else { 2 };
+            if let Err(why) = published {
+                if matches!(why, Error::Stale) {
+                    tracing::warn!(%domain, generation, "a record was refused: {why}");
+                    while matches!(log.tell(StorageReport::Refused { domain, generation }), Err(Error::Interrupted))
+                        && log.pause(AGAIN)
+                    {}
+                }
+                self.tenure.take_if(|_| head.number == 0 || matches!(why, Error::Stale));
+                return Err(why);
+            }
+            tenure.written = Some(now);
+        }
+        if detached {
+            log.tell(StorageReport::Detached { domain, generation })?;
+        }
+        tenure.digests = Some(digests(state));
+        Ok(fold.head.seq)
+    }
+}

@@ -1,0 +1,98 @@
+//! The cluster, for threads that block.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use consensus::decider::ProposeError;
+use statemachine::command::{Actor, Request, StorageCommand, StorageReport};
+use statemachine::storage::Outcome;
+use statemachine::{Fold, HostId, Rejection, Seq};
+use storage::{Error, Result};
+use tokio::runtime::Handle;
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+
+use crate::cluster::Cluster;
+use crate::lease::clock::Boottime;
+use crate::lease::record::ConfirmedGrant;
+
+const AGAIN: Duration = Duration::from_millis(500);
+
+#[derive(Clone)]
+pub struct Log {
+    pub cluster: Arc<dyn Cluster>,
+    pub grant: watch::Receiver<Option<ConfirmedGrant>>,
+    pub runtime: Handle,
+    pub ending: CancellationToken,
+}
+
+impl Log {
+    pub(super) fn host(&self) -> HostId {
+        self.cluster.host()
+    }
+
+    pub(super) fn fold(&self) -> Arc<Fold> {
+        self.cluster.fold()
+    }
+
+    /// Storage work runs under the deadline that guests have: what fences them, fences it.
+    pub(super) fn has_lease(&self) -> bool {
+        let now = Boottime::of(self.cluster.platform().clock.as_ref());
+        !self.ending.is_cancelled() && self.grant.borrow().as_ref().is_some_and(|grant| now < grant.deadline)
+    }
+
+    /// With a lease, and knowing all that the leader knew when it gave that. Waits a moment for the second.
+    pub(super) fn is_current(&self) -> bool {
+        let Some(applied) = self.grant.borrow().as_ref().map(|grant| grant.applied) else { return false };
+        let knows = self.fold().head.seq >= applied || {
+            let mut fold = self.cluster.watch_fold();
+            let caught_up = async move { fold.wait_for(|fold| fold.head.seq >= applied).await.is_ok() };
+            matches!(self.wait(async { tokio::time::timeout(4 * AGAIN, caught_up).await }), Ok(Ok(true)))
+        };
+        knows && self.has_lease()
+    }
+
+    /// The same without waiting.
+    pub(super) fn may_act(&self) -> bool {
+        self.has_lease() && self.grant.borrow().as_ref().is_some_and(|grant| self.fold().head.seq >= grant.applied)
+    }
+
+    /// False when hostd ends.
+    pub(super) fn pause(&self, time: Duration) -> bool {
+        std::thread::sleep(time);
+        !self.ending.is_cancelled()
+    }
+
+    pub(super) fn wait<T: Send + 'static>(&self, work: impl Future<Output = T> + Send + 'static) -> Result<T> {
+        let task = self.runtime.spawn(self.ending.clone().run_until_cancelled_owned(work));
+        futures::executor::block_on(task).ok().flatten().ok_or(Error::Interrupted)
+    }
+
+    /// Ends when this host has applied the answer. [`Error::Interrupted`]: there was none, or the report is not this host's to make any more.
+    pub(super) async fn report(self, report: StorageReport) -> Result<Seq> {
+        let host = self.host();
+        let command = StorageCommand::Report { host, report }.into();
+        let seq = match self
+            .cluster
+            .propose(Request { actor: Actor::Host(host), origin: host, idempotency: None, command })
+            .await
+        {
+            Ok(answer) => answer.seq,
+            Err(ProposeError::Rejected(why)) if *why != Rejection::StaleReport => {
+                return Err(Error::Refused(why.to_string()));
+            }
+            Err(_) => return Err(Error::Interrupted),
+        };
+        let applied = self.cluster.watch_fold().wait_for(|fold| fold.head.seq >= seq).await.is_ok();
+        applied.then_some(seq).ok_or(Error::Interrupted)
+    }
+
+    pub(super) fn tell(&self, report: StorageReport) -> Result<Seq> {
+        self.wait(self.clone().report(report))?
+    }
+
+    /// Until the log knows that the attempt is over, and this host knows what came of it.
+    pub(super) fn end(&self, token: Seq, outcome: &Outcome) {
+        while self.tell(StorageReport::Ended { token, outcome: outcome.clone() }).is_err() && self.pause(AGAIN) {}
+    }
+}

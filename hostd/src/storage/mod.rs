@@ -1,0 +1,210 @@
+//! This host's part in storage: what the log says (`statemachine::storage`), done with the crate `storage` (docs/design/storage.md).
+//!
+//! [`Storage::keep`] never touches storage. It starts a thread for each thing that may hang:
+//!
+//! - [`monitor`], for a domain: connects and probes it, and has its [`keeper`] write the records.
+//! - [`worker`], for a job whose next step is this host's. [`guest`] is what that asks of a guest's process.
+//! - [`growth`], for a guest with stored disks: thin volumes grow ahead of it.
+//! - [`upload`], for a request that brings a file.
+//!
+//! They speak to the cluster through [`log`]. [`resolve`] gives the agent the files of stored disks; [`chores`] is the leader's.
+
+mod chores;
+mod growth;
+mod guest;
+mod keeper;
+mod log;
+mod monitor;
+pub mod resolve;
+pub mod upload;
+mod worker;
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use hostd_api::rows::Message;
+use statemachine::storage::{DomainId, DomainPhase, JobId, SpaceLevel, disks_of, size_in_words};
+use statemachine::{State, VmId};
+use storage::volumes::Volumes;
+
+pub use self::log::Log;
+use self::monitor::Sight;
+use self::resolve::Resolver;
+use crate::agent::AgentHandle;
+use crate::config::Config;
+
+const LOOK_EVERY: Duration = Duration::from_millis(500);
+/// Jobs that one host works on at a time.
+const JOBS_MAX: usize = 16;
+
+pub struct Storage {
+    log: Log,
+    pub volumes: Arc<Volumes>,
+    resolver: Resolver,
+    agent: Arc<AgentHandle>,
+    pub config: Config,
+    /// What has threads, and how many.
+    claims: Mutex<BTreeMap<Subject, usize>>,
+    sights: Mutex<BTreeMap<DomainId, Sight>>,
+    /// A thread has ended, and another may be due.
+    freed: tokio::sync::Notify,
+    /// Held while this host makes its built-in domain.
+    pub making_local: tokio::sync::Mutex<()>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Subject {
+    Domain(DomainId),
+    Job(JobId),
+    /// The right to close and open them.
+    DisksOf(VmId),
+    GrowthOf(VmId),
+}
+
+/// Ends with its thread, however that ends.
+struct Claim(Arc<Storage>, Vec<Subject>);
+
+impl Drop for Claim {
+    fn drop(&mut self) {
+        let mut claims = locked(&self.0.claims);
+        self.1.iter().for_each(|subject| *claims.entry(*subject).or_insert(1) -= 1);
+        claims.retain(|_, threads| *threads > 0);
+        self.0.freed.notify_one();
+    }
+}
+
+fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// On a thread that is not the runtime's, which would wait for dead storage when it ends.
+pub async fn apart<T: Send + 'static>(
+    work: impl FnOnce() -> storage::Result<T> + Send + 'static,
+) -> storage::Result<T> {
+    let (done, answer) = tokio::sync::oneshot::channel();
+    let _ = std::thread::Builder::new().name("storage".to_owned()).spawn(move || done.send(work()).is_ok());
+    answer.await.unwrap_or(Err(storage::Error::Interrupted))
+}
+
+impl Storage {
+    pub fn new(
+        config: &Config,
+        log: Log,
+        volumes: Arc<Volumes>,
+        resolver: Resolver,
+        agent: Arc<AgentHandle>,
+    ) -> Arc<Storage> {
+        let (claims, sights, freed, making_local) = Default::default();
+        Arc::new(Storage { log, volumes, resolver, agent, config: config.clone(), claims, sights, freed, making_local })
+    }
+
+    pub fn mounts(&self) -> PathBuf {
+        self.config.run_dir.join("mounts")
+    }
+
+    /// `None` where another thread has one of them, unless that is no matter.
+    fn claim(self: &Arc<Self>, subjects: Vec<Subject>, alone: bool) -> Option<Claim> {
+        let mut claims = locked(&self.claims);
+        if alone && subjects.iter().any(|subject| claims.contains_key(subject)) {
+            return None;
+        }
+        subjects.iter().for_each(|subject| *claims.entry(*subject).or_default() += 1);
+        Some(Claim(self.clone(), subjects))
+    }
+
+    fn start(self: &Arc<Self>, subjects: Vec<Subject>, life: impl FnOnce(&Arc<Storage>) + Send + 'static) {
+        let Some(claim) = self.claim(subjects, true) else { return };
+        let life = move || {
+            life(&claim.0);
+            drop(claim);
+        };
+        if let Err(error) = std::thread::Builder::new().name("storage".to_owned()).spawn(life) {
+            tracing::error!("storage work waits, for no thread can be started: {error}");
+        }
+    }
+
+    /// Until it is dropped.
+    pub async fn keep(self: Arc<Self>) {
+        tokio::join!(self.start_threads(), monitor::report(&self), chores::keep(self.log.cluster.clone()));
+    }
+
+    async fn start_threads(self: &Arc<Self>) {
+        let mut fold = self.log.cluster.watch_fold();
+        loop {
+            let applied = fold.borrow_and_update().clone();
+            let has_storage = !applied.state.domains.is_empty() || !applied.state.attempts.is_empty();
+            if has_storage && self.log.may_act() {
+                self.start_due(&applied.state);
+            }
+            tokio::select! {
+                Ok(()) = fold.changed(), if has_storage => {}
+                () = self.freed.notified() => {}
+                () = tokio::time::sleep(LOOK_EVERY) => {}
+            }
+        }
+    }
+
+    fn start_due(self: &Arc<Self>, state: &State) {
+        let own = self.log.host();
+        for (&id, _) in state.domains.iter().filter(|(_, domain)| monitor::concerns(domain, own)) {
+            self.start(vec![Subject::Domain(id)], move |storage| monitor::watch(storage, id));
+        }
+        // Of a hostd before this one, or granted while nobody listened.
+        for (&token, attempt) in state.attempts.iter().filter(|(_, attempt)| attempt.host == own) {
+            self.start(vec![Subject::Job(attempt.job)], move |storage| worker::give_back(storage, token));
+        }
+        for (&id, job) in state.jobs.iter().filter(|(_, job)| worker::is_due(self, state, job)) {
+            let at_work = locked(&self.claims).keys().filter(|it| matches!(it, Subject::Job(_))).count();
+            if at_work < JOBS_MAX || job.must_finish() {
+                let subjects = [Subject::Job(id)].into_iter().chain(job.vm.map(Subject::DisksOf)).collect();
+                self.start(subjects, move |storage| worker::work(storage, id));
+            }
+        }
+        for guest in self.agent.running().iter().filter(|guest| guest.is_alive()) {
+            let (vm, epoch) = (guest.vm, guest.epoch);
+            if guest::spec(state, vm, epoch).is_some_and(|spec| disks_of(&spec).next().is_some()) {
+                self.start(vec![Subject::GrowthOf(vm)], move |storage| growth::watch(storage, vm, epoch));
+            }
+        }
+    }
+
+    /// How long its last probe took.
+    pub fn latency(&self, domain: DomainId) -> Option<Duration> {
+        locked(&self.sights).get(&domain).map(Sight::latency)
+    }
+
+    pub fn alarms(&self, state: &State) -> Vec<Message> {
+        let mut alarms = Vec::new();
+        for (id, domain) in state.domains.iter().filter(|(_, domain)| domain.phase == DomainPhase::Active) {
+            let (name, named) = (&domain.name, || ("storage", domain.name.clone()));
+            let troubles: Vec<_> = state.domain_troubles.iter().filter(|((_, of), _)| of == id).collect();
+            if let Some((_, why)) = troubles.first() {
+                let text = format!(
+                    "storage domain {name} is out of reach for {} of the hosts: {why}; see `quorate storage show {name}`",
+                    troubles.len()
+                );
+                alarms.push(Message::new(
+                    "storage-unreached",
+                    [named(), ("count", troubles.len().to_string()), ("why", (*why).clone())],
+                    text,
+                ));
+            }
+            if let Some(space) = state.domain_space(*id).filter(|space| domain.level(*space) != SpaceLevel::Enough) {
+                let (free, critical) = (size_in_words(space.free_bytes), size_in_words(domain.critical(space)));
+                let text = format!(
+                    "storage domain {name} has {free} free, and below {critical} takes nothing new; delete disks or snapshots, or add space"
+                );
+                alarms.push(Message::new("storage-low", [named(), ("free", free), ("critical", critical)], text));
+            }
+            if let Some(why) = locked(&self.sights).get(id).and_then(|sight| sight.unrecorded.clone()) {
+                let text = format!(
+                    "the records of storage domain {name} are behind, so an import would miss what is new: {why}"
+                );
+                alarms.push(Message::new("storage-unrecorded", [named(), ("why", why)], text));
+            }
+        }
+        alarms
+    }
+}

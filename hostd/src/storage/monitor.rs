@@ -1,0 +1,155 @@
+//! One domain, seen from this host.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use statemachine::command::StorageReport;
+use statemachine::storage::{Domain, DomainId, Space, disks_of};
+use statemachine::{HostId, Seq, State};
+use storage::medium::{self, Access};
+use storage::store::Store;
+use storage::{Error, Result};
+
+use super::keeper::Keeper;
+use super::{Storage, locked};
+use crate::power::secrets;
+use crate::text;
+
+const TICK: Duration = Duration::from_millis(100);
+/// As oVirt.
+const PROBE_EVERY: Duration = Duration::from_secs(10);
+const PROBE_AGAIN: Duration = Duration::from_secs(2);
+/// Storage that takes longer counts as gone.
+const SILENCE: Duration = Duration::from_secs(30);
+/// A device that nobody has asked for in this time is given up.
+const IDLE: Duration = Duration::from_secs(300);
+
+#[derive(Debug, Clone, Default)]
+pub(super) struct Sight {
+    /// `None` until there is a verdict. One probe that fails is none.
+    reach: Option<std::result::Result<(), String>>,
+    /// The thread is in the storage since then.
+    asked: Option<Instant>,
+    took: Duration,
+    /// The domain's records say all up to here.
+    pub(super) recorded: Seq,
+    /// Why they do not say more.
+    pub(super) unrecorded: Option<String>,
+}
+
+impl Sight {
+    pub(super) fn latency(&self) -> Duration {
+        self.asked.map(|asked| asked.elapsed()).filter(|waited| *waited > PROBE_EVERY).unwrap_or(self.took)
+    }
+
+    fn verdict(&self) -> Option<Option<String>> {
+        match (&self.reach, self.latency() > SILENCE) {
+            (None | Some(Ok(())), true) => Some(Some(format!("it does not answer within {} s", SILENCE.as_secs()))),
+            (reach, _) => reach.clone().map(std::result::Result::err),
+        }
+    }
+}
+
+pub(super) fn concerns(domain: &Domain, host: HostId) -> bool {
+    domain.is_attached() && domain.place.only_host().is_none_or(|only| only == host)
+}
+
+/// For as long as it concerns this host.
+pub(super) fn watch(storage: &Storage, id: DomainId) {
+    let note = |change: &dyn Fn(&mut Sight)| change(locked(&storage.sights).entry(id).or_default());
+    let (mut keeper, mut probed, mut failures) = (Keeper::of(id), None::<(Domain, Instant)>, 0);
+    loop {
+        let fold = storage.log.fold();
+        let Some(domain) = fold.state.domains.get(&id).filter(|domain| concerns(domain, storage.log.host())) else {
+            break;
+        };
+        let began = Instant::now();
+        note(&|sight| sight.asked = Some(began));
+        if probed.as_ref().is_none_or(|(before, next)| before != domain || began >= *next) {
+            let found = probe(storage, &fold.state, id, domain).map_err(|why| text::detail(&why.to_string()));
+            failures = if found.is_ok() { 0 } else { failures + 1 };
+            if failures != 1 {
+                note(&|sight| (sight.reach, sight.took) = (Some(found.clone().map(drop)), began.elapsed()));
+            }
+            if let Ok(space) = found {
+                space.into_iter().for_each(|space| tell_space(storage, &fold.state, id, domain, space));
+                tidy(storage, &fold.state, id);
+            }
+            probed = Some((domain.clone(), Instant::now() + if failures == 1 { PROBE_AGAIN } else { PROBE_EVERY }));
+        }
+        match (failures == 0).then(|| keeper.record(storage)).flatten() {
+            Some(Ok(seq)) => note(&|sight| (sight.recorded, sight.unrecorded) = (seq, None)),
+            Some(Err(why)) => note(&|sight| sight.unrecorded = Some(why.to_string())),
+            None => {}
+        }
+        note(&|sight| sight.asked = None);
+        if !storage.log.pause(TICK) {
+            // Guests go on using it.
+            return;
+        }
+    }
+    locked(&storage.sights).remove(&id);
+    storage.volumes.dismiss(id);
+    storage.volumes.tidy(&storage.log.fold().state, id, Duration::ZERO, &|_| false);
+    if let Some(Err(why)) = probed.map(|(domain, _)| medium::disconnect(&domain.place, &storage.mounts(), Access::Use))
+    {
+        tracing::warn!(domain = %id, "a domain that has left is still mounted: {why}");
+    }
+}
+
+/// The CHAP password, from the leader.
+pub(super) fn password(storage: &Storage, id: DomainId) -> Result<String> {
+    let cluster = storage.log.cluster.clone();
+    storage.log.wait(async move { secrets::of_domain(&*cluster, id).await })?.map_err(Error::Refused)
+}
+
+fn probe(storage: &Storage, state: &State, id: DomainId, domain: &Domain) -> Result<Option<Space>> {
+    let medium = medium::connect(&domain.place, &|| password(storage, id), &storage.mounts(), Access::Use)?;
+    let store = Store { id, medium, layout: domain.layout.clone() };
+    let found = store.probe(state.site.as_ref().map(|site| site.id).unwrap_or_default());
+    match &found {
+        Ok(_) => storage.volumes.admit(store),
+        // It is not what it was: nothing more is opened there.
+        Err(Error::Refused(_)) => storage.volumes.dismiss(id),
+        Err(_) => {}
+    }
+    found
+}
+
+/// By its keeper, when a hundredth has changed or a threshold is passed.
+fn tell_space(storage: &Storage, state: &State, id: DomainId, domain: &Domain, space: Space) {
+    let is_as = |known: Space| {
+        domain.level(known) == domain.level(space)
+            && known.free_bytes.abs_diff(space.free_bytes) <= space.total_bytes / 100
+    };
+    if state.keeper(id) == Some(storage.log.host()) && !state.facts_of_domain(id).space.is_some_and(is_as) {
+        storage.log.runtime.spawn(storage.log.clone().report(StorageReport::Space { domain: id, space }));
+    }
+}
+
+/// A device stays while a guest or an attempt of this host may be about to open it by its number.
+fn tidy(storage: &Storage, state: &State, id: DomainId) {
+    if state.attempts.values().any(|attempt| attempt.host == storage.log.host()) {
+        return;
+    }
+    let guests = storage.agent.running();
+    let specs = guests.iter().filter_map(|guest| state.vms.get(&guest.vm)?.granted_spec.as_deref());
+    let open: BTreeSet<_> =
+        specs.flat_map(disks_of).filter_map(|disk| state.chain_of_disk(disk)).flatten().map(|(id, _)| id).collect();
+    storage.volumes.tidy(state, id, IDLE, &|volume| open.contains(&volume));
+}
+
+/// Tells the log what the threads have found, and of those that hang.
+pub(super) async fn report(storage: &Storage) {
+    loop {
+        tokio::time::sleep(super::LOOK_EVERY).await;
+        let verdicts: Vec<_> =
+            locked(&storage.sights).iter().filter_map(|(id, sight)| Some((*id, sight.verdict()?))).collect();
+        for (domain, trouble) in verdicts {
+            if storage.log.fold().state.domain_troubles.get(&(storage.log.host(), domain)) != trouble.as_ref() {
+                // Said again at the next look.
+                let _ = storage.log.clone().report(StorageReport::Reach { domain, trouble }).await;
+            }
+        }
+    }
+}

@@ -1,0 +1,96 @@
+//! From `disk:<id>` in a definition to the files that this host has for it now.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use statemachine::Fold;
+use statemachine::state::{BackingImage, Disk, VmSpec};
+use statemachine::storage::{DiskId, places_of};
+use storage::volumes::{Layer, Volumes};
+use tokio::sync::watch;
+use vmm_control::{DiskConfig, MediumConfig};
+
+use crate::agent::guest_files::{self, GuestFilesError};
+
+/// A host that is asked about a disk may be a moment behind the log, or may have just started and be mounting its domain.
+const PATIENCE: Duration = Duration::from_millis(1500);
+const LOOK_EVERY: Duration = Duration::from_millis(100);
+
+/// The default knows no stored disk.
+#[derive(Debug, Clone, Default)]
+pub struct Resolver(Option<(Arc<Volumes>, watch::Receiver<Arc<Fold>>)>);
+
+/// A definition with paths alone, and where they may lead.
+pub struct Resolved {
+    pub spec: VmSpec,
+    pub allowed: Vec<PathBuf>,
+}
+
+impl Resolver {
+    pub fn new(volumes: Arc<Volumes>, fold: watch::Receiver<Arc<Fold>>) -> Resolver {
+        Resolver(Some((volumes, fold)))
+    }
+
+    fn layers(&self, id: DiskId) -> Result<Vec<Layer>, GuestFilesError> {
+        let unknown = || GuestFilesError::Stored {
+            disk: id.to_string(),
+            why: "it is not made yet, or is not in this site".to_owned(),
+        };
+        let (volumes, fold) = self.0.as_ref().ok_or_else(unknown)?;
+        let look = || {
+            let fold = fold.borrow().clone();
+            let (name, top) =
+                fold.state.disks.get(&id).and_then(|disk| Some((&disk.name, disk.top?))).ok_or_else(unknown)?;
+            volumes
+                .linked_chain(&fold.state, top)
+                .map_err(|why| GuestFilesError::Stored { disk: name.clone(), why: why.to_string() })
+        };
+        let began = Instant::now();
+        loop {
+            match look() {
+                Err(_) if began.elapsed() < PATIENCE => std::thread::sleep(LOOK_EVERY),
+                found => return found,
+            }
+        }
+    }
+
+    /// Blocks on storage. An ISO image that is out of reach is left as it is: a guest may be able to do without.
+    pub fn resolve(&self, spec: &VmSpec, allowed: &[PathBuf]) -> Result<Resolved, GuestFilesError> {
+        let (mut spec, mut allowed) = (spec.clone(), allowed.to_vec());
+        let mut chains = Vec::new();
+        for (path, content) in places_of(&mut spec) {
+            let layers = match DiskId::of_path(path).map(|id| self.layers(id)) {
+                Some(Err(why)) if content != statemachine::storage::DiskContent::Iso => return Err(why),
+                found => found.and_then(Result::ok).unwrap_or_default(),
+            };
+            layers.iter().take(1).for_each(|top| *path = top.path.display().to_string());
+            allowed.extend(layers.iter().map(|layer| layer.path.clone()));
+            chains.push(layers);
+        }
+        // Disks are the first places.
+        for (disk, (top, under)) in
+            spec.disks.iter_mut().zip(&chains).filter_map(|(disk, chain)| Some((disk, chain.split_first()?)))
+        {
+            disk.format = top.format;
+            disk.backing = under
+                .iter()
+                .map(|it| BackingImage { path: it.path.display().to_string(), format: it.format })
+                .collect();
+        }
+        Ok(Resolved { spec, allowed })
+    }
+
+    pub fn disk_config(&self, disk: &Disk, allowed: &[PathBuf]) -> Result<DiskConfig, GuestFilesError> {
+        let Resolved { spec, allowed } =
+            self.resolve(&VmSpec { disks: vec![disk.clone()], ..VmSpec::default() }, allowed)?;
+        guest_files::disk_config(&spec.disks[0], &allowed)
+    }
+
+    pub fn medium(&self, image: &str, allowed: &[PathBuf]) -> Result<MediumConfig, GuestFilesError> {
+        match DiskId::of_path(image) {
+            Some(id) => Ok(MediumConfig { name: image.to_owned(), path: self.layers(id)?.swap_remove(0).path }),
+            None => guest_files::medium(image, allowed),
+        }
+    }
+}

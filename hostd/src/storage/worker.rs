@@ -1,0 +1,223 @@
+//! Takes the steps of a job from the log, does their tasks, and reports.
+
+use std::cell::Cell;
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use statemachine::command::StorageReport;
+use statemachine::state::Disk;
+use statemachine::storage::{
+    Attempt, DiskContent, Job, JobId, MIB, Outcome, Progress, Source, Task, VolumeId, extents,
+};
+use statemachine::{Seq, State, VmId};
+use storage::volumes::Layer;
+use storage::work::{Permit, Work};
+use storage::{At, Error, Result};
+
+use super::guest::Guest;
+use super::{Storage, locked};
+use crate::agent::guest_files;
+use crate::agent::suspended::SuspendedGuests;
+use crate::text;
+
+const AGAIN: Duration = Duration::from_secs(2);
+const LOOK_EVERY: Duration = Duration::from_millis(20);
+const PROGRESS_EVERY: Duration = Duration::from_secs(2);
+/// So much is copied while a guest's disks wait.
+const HELD_BYTES_MAX: u64 = 32 * MIB;
+/// For the records to say that a volume has no use, before it is deleted. On a full domain they cannot.
+const RECORDS_WAIT: Duration = Duration::from_secs(15);
+
+/// Its next step is this host's, which knows by now whether it reaches the domains.
+pub(super) fn is_due(storage: &Storage, state: &State, job: &Job) -> bool {
+    let own = storage.log.host();
+    let is_known = |id: &_| storage.volumes.store(*id).is_ok() || state.out_of_reach(*id, own).is_some();
+    job.attempt.is_none()
+        && !job.waits_for_client()
+        && state.worker(job) == Some(own)
+        && job.domains.iter().all(is_known)
+}
+
+/// An attempt that no thread is at.
+pub(super) fn give_back(storage: &Storage, token: Seq) {
+    storage.log.end(token, &Outcome::Interrupted);
+}
+
+pub(super) fn work(storage: &Storage, id: JobId) {
+    let log = &storage.log;
+    loop {
+        let fold = log.fold();
+        let Some(job) = fold.state.jobs.get(&id).filter(|job| is_due(storage, &fold.state, job)) else { return };
+        let Ok(token) = log.tell(StorageReport::Take { job: id }) else {
+            log.pause(AGAIN / 4);
+            return;
+        };
+        let Some(attempt) = log.fold().state.attempts.get(&token).cloned() else { return };
+        let guest = job.vm.zip(attempt.epoch).map(|(vm, epoch)| Guest::of(storage, vm, epoch));
+        let run = Run { storage, token, vm: job.vm, guest, told: Cell::new(Instant::now()) };
+        let outcome = match run.all(&attempt) {
+            Ok(outcome) => outcome,
+            Err(Error::Interrupted) => Outcome::Interrupted,
+            Err(why) => {
+                tracing::warn!(job = %id, %token, subject = job.subject, "storage work failed: {why}");
+                Outcome::Failed(text::detail(&why.to_string()))
+            }
+        };
+        log.end(token, &outcome);
+        run.clear_up();
+        if matches!(outcome, Outcome::Interrupted | Outcome::Failed(_))
+            && log.fold().state.jobs.contains(&id)
+            && !log.pause(AGAIN)
+        {
+            return;
+        }
+    }
+}
+
+/// One attempt.
+pub(super) struct Run<'a> {
+    storage: &'a Storage,
+    token: Seq,
+    vm: Option<VmId>,
+    guest: Option<Guest<'a>>,
+    told: Cell<Instant>,
+}
+
+/// The attempt of this token may write now.
+pub(super) fn check(storage: &Storage, token: Seq) -> Result {
+    let counts = storage.log.is_current() && storage.log.fold().state.current_attempt(token).is_some();
+    counts.then_some(()).ok_or(Error::Interrupted)
+}
+
+impl Permit for Run<'_> {
+    fn state(&self) -> State {
+        self.storage.log.fold().state.clone()
+    }
+
+    fn go_on(&self, progress: Progress) -> Result {
+        let log = &self.storage.log;
+        if progress.total_bytes > 0 && self.told.get().elapsed() >= PROGRESS_EVERY {
+            self.told.set(Instant::now());
+            // Not waited for: this thread has to end its program when the lease does.
+            log.runtime.spawn(log.clone().report(StorageReport::Progress { token: self.token, progress }));
+        }
+        check(self.storage, self.token)
+    }
+
+    fn grow(&self, volume: VolumeId, bytes: u64) -> Result {
+        match self.state().volumes.get(&volume).is_some_and(|it| extents::bytes(&it.extents) >= bytes) {
+            true => Ok(()),
+            false => self.storage.log.tell(StorageReport::Grow { volume, bytes }).map(drop),
+        }
+    }
+}
+
+impl Run<'_> {
+    fn all(&self, attempt: &Attempt) -> Result<Outcome> {
+        let work = Work { volumes: &self.storage.volumes, permit: self };
+        if let Some(guest) = self.guest.as_ref().filter(|_| !attempt.tasks.is_empty()) {
+            guest.check_able()?;
+            guest.release();
+        }
+        if let Some(Task::Delete(volume)) = attempt.tasks.first() {
+            self.wait_for_records(*volume);
+        }
+        let (mut sizes, mut frozen) = (BTreeMap::new(), false);
+        for task in &attempt.tasks {
+            check(self.storage, self.token)?;
+            match task {
+                Task::Fill { volume, source } => {
+                    sizes.extend(self.fill(&work, *volume, source)?.map(|bytes| (*volume, bytes)))
+                }
+                Task::Convert { from, image, to } => drop(sizes.insert(*to, work.convert(*from, image, *to)?)),
+                Task::Seal(volumes) => work.seal(volumes)?,
+                Task::CopyLayer { from, to } => work.copy_layer(*from, *to)?,
+                Task::Weigh(top) if work.used(*top)?.max(self.guest()?.written(*top)?) > HELD_BYTES_MAX => {
+                    return Ok(Outcome::TooLarge);
+                }
+                Task::Weigh(_) => {}
+                Task::Hold { disks, freeze } => {
+                    frozen = self.guest()?.hold(disks, *freeze)?;
+                    // The guest's next flush may go to another file.
+                    disks
+                        .iter()
+                        .filter_map(|disk| self.state().disks.get(disk)?.top)
+                        .try_for_each(|top| work.sync(top))?;
+                }
+                Task::Commit { child, parent } => work.commit(*child, *parent)?,
+                Task::Rebase { volume, onto } => work.rebase(*volume, *onto)?,
+                Task::LoadMemory(volume) => self.load_memory(&work, *volume)?,
+                Task::Delete(volume) => work.delete(*volume)?,
+                // A request's to do.
+                Task::Receive(_) => return Ok(Outcome::Interrupted),
+            }
+        }
+        Ok(Outcome::Done { sizes, frozen })
+    }
+
+    fn guest(&self) -> Result<&Guest<'_>> {
+        self.guest.as_ref().ok_or(Error::Interrupted)
+    }
+
+    /// Its size, where the log did not know that.
+    fn fill(&self, work: &Work<'_>, volume: VolumeId, source: &Source) -> Result<Option<u64>> {
+        match source {
+            Source::Zeros | Source::Over(_) => work.empty(volume).map(|()| None),
+            Source::Unwritten | Source::Upload(_) => work.unwritten(volume).map(|_| None),
+            Source::Copy(from) => work.copy(*from, volume).map(Some),
+            Source::Path(disk) if self.is_unborn(volume, disk) => work.empty(volume).map(|()| None),
+            Source::Path(disk) => self.adopt(work, disk, volume).map(Some),
+            Source::Memory => self.guest()?.save(&work.unwritten(volume)?.path, self).map(Some),
+        }
+    }
+
+    /// The UEFI variables of a VM that has never run.
+    fn is_unborn(&self, volume: VolumeId, file: &Disk) -> bool {
+        let state = self.state();
+        let content = state.volumes.get(&volume).and_then(|it| state.disks.get(&it.disk)).map(|disk| disk.content);
+        content == Some(DiskContent::Variables)
+            && !self.vm.is_some_and(|vm| state.has_run(vm))
+            && !std::path::Path::new(&file.path).exists()
+    }
+
+    /// Only what a guest of this host could have.
+    fn adopt(&self, work: &Work<'_>, disk: &Disk, volume: VolumeId) -> Result<u64> {
+        let config = guest_files::disk_config(disk, &self.storage.config.allowed_paths)
+            .map_err(|why| Error::Refused(why.to_string()))?;
+        vmm_control::image::look(&config, true).map_err(|why| Error::Refused(why.to_string()))?;
+        let _nobody_writes =
+            vmm_control::lock::open(&config.path, false, vmm_control::lock::Claim::Read).at("open", &config.path)?;
+        let under = config.backing.into_iter().map(|image| Layer { path: image.path, format: image.format });
+        work.adopt(
+            &[Layer { path: config.path, format: config.format }].into_iter().chain(under).collect::<Vec<_>>(),
+            volume,
+        )
+    }
+
+    fn suspended(&self) -> SuspendedGuests {
+        SuspendedGuests::at(self.storage.config.suspended_dir())
+    }
+
+    fn load_memory(&self, work: &Work<'_>, volume: VolumeId) -> Result {
+        let path = self.suspended().path(self.vm.ok_or(Error::Interrupted)?, self.token.into());
+        self.suspended().make().at("create", &path)?;
+        work.copy_out(volume, &path)
+    }
+
+    fn wait_for_records(&self, volume: VolumeId) {
+        let Some(domain) = self.state().volumes.get(&volume).map(|it| it.domain) else { return };
+        let is_behind = || locked(&self.storage.sights).get(&domain).is_none_or(|sight| sight.recorded < self.token);
+        let began = Instant::now();
+        while is_behind() && began.elapsed() < RECORDS_WAIT && self.storage.log.pause(LOOK_EVERY) {}
+    }
+
+    /// The log has said what came of it.
+    fn clear_up(&self) {
+        self.guest.iter().for_each(Guest::release);
+        let is_unused = |vm: &VmId| self.state().suspensions.get(vm).is_none_or(|it| it.id != self.token.into());
+        if let Some(vm) = self.vm.filter(|vm| is_unused(vm) && !self.state().attempts.contains(&self.token)) {
+            // There is one only after a restore with memory that did not count.
+            let _ = std::fs::remove_file(self.suspended().path(vm, self.token.into()));
+        }
+    }
+}

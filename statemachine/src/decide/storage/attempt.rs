@@ -1,0 +1,198 @@
+//! From a job's next step to the tasks of one host, with the volumes that they need.
+
+use std::collections::BTreeMap;
+
+use super::draft::{Draft, refusal};
+use super::{Judged, job};
+use crate::event::{AttemptBegan, JobProgressed, VolumeDefined};
+use crate::ids::{HostId, Seq};
+use crate::mutant::{self, Mutant};
+use crate::rejection::{Noun, Rejection};
+use crate::state::{Disk, Liveness, State};
+use crate::storage::usage::Usage;
+use crate::storage::{
+    Attempt, DiskContent, DiskId, DomainId, Job, JobId, NewVolume, Progress, Source, Step, StoredDisk, StoredVolume,
+    Task, Then, VolumeId, extents, own_disks_of, size_in_words,
+};
+
+pub(super) fn take(draft: &mut Draft<'_>, host: HostId, id: JobId) -> Judged {
+    let job = draft.state.jobs.get(&id).cloned().ok_or(Rejection::StaleReport)?;
+    // A client that comes again has given up its last request, which would only write the same bytes.
+    let is_its_turn = job.waits_for_client() || job.attempt.is_none() && draft.state.worker(&job) == Some(host);
+    let is_heard = draft.context().host(host)?.liveness != Liveness::Unreachable;
+    if !(is_its_turn || mutant::is_on(Mutant::TakeoverBeforeEvidence)) || !is_heard {
+        return Err(Rejection::StaleReport);
+    }
+    let permit = job.vm.and_then(|vm| draft.state.vms.get(&vm)?.permit);
+    if job.live && permit.is_none() && !job.must_finish() {
+        // It may be waiting to start again.
+        let is_done = job.steps.iter().all(|step| matches!(step, Step::Merge { .. }));
+        job::end(draft, id, (!is_done).then(|| "the guest ended meanwhile".to_owned()));
+        return Ok(());
+    }
+    match tasks(draft, &job) {
+        Ok(tasks) => {
+            let epoch = permit.map(|permit| permit.epoch);
+            draft.emit(AttemptBegan { attempt: Attempt { job: id, host, epoch, tasks, fenced: false } });
+        }
+        Err(why) => job::end(draft, id, Some(why.to_string())),
+    }
+    Ok(())
+}
+
+fn tasks(draft: &mut Draft<'_>, job: &Job) -> Judged<Vec<Task>> {
+    let state = draft.asked.state;
+    Ok(match job.steps.first().ok_or(Rejection::StaleReport)? {
+        Step::Make { volumes, then } => make(draft, job, volumes, then)?,
+        Step::Receive { disk } => vec![Task::Receive(draft.top(*disk)?.0)],
+        Step::Move { disk, domain } => relocate(draft, *disk, *domain)?,
+        Step::Merge { disk, .. } => merge(state, job, *disk),
+        Step::Replace { disk, by } => {
+            let rebases = rebases(state, *disk, by).into_iter().map(|(volume, onto)| Task::Rebase { volume, onto });
+            hold(state, job, [*disk], false).into_iter().chain(rebases).collect()
+        }
+        Step::Delete { volumes } => {
+            let usage = Usage::of(state);
+            let unused = volumes.iter().filter(|id| state.volumes.contains(id) && !usage.is_needed(**id));
+            unused.map(|id| Task::Delete(*id)).collect()
+        }
+    })
+}
+
+/// For those of the disks that the job's guest has open.
+fn hold(state: &State, job: &Job, disks: impl IntoIterator<Item = DiskId>, freeze: bool) -> Option<Task> {
+    let spec = state.vms.get(&job.vm?)?.granted_spec.as_ref()?;
+    let disks: Vec<_> = disks.into_iter().filter(|id| spec.disks.iter().any(|disk| disk.path == id.path())).collect();
+    (!disks.is_empty()).then_some(Task::Hold { disks, freeze })
+}
+
+fn make(draft: &mut Draft<'_>, job: &Job, volumes: &[NewVolume], then: &Then) -> Judged<Vec<Task>> {
+    let mut tasks = Vec::new();
+    let mut systems = Vec::new();
+    for NewVolume { disk, domain, allocation, bytes, source } in volumes.iter().cloned() {
+        let known = draft.disk(disk)?;
+        let parent = if let Source::Over(under) = source { Some(under) } else { None };
+        if parent.and_then(|under| draft.state.chain(under)).is_some_and(|chain| chain.len() > Disk::MAX_BACKING) {
+            return Err(refusal(Noun::Disk, &known.name, "it has too many layers; delete some of its snapshots"));
+        }
+        let definition =
+            StoredVolume { domain, disk, parent, allocation, bytes, extents: Vec::new(), wipe: known.wipe };
+        let volume = allocate(draft, definition)?;
+        systems.extend((known.content == DiskContent::Data).then_some(volume));
+        tasks.push(match source {
+            Source::Upload(image) => Task::Convert { from: draft.top(disk)?.0, image, to: volume },
+            source => Task::Fill { volume, source },
+        });
+    }
+    // Layers come first, and are made while the guest goes on. What is copied of it is of the moment at which its disks stand.
+    let layers: Vec<_> = volumes.iter().take_while(|new| matches!(new.source, Source::Over(_))).collect();
+    let freeze = match then {
+        Then::Snapshot { .. } => volumes.iter().all(|new| new.source != Source::Memory),
+        _ => job.product.is_some(),
+    };
+    if let Some(hold) = hold(&draft.state, job, layers.iter().map(|new| new.disk), freeze) {
+        tasks.insert(layers.len(), hold);
+    }
+    match (then, job.vm) {
+        (Then::Seal, _) => tasks.push(Task::Seal(systems)),
+        (Then::Restore { snapshot, memory: true, .. }, Some(vm)) => {
+            tasks.extend(draft.snapshot(vm, *snapshot)?.memory.map(Task::LoadMemory));
+        }
+        _ => {}
+    }
+    Ok(tasks)
+}
+
+fn allocate(draft: &mut Draft<'_>, mut definition: StoredVolume) -> Judged<VolumeId> {
+    let wanted = definition.first_bytes();
+    if !extents::allocate(&draft.state, &mut definition, wanted) {
+        return Err(full(draft, definition.domain, wanted)?);
+    }
+    let volume = VolumeId(draft.new_id());
+    draft.emit(VolumeDefined { volume, definition });
+    Ok(volume)
+}
+
+fn full(draft: &Draft<'_>, domain: DomainId, wanted: u64) -> Judged<Rejection> {
+    let name = draft.domain(domain)?.name;
+    let why = format!(
+        "it has no room for {}; delete disks or snapshots, or `quorate storage extend {name} --lun DEVICE`",
+        size_in_words(wanted)
+    );
+    Ok(refusal(Noun::Domain, &name, why))
+}
+
+/// The disk's top and what its snapshots are, with all under them; each behind its parent.
+fn family(state: &State, disk: DiskId) -> Vec<(VolumeId, &StoredVolume)> {
+    let of_snapshots = state.snapshots.values().flat_map(|snapshot| snapshot.all_volumes());
+    let named = of_snapshots.chain(state.disks.get(&disk).and_then(|disk| disk.top));
+    let named = named.filter(|id| state.volumes.get(id).is_some_and(|volume| volume.disk == disk));
+    let mut family: Vec<(VolumeId, &StoredVolume)> = Vec::new();
+    for (id, volume) in named.filter_map(|id| state.chain(id)).flat_map(|chain| chain.into_iter().rev()) {
+        if family.iter().all(|(known, _)| *known != id) {
+            family.push((id, volume));
+        }
+    }
+    family
+}
+
+/// A template's volume under a thin clone is copied too, and is the clone's own from then on.
+fn relocate(draft: &mut Draft<'_>, disk: DiskId, domain: DomainId) -> Judged<Vec<Task>> {
+    let (mut copies, mut tasks) = (BTreeMap::new(), Vec::new());
+    for (from, volume) in family(draft.asked.state, disk).into_iter().filter(|(_, volume)| volume.domain != domain) {
+        let parent = volume.parent.map(|parent| copies.get(&parent).copied().unwrap_or(parent));
+        let to = allocate(draft, StoredVolume { domain, disk, parent, extents: Vec::new(), ..volume.clone() })?;
+        copies.insert(from, to);
+        tasks.push(Task::CopyLayer { from, to });
+    }
+    Ok(tasks)
+}
+
+/// The top comes last: a guest that writes it has to wait while that is copied.
+fn merge(state: &State, job: &Job, disk: DiskId) -> Vec<Task> {
+    let top = state.disks.get(&disk).and_then(|disk| disk.top);
+    let next = Usage::of(state).merges().filter(|(of, ..)| *of == disk).min_by_key(|(_, child, _)| Some(*child) == top);
+    let Some((_, child, parent)) = next else { return Vec::new() };
+    let commit = Task::Commit { child, parent };
+    match hold(state, job, [disk], false).filter(|_| Some(child) == top) {
+        Some(hold) => vec![Task::Weigh(child), hold, commit],
+        None => vec![commit],
+    }
+}
+
+/// The volumes that stay and whose parents go, with their new ones.
+pub(super) fn rebases(state: &State, disk: DiskId, by: &BTreeMap<VolumeId, VolumeId>) -> Vec<(VolumeId, VolumeId)> {
+    let staying = family(state, disk).into_iter().filter(|(id, _)| !by.contains_key(id));
+    staying.filter_map(|(id, volume)| Some((id, *by.get(&volume.parent?)?))).collect()
+}
+
+pub(super) fn progress(draft: &mut Draft<'_>, host: HostId, token: Seq, progress: Progress) -> Judged {
+    let current = draft.state.current_attempt(token).filter(|(attempt, _)| attempt.host == host);
+    let job = current.ok_or(Rejection::StaleReport)?.0.job;
+    draft.emit(JobProgressed { job, progress });
+    Ok(())
+}
+
+/// An attempt gets all or nothing; a guest what there is. Asked again, nothing more is given.
+pub(super) fn grow(draft: &mut Draft<'_>, host: HostId, volume: VolumeId, bytes: u64) -> Judged {
+    let state = draft.asked.state;
+    let before = state.volumes.get(&volume).ok_or(Rejection::StaleReport)?;
+    let mut attempts = state.attempts.iter().filter_map(|(token, _)| state.current_attempt(*token));
+    let is_attempts = attempts.any(|(attempt, _)| attempt.host == host && attempt.written().any(|id| id == volume));
+    let is_guests = || {
+        let mut open =
+            state.permits_on(host).filter_map(|(_, vm, _)| vm.granted_spec.as_deref()).flat_map(own_disks_of);
+        open.any(|disk| state.disks.get(&disk).is_some_and(|disk| disk.top == Some(volume)))
+    };
+    if !(is_attempts || is_guests()) || bytes > 2 * StoredDisk::MAX_BYTES {
+        return Err(Rejection::StaleReport);
+    }
+    let mut definition = before.clone();
+    if !extents::allocate(state, &mut definition, bytes) && (is_attempts || definition == *before) {
+        return Err(full(draft, before.domain, bytes)?);
+    }
+    if definition != *before {
+        draft.emit(VolumeDefined { volume, definition });
+    }
+    Ok(())
+}

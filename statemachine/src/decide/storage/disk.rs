@@ -1,0 +1,216 @@
+//! What users ask of disks.
+
+use super::draft::{Draft, free_name, new_name, refusal};
+use super::job::{self, Order};
+use super::{Judged, attach, domain};
+use crate::command::{DiskOrigin, NewDisk};
+use crate::decide::context::wrong_state;
+use crate::decide::form;
+use crate::event::{DiskDefined, DiskRemoved, VolumeDefined};
+use crate::ids::VmId;
+use crate::rejection::Noun;
+use crate::state::{Created, Disk, DiskFormat};
+use crate::storage::usage::Usage;
+use crate::storage::{
+    Allocation, DiskContent, DiskId, DiskOwner, DomainId, Image, ImageFormat, JobKind, MIB, NewVolume, Product, Source,
+    Step, StoredDisk, StoredVolume, Then, disks_of, size_in_words,
+};
+
+pub(super) fn create(draft: &mut Draft<'_>, new: &NewDisk, from: &DiskOrigin) -> Judged {
+    let name = new_name(Noun::Disk, &new.name, |name| draft.state.disk_names.get(name).is_some())?;
+    let (content, beside) = match from {
+        DiskOrigin::Upload(Image { format: ImageFormat::Iso, .. }) => (DiskContent::Iso, None),
+        DiskOrigin::Copy(original) => draft.disk(*original).map(|disk| (disk.content, Some(disk.domain)))?,
+        DiskOrigin::Blank | DiskOrigin::Upload(_) => (DiskContent::Data, None),
+    };
+    let domain = domain::chosen(draft, new.domain.or(beside))?;
+    let allocation = match (new.allocation, new.shareable || content != DiskContent::Data) {
+        (Some(Allocation::Thin), true) => {
+            return Err(form::invalid("allocation", "ISO images and shareable disks are raw: sparse or preallocated"));
+        }
+        (None, true) => Allocation::Sparse,
+        (said, _) => said.unwrap_or_default(),
+    };
+    let owner = if new.with_vm { DiskOwner::Vm } else { DiskOwner::Nobody };
+    let definition = StoredDisk { shareable: new.shareable, wipe: new.wipe, ..unmade(&name, content, domain, owner) };
+    let disk = define(draft, definition)?;
+    let bytes = new.bytes.map(size).transpose()?.unwrap_or(0);
+    let volume = NewVolume { disk, domain, allocation, bytes, source: Source::Zeros };
+    let mut order = match from {
+        DiskOrigin::Blank if bytes == 0 => {
+            return Err(form::invalid("size", "an empty disk needs one, as `--size 20GiB`"));
+        }
+        DiskOrigin::Blank => Order::new(JobKind::Create, &name).make(vec![volume], Then::Nothing),
+        DiskOrigin::Upload(image) => upload(&name, volume, image)?,
+        DiskOrigin::Copy(original) => copy(draft, volume, *original)?,
+    };
+    (order.0.subject, order.0.product) = (name, Some(Product::Disk(disk)));
+    draft.answer_with(Created::Disk(disk));
+    order.place(draft)
+}
+
+pub(super) fn unmade(name: &str, content: DiskContent, domain: DomainId, owner: DiskOwner) -> StoredDisk {
+    StoredDisk { name: name.to_owned(), content, domain, top: None, shareable: false, wipe: false, owner }
+}
+
+/// Under its name, or the nearest that is free.
+pub(super) fn define(draft: &mut Draft<'_>, mut definition: StoredDisk) -> Judged<DiskId> {
+    if draft.state.disks.len() >= StoredDisk::MAX {
+        return Err(form::invalid("disk", format!("a site holds at most {}", StoredDisk::MAX)));
+    }
+    definition.name = free_name(&definition.name, |name| draft.state.disk_names.get(name).is_some());
+    let disk = DiskId(draft.new_id());
+    draft.emit(DiskDefined { disk, definition });
+    Ok(disk)
+}
+
+/// In whole MiB.
+fn size(bytes: u64) -> Judged<u64> {
+    match (MIB..=StoredDisk::MAX_BYTES).contains(&bytes) {
+        true => Ok(bytes.next_multiple_of(MIB)),
+        false => {
+            let (asked, most) = (size_in_words(bytes), size_in_words(StoredDisk::MAX_BYTES));
+            Err(form::invalid("size", format!("{asked} asked for, 1 MiB to {most} are possible")))
+        }
+    }
+}
+
+fn upload(name: &str, volume: NewVolume, image: &Image) -> Judged<Order> {
+    if !(1..=StoredDisk::MAX_BYTES).contains(&image.bytes) {
+        return Err(form::invalid(
+            "image",
+            format!("it is empty, or has more than {}", size_in_words(StoredDisk::MAX_BYTES)),
+        ));
+    }
+    if image.sha256.as_ref().is_some_and(|sum| sum.len() != 64 || !sum.bytes().all(|digit| digit.is_ascii_hexdigit())) {
+        return Err(form::invalid("sha256", "it has 64 hexadecimal digits, as `sha256sum` prints them"));
+    }
+    let file = NewVolume { allocation: Allocation::Sparse, bytes: image.bytes, source: Source::Unwritten, ..volume };
+    let received =
+        Order::new(JobKind::Upload, name).make(vec![file], Then::Nothing).step(Step::Receive { disk: volume.disk });
+    Ok(received.make(vec![NewVolume { source: Source::Upload(image.clone()), ..volume }], Then::Nothing))
+}
+
+fn copy(draft: &Draft<'_>, volume: NewVolume, original: DiskId) -> Judged<Order> {
+    let order = Order::on_disk(draft, JobKind::Copy, original)?;
+    let ((top, known), disk) = (draft.top(original)?, draft.disk(original)?);
+    if volume.bytes != 0 && volume.bytes < known.bytes {
+        return Err(form::invalid(
+            "size",
+            format!("{} has {}, and a copy is no smaller", disk.name, size_in_words(known.bytes)),
+        ));
+    }
+    let copy = vec![NewVolume { bytes: volume.bytes.max(known.bytes), source: Source::Copy(top), ..volume }];
+    if !order.0.live || disk.content != DiskContent::Data {
+        return Ok(order.make(copy, Then::Nothing));
+    }
+    Ok(order.make(vec![job::layer_on(draft, original)?], Then::Nothing).make(copy, Then::Nothing).merge([original]))
+}
+
+pub(super) fn change(draft: &mut Draft<'_>, disk: DiskId, name: Option<&str>, wipe: Option<bool>) -> Judged {
+    let (before, state) = (draft.disk(disk)?, draft.asked.state);
+    let is_taken = |name: &str| state.disk_names.get(name).is_some_and(|other| *other != disk);
+    let (name, wipe) = (new_name(Noun::Disk, name.unwrap_or(&before.name), is_taken)?, wipe.unwrap_or(before.wipe));
+    if (&name, wipe) != (&before.name, before.wipe) {
+        draft.emit(DiskDefined { disk, definition: StoredDisk { name, wipe, ..before } });
+    }
+    for (volume, known) in state.volumes.iter().filter(|(_, volume)| volume.disk == disk && volume.wipe != wipe) {
+        draft.emit(VolumeDefined { volume: *volume, definition: StoredVolume { wipe, ..known.clone() } });
+    }
+    Ok(())
+}
+
+/// A larger layer is put on it, and merged: nothing changes in place that a guest or a snapshot sees.
+pub(super) fn resize(draft: &mut Draft<'_>, disk: DiskId, bytes: u64) -> Judged {
+    let (known, order) = (draft.disk(disk)?, Order::on_disk(draft, JobKind::Resize, disk)?);
+    let (layer, bytes) = (job::layer_on(draft, disk)?, size(bytes)?);
+    let refused = |why: String| Err(refusal(Noun::Disk, &known.name, why));
+    if known.content != DiskContent::Data || matches!(known.owner, DiskOwner::Template(_)) {
+        return refused("ISO images, UEFI variables and the disks of templates keep their size".to_owned());
+    }
+    if bytes < layer.bytes {
+        return refused(format!("it has {}, and a disk only grows", size_in_words(layer.bytes)));
+    }
+    if order.0.vm.is_some_and(|vm| draft.state.suspensions.contains(&vm)) {
+        return refused("its VM is suspended, and resumes only with the disks that it had".to_owned());
+    }
+    match bytes == layer.bytes {
+        true => Ok(()),
+        false => order.make(vec![NewVolume { bytes, ..layer }], Then::Nothing).merge([disk]).place(draft),
+    }
+}
+
+/// A guest that runs writes to the new domain from the first step on.
+pub(super) fn relocate(draft: &mut Draft<'_>, disk: DiskId, domain: DomainId) -> Judged {
+    let (known, mut order) = (draft.disk(disk)?, Order::on_disk(draft, JobKind::Move, disk)?);
+    let layer = NewVolume { domain, ..job::layer_on(draft, disk)? };
+    if draft.state.domains_under([disk].into_iter()).into_iter().eq([domain]) {
+        return Ok(());
+    }
+    if order.0.live && known.content != DiskContent::Data {
+        return Err(refusal(Noun::Disk, &known.name, "UEFI variables move while their VM is down"));
+    }
+    if order.0.live {
+        order = order.make(vec![layer], Then::Nothing);
+    }
+    order.step(Step::Move { disk, domain }).merge([disk]).place(draft)
+}
+
+pub(super) fn merge(draft: &mut Draft<'_>, disk: DiskId) -> Judged {
+    let order = Order::on_disk(draft, JobKind::Merge, disk)?;
+    let is_due = Usage::of(&draft.state).merges().any(|(of, ..)| of == disk);
+    // A guest's start comes first, where it can.
+    let waits = order.0.vm.and_then(|vm| draft.state.vms.get(&vm)).is_some_and(|vm| vm.waits());
+    if is_due && !waits { order.merge([disk]).place(draft) } else { Ok(()) }
+}
+
+pub(super) fn remove(draft: &mut Draft<'_>, disk: DiskId) -> Judged {
+    let StoredDisk { name, owner, content, .. } = draft.disk(disk)?;
+    let state = draft.asked.state;
+    job::check_free(state, disk)?;
+    let attached =
+        state.vms_with(disk).next().map(|(_, vm)| format!("vm {0} has it: `quorate disk detach {name} {0}`", vm.name));
+    let in_snapshot = || {
+        let mut all = state.snapshots.iter().filter(|_| content != DiskContent::Iso);
+        let ((vm, _), snapshot) = all.find(|(_, it)| disks_of(&it.spec).any(|id| id == disk))?;
+        Some(format!("a snapshot has it: `quorate snapshot delete {} {}`", state.vms.get(vm)?.name, snapshot.name))
+    };
+    let in_template = || {
+        let template = if let DiskOwner::Template(id) = owner { state.templates.get(&id)? } else { return None };
+        Some(format!("a template has it: `quorate template delete {}@{}`", template.name, template.version))
+    };
+    if let Some(why) = attached.or_else(in_snapshot).or_else(in_template) {
+        return Err(refusal(Noun::Disk, &name, why));
+    }
+    draft.emit(DiskRemoved { disk, name });
+    Ok(())
+}
+
+pub(super) fn adopt(draft: &mut Draft<'_>, id: VmId, domain: Option<DomainId>) -> Judged {
+    let (vm, domain) = (draft.vm(id)?, domain::chosen(draft, domain)?);
+    attach::check_down(&draft.state, id, &vm)?;
+    let mut order = Order::on_vm(draft, JobKind::Adopt, id)?;
+    order.0.host = Some(draft.asked.request.origin);
+    let own = vm.spec.disks.iter().filter(|disk| !disk.read_only && !disk.shareable);
+    let variables =
+        vm.spec.uefi_variables.iter().map(|path| (Disk::raw(attach::VARIABLES, path), DiskContent::Variables));
+    let mut volumes = Vec::new();
+    for (file, content) in own.map(|disk| (disk.clone(), DiskContent::Data)).chain(variables) {
+        if DiskId::of_path(&file.path).is_some() {
+            continue;
+        }
+        let names_it =
+            |spec: &crate::state::VmSpec| file.volumes().take(1).any(|own| spec.volumes().any(|it| it.clashes(&own)));
+        let state = draft.asked.state;
+        if let Some((_, other)) =
+            state.vms.iter().find(|(other, it)| **other != id && state.specs_of(other, it).any(names_it))
+        {
+            return Err(wrong_state(&vm, format!("vm {} has {} too; take it from one of them", other.name, file.path)));
+        }
+        let disk = define(draft, unmade(&format!("{}-{}", vm.name, file.id), content, domain, DiskOwner::Vm))?;
+        let allocation = if file.format == DiskFormat::Qcow2 { Allocation::Thin } else { Allocation::Sparse };
+        let bytes = if content == DiskContent::Variables { StoredDisk::VARIABLES_BYTES } else { 0 };
+        volumes.push(NewVolume { disk, domain, allocation, bytes, source: Source::Path(Box::new(file)) });
+    }
+    if volumes.is_empty() { Ok(()) } else { order.make(volumes, Then::Adopt).place(draft) }
+}

@@ -1,0 +1,275 @@
+//! Domains: their life, and what hosts say of them.
+//!
+//! ```text
+//! add --> Uninitialized --> Active <--> Maintenance --> Detaching --> Detached --> remove
+//!                              ^-----------------------------------------'
+//! ```
+
+use super::Judged;
+use super::draft::{Draft, new_name, refusal};
+use super::job::{self, Order};
+use crate::command::DomainChange;
+use crate::decide::form;
+use crate::event::{
+    DomainDefined, DomainKeeperChanged, DomainObserved, DomainRemoved, DomainSpaceReported, StaleWriteRefused,
+};
+use crate::ids::HostId;
+use crate::rejection::{Noun, Rejection};
+use crate::state::{Created, Sealed};
+use crate::storage::usage::Usage;
+use crate::storage::{
+    BlockLayout, Domain, DomainId, DomainPhase, DomainPlace, DomainStatus, JobKind, Space, Step, disks_of, extents,
+};
+
+/// A local one for each host, and as many more.
+const DOMAINS_MAX: usize = 1000;
+const LUNS_MAX: usize = 64;
+/// Volumes that one job deletes.
+const SWEPT_MAX: usize = 256;
+
+pub(super) fn add(
+    draft: &mut Draft<'_>,
+    domain: DomainId,
+    name: &str,
+    place: &DomainPlace,
+    secret: Option<Sealed>,
+    generation: u64,
+) -> Judged {
+    if let Some(known) = draft.state.domains.get(&domain) {
+        let why = format!("this site has it already; see `quorate storage show {}`", known.name);
+        return Err(refusal(Noun::Domain, &known.name, why));
+    }
+    let name = new_name(Noun::Domain, name, |name| draft.state.domain_by_name(name).is_some())?;
+    if draft.state.domains.len() >= DOMAINS_MAX {
+        return Err(form::invalid("storage", format!("a site has at most {DOMAINS_MAX} domains")));
+    }
+    check_place(draft, domain, place)?;
+    let (context, host) = (draft.context(), draft.asked.request.origin);
+    let definition = Domain {
+        name,
+        data_center: context.cluster(context.host(host)?.cluster)?.data_center,
+        place: place.clone(),
+        secret,
+        phase: DomainPhase::Uninitialized,
+        layout: BlockLayout::default(),
+        required: place.only_host().is_none(),
+        warning_percent: 10,
+        critical_bytes: None,
+    };
+    draft.emit(DomainDefined { domain, definition });
+    draft.emit(DomainKeeperChanged { domain, host, generation });
+    draft.answer_with(Created::Domain(domain));
+    Ok(())
+}
+
+/// These words reach the command lines of mount, iscsiadm and LVM.
+fn check_place(draft: &Draft<'_>, id: DomainId, place: &DomainPlace) -> Judged {
+    let word = |field: &str, text: &str| {
+        let is_plain = text.chars().all(|sign| sign.is_ascii_alphanumeric() || ".-_:[]@".contains(sign));
+        match is_plain && (1..=255).contains(&text.len()) && !text.starts_with('-') {
+            true => Ok(()),
+            false => {
+                Err(form::invalid(field, "it has 1 to 255 letters, digits and . - _ : @, and does not begin with -"))
+            }
+        }
+    };
+    match place {
+        DomainPlace::Local { host, .. } if *host != draft.asked.request.origin => {
+            return Err(form::invalid("host", "a local domain is added on the host that has the directory"));
+        }
+        DomainPlace::Local { path, .. } | DomainPlace::Shared { path } => form::path("directory", path)?,
+        DomainPlace::Nfs { export, version } => {
+            let at = export.find(":/").ok_or_else(|| form::invalid("nfs", "it is written as SERVER:/PATH"))?;
+            word("nfs server", &export[..at])?;
+            if &export[at..] != ":/" {
+                form::path("nfs path", &export[at + 1..])?;
+            }
+            if version.as_deref().is_some_and(|version| !["3", "4", "4.0", "4.1", "4.2"].contains(&version)) {
+                return Err(form::invalid("nfs version", "it is 3, 4, 4.0, 4.1 or 4.2"));
+            }
+        }
+        DomainPlace::Block { luns, iscsi } => {
+            if !(1..=LUNS_MAX).contains(&luns.len()) {
+                return Err(form::invalid("lun", format!("a domain has 1 to {LUNS_MAX}")));
+            }
+            for (at, lun) in luns.iter().enumerate() {
+                // Behind a target, its number will do.
+                if iscsi.is_none() || lun.parse::<u16>().is_err() {
+                    form::path("lun", lun)?;
+                }
+                if luns[..at].contains(lun) || lun.contains(',') {
+                    return Err(form::invalid("lun", format!("{lun} is named twice, or has a comma")));
+                }
+            }
+            if let Some(iscsi) = iscsi {
+                form::address(&iscsi.portal)?;
+                word("iscsi target", &iscsi.target)?;
+                iscsi.user.iter().try_for_each(|user| word("chap user", user))?;
+            }
+        }
+    }
+    match draft.state.domains.iter().find(|(other, domain)| **other != id && domain.place == *place) {
+        Some((_, other)) => Err(refusal(Noun::Domain, &other.name, "it is in that place already")),
+        None => Ok(()),
+    }
+}
+
+/// LUNs come, and none goes or changes.
+pub(super) fn lay_out(draft: &mut Draft<'_>, domain: DomainId, names: &[String], layout: &BlockLayout) -> Judged {
+    let mut definition = draft.domain(domain)?;
+    let DomainPlace::Block { luns, .. } = &mut definition.place else {
+        return Err(refusal(Noun::Domain, &definition.name, "it is on a file system, which its own tools make larger"));
+    };
+    *luns = names.to_vec();
+    check_place(draft, domain, &definition.place)?;
+    let only_adds =
+        layout.luns.starts_with(&definition.layout.luns) && layout.reserved.starts_with(&definition.layout.reserved);
+    if !only_adds || names.len() != layout.luns.len() || !extents::is_sound(&draft.state, domain, layout) {
+        return Err(refusal(Noun::Domain, &definition.name, "its LUNs are not as the site knows them"));
+    }
+    draft.emit(DomainDefined { domain, definition: Domain { layout: layout.clone(), ..definition } });
+    Ok(())
+}
+
+pub(super) fn change(draft: &mut Draft<'_>, domain: DomainId, change: &DomainChange) -> Judged {
+    let before = draft.domain(domain)?;
+    let mut definition = before.clone();
+    if let Some(name) = &change.name {
+        let is_taken = |name: &str| draft.state.domain_by_name(name).is_some_and(|other| other != domain);
+        definition.name = new_name(Noun::Domain, name, is_taken)?;
+    }
+    if change.warning_percent.is_some_and(|percent| percent > 100) {
+        return Err(form::invalid("warning", "it is 0 to 100 percent"));
+    }
+    definition.required = change.required.unwrap_or(before.required);
+    definition.warning_percent = change.warning_percent.unwrap_or(before.warning_percent);
+    definition.critical_bytes = change.critical_bytes.or(before.critical_bytes);
+    definition.secret = change.secret.clone().or(definition.secret);
+    if let Some(wanted) = change.phase.filter(|phase| *phase != before.phase) {
+        definition.phase = next_phase(draft, domain, &before, wanted)?;
+    }
+    if definition != before {
+        draft.emit(DomainDefined { domain, definition });
+    }
+    Ok(())
+}
+
+fn next_phase(draft: &Draft<'_>, id: DomainId, domain: &Domain, wanted: DomainPhase) -> Judged<DomainPhase> {
+    use DomainPhase::{Active, Detached, Detaching, Maintenance, Uninitialized};
+    match (domain.phase, wanted) {
+        (Uninitialized, _) => {
+            let why = format!(
+                "it was not added to its end; `quorate storage remove {}`, and add or import it again",
+                domain.name
+            );
+            Err(refusal(Noun::Domain, &domain.name, why))
+        }
+        (_, Uninitialized) => Err(form::invalid("phase", "it is active, maintenance or detached")),
+        (_, Active) => Ok(Active),
+        (_, Maintenance) => check_unused(draft, id, domain).map(|()| Maintenance),
+        (_, Detaching | Detached) => check_unused(draft, id, domain).map(|()| Detaching),
+    }
+}
+
+fn check_unused(draft: &Draft<'_>, id: DomainId, domain: &Domain) -> Judged {
+    check_no_guest(draft, id, domain)?;
+    match draft.state.jobs.iter().find(|(_, job)| job.domains.contains(&id)) {
+        Some(busy) => Err(refusal(Noun::Domain, &domain.name, job::in_the_way((*busy.0, busy.1)))),
+        None => Ok(()),
+    }
+}
+
+fn check_no_guest(draft: &Draft<'_>, id: DomainId, domain: &Domain) -> Judged {
+    let state = &draft.state;
+    let user = state.vms.iter().find(|(vm, known)| {
+        state.held_spec(vm, known).is_some_and(|spec| state.domains_under(disks_of(spec)).contains(&id))
+    });
+    match user {
+        Some((_, vm)) => {
+            Err(refusal(Noun::Domain, &domain.name, format!("vm {0} uses it: `quorate vm stop {0}`", vm.name)))
+        }
+        None => Ok(()),
+    }
+}
+
+pub(super) fn remove(draft: &mut Draft<'_>, domain: DomainId, force: bool) -> Judged {
+    let known = draft.domain(domain)?;
+    if known.is_attached() && !force {
+        let why =
+            format!("it is attached: `quorate storage detach {}`; if it is gone for good, add --force", known.name);
+        return Err(refusal(Noun::Domain, &known.name, why));
+    }
+    check_no_guest(draft, domain, &known)?;
+    for (id, _) in draft.asked.state.jobs.iter().filter(|(_, job)| job.domains.contains(&domain)) {
+        job::end(draft, *id, Some(format!("storage domain {} was removed", known.name)));
+    }
+    draft.emit(DomainRemoved { domain, name: known.name });
+    Ok(())
+}
+
+pub(super) fn sweep(draft: &mut Draft<'_>, domain: DomainId) -> Judged {
+    let name = draft.domain(domain)?.name;
+    let usage = Usage::of(draft.asked.state);
+    let unused = usage.unused().filter(|(_, volume)| volume.domain == domain);
+    let volumes: Vec<_> = unused.map(|(id, _)| id).take(SWEPT_MAX).collect();
+    match volumes.is_empty() {
+        true => Ok(()),
+        false => Order::new(JobKind::Delete, &name).step(Step::Delete { volumes }).place(draft),
+    }
+}
+
+/// The one that is named, or the shared one with most space, or one of the host that asks.
+pub(super) fn chosen(draft: &Draft<'_>, named: Option<DomainId>) -> Judged<DomainId> {
+    let (state, origin) = (&draft.state, draft.asked.request.origin);
+    let usable = state.domains.iter().filter(|(id, domain)| {
+        state.domain_status(**id, domain) == DomainStatus::Active
+            && domain.place.only_host().is_none_or(|host| host == origin)
+    });
+    let rank = |(id, domain): &(&DomainId, &Domain)| {
+        (domain.place.only_host().is_none(), state.domain_space(**id).map(|space| space.free_bytes))
+    };
+    let none = || form::invalid("storage", "no domain is active; see `quorate storage list`");
+    named.or_else(|| usable.max_by_key(rank).map(|(id, _)| *id)).ok_or_else(none)
+}
+
+pub(super) fn reach(draft: &mut Draft<'_>, host: HostId, domain: DomainId, trouble: Option<String>) -> Judged {
+    trouble.iter().try_for_each(|why| form::text("trouble", why, form::DETAIL_MAX))?;
+    let known = draft.domain(domain)?;
+    if known.is_attached() && draft.state.domain_troubles.get(&(host, domain)) != trouble.as_ref() {
+        draft.emit(DomainObserved { domain, name: known.name, host, trouble });
+    }
+    Ok(())
+}
+
+pub(super) fn space(draft: &mut Draft<'_>, host: HostId, domain: DomainId, space: Space) -> Judged {
+    let known = kept_by(draft, host, domain)?;
+    draft.emit(DomainSpaceReported { domain, space, level: known.level(space), name: known.name });
+    Ok(())
+}
+
+fn kept_by(draft: &Draft<'_>, host: HostId, domain: DomainId) -> Judged<Domain> {
+    let known = draft.domain(domain)?;
+    (known.is_attached() && draft.state.keeper(domain) == Some(host)).then_some(known).ok_or(Rejection::StaleReport)
+}
+
+pub(super) fn keep(draft: &mut Draft<'_>, host: HostId, domain: DomainId) -> Judged {
+    kept_by(draft, host, domain)?;
+    let generation = draft.state.facts_of_domain(domain).generation.saturating_add(1);
+    draft.emit(DomainKeeperChanged { domain, host, generation });
+    Ok(())
+}
+
+pub(super) fn detached(draft: &mut Draft<'_>, host: HostId, domain: DomainId, generation: u64) -> Judged {
+    let known = kept_by(draft, host, domain)?;
+    if known.phase != DomainPhase::Detaching || draft.state.facts_of_domain(domain).generation != generation {
+        return Err(Rejection::StaleReport);
+    }
+    draft.emit(DomainDefined { domain, definition: Domain { phase: DomainPhase::Detached, ..known } });
+    Ok(())
+}
+
+pub(super) fn refused(draft: &mut Draft<'_>, host: HostId, domain: DomainId, generation: u64) -> Judged {
+    draft.domain(domain)?;
+    draft.emit(StaleWriteRefused { domain, host, token: generation, job: None });
+    Ok(())
+}

@@ -1,0 +1,244 @@
+//! How a job begins and ends. Its locks are a part of it, so none outlives it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::Judged;
+use super::draft::{Draft, refusal};
+use crate::decide::context::{found, is_on_its_way, wrong_state};
+use crate::decide::{Context, form, suspension};
+use crate::event::{AttemptEnded, AttemptFenced, DiskRemoved, Event, JobEnded, JobOrdered, TemplateRemoved, VmDeleted};
+use crate::ids::{HostId, VmId};
+use crate::rejection::Noun;
+use crate::state::{GuestStatus, State};
+use crate::storage::{
+    Allocation, DiskId, DomainId, DomainStatus, Job, JobId, JobKind, NewVolume, Product, Progress, Source, Step, Then,
+    own_disks_of, size_in_words,
+};
+
+/// A job that is not placed yet.
+pub(super) struct Order(pub(super) Job);
+
+impl Order {
+    pub(super) fn new(kind: JobKind, subject: &str) -> Order {
+        Order(Job {
+            kind,
+            subject: subject.to_owned(),
+            vm: None,
+            live: false,
+            host: None,
+            locks: BTreeSet::new(),
+            domains: BTreeSet::new(),
+            steps: Vec::new(),
+            product: None,
+            ordered_ms: 0,
+            attempt: None,
+            progress: Progress::default(),
+            trouble: None,
+        })
+    }
+
+    /// Work on the disks of a VM, which nothing else is about to change.
+    pub(super) fn on_vm(draft: &Draft<'_>, kind: JobKind, id: VmId) -> Judged<Order> {
+        let (vm, state) = (draft.vm(id)?, &draft.state);
+        super::attach::check_idle(state, id, &vm)?;
+        suspension::check_awake(&draft.context(), id, &vm)?;
+        if state.migrations.contains(&id) {
+            return Err(is_on_its_way(&vm));
+        }
+        let is_up = vm.observed.is_some_and(|seen| matches!(seen.status, GuestStatus::Up | GuestStatus::PausedUser));
+        let plugs = state.plugs.get(&id).is_some_and(|plugs| !plugs.coming.is_empty() || !plugs.leaving.is_empty());
+        if vm.permit.is_some() && (!is_up || plugs) {
+            let why =
+                format!("it is neither up nor down, or a device is on its way; see `quorate vm show {}`", vm.name);
+            return Err(wrong_state(&vm, why));
+        }
+        let locks = state.specs_of(&id, &vm).flat_map(own_disks_of).collect();
+        Ok(Order(Job { vm: Some(id), live: vm.permit.is_some(), locks, ..Order::new(kind, &vm.name).0 }))
+    }
+
+    /// Work on one disk. A guest may have it meanwhile if it is that guest's alone.
+    pub(super) fn on_disk(draft: &Draft<'_>, kind: JobKind, id: DiskId) -> Judged<Order> {
+        let (disk, state) = (draft.disk(id)?, &draft.state);
+        check_free(state, id)?;
+        let mut order = Order::new(kind, &disk.name);
+        for (vm, known) in state.vms_with(id) {
+            if state.specs_of(&vm, known).flat_map(own_disks_of).any(|own| own == id) {
+                order = Order(Job { subject: disk.name.clone(), ..Order::on_vm(draft, kind, vm)?.0 });
+            } else if state.held_spec(&vm, known).is_some() {
+                let why = format!("vm {0} shares it or reads it: `quorate vm stop {0}`", known.name);
+                return Err(refusal(Noun::Disk, &disk.name, why));
+            }
+        }
+        order.0.locks.insert(id);
+        Ok(order)
+    }
+
+    pub(super) fn step(mut self, step: Step) -> Order {
+        self.0.steps.push(step);
+        self
+    }
+
+    pub(super) fn make(mut self, volumes: Vec<NewVolume>, then: Then) -> Order {
+        self.0.locks.extend(volumes.iter().map(|new| new.disk));
+        self.step(Step::Make { volumes, then })
+    }
+
+    /// Also the last step of whatever holds a guest's disks: when the job is over, the guest has them back.
+    pub(super) fn merge(self, disks: impl IntoIterator<Item = DiskId>) -> Order {
+        disks.into_iter().fold(self, |order, disk| order.step(Step::Merge { disk, rounds: 0 }))
+    }
+
+    /// The job's id is the seq of this batch.
+    pub(super) fn place(self, draft: &mut Draft<'_>) -> Judged {
+        let Order(mut job) = self;
+        if draft.state.jobs.len() >= Job::MAX {
+            return Err(form::invalid("job", format!("{} are under way; wait for some: `quorate job list`", Job::MAX)));
+        }
+        job.locks.iter().try_for_each(|disk| check_free(&draft.state, *disk))?;
+        let needs = needs(&draft.state, &job);
+        job.domains = domains(&draft.state, &job).into_iter().chain(needs.keys().copied()).collect();
+        job.ordered_ms = draft.asked.clock_ms();
+        job.host =
+            job.host.or_else(|| job.domains.iter().find_map(|id| draft.state.domains.get(id)?.place.only_host()));
+        for id in &job.domains {
+            check_domain(draft, *id, draft.state.worker(&job), needs.get(id).copied())?;
+        }
+        draft.emit(JobOrdered { job: JobId(draft.asked.seq.0), definition: Box::new(job) });
+        Ok(())
+    }
+}
+
+/// The bytes that a job is known to take of each domain that it adds to.
+fn needs(state: &State, job: &Job) -> BTreeMap<DomainId, u64> {
+    let mut needs = BTreeMap::new();
+    for step in &job.steps {
+        match step {
+            Step::Make { volumes, .. } => {
+                for new in volumes {
+                    let is_block = state.domains.get(&new.domain).is_some_and(|domain| domain.place.is_block());
+                    let is_whole =
+                        new.allocation == Allocation::Preallocated || new.allocation == Allocation::Sparse && is_block;
+                    *needs.entry(new.domain).or_default() += if is_whole { new.bytes } else { 0 };
+                }
+            }
+            Step::Move { domain, .. } => drop(needs.entry(*domain).or_default()),
+            _ => {}
+        }
+    }
+    needs
+}
+
+fn domains(state: &State, job: &Job) -> BTreeSet<DomainId> {
+    let mut domains = state.domains_under(job.locks.iter().copied());
+    let read = job.sources().into_iter().filter_map(|source| state.chain(source)).flatten();
+    domains.extend(read.map(|(_, volume)| volume.domain));
+    if let [Step::Delete { volumes }] = &job.steps[..] {
+        domains.extend(volumes.iter().filter_map(|id| Some(state.volumes.get(id)?.domain)));
+    }
+    domains
+}
+
+fn check_domain(draft: &Draft<'_>, id: DomainId, worker: Option<HostId>, needed: Option<u64>) -> Judged {
+    let (domain, state) = (draft.domain(id)?, &draft.state);
+    let refused = |why: String| Err(refusal(Noun::Domain, &domain.name, why));
+    let status = state.domain_status(id, &domain);
+    if status != DomainStatus::Active {
+        return refused(format!("it is {status:?}; see `quorate storage show {}`", domain.name));
+    }
+    if let Some((host, why)) = worker.and_then(|host| Some((state.hosts.get(&host)?, state.out_of_reach(id, host)?))) {
+        return refused(format!("host {} has to do this, and {why}", host.name));
+    }
+    match needed.and_then(|needed| Some((needed, state.domain_space(id)?))) {
+        Some((needed, space)) if space.free_bytes.saturating_sub(needed) <= domain.critical(space) => refused(format!(
+            "it has {} free, {} of which are kept for guests that run, and this needs {}; delete disks or snapshots, or add space",
+            size_in_words(space.free_bytes),
+            size_in_words(domain.critical(space).min(space.free_bytes)),
+            if needed == 0 { "more".to_owned() } else { size_in_words(needed) },
+        )),
+        _ => Ok(()),
+    }
+}
+
+/// An empty layer on a disk's top, which from then on is only read.
+pub(super) fn layer_on(draft: &Draft<'_>, disk: DiskId) -> Judged<NewVolume> {
+    let (top, volume) = draft.top(disk)?;
+    Ok(NewVolume {
+        disk,
+        domain: volume.domain,
+        allocation: Allocation::Thin,
+        bytes: volume.bytes,
+        source: Source::Over(top),
+    })
+}
+
+pub(super) fn check_free(state: &State, disk: DiskId) -> Judged {
+    match state.job_of_disk(disk).zip(state.disks.get(&disk)) {
+        Some((job, disk)) => Err(refusal(Noun::Disk, &disk.name, in_the_way(job))),
+        None => Ok(()),
+    }
+}
+
+pub(super) fn in_the_way((id, job): (JobId, &Job)) -> String {
+    format!(
+        "job {id} ({} {}) is under way: `quorate job wait {id}`, or `quorate job cancel {id}`",
+        job.kind.name(),
+        job.subject
+    )
+}
+
+/// At once. An attempt that is under way counts no more, and its host ends it.
+pub(super) fn cancel(draft: &mut Draft<'_>, id: JobId) -> Judged {
+    if draft.state.ended_jobs.contains(&id) {
+        return Ok(());
+    }
+    if found(draft.state.jobs.get(&id), Noun::Job, id)?.must_finish() {
+        return Err(refusal(
+            Noun::Job,
+            &id.to_string(),
+            "it is switching volumes, which is never undone; try again in a moment",
+        ));
+    }
+    end(draft, id, Some("it was cancelled".to_owned()));
+    Ok(())
+}
+
+pub(super) fn end(draft: &mut Draft<'_>, id: JobId, failure: Option<String>) {
+    let Some(job) = draft.state.jobs.get(&id).cloned() else { return };
+    // What is left to merge takes nothing from what was made.
+    let is_undone = failure.is_some() && job.steps.iter().any(|step| matches!(step, Step::Make { .. }));
+    draft.emit(JobEnded { job: id, kind: job.kind, subject: job.subject.clone(), vm: job.vm, failure });
+    if !is_undone {
+        return;
+    }
+    for disk in job.locks {
+        let is_product = job.product == Some(Product::Disk(disk));
+        if let Some(known) = draft.disk(disk).ok().filter(|known| is_product || known.top.is_none()) {
+            draft.emit(DiskRemoved { disk, name: known.name });
+        }
+    }
+    match job.product {
+        Some(Product::Vm(vm)) => draft.emit(VmDeleted { vm }),
+        Some(Product::Template(template)) => draft.emit(TemplateRemoved { template, name: job.subject }),
+        Some(Product::Disk(_)) | None => {}
+    }
+}
+
+/// There is evidence that this host does nothing any more: others take its jobs.
+pub(in crate::decide) fn fence(state: &State, host: HostId) -> impl Iterator<Item = Event> {
+    let own = state.attempts.iter().filter(move |(_, attempt)| attempt.host == host && !attempt.fenced);
+    own.map(move |(token, attempt)| AttemptFenced { job: attempt.job, token: *token, host }.into())
+}
+
+/// The host leaves the site for good.
+pub(in crate::decide) fn forget_host(context: &Context<'_>, host: HostId) -> Judged<Vec<Event>> {
+    let decided = Draft::decide(context, |draft| {
+        for (token, attempt) in context.state.attempts.iter().filter(|(_, attempt)| attempt.host == host) {
+            draft.emit(AttemptEnded { job: attempt.job, token: *token, host, failure: None });
+        }
+        for (id, _) in context.state.jobs.iter().filter(|(_, job)| job.host == Some(host)) {
+            end(draft, *id, Some("its host was removed".to_owned()));
+        }
+        Ok(())
+    });
+    decided.map(|decided| decided.events)
+}

@@ -1,0 +1,79 @@
+//! The rules of storage ([`crate::storage`]).
+//!
+//! What users ask ([`domain`], [`disk`], [`snapshot`], [`template`], [`pool`]) mostly ends in a [`job`]. [`attempt`] turns its next step into
+//! tasks for a host, and [`outcome`] turns that host's report into what is true from then on. [`attach`] is what the rules of VMs ask here;
+//! [`stock`] takes in what a domain says of itself. All of them write on a [`draft::Draft`].
+
+pub(super) mod attach;
+mod attempt;
+mod disk;
+mod domain;
+mod draft;
+mod job;
+mod outcome;
+mod pool;
+mod snapshot;
+mod stock;
+mod template;
+
+use self::draft::Draft;
+pub(super) use self::job::{fence, forget_host};
+use super::{Context, Decided};
+use crate::command::{StorageCommand, StorageReport};
+use crate::ids::HostId;
+use crate::rejection::Rejection;
+
+type Judged<T = ()> = Result<T, Rejection>;
+
+pub(super) fn judge(context: &Context<'_>, command: &StorageCommand) -> Judged<Decided> {
+    use StorageCommand::*;
+    Draft::decide(context, |draft| match command {
+        DomainAdd { domain, name, place, secret, generation } => {
+            domain::add(draft, *domain, name, place, secret.clone(), *generation)
+        }
+        DomainLayOut { domain, luns, layout } => domain::lay_out(draft, *domain, luns, layout),
+        DomainStock { domain, items } => stock::take_in(draft, *domain, items),
+        DomainChange { domain, change } => domain::change(draft, *domain, change),
+        DomainRemove { domain, force } => domain::remove(draft, *domain, *force),
+        DomainSweep { domain } => domain::sweep(draft, *domain),
+        DiskCreate { disk, from } => disk::create(draft, disk, from),
+        DiskChange { disk, name, wipe } => disk::change(draft, *disk, name.as_deref(), *wipe),
+        DiskResize { disk, bytes } => disk::resize(draft, *disk, *bytes),
+        DiskMove { disk, domain } => disk::relocate(draft, *disk, *domain),
+        DiskRemove { disk } => disk::remove(draft, *disk),
+        DiskMerge { disk } => disk::merge(draft, *disk),
+        DiskAdopt { vm, domain } => disk::adopt(draft, *vm, *domain),
+        SnapshotCreate { vm, name, note, memory } => snapshot::create(draft, *vm, name.as_deref(), note, *memory),
+        SnapshotRestore { vm, snapshot, preview, memory } => {
+            snapshot::restore(draft, *vm, *snapshot, *preview, *memory)
+        }
+        SnapshotRemove { vm, snapshot } => snapshot::remove(draft, *vm, *snapshot),
+        SnapshotSchedule { vm, schedule } => snapshot::schedule(draft, *vm, *schedule),
+        TemplateCreate { name, note, from, domain, seal } => template::create(draft, name, note, *from, *domain, *seal),
+        TemplateRemove { template } => template::remove(draft, *template),
+        VmClone { name, from, full, domain, change } => {
+            template::clone(draft, name, *from, *full, *domain, change).map(drop)
+        }
+        PoolSet { name, pool } => pool::set(draft, name, *pool),
+        PoolRemove { name } => pool::remove(draft, name),
+        PoolTake { name } => pool::take(draft, name),
+        PoolFill { name } => pool::fill(draft, name),
+        PoolRefresh { vm } => pool::refresh(draft, *vm),
+        JobCancel { job } => job::cancel(draft, *job),
+        Report { host, report } => hear(draft, *host, report),
+    })
+}
+
+fn hear(draft: &mut Draft<'_>, host: HostId, report: &StorageReport) -> Judged {
+    match report {
+        StorageReport::Reach { domain, trouble } => domain::reach(draft, host, *domain, trouble.clone()),
+        StorageReport::Space { domain, space } => domain::space(draft, host, *domain, *space),
+        StorageReport::Keep { domain } => domain::keep(draft, host, *domain),
+        StorageReport::Detached { domain, generation } => domain::detached(draft, host, *domain, *generation),
+        StorageReport::Refused { domain, generation } => domain::refused(draft, host, *domain, *generation),
+        StorageReport::Take { job } => attempt::take(draft, host, *job),
+        StorageReport::Progress { token, progress } => attempt::progress(draft, host, *token, *progress),
+        StorageReport::Grow { volume, bytes } => attempt::grow(draft, host, *volume, *bytes),
+        StorageReport::Ended { token, outcome } => outcome::ended(draft, host, *token, outcome),
+    }
+}

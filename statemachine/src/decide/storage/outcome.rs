@@ -1,0 +1,217 @@
+//! From a host's word that an attempt is over to what is true from then on.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::draft::Draft;
+use super::{Judged, attempt, job};
+use crate::decide::form;
+use crate::event::{
+    AttemptEnded, DiskDefined, JobAdvanced, PoolMemberChanged, SnapshotDefined, SnapshotRemoved, SnapshotRestored,
+    StaleWriteRefused, VmSpecChanged, VolumeDefined, VolumeRemoved,
+};
+use crate::ids::{HostId, Seq, VmId};
+use crate::mutant::{self, Mutant};
+use crate::rejection::Rejection;
+use crate::state::{Desired, DiskFormat, VmSpec};
+use crate::storage::{
+    Attempt, Consistency, DiskId, Job, NewVolume, Outcome, PoolMember, Snapshot, SnapshotId, SnapshotKind, Source,
+    Step, StoredDisk, StoredVolume, Task, Then, VolumeId, places_of,
+};
+
+/// How often a merge tries to catch up with a guest. After that its disk keeps one layer more, until a quieter moment.
+const ROUNDS_MAX: u8 = 4;
+
+pub(super) fn ended(draft: &mut Draft<'_>, host: HostId, token: Seq, outcome: &Outcome) -> Judged {
+    let state = draft.asked.state;
+    // Said before.
+    let Some(attempt) = state.attempts.get(&token).filter(|attempt| attempt.host == host) else { return Ok(()) };
+    let failure = if let Outcome::Failed(why) = outcome { Some(why.clone()) } else { None };
+    failure.iter().try_for_each(|why| form::text("failure", why, form::DETAIL_MAX))?;
+    draft.emit(AttemptEnded { job: attempt.job, token, host, failure: failure.clone() });
+    let counts = |job: &&Job| job.attempt == Some(token) || mutant::is_on(Mutant::TokenNotCompared);
+    let Some(job) = state.jobs.get(&attempt.job).filter(counts) else {
+        if let Some(volume) = attempt.written().find_map(|id| state.volumes.get(&id)).filter(|_| attempt.fenced) {
+            draft.emit(StaleWriteRefused { domain: volume.domain, host, token: token.0, job: Some(attempt.job) });
+        }
+        return Ok(());
+    };
+    let (step, rest) = job.steps.split_first().ok_or(Rejection::StaleReport)?;
+    let next = match (outcome, step) {
+        (Outcome::Done { sizes, frozen }, _) => Done { job, attempt, token, frozen: *frozen }.apply(draft, step, sizes),
+        (Outcome::TooLarge, Step::Merge { disk, rounds }) => catch_up(draft, *disk, *rounds),
+        (Outcome::Failed(_), _) if !job.must_finish() => {
+            job::end(draft, attempt.job, failure);
+            return Ok(());
+        }
+        _ => return Ok(()),
+    };
+    match next.map(|next| [&next, rest].concat()) {
+        Ok(steps) if steps.is_empty() => job::end(draft, attempt.job, None),
+        Ok(steps) => draft.emit(JobAdvanced { job: attempt.job, steps }),
+        Err(why) => job::end(draft, attempt.job, Some(why.to_string())),
+    }
+    Ok(())
+}
+
+/// Under a new top the old one can be merged beside the guest, which has less time to fill the next.
+fn catch_up(draft: &Draft<'_>, disk: DiskId, rounds: u8) -> Judged<Vec<Step>> {
+    let push = Step::Make { volumes: vec![job::layer_on(draft, disk)?], then: Then::Nothing };
+    Ok(if rounds < ROUNDS_MAX { vec![push, Step::Merge { disk, rounds: rounds + 1 }] } else { Vec::new() })
+}
+
+/// An attempt that counts, and has succeeded.
+struct Done<'a> {
+    job: &'a Job,
+    attempt: &'a Attempt,
+    token: Seq,
+    frozen: bool,
+}
+
+impl Done<'_> {
+    /// Returns the steps that take this one's place.
+    fn apply(&self, draft: &mut Draft<'_>, step: &Step, sizes: &BTreeMap<VolumeId, u64>) -> Judged<Vec<Step>> {
+        let tasks = &self.attempt.tasks;
+        for (volume, bytes) in tasks.iter().filter_map(Task::made).filter_map(|id| Some((id, *sizes.get(&id)?))) {
+            change_volume(draft, volume, |known| known.bytes = bytes.min(StoredDisk::MAX_BYTES))?;
+        }
+        match (step, tasks.last()) {
+            (Step::Make { volumes, then }, _) => self.made(draft, volumes, then)?,
+            (Step::Move { disk, .. }, _) => {
+                let pair =
+                    |task: &Task| if let Task::CopyLayer { from, to } = task { Some((*from, *to)) } else { None };
+                return Ok(vec![Step::Replace { disk: *disk, by: tasks.iter().filter_map(pair).collect() }]);
+            }
+            (Step::Merge { disk, .. }, Some(Task::Commit { child, parent })) => {
+                let bytes = draft.volume(*child)?.bytes;
+                change_volume(draft, *parent, |parent| parent.bytes = bytes)?;
+                let by = BTreeMap::from([(*child, *parent)]);
+                if !attempt::rebases(&draft.state, *disk, &by).is_empty() {
+                    return Ok(vec![Step::Replace { disk: *disk, by }, step.clone()]);
+                }
+                replace(draft, *disk, &by)?;
+                return Ok(vec![step.clone()]);
+            }
+            (Step::Replace { disk, by }, _) => replace(draft, *disk, by)?,
+            (Step::Delete { .. }, _) => self.attempt.written().for_each(|volume| draft.emit(VolumeRemoved { volume })),
+            (Step::Receive { .. } | Step::Merge { .. }, _) => {}
+        }
+        Ok(Vec::new())
+    }
+
+    fn made(&self, draft: &mut Draft<'_>, volumes: &[NewVolume], then: &Then) -> Judged {
+        let (mut kept, mut memory) = (BTreeMap::new(), None);
+        for (new, made) in volumes.iter().zip(self.attempt.tasks.iter().filter_map(Task::made)) {
+            match (&new.source, then) {
+                (Source::Memory, _) => memory = Some(made),
+                (Source::Copy(_), Then::Snapshot { .. }) => drop(kept.insert(new.disk, made)),
+                _ => kept.extend(set_top(draft, new.disk, made)?.map(|old| (new.disk, old))),
+            }
+        }
+        let Some(vm) = self.job.vm else { return Ok(()) };
+        let known = draft.vm(vm)?;
+        let held = draft.state.held_spec(&vm, &known);
+        let before = Snapshot {
+            name: Snapshot::BEFORE_PREVIEW.to_owned(),
+            note: String::new(),
+            kind: SnapshotKind::BeforePreview,
+            at_ms: draft.asked.clock_ms(),
+            consistency: match (self.job.live || held.is_some(), self.frozen) {
+                (false, _) => Consistency::Stopped,
+                (true, true) => Consistency::Frozen,
+                (true, false) => Consistency::Crash,
+            },
+            // Memory fits only the machine that it was in.
+            spec: held.filter(|_| memory.is_some()).unwrap_or(&known.spec).clone(),
+            volumes: kept,
+            memory,
+        };
+        match then.clone() {
+            Then::Snapshot { name, note, kind } => keep(draft, vm, Snapshot { name, note, kind, ..before }),
+            Then::Restore { snapshot, preview, memory } => {
+                if preview {
+                    keep(draft, vm, before);
+                }
+                self.restored(draft, vm, snapshot, memory)?;
+            }
+            Then::Adopt => draft.emit(VmSpecChanged { vm, spec: Arc::new(adopted(&known.spec, volumes)) }),
+            Then::Refresh => {
+                if let Some(member) = draft.state.pool_members.get(&vm).cloned() {
+                    let taken = member.taken && known.desired == Desired::Running;
+                    draft.emit(PoolMemberChanged {
+                        vm,
+                        member: PoolMember { taken, fresh_at: draft.asked.seq, ..member },
+                    });
+                }
+            }
+            Then::Nothing | Then::Seal => {}
+        }
+        Ok(())
+    }
+
+    fn restored(&self, draft: &mut Draft<'_>, vm: VmId, snapshot: SnapshotId, with_memory: bool) -> Judged {
+        let Snapshot { name, kind, spec, memory, .. } = draft.snapshot(vm, snapshot)?;
+        let spec = Arc::new(super::attach::without_lost_media(&draft.state, &spec));
+        if draft.vm(vm)?.spec != spec {
+            draft.emit(VmSpecChanged { vm, spec });
+        }
+        let suspension = memory.filter(|_| with_memory).map(|_| self.token.into());
+        draft.emit(SnapshotRestored { vm, snapshot, name: name.clone(), host: self.attempt.host, suspension });
+        if kind == SnapshotKind::BeforePreview {
+            draft.emit(SnapshotRemoved { vm, snapshot, name });
+        }
+        Ok(())
+    }
+}
+
+fn keep(draft: &mut Draft<'_>, vm: VmId, definition: Snapshot) {
+    let snapshot = SnapshotId(draft.new_id());
+    draft.emit(SnapshotDefined { vm, snapshot, definition });
+}
+
+fn adopted(spec: &VmSpec, volumes: &[NewVolume]) -> VmSpec {
+    let mut spec = spec.clone();
+    for (path, _) in places_of(&mut spec) {
+        if let Some(new) = volumes.iter().find(|new| matches!(&new.source, Source::Path(disk) if disk.path == *path)) {
+            *path = new.disk.path();
+        }
+    }
+    for disk in spec.disks.iter_mut().filter(|disk| DiskId::of_path(&disk.path).is_some()) {
+        (disk.format, disk.backing) = (DiskFormat::default(), Vec::new());
+    }
+    spec
+}
+
+/// Returns the top before.
+fn set_top(draft: &mut Draft<'_>, disk: DiskId, top: VolumeId) -> Judged<Option<VolumeId>> {
+    let (before, domain) = (draft.disk(disk)?, draft.volume(top)?.domain);
+    draft.emit(DiskDefined { disk, definition: StoredDisk { top: Some(top), domain, ..before.clone() } });
+    Ok(before.top)
+}
+
+fn change_volume(draft: &mut Draft<'_>, volume: VolumeId, change: impl FnOnce(&mut StoredVolume)) -> Judged {
+    let mut definition = draft.volume(volume)?;
+    change(&mut definition);
+    if draft.state.volumes.get(&volume) != Some(&definition) {
+        draft.emit(VolumeDefined { volume, definition });
+    }
+    Ok(())
+}
+
+fn replace(draft: &mut Draft<'_>, disk: DiskId, by: &BTreeMap<VolumeId, VolumeId>) -> Judged {
+    for (volume, onto) in attempt::rebases(&draft.state, disk, by) {
+        change_volume(draft, volume, |volume| volume.parent = Some(onto))?;
+    }
+    if let Some(top) = by.get(&draft.top(disk)?.0) {
+        set_top(draft, disk, *top)?;
+    }
+    let snapshots = draft.asked.state.snapshots.iter();
+    for ((vm, snapshot), known) in snapshots.filter(|(_, it)| it.all_volumes().any(|id| by.contains_key(&id))) {
+        let mut definition = known.clone();
+        for volume in definition.volumes.values_mut().chain(&mut definition.memory) {
+            *volume = by.get(volume).copied().unwrap_or(*volume);
+        }
+        draft.emit(SnapshotDefined { vm: *vm, snapshot: *snapshot, definition });
+    }
+    Ok(())
+}

@@ -1,0 +1,115 @@
+//! Pools: so many thin clones of a template, some of them running, for whoever takes one.
+
+use super::draft::{Draft, new_name, refusal};
+use super::job::{self, Order};
+use super::{Judged, snapshot, template};
+use crate::command::{Original, VmSpecChange};
+use crate::decide::context::found;
+use crate::decide::{form, vm};
+use crate::event::{PoolDefined, PoolMemberChanged, PoolRemoved};
+use crate::ids::VmId;
+use crate::names;
+use crate::rejection::Noun;
+use crate::state::{Created, Desired, VmSpec};
+use crate::storage::{DiskId, JobKind, PoolMember, Then, VmPool, chores, own_disks_of};
+
+const POOLS_MAX: usize = 500;
+
+/// A smaller size deletes no VM. With another template, stateless VMs become that one's as they go down.
+pub(super) fn set(draft: &mut Draft<'_>, name: &str, pool: VmPool) -> Judged {
+    let name = new_name(Noun::Pool, name, |_| false)?;
+    own_disks_of(&draft.template(pool.template)?.spec).try_for_each(|disk| job::check_free(&draft.state, disk))?;
+    if pool.size > VmPool::MAX_SIZE || pool.prestarted > pool.size {
+        return Err(form::invalid(
+            "size",
+            format!("a pool has up to {} VMs, and no more are prestarted", VmPool::MAX_SIZE),
+        ));
+    }
+    if name.chars().count() > names::VM_MAX - 6 {
+        return Err(form::invalid("pool name", "it leaves no room for the numbers of its VMs"));
+    }
+    match draft.state.pools.get(&name) {
+        None if draft.state.pools.len() >= POOLS_MAX => {
+            Err(form::invalid("pool", format!("a site has at most {POOLS_MAX}")))
+        }
+        Some(known) if pool.stateless && !known.stateless => {
+            Err(refusal(Noun::Pool, &name, "its VMs would lose what they hold; make another pool"))
+        }
+        Some(known) if *known == pool => Ok(()),
+        _ => {
+            draft.emit(PoolDefined { name, pool });
+            Ok(())
+        }
+    }
+}
+
+fn known(draft: &Draft<'_>, name: &str) -> Judged<VmPool> {
+    form::text("pool name", name, form::NOTE_MAX)?;
+    found(draft.state.pools.get(name).copied(), Noun::Pool, name)
+}
+
+pub(super) fn remove(draft: &mut Draft<'_>, name: &str) -> Judged {
+    known(draft, name)?;
+    draft.emit(PoolRemoved { name: name.to_owned() });
+    Ok(())
+}
+
+/// One that runs already, if there is one.
+pub(super) fn take(draft: &mut Draft<'_>, name: &str) -> Judged {
+    known(draft, name)?;
+    let state = draft.asked.state;
+    let free = state.members_of(name).filter(|(_, member)| !member.taken);
+    let rank = |id: &VmId| {
+        state
+            .vms
+            .get(id)
+            .map(|vm| (vm.desired == Desired::Running, vm.permit.is_none() != (vm.desired == Desired::Running)))
+    };
+    let none = || refusal(Noun::Pool, name, format!("all its VMs are taken: `quorate pool set {name} --size N`"));
+    let (vm, member) = free.max_by_key(|(id, _)| rank(id)).ok_or_else(none)?;
+    draft.emit(PoolMemberChanged { vm, member: PoolMember { taken: true, ..member.clone() } });
+    draft.answer_with(Created::Vm(vm));
+    draft.follow(|context| vm::want_running(context, vm))
+}
+
+pub(super) fn fill(draft: &mut Draft<'_>, name: &str) -> Judged {
+    let pool = known(draft, name)?;
+    if let Some(vm) = chores::to_prestart(&draft.state, name) {
+        return draft.follow(|context| vm::want_running(context, vm));
+    }
+    if chores::lacks_members(&draft.state, name, &pool) {
+        let mut names = (1..).map(|number: u32| format!("{name}-{number}"));
+        let free = names.find(|name| draft.state.vm_by_name(name).is_none()).unwrap_or_default();
+        let vm =
+            template::clone(draft, &free, Original::Template(pool.template), false, None, &VmSpecChange::default())?;
+        let member = PoolMember { pool: name.to_owned(), taken: false, fresh_at: draft.asked.seq };
+        draft.emit(PoolMemberChanged { vm, member });
+    }
+    Ok(())
+}
+
+/// The disks that it has of the template become the template's again. Others, which somebody has attached, stay.
+pub(super) fn refresh(draft: &mut Draft<'_>, id: VmId) -> Judged {
+    let Some(member) = draft.state.pool_members.get(&id).filter(|_| draft.state.is_used_up(id)) else { return Ok(()) };
+    let (template, vm) = (draft.template(known(draft, &member.pool)?.template)?, draft.vm(id)?);
+    let mut volumes = Vec::new();
+    for (device, original) in devices(&template.spec) {
+        let own = devices(&vm.spec).into_iter().find(|(other, _)| *other == device).map(|(_, disk)| disk);
+        if let Some(disk) =
+            own.filter(|disk| draft.disk(*disk).is_ok_and(|it| it.owner == crate::storage::DiskOwner::Vm))
+        {
+            volumes.push(snapshot::from(draft, disk, draft.top(original)?.0)?);
+        }
+    }
+    let mut order = Order::on_vm(draft, JobKind::Restore, id)?;
+    if order.0.locks.is_empty() {
+        order.0.host = Some(draft.asked.request.origin);
+    }
+    order.make(volumes, Then::Refresh).place(draft)
+}
+
+/// Its own disks, by what the guest calls them; its variables have no such name.
+fn devices(spec: &VmSpec) -> Vec<(Option<&str>, DiskId)> {
+    let device = |id: DiskId| spec.disks.iter().find(|disk| disk.path == id.path()).map(|disk| &*disk.id);
+    own_disks_of(spec).map(|id| (device(id), id)).collect()
+}

@@ -1,0 +1,89 @@
+//! Takes in what was found on a domain. It comes from storage that others have written, so it is judged as what users type is. Ids stay; a name
+//! that is taken gets a number; what the site has already stays as it is, so an import that broke off can be done again.
+
+use std::sync::Arc;
+
+use super::draft::{Draft, free_name, refusal};
+use super::job::Order;
+use super::{Judged, attach};
+use crate::decide::form;
+use crate::event::{DiskDefined, DomainDefined, SnapshotDefined, TemplateDefined, VmDefined, VolumeDefined};
+use crate::rejection::Noun;
+use crate::state::{RunStrategy, VmSpec};
+use crate::storage::{
+    Described, Domain, DomainId, DomainPhase, JobKind, Snapshot, StoredDisk, Template, Then, extents,
+};
+
+/// Without items: that was all, and the domain is active.
+pub(super) fn take_in(draft: &mut Draft<'_>, domain: DomainId, items: &[Described]) -> Judged {
+    let known = draft.domain(domain)?;
+    if known.phase != DomainPhase::Uninitialized {
+        return Err(refusal(Noun::Domain, &known.name, "it is imported already"));
+    }
+    items.iter().try_for_each(|item| one(draft, domain, item.clone()))?;
+    if !extents::is_sound(&draft.state, domain, &known.layout) {
+        return Err(refusal(Noun::Domain, &known.name, "its volumes overlap, or lie outside its LUNs"));
+    }
+    if !items.is_empty() {
+        return Ok(());
+    }
+    let order = Order::new(JobKind::Create, &known.name);
+    draft.emit(DomainDefined { domain, definition: Domain { phase: DomainPhase::Active, ..known } });
+    // The UEFI variables of oVirt's VMs, which were not on the domain.
+    let unmade = draft.state.disks.iter().filter(|(_, disk)| disk.domain == domain && disk.top.is_none());
+    let volumes: Vec<_> = unmade.map(|(disk, _)| attach::no_variables(*disk, domain)).collect();
+    if volumes.is_empty() { Ok(()) } else { order.make(volumes, Then::Nothing).place(draft) }
+}
+
+fn one(draft: &mut Draft<'_>, domain: DomainId, item: Described) -> Judged {
+    let state = draft.state.clone();
+    match item {
+        Described::Volume(volume, definition) => {
+            if definition.domain != domain
+                || definition.bytes > StoredDisk::MAX_BYTES
+                || state.volumes.contains(&volume)
+            {
+                return Err(form::invalid("volume", format!("{volume} is on another domain too, or is too large")));
+            }
+            draft.emit(VolumeDefined { volume, definition });
+        }
+        Described::Disk(disk, found) if !state.disks.contains(&disk) => {
+            if found.top.and_then(|top| state.volumes.get(&top)).is_some_and(|top| top.disk != disk) {
+                return Err(form::invalid("disk", format!("{disk} would write to a volume of another")));
+            }
+            let name = free_name(&found.name, |name| state.disk_names.get(name).is_some());
+            draft.emit(DiskDefined { disk, definition: StoredDisk { name, ..found } });
+        }
+        Described::Template(template, found) if !state.templates.contains(&template) => {
+            let is_taken = |name: &str| state.versions_of(name).iter().any(|(_, it)| it.version == found.version);
+            let name = free_name(&found.name, is_taken);
+            form::text("note", &found.note, form::NOTE_MAX)?;
+            let spec = checked(draft, &name, &found.spec)?;
+            draft.emit(TemplateDefined { template, definition: Template { name, spec, ..found } });
+        }
+        Described::Vm { id: vm, name, spec } if !state.vms.contains(&vm) => {
+            let name = free_name(&name, |name| state.vm_by_name(name).is_some());
+            let (spec, cluster) = (checked(draft, &name, &spec)?, draft.context().cluster_or_default(None)?);
+            crate::decide::vm::check_room(&draft.context(), vm, &spec)?;
+            draft.emit(VmDefined { vm, name, cluster, spec, run_strategy: RunStrategy::Manual });
+        }
+        // Where the site knows it, the domain still knows best what became of its own volumes.
+        Described::Snapshot(vm, snapshot, found) => {
+            let spec = checked(draft, &draft.vm(vm)?.name, &found.spec)?;
+            form::text("note", &found.note, form::NOTE_MAX)?;
+            let name = free_name(&found.name, |name| state.snapshots_of(vm).iter().any(|(_, it)| it.name == name));
+            let known = state.snapshots.get(&(vm, snapshot)).cloned();
+            let mut definition = known.unwrap_or_else(|| Snapshot { name, spec, ..found.clone() });
+            let is_here = |volume| state.volumes.get(volume).is_some_and(|volume| volume.domain == domain);
+            definition.volumes.extend(found.volumes.iter().filter(|(_, volume)| is_here(*volume)));
+            draft.emit(SnapshotDefined { vm, snapshot, definition });
+        }
+        Described::Disk(..) | Described::Template(..) | Described::Vm { .. } => {}
+    }
+    Ok(())
+}
+
+fn checked(draft: &Draft<'_>, name: &str, spec: &VmSpec) -> Judged<Arc<VmSpec>> {
+    let formed = form::vm_spec(&draft.context(), name, spec, Some(spec));
+    formed.map(Arc::new).map_err(|why| form::invalid(&format!("the definition of {name}"), why.to_string()))
+}

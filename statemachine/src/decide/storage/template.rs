@@ -1,0 +1,189 @@
+//! Templates and clones: a definition again, with disks of its own.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::draft::{Draft, new_name, refusal};
+use super::job::{self, Order};
+use super::{Judged, attach, disk, snapshot};
+use crate::command::{Original, VmSpecChange};
+use crate::decide::{form, vm};
+use crate::event::{DiskRemoved, TemplateDefined, TemplateRemoved};
+use crate::ids::{self, VmId};
+use crate::rejection::Noun;
+use crate::state::{Created, RunStrategy, VmSpec};
+use crate::storage::{
+    DiskContent, DiskId, DiskOwner, DomainId, JobKind, NewVolume, Product, Source, StoredDisk, Template, TemplateId,
+    Then, VolumeId, own_disks_of, places_of,
+};
+
+const TEMPLATES_MAX: usize = 2000;
+
+pub(super) fn create(
+    draft: &mut Draft<'_>,
+    name: &str,
+    note: &str,
+    from: Original,
+    domain: Option<DomainId>,
+    seal: bool,
+) -> Judged {
+    let name = new_name(Noun::Template, name, |_| false)?;
+    form::text("note", note, form::NOTE_MAX)?;
+    if draft.state.templates.len() >= TEMPLATES_MAX {
+        return Err(form::invalid("template", format!("a site holds at most {TEMPLATES_MAX}")));
+    }
+    let version = draft.state.versions_of(&name).last().map_or(1, |(_, last)| last.version.saturating_add(1));
+    let template = TemplateId(draft.new_id());
+    let mut copy = Duplicate::of(draft, JobKind::Template, from)?;
+    copy.make_disks(draft, &format!("{name}.{version}"), DiskOwner::Template(template), domain, false)?;
+    let definition = Template { name: name.clone(), version, note: note.to_owned(), spec: Arc::new(copy.spec.clone()) };
+    draft.emit(TemplateDefined { template, definition });
+    draft.answer_with(Created::Template(template));
+    copy.place(draft, &name, Product::Template(template), if seal { Then::Seal } else { Then::Nothing })
+}
+
+/// Thin clones keep the volumes under them for as long as they need them.
+pub(super) fn remove(draft: &mut Draft<'_>, template: TemplateId) -> Judged {
+    let known = draft.template(template)?;
+    if let Some((pool, _)) = draft.state.pools.iter().find(|(_, pool)| pool.template == template) {
+        return Err(refusal(
+            Noun::Template,
+            &known.name,
+            format!("a pool is made of it: `quorate pool delete {pool}`"),
+        ));
+    }
+    for disk in own_disks_of(&known.spec) {
+        job::check_free(&draft.state, disk)?;
+        if let Some(own) = draft.disk(disk).ok().filter(|it| it.owner == DiskOwner::Template(template)) {
+            draft.emit(DiskRemoved { disk, name: own.name });
+        }
+    }
+    draft.emit(TemplateRemoved { template, name: known.name });
+    Ok(())
+}
+
+pub(super) fn clone(
+    draft: &mut Draft<'_>,
+    name: &str,
+    from: Original,
+    full: bool,
+    domain: Option<DomainId>,
+    change: &VmSpecChange,
+) -> Judged<VmId> {
+    let mut copy = Duplicate::of(draft, JobKind::Clone, from)?;
+    copy.make_disks(draft, name, DiskOwner::Vm, domain, !full && matches!(from, Original::Template(_)))?;
+    let spec = change.over(&copy.spec);
+    if spec.machine != copy.spec.machine || !own_disks_of(&copy.spec).all(|own| own_disks_of(&spec).any(|it| it == own))
+    {
+        return Err(form::invalid(
+            "clone",
+            "it has the firmware and the disks of its original; change them afterwards",
+        ));
+    }
+    draft.follow(|context| vm::define(context, name, None, &spec, RunStrategy::Manual))?;
+    let vm = ids::vm_id(draft.site(), draft.asked.seq);
+    draft.answer_with(Created::Vm(vm));
+    copy.place(draft, name, Product::Vm(vm), Then::Nothing).map(|()| vm)
+}
+
+struct Duplicate {
+    spec: VmSpec,
+    /// What each disk of the original is.
+    sources: BTreeMap<DiskId, VolumeId>,
+    order: Order,
+    /// Disks of a guest that runs: they get a layer for the time of the copy.
+    layered: Vec<DiskId>,
+    volumes: Vec<NewVolume>,
+}
+
+impl Duplicate {
+    fn of(draft: &Draft<'_>, kind: JobKind, from: Original) -> Judged<Duplicate> {
+        let tops = |spec: &VmSpec| -> Judged<BTreeMap<DiskId, VolumeId>> {
+            let top = |disk| job::check_free(&draft.state, disk).and_then(|()| Ok((disk, draft.top(disk)?.0)));
+            own_disks_of(spec).map(top).collect()
+        };
+        let (spec, sources, mut order) = match from {
+            Original::Template(id) => {
+                let spec = draft.template(id)?.spec;
+                (spec.clone(), tops(&spec)?, Order::new(kind, ""))
+            }
+            // Its VM's chains must not be merged under the reader.
+            Original::Snapshot(vm, id) => {
+                let (snapshot, mut order) = (draft.snapshot(vm, id)?, Order::on_vm(draft, kind, vm)?);
+                if !own_disks_of(&snapshot.spec).all(|disk| snapshot.volumes.contains_key(&disk)) {
+                    return Err(refusal(Noun::Snapshot, &snapshot.name, "it does not have all disks of its VM"));
+                }
+                order.0.locks.extend(snapshot.volumes.keys());
+                (snapshot.spec, snapshot.volumes, order)
+            }
+            Original::Vm(id) => {
+                let (vm, order) = (draft.vm(id)?, Order::on_vm(draft, kind, id)?);
+                snapshot::stored_disks(&vm)?;
+                (vm.spec.clone(), tops(&vm.spec)?, order)
+            }
+        };
+        let mut layered = Vec::new();
+        if order.0.live && matches!(from, Original::Vm(_)) {
+            layered
+                .extend(sources.keys().filter(|id| draft.disk(**id).is_ok_and(|it| it.content == DiskContent::Data)));
+            order = order
+                .make(layered.iter().map(|disk| job::layer_on(draft, *disk)).collect::<Judged<_>>()?, Then::Nothing);
+        }
+        Ok(Duplicate {
+            spec: anonymous(&attach::without_lost_media(&draft.state, &spec)),
+            sources,
+            order,
+            layered,
+            volumes: Vec::new(),
+        })
+    }
+
+    /// A layer lies on the domain of what is under it, so that each domain is whole by itself.
+    fn make_disks(
+        &mut self,
+        draft: &mut Draft<'_>,
+        name: &str,
+        owner: DiskOwner,
+        domain: Option<DomainId>,
+        thin: bool,
+    ) -> Judged {
+        let devices: Vec<String> = self.spec.disks.iter().map(|disk| disk.id.clone()).collect();
+        for (at, (path, content)) in places_of(&mut self.spec).enumerate() {
+            let Some(source) = DiskId::of_path(path).and_then(|id| self.sources.get(&id).copied()) else { continue };
+            let known = draft.volume(source)?;
+            let domain = domain.unwrap_or(known.domain);
+            let name = format!("{name}-{}", devices.get(at).map_or(attach::VARIABLES, String::as_str));
+            let disk =
+                disk::define(draft, StoredDisk { wipe: known.wipe, ..disk::unmade(&name, content, domain, owner) })?;
+            *path = disk.path();
+            let layer = snapshot::from(draft, disk, source)?;
+            self.volumes.push(match thin && domain == known.domain {
+                true => layer,
+                false => NewVolume { domain, source: Source::Copy(source), ..layer },
+            });
+        }
+        Ok(())
+    }
+
+    fn place(self, draft: &mut Draft<'_>, name: &str, product: Product, then: Then) -> Judged {
+        if self.volumes.is_empty() {
+            return Ok(());
+        }
+        let mut order = self.order.make(self.volumes, then).merge(self.layered);
+        (order.0.subject, order.0.product) = (name.to_owned(), Some(product));
+        order.place(draft)
+    }
+}
+
+/// Without what two VMs must not both have.
+fn anonymous(spec: &VmSpec) -> VmSpec {
+    let mut spec = spec.clone();
+    spec.disks.retain(|disk| !disk.shareable);
+    spec.nics.iter_mut().for_each(|nic| nic.mac = None);
+    if let Some(first_boot) = &mut spec.first_boot {
+        first_boot.host_name.clear();
+        first_boot.interfaces.iter_mut().for_each(|card| (card.addresses, card.gateway) = (Vec::new(), None));
+        first_boot.interfaces.dedup();
+    }
+    spec
+}

@@ -1,0 +1,94 @@
+//! Domains, disks and jobs, where an event changes more than one entry.
+
+use super::At;
+use crate::event;
+use crate::ids::{DomainId, Seq};
+use crate::state::{Saved, State, Suspension, SuspensionPhase};
+use crate::storage::{DomainFacts, EndedJob, Job, Progress};
+
+pub(super) fn domain_defined(state: &mut State, e: &event::DomainDefined) {
+    if !e.definition.is_attached() {
+        state.domain_troubles.retain(|(_, domain), _| *domain != e.domain);
+    }
+    state.domains.insert(e.domain, e.definition.clone());
+}
+
+pub(super) fn domain_removed(state: &mut State, e: &event::DomainRemoved) {
+    state.domains.remove(&e.domain);
+    state.domain_facts.remove(&e.domain);
+    state.domain_troubles.retain(|(_, domain), _| *domain != e.domain);
+    state.volumes.retain(|_, volume| volume.domain != e.domain);
+    state.disks.retain(|_, disk| disk.domain != e.domain);
+    state.disk_names.retain(|_, disk| state.disks.contains(disk));
+}
+
+pub(super) fn domain_observed(state: &mut State, e: &event::DomainObserved) {
+    match &e.trouble {
+        Some(why) => state.domain_troubles.insert((e.host, e.domain), why.clone()),
+        None => drop(state.domain_troubles.remove(&(e.host, e.domain))),
+    }
+}
+
+pub(super) fn note(state: &mut State, domain: DomainId, change: impl FnOnce(&mut DomainFacts)) {
+    let mut facts = state.facts_of_domain(domain);
+    change(&mut facts);
+    state.domain_facts.insert(domain, facts);
+}
+
+pub(super) fn disk_defined(state: &mut State, e: &event::DiskDefined) {
+    if let Some(before) = state.disks.get(&e.disk) {
+        state.disk_names.remove(&before.name);
+    }
+    state.disk_names.insert(e.definition.name.clone(), e.disk);
+    state.disks.insert(e.disk, e.definition.clone());
+}
+
+pub(super) fn disk_removed(state: &mut State, e: &event::DiskRemoved) {
+    if let Some(disk) = state.disks.remove(&e.disk) {
+        state.disk_names.remove(&disk.name);
+    }
+}
+
+/// With its memory, the guest is suspended on the host that has loaded that.
+pub(super) fn snapshot_restored(state: &mut State, e: &event::SnapshotRestored) {
+    let (Some(snapshot), Some(id)) = (state.snapshots.get(&(e.vm, e.snapshot)), e.suspension) else { return };
+    let bytes = snapshot.memory.and_then(|volume| state.volumes.get(&volume)).map_or(0, |volume| volume.bytes);
+    let phase = SuspensionPhase::Suspended(Saved { bytes, spec: snapshot.spec.clone() });
+    state.suspensions.insert(e.vm, Suspension { id, host: e.host, phase });
+}
+
+pub(super) fn attempt_began(state: &mut State, e: &event::AttemptBegan, at: At) {
+    state.jobs.update(&e.attempt.job, |job| job.attempt = Some(at.seq));
+    state.attempts.insert(at.seq, e.attempt.clone());
+}
+
+pub(super) fn attempt_fenced(state: &mut State, e: &event::AttemptFenced) {
+    let_go(state, e.token, None);
+    state.attempts.update(&e.token, |attempt| attempt.fenced = true);
+}
+
+pub(super) fn attempt_ended(state: &mut State, e: &event::AttemptEnded) {
+    let_go(state, e.token, e.failure.clone());
+    state.attempts.remove(&e.token);
+}
+
+fn let_go(state: &mut State, token: Seq, trouble: Option<String>) {
+    if let Some(job) = state.current_attempt(token).map(|(attempt, _)| attempt.job) {
+        state.jobs.update(&job, |job| (job.attempt, job.trouble) = (None, trouble));
+    }
+}
+
+pub(super) fn job_advanced(state: &mut State, e: &event::JobAdvanced) {
+    state.jobs.update(&e.job, |job| (job.steps, job.progress) = (e.steps.clone(), Progress::default()));
+}
+
+pub(super) fn job_ended(state: &mut State, e: &event::JobEnded, at: At) {
+    let Some(Job { kind, subject, vm, ordered_ms, .. }) = state.jobs.remove(&e.job) else { return };
+    let oldest = state.ended_jobs.iter().min_by_key(|(_, job)| job.ended).map(|(id, _)| *id);
+    if let Some(oldest) = oldest.filter(|_| state.ended_jobs.len() >= Job::MAX) {
+        state.ended_jobs.remove(&oldest);
+    }
+    state
+        .ended_jobs
+        .insert(e.job, EndedJob { kind, subject, vm, ordered_ms, ended: at.seq, failure: e.failure.clone() });
+}

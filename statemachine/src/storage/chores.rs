@@ -1,0 +1,74 @@
+//! What storage needs without anybody asking, as a function of the state and the leader's clock. `decide` judges each again.
+
+use std::collections::BTreeSet;
+
+use super::usage::Usage;
+use super::{DomainId, DomainPhase, JobKind, SnapshotKind, SnapshotSchedule, VmPool};
+use crate::command::{Command, StorageCommand};
+use crate::ids::VmId;
+use crate::state::{Desired, State};
+
+/// An upload that nobody goes on with is given up so long after it was ordered.
+pub const UPLOAD_LASTS_MS: u64 = 7 * 24 * 3_600_000;
+
+pub fn due(state: &State, now_ms: u64) -> Vec<Command> {
+    let mut due = tidying(state);
+    let forgotten = state.jobs.iter().filter(|(_, job)| job.waits_for_client() && job.attempt.is_none());
+    let forgotten = forgotten.filter(|(_, job)| now_ms.saturating_sub(job.ordered_ms) > UPLOAD_LASTS_MS);
+    due.extend(forgotten.map(|(job, _)| StorageCommand::JobCancel { job: *job }));
+    due.extend(state.snapshot_schedules.iter().filter_map(|(vm, schedule)| scheduled(state, *vm, *schedule, now_ms)));
+    let used_up = state.pool_members.iter().filter(|(vm, _)| state.is_used_up(**vm) && is_idle(state, **vm));
+    due.extend(used_up.map(|(vm, _)| StorageCommand::PoolRefresh { vm: *vm }));
+    let wanting = state
+        .pools
+        .iter()
+        .filter(|(name, pool)| lacks_members(state, name, pool) || to_prestart(state, name).is_some());
+    due.extend(wanting.map(|(name, _)| StorageCommand::PoolFill { name: name.clone() }));
+    due.into_iter().map(Command::from).collect()
+}
+
+fn tidying(state: &State) -> Vec<StorageCommand> {
+    let usage = Usage::of(state);
+    let is_active = |id: &DomainId| state.domains.get(id).is_some_and(|domain| domain.phase == DomainPhase::Active);
+    let is_swept =
+        |id: &DomainId| state.jobs.values().any(|job| job.kind == JobKind::Delete && job.domains.contains(id));
+    let domains: BTreeSet<_> = usage.unused().map(|(_, volume)| volume.domain).collect();
+    let sweeps = domains.into_iter().filter(|id| is_active(id) && !is_swept(id));
+    let disks: BTreeSet<_> = usage.merges().map(|(disk, ..)| disk).collect();
+    let merges = disks.into_iter().filter(|disk| {
+        state.job_of_disk(*disk).is_none() && state.disks.get(disk).is_some_and(|disk| is_active(&disk.domain))
+    });
+    let sweeps = sweeps.map(|domain| StorageCommand::DomainSweep { domain });
+    sweeps.chain(merges.map(|disk| StorageCommand::DiskMerge { disk })).collect()
+}
+
+fn is_idle(state: &State, id: VmId) -> bool {
+    state.vms.get(&id).is_some_and(|vm| state.job_of_vm(id, vm).is_none())
+}
+
+/// The oldest goes only when there is a new one.
+fn scheduled(state: &State, vm: VmId, schedule: SnapshotSchedule, now_ms: u64) -> Option<StorageCommand> {
+    let mut made = state.snapshots_of(vm);
+    made.retain(|(_, snapshot)| snapshot.kind == SnapshotKind::Scheduled);
+    let is_due = made.last().is_none_or(|(_, last)| now_ms >= last.at_ms + u64::from(schedule.every_minutes) * 60_000);
+    match made.first() {
+        _ if !is_idle(state, vm) => None,
+        Some((oldest, _)) if made.len() > usize::from(schedule.keep) => {
+            Some(StorageCommand::SnapshotRemove { vm, snapshot: *oldest })
+        }
+        _ => is_due.then_some(StorageCommand::SnapshotCreate { vm, name: None, note: String::new(), memory: false }),
+    }
+}
+
+/// One is made at a time, so that a pool whose VMs cannot be made does not try them all.
+pub(crate) fn lacks_members(state: &State, name: &str, pool: &VmPool) -> bool {
+    state.members_of(name).count() < pool.size as usize && state.members_of(name).all(|(vm, _)| is_idle(state, vm))
+}
+
+pub(crate) fn to_prestart(state: &State, name: &str) -> Option<VmId> {
+    let free = state.members_of(name).filter(|(_, member)| !member.taken);
+    let free = free.filter_map(|(id, _)| Some((id, state.vms.get(&id)?)));
+    let (running, down): (Vec<_>, Vec<_>) = free.partition(|(_, vm)| vm.desired == Desired::Running);
+    let next = down.into_iter().find(|(id, vm)| vm.permit.is_none() && !state.waits_for_storage(*id, vm))?;
+    (running.len() < state.pools.get(name)?.prestarted as usize).then_some(next.0)
+}

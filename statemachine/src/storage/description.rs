@@ -1,0 +1,60 @@
+//! What a domain says of itself: enough for another site to make its disks, VMs, snapshots and templates again.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::{
+    BlockLayout, DiskContent, DiskId, DomainId, JobKind, Snapshot, SnapshotId, StoredDisk, StoredVolume, Template,
+    TemplateId, VolumeId, disks_of,
+};
+use crate::ids::VmId;
+use crate::state::{State, VmSpec};
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct Description {
+    pub name: String,
+    pub layout: BlockLayout,
+    /// Each behind what it names.
+    pub items: Vec<Described>,
+}
+
+/// Domains hold these by the place of their variant: a new one is the last, and none changes.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub enum Described {
+    Volume(VolumeId, StoredVolume),
+    Disk(DiskId, StoredDisk),
+    Template(TemplateId, Template),
+    Vm { id: VmId, name: String, spec: Arc<VmSpec> },
+    Snapshot(VmId, SnapshotId, Snapshot),
+}
+
+impl Description {
+    /// A VM with disks on several domains is described on each.
+    pub fn of(state: &State, id: DomainId) -> Option<Description> {
+        let domain = state.domains.get(&id)?;
+        let volumes = || state.volumes.iter().filter(|(_, volume)| volume.domain == id);
+        let mut here: BTreeSet<DiskId> = volumes().map(|(_, volume)| volume.disk).collect();
+        for upload in state.jobs.values().filter(|job| job.kind == JobKind::Upload) {
+            here.retain(|disk| !upload.locks.contains(disk));
+        }
+        let whole = |id: &DiskId| state.disks.get(id).filter(|disk| here.contains(id) && disk.top.is_some());
+        let is_here =
+            |spec: &VmSpec| disks_of(spec).any(|id| whole(&id).is_some_and(|it| it.content != DiskContent::Iso));
+
+        let mut items: Vec<_> = volumes().map(|(id, volume)| Described::Volume(*id, volume.clone())).collect();
+        items.extend(here.iter().filter_map(|id| Some(Described::Disk(*id, whole(id)?.clone()))));
+        let templates = state.templates.iter().filter(|(_, template)| is_here(&template.spec));
+        items.extend(templates.map(|(id, template)| Described::Template(*id, template.clone())));
+        for (id, vm) in state.vms.iter() {
+            let snapshots = state.snapshots_of(*id);
+            if is_here(&vm.spec) || snapshots.iter().any(|(_, snapshot)| is_here(&snapshot.spec)) {
+                items.push(Described::Vm { id: *id, name: vm.name.clone(), spec: vm.spec.clone() });
+                items
+                    .extend(snapshots.into_iter().map(|(snapshot, it)| Described::Snapshot(*id, snapshot, it.clone())));
+            }
+        }
+        Some(Description { name: domain.name.clone(), layout: domain.layout.clone(), items })
+    }
+}

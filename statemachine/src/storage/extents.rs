@@ -1,0 +1,103 @@
+//! The space of a block domain. The log hands it out, so no host has an allocation table that it could write back too late.
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use super::{Allocation, BlockLayout, DomainId, GIB, MIB, Space, StoredVolume};
+use crate::state::State;
+
+/// As in oVirt, whose logical volumes so become ours where they lie.
+pub const EXTENT_BYTES: u64 = 128 * MIB;
+/// What a thin volume begins with.
+const FIRST_BYTES: u64 = GIB;
+/// It grows by so much when less than [`HEADROOM_BYTES`] is left. With 1 GiB at 512 MiB, oVirt's guests paused from 100 MiB/s on.
+const GROWTH_BYTES: u64 = 5 * GIB / 2;
+const HEADROOM_BYTES: u64 = 2 * GIB;
+
+/// Extents that follow each other.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
+pub struct Extents {
+    /// Its place among the domain's.
+    pub lun: u16,
+    pub first: u32,
+    pub count: u32,
+}
+
+impl Extents {
+    fn end(&self) -> u32 {
+        self.first.saturating_add(self.count)
+    }
+}
+
+pub fn bytes(extents: &[Extents]) -> u64 {
+    extents.iter().map(|run| u64::from(run.count) * EXTENT_BYTES).sum()
+}
+
+impl StoredVolume {
+    /// What it needs before anything is written.
+    pub fn first_bytes(&self) -> u64 {
+        match self.allocation {
+            Allocation::Thin => FIRST_BYTES.min(self.bytes + self.bytes / 64 + MIB),
+            Allocation::Preallocated | Allocation::Sparse => self.bytes,
+        }
+    }
+
+    /// What it is to grow to when a guest has written up to `end`, if to anything.
+    pub fn growth(&self, end: u64) -> Option<u64> {
+        let has = bytes(&self.extents);
+        // Tables take less than a hundredth. Only clusters that a crash has leaked bring an image further.
+        let full = self.bytes + self.bytes / 64 + MIB;
+        let most = if end > has { (has + EXTENT_BYTES).clamp(full, 2 * full) } else { full };
+        let is_low = has.saturating_sub(end) < HEADROOM_BYTES.min(has / 4 * 3);
+        let is_thin = self.allocation == Allocation::Thin && has > 0;
+        (is_thin && is_low && has < most).then(|| most.min(has + GROWTH_BYTES))
+    }
+}
+
+fn taken(state: &State, domain: DomainId, layout: &BlockLayout) -> Vec<Extents> {
+    let volumes = state.volumes.values().filter(|volume| volume.domain == domain);
+    let mut taken: Vec<Extents> = volumes.flat_map(|volume| &volume.extents).chain(&layout.reserved).copied().collect();
+    taken.sort_unstable();
+    taken
+}
+
+fn free(state: &State, domain: DomainId, layout: &BlockLayout) -> Vec<Extents> {
+    let taken = taken(state, domain, layout);
+    let mut free = Vec::new();
+    for (lun, known) in (0..).zip(&layout.luns) {
+        let (mut first, end) = (0, Extents { lun, first: known.extents, count: 0 });
+        for run in taken.iter().filter(|run| run.lun == lun).chain([&end]) {
+            free.extend((run.first > first).then(|| Extents { lun, first, count: run.first - first }));
+            first = first.max(run.end());
+        }
+    }
+    free
+}
+
+pub fn space(state: &State, domain: DomainId, layout: &BlockLayout) -> Space {
+    let all: u64 = layout.luns.iter().map(|lun| u64::from(lun.extents) * EXTENT_BYTES).sum();
+    Space { total_bytes: all.saturating_sub(bytes(&layout.reserved)), free_bytes: bytes(&free(state, domain, layout)) }
+}
+
+/// Gives a volume extents until it has `wanted` bytes. False: the domain is full, and it has got what there was. On files there is nothing to give.
+pub fn allocate(state: &State, volume: &mut StoredVolume, wanted: u64) -> bool {
+    let Some(domain) = state.domains.get(&volume.domain).filter(|domain| domain.place.is_block()) else { return true };
+    let mut lacking = wanted.saturating_sub(bytes(&volume.extents)).div_ceil(EXTENT_BYTES);
+    for run in free(state, volume.domain, &domain.layout) {
+        let count = run.count.min(u32::try_from(lacking).unwrap_or(u32::MAX));
+        lacking -= u64::from(count);
+        match volume.extents.last_mut() {
+            _ if count == 0 => break,
+            Some(last) if (last.lun, last.end()) == (run.lun, run.first) => last.count += count,
+            _ => volume.extents.push(Extents { count, ..run }),
+        }
+    }
+    lacking == 0
+}
+
+/// Each extent is on a LUN, and has one owner (S2).
+pub fn is_sound(state: &State, domain: DomainId, layout: &BlockLayout) -> bool {
+    let taken = taken(state, domain, layout);
+    let is_inside = |run: &Extents| layout.luns.get(usize::from(run.lun)).is_some_and(|lun| run.end() <= lun.extents);
+    taken.iter().all(is_inside) && taken.windows(2).all(|two| two[0].lun != two[1].lun || two[0].end() <= two[1].first)
+}

@@ -1,0 +1,49 @@
+//! Storage as the log knows it (docs/design/storage.md). The log allocates; what lies on a domain is a copy.
+//!
+//! ```text
+//! VM, template --"disk:<id>"--> StoredDisk --top--> StoredVolume --parent--> StoredVolume ...   on a Domain
+//!                                Snapshot ---------------------------------------^
+//! ```
+//!
+//! Nobody deletes or merges a volume by name. Users drop references, and [`usage`] says what that has left without a use.
+//!
+//! - [`domain`], [`disk`], [`snapshot`], [`template`]: the entities.
+//! - [`job`]: long work, and the attempts of hosts at it.
+//! - [`extents`]: who has which part of a LUN.
+//! - [`description`]: what a domain says of itself, for another site.
+//! - [`chores`]: what is due without anybody asking.
+//!
+//! The rules are in `decide/storage`.
+
+pub mod chores;
+pub mod description;
+pub mod disk;
+pub mod domain;
+pub mod extents;
+pub mod job;
+pub mod snapshot;
+pub mod template;
+pub mod usage;
+
+pub use description::*;
+pub use disk::*;
+pub use domain::*;
+pub use job::*;
+pub use snapshot::*;
+pub use template::*;
+
+pub use crate::ids::{DiskId, DomainId, JobId, SnapshotId, TemplateId, VolumeId};
+
+pub const FEATURE_LEVEL: u32 = 11;
+pub const MIB: u64 = 1 << 20;
+pub const GIB: u64 = 1 << 30;
+
+/// A size as people say it.
+pub fn size_in_words(bytes: u64) -> String {
+    let units = [(1 << 40, "TiB"), (GIB, "GiB"), (MIB, "MiB"), (1 << 10, "KiB")];
+    match units.into_iter().find(|(unit, _)| bytes >= *unit) {
+        Some((unit, name)) if bytes.is_multiple_of(unit) => format!("{} {name}", bytes / unit),
+        Some((unit, name)) => format!("{:.1} {name}", bytes as f64 / unit as f64),
+        None => format!("{bytes} B"),
+    }
+}

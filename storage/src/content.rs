@@ -1,0 +1,63 @@
+//! A chain that nobody writes, as its guest would read it.
+
+use std::ops::Range;
+
+use crate::Result;
+use crate::direct::Direct;
+use crate::error::refused;
+use crate::qemu_img::{self, Node};
+use crate::volumes::Layer;
+
+/// Mapped at a time, which bounds the memory that the map of a fragmented disk takes.
+const WINDOW_BYTES: u64 = 16 << 30;
+const CHUNK_BYTES: u64 = 2 << 20;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Extent {
+    pub start: u64,
+    pub length: u64,
+    pub zero: bool,
+    /// One of the newer layers has it.
+    pub dirty: bool,
+}
+
+fn mapped(chain: &[Layer], range: Range<u64>, mut take: impl FnMut(qemu_img::Mapped) -> Result) -> Result {
+    let node = Node::chain(chain);
+    for start in range.clone().step_by(WINDOW_BYTES as usize) {
+        qemu_img::map(&node, start, WINDOW_BYTES.min(range.end - start), &|_| Ok(()))?
+            .into_iter()
+            .try_for_each(&mut take)?;
+    }
+    Ok(())
+}
+
+/// All of the disk, in order. What was changed since a snapshot is what the `newer` layers above it hold.
+pub fn extents(chain: &[Layer], bytes: u64, newer: usize) -> Result<Vec<Extent>> {
+    let mut extents: Vec<Extent> = Vec::new();
+    mapped(chain, 0..bytes, |it| {
+        let (zero, dirty) = (it.zero, it.present && it.depth < newer);
+        match extents.last_mut().filter(|last| (last.zero, last.dirty) == (zero, dirty)) {
+            Some(last) => last.length += it.length,
+            None => extents.push(Extent { start: it.start, length: it.length, zero, dirty }),
+        }
+        Ok(())
+    })?;
+    Ok(extents)
+}
+
+/// Piece by piece, until `take` fails.
+pub fn read(chain: &[Layer], range: Range<u64>, take: &mut dyn FnMut(Vec<u8>) -> Result) -> Result {
+    let files = chain.iter().map(|layer| Direct::open(&layer.path, false)).collect::<Result<Vec<_>>>()?;
+    mapped(chain, range, |it| {
+        (0..it.length).step_by(CHUNK_BYTES as usize).try_for_each(|at| {
+            let len = CHUNK_BYTES.min(it.length - at) as usize;
+            match files.get(it.depth).zip(it.offset) {
+                _ if it.zero => take(vec![0; len]),
+                Some((file, offset)) => take(file.read(offset + at, len)?),
+                None => refused(
+                    "the disk was adopted as a compressed image; `quorate disk copy` makes one that can be read",
+                ),
+            }
+        })
+    })
+}

@@ -1,0 +1,69 @@
+//! Reads and writes past this host's page cache, which knows nothing of what other hosts write.
+
+use std::fs::File;
+use std::io::{Seek, SeekFrom};
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+
+use rustix::fs::{OFlags, fcntl_setfl};
+
+use crate::{At, Result};
+
+pub const BLOCK: usize = 4096;
+
+pub struct Direct {
+    file: File,
+    path: PathBuf,
+    /// Not on every file system. Those without are of one host.
+    pub is_direct: bool,
+}
+
+impl Direct {
+    pub fn open(path: &Path, write: bool) -> Result<Direct> {
+        let file = File::options().read(true).write(write).open(path).at("open", path)?;
+        Ok(Direct { is_direct: fcntl_setfl(&file, OFlags::DIRECT).is_ok(), file, path: path.to_owned() })
+    }
+
+    pub fn bytes(&self) -> Result<u64> {
+        (&self.file).seek(SeekFrom::End(0)).at("measure", &self.path)
+    }
+
+    /// Zeros behind the end.
+    pub fn read(&self, offset: u64, len: usize) -> Result<Vec<u8>> {
+        let skip = offset as usize % BLOCK;
+        let mut room = Vec::new();
+        let buffer = aligned(&mut room, skip + len);
+        let mut done = 0;
+        while done < buffer.len() && done % BLOCK == 0 {
+            match self
+                .file
+                .read_at(&mut buffer[done..], (offset - skip as u64).saturating_add(done as u64))
+                .at("read", &self.path)?
+            {
+                0 => break,
+                got => done += got,
+            }
+        }
+        Ok(buffer[skip..skip + len].to_vec())
+    }
+
+    /// Whole blocks, the last filled with zeros. They are on the disk when this returns.
+    pub fn write(&self, offset: u64, bytes: &[u8]) -> Result {
+        let mut room = Vec::new();
+        let buffer = aligned(&mut room, bytes.len());
+        buffer[..bytes.len()].copy_from_slice(bytes);
+        self.file.write_all_at(buffer, offset).and_then(|()| self.file.sync_data()).at("write", &self.path)
+    }
+}
+
+fn aligned(room: &mut Vec<u8>, len: usize) -> &mut [u8] {
+    let len = len.next_multiple_of(BLOCK);
+    *room = vec![0; len + BLOCK];
+    let start = room.as_ptr().align_offset(BLOCK);
+    &mut room[start..start + len]
+}
+
+/// A file, device or directory is on its disk.
+pub fn sync(path: &Path) -> Result {
+    File::open(path).and_then(|file| file.sync_all()).at("sync", path)
+}

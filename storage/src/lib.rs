@@ -1,0 +1,32 @@
+//! Storage domains as one host touches them (docs/design/storage.md). What is where, and who may do what, is the log's to say
+//! (`statemachine::storage`); hostd brings the two together. Every call here may block for as long as its storage does.
+//!
+//! - [`medium`]: from a domain's place to a directory or devices, by [`nfs`] and [`iscsi`].
+//! - [`store`]: a domain on its medium. [`volumes`]: those that this host has, and their volumes as files or devices ([`mapper`]).
+//! - [`work`]: the tasks of an attempt, mostly by [`qemu_img`]. [`content`]: a disk as its guest reads it, for downloads and backups.
+//! - [`records`]: what a domain says of itself, and the token that guards that.
+//! - [`import`]: domains that exist, ours and those of [`ovirt`]. [`lvm`] reads volume groups, [`volume_group`] makes them.
+
+pub mod content;
+mod direct;
+mod error;
+pub mod import;
+pub mod iscsi;
+pub mod lvm;
+mod mapper;
+pub mod medium;
+mod nfs;
+pub mod ovirt;
+mod program;
+mod qemu_img;
+pub mod records;
+pub mod store;
+pub mod volume_group;
+pub mod volumes;
+pub mod work;
+
+pub use error::{At, Error, Result};
+
+pub fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+}

@@ -1,0 +1,232 @@
+//! Reads a volume group from its devices, without LVM: any of its commands may "repair" metadata that other hosts rely on.
+
+use std::collections::BTreeMap;
+use std::iter::Peekable;
+use std::path::{Path, PathBuf};
+
+use statemachine::storage::Lun;
+use statemachine::storage::extents::{EXTENT_BYTES, Extents};
+
+use crate::direct::Direct;
+use crate::error::refused;
+use crate::{Error, Result};
+
+const SECTOR: u64 = 512;
+const TEXT_MAX: u64 = 64 << 20;
+/// Sections lie four deep.
+const DEPTH_MAX: usize = 8;
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Group {
+    pub name: String,
+    pub tags: Vec<String>,
+    /// In the order of the devices that it was read from.
+    pub luns: Vec<Lun>,
+    pub volumes: BTreeMap<String, Logical>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Logical {
+    pub tags: Vec<String>,
+    pub extents: Vec<Extents>,
+}
+
+/// What is at the start of a physical volume.
+pub struct Label {
+    pub id: String,
+    /// Where its copy of the group's metadata is.
+    metadata: Option<u64>,
+}
+
+fn number(bytes: &[u8], at: usize) -> Option<u64> {
+    Some(u64::from_le_bytes(*bytes.get(at..)?.first_chunk()?))
+}
+
+pub fn label(device: &Path) -> Result<Option<Label>> {
+    let start = Direct::open(device, false)?.read(0, 4 * SECTOR as usize)?;
+    let parse = |sector: &[u8]| {
+        let header = sector.get(number(sector, 20)? as u32 as usize..)?;
+        // Two lists of offset and size, each ended by zeros: areas of data, areas of metadata.
+        let areas = header.get(40..)?.chunks(16).map_while(|area| number(area, 0));
+        let metadata = areas.skip_while(|offset| *offset != 0).nth(1).filter(|offset| *offset != 0);
+        Some(Label { id: String::from_utf8(header.get(..32)?.to_vec()).ok()?, metadata })
+    };
+    Ok(start.chunks(SECTOR as usize).find(|sector| sector.starts_with(b"LABELONE")).and_then(parse))
+}
+
+/// The newest text in a ring behind its header. oVirt keeps one on its first device alone.
+fn text(device: &Path, area: u64) -> Result<Option<String>> {
+    let device = Direct::open(device, false)?;
+    let header = device.read(area, SECTOR as usize)?;
+    let [ring, offset, len] = [32, 40, 48].map(|at| number(&header, at).unwrap_or(0));
+    let is_ignored = header[60] & 1 == 1;
+    if &header[4..20] != b" LVM2 x[5A%r0N*>" || is_ignored || !(1..=TEXT_MAX).contains(&len) || offset >= ring {
+        return Ok(None);
+    }
+    let first = len.min(ring - offset);
+    let parts = [
+        device.read(area.saturating_add(offset), first as usize)?,
+        device.read(area + SECTOR, (len - first) as usize)?,
+    ];
+    Ok(Some(String::from_utf8_lossy(&parts.concat()).into_owned()))
+}
+
+/// Of all its devices, and no others.
+pub fn read(devices: &[PathBuf]) -> Result<Group> {
+    let (mut ids, mut copies) = (Vec::new(), Vec::new());
+    for device in devices {
+        let none =
+            || Error::Refused(format!("{} holds no storage domain; `quorate storage add` makes one", device.display()));
+        let label = label(device)?.ok_or_else(none)?;
+        copies
+            .extend(label.metadata.map(|area| text(device, area)).transpose()?.flatten().and_then(|text| parse(&text)));
+        ids.push(label.id);
+    }
+    match copies.into_iter().max_by_key(|(_, group)| group.number("seqno")) {
+        Some((name, section)) => group(name, &section, &ids),
+        None => refused("these LUNs hold no metadata of a volume group; name all LUNs of the domain"),
+    }
+}
+
+fn group(name: String, section: &Section, ids: &[String]) -> Result<Group> {
+    let foreign = || {
+        Error::Refused(format!(
+            "volume group {name:?} is no storage domain: it is damaged, or is not linear in extents of 128 MiB"
+        ))
+    };
+    let physical = &section.sections.get("physical_volumes").ok_or_else(foreign)?.sections;
+    let with_id = |id: &String| physical.iter().find(|(_, it)| it.list("id").concat().replace('-', "") == *id);
+    let ordered: Vec<_> = ids.iter().filter_map(with_id).collect();
+    if ordered.len() != ids.len()
+        || ids.len() != physical.len()
+        || !physical.keys().all(|key| ordered.iter().any(|(it, _)| *it == key))
+    {
+        return refused(format!(
+            "volume group {name:?} has {} LUNs; name each of them once, and no other",
+            physical.len()
+        ));
+    }
+    let lun = |(id, (_, it)): (&String, &(&String, &Section))| {
+        Some(Lun { id: id.clone(), start: u64::from(it.number("pe_start")?) * SECTOR, extents: it.number("pe_count")? })
+    };
+    let run = |segment: &Section| {
+        let [device, first] = segment.list("stripes") else { return None };
+        let lun = ordered.iter().position(|(key, _)| *key == device)?.try_into().ok()?;
+        Some((
+            segment.number("start_extent")?,
+            Extents { lun, first: first.parse().ok()?, count: segment.number("extent_count")? },
+        ))
+    };
+    let logical = |(name, it): (&String, &Section)| {
+        let runs: BTreeMap<u32, Extents> = it.sections.values().map(run).collect::<Option<_>>()?;
+        Some((name.clone(), Logical { tags: it.list("tags").to_vec(), extents: runs.into_values().collect() }))
+    };
+    section.number("extent_size").filter(|sectors| u64::from(*sectors) * SECTOR == EXTENT_BYTES).ok_or_else(foreign)?;
+    let volumes = section.sections.get("logical_volumes").into_iter().flat_map(|all| &all.sections);
+    let volumes = volumes.map(logical).collect::<Option<_>>().ok_or_else(foreign)?;
+    let luns = ids.iter().zip(&ordered).map(lun).collect::<Option<_>>().ok_or_else(foreign)?;
+    Ok(Group { name, tags: section.list("tags").to_vec(), luns, volumes })
+}
+
+/// `name { key = value  key = [value, value]  name { ... } }`
+#[derive(Debug, Default)]
+struct Section {
+    values: BTreeMap<String, Vec<String>>,
+    sections: BTreeMap<String, Section>,
+}
+
+impl Section {
+    fn list(&self, key: &str) -> &[String] {
+        self.values.get(key).map_or(&[], Vec::as_slice)
+    }
+
+    fn number(&self, key: &str) -> Option<u32> {
+        self.list(key).first()?.parse().ok()
+    }
+
+    fn of<'a>(words: &mut Peekable<impl Iterator<Item = &'a str>>, depth: usize) -> Option<Section> {
+        let bare = |word: &str| word.trim_matches('"').to_owned();
+        let mut section = Section::default();
+        loop {
+            let key = match words.next()? {
+                "}" => return Some(section),
+                key => key.to_owned(),
+            };
+            match words.next()? {
+                "{" if depth < DEPTH_MAX => drop(section.sections.insert(key, Section::of(words, depth + 1)?)),
+                "=" if words.next_if_eq(&"[").is_some() => {
+                    section.values.insert(key, words.by_ref().take_while(|word| *word != "]").map(bare).collect());
+                }
+                "=" => drop(section.values.insert(key, vec![bare(words.next()?)])),
+                _ => return None,
+            }
+        }
+    }
+}
+
+/// The group is the first section.
+fn parse(mut text: &str) -> Option<(String, Section)> {
+    let is_gap = |sign: char| sign.is_whitespace() || sign == ',';
+    let words = std::iter::from_fn(|| {
+        text = text.trim_start_matches(is_gap);
+        let len = match text.chars().next()? {
+            '"' => text[1..].find('"')? + 2,
+            '#' => text.find('\n')?,
+            '{' | '}' | '[' | ']' | '=' => 1,
+            _ => text.find(|sign| is_gap(sign) || "{}[]=".contains(sign))?,
+        };
+        let word;
+        (word, text) = text.split_at(len);
+        Some(word)
+    });
+    let mut words = words.filter(|word| !word.starts_with('#')).peekable();
+    let name = words.next()?.to_owned();
+    words.next_if_eq(&"{")?;
+    Some((name, Section::of(&mut words, 0)?))
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    const TEXT: &str = r#"vg { seqno = 3 extent_size = 262144 # 128 MiB
+        tags = ["a=b", "c#d"]
+        physical_volumes { pv0 { id = "A-a" pe_start = 2048 pe_count = 7 } pv1 { id = "B-b" pe_start = 4096 pe_count = 9 } }
+        logical_volumes { lv {
+            segment10 { start_extent = 2 extent_count = 1 stripes = ["pv0", 5] }
+            segment9 { start_extent = 0 extent_count = 2 stripes = ["pv1", 3] } } } }
+        "#;
+
+    fn read(text: &str, ids: &[&str]) -> Option<Result<Group>> {
+        let (name, section) = parse(text)?;
+        Some(group(name, &section, &ids.iter().map(|id| (*id).to_owned()).collect::<Vec<_>>()))
+    }
+
+    #[test]
+    fn luns_count_as_they_were_named_and_segments_as_they_begin() {
+        let group = read(TEXT, &["Bb", "Aa"]).unwrap().unwrap();
+        assert_eq!(group.tags, ["a=b", "c#d"]);
+        assert_eq!(group.luns[0], Lun { id: "Bb".to_owned(), start: 2 << 20, extents: 9 });
+        assert_eq!(
+            group.volumes["lv"].extents,
+            [Extents { lun: 0, first: 3, count: 2 }, Extents { lun: 1, first: 5, count: 1 }]
+        );
+        for ids in [&["Aa"][..], &["Aa", "Aa"], &["Aa", "Bb", "Cc"]] {
+            assert!(read(TEXT, ids).unwrap().unwrap_err().to_string().contains("has 2 LUNs"), "{ids:?}");
+        }
+        assert!(parse(&"a { ".repeat(100_000)).is_none());
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: prop::test_runner::RngSeed::Fixed(1), ..ProptestConfig::default() })]
+        #[test]
+        fn damaged_text_names_no_device_that_is_not_there(at in 0..TEXT.len(), cut in 0..9usize, junk in "[\\]\\[{}=\"#é 0-9]{0,12}") {
+            let text = format!("{}{junk}{}", &TEXT[..at], &TEXT[(at + cut).min(TEXT.len())..]);
+            if let Some(Ok(group)) = read(&text, &["Aa", "Bb"]) {
+                prop_assert!(group.volumes.values().flat_map(|it| &it.extents).all(|run| run.lun < 2));
+            }
+        }
+    }
+}

@@ -1,0 +1,195 @@
+//! oVirt's volumes and definitions as a description of ours. What is not in it is never touched, and the notes say what that is.
+
+use std::collections::BTreeMap;
+use std::io::Read;
+use std::path::Path;
+use std::sync::Arc;
+
+use serde_json::Value;
+use statemachine::VmId;
+use statemachine::storage::{
+    Allocation, Consistency, Described, Description, DiskContent, DiskId, DiskOwner, Snapshot, SnapshotKind,
+    StoredDisk, Template, TemplateId, VolumeId,
+};
+use vmm_control::image::header;
+
+use super::layout::{Domain, Place, Volume};
+use super::ovf::{self, Machine};
+
+const STORE_MAX: u64 = 256 << 20;
+
+pub(super) fn describe(domain: &Domain) -> (Description, Vec<String>) {
+    let mut notes = Vec::new();
+    let machines = machines(domain, &mut notes);
+    let (mut volumes, mut disks) = (BTreeMap::new(), BTreeMap::new());
+    let mut tops: BTreeMap<DiskId, Vec<(VolumeId, &Volume)>> = BTreeMap::new();
+    for (id, volume) in domain.volumes.iter().filter(|(_, it)| it.says("VOLTYPE") != "INTERNAL" && !is_store(it)) {
+        tops.entry(volume.stored.disk).or_default().push((*id, volume));
+    }
+    for (id, tops) in tops {
+        match disk(domain, id, &tops) {
+            Ok((disk, chain)) => {
+                disks.insert(id, disk);
+                volumes.extend(chain.into_iter().map(|(id, volume)| (id, volume.stored.clone())));
+            }
+            Err(why) => notes.push(format!("disk {id} stays behind: {why}")),
+        }
+    }
+    let mut rest = Vec::new();
+    for machine in machines {
+        notes.extend(machine.notes.iter().map(|note| format!("{:?}: {note}", machine.name)));
+        own_disks(domain, &machine, &mut disks);
+        rest.extend(definitions(machine));
+    }
+    let volumes = volumes.into_iter().map(|(id, volume)| Described::Volume(id, volume));
+    let items = volumes.chain(disks.into_iter().map(|(id, disk)| Described::Disk(id, disk))).chain(rest).collect();
+    let name = domain.keys.get("DESCRIPTION").cloned().unwrap_or_default();
+    (Description { name, layout: domain.store.layout.clone(), items }, notes)
+}
+
+fn about(volume: &Volume) -> Value {
+    serde_json::from_str(volume.says("DESCRIPTION")).unwrap_or_default()
+}
+
+fn is_store(volume: &Volume) -> bool {
+    volume.says("DISKTYPE") == "OVFS" || about(volume)["Disk Description"] == "OVF_STORE"
+}
+
+/// Of the newest store that is whole.
+fn machines(domain: &Domain, notes: &mut Vec<String>) -> Vec<Machine> {
+    // "Tue Mar 5 14:02:11 CET 2024". All of them are in one zone.
+    let written = |about: &Value| {
+        let [_, month, day, time, _, year] = about["Last Updated"].as_str()?.split_whitespace().collect::<Vec<_>>()[..]
+        else {
+            return None;
+        };
+        jiff::civil::DateTime::strptime("%Y %b %d %H:%M:%S", format!("{year} {month} {day} {time}")).ok()
+    };
+    let mut stores: Vec<_> =
+        domain.volumes.values().filter(|it| is_store(it)).map(|it| (about(it), &it.place)).collect();
+    stores.sort_by_key(|(about, _)| std::cmp::Reverse((about["Updated"] == true, written(about))));
+    let Some(files) = stores.iter().find_map(|(about, place)| unpack(domain, place, about["Size"].as_u64()?)) else {
+        notes.push(
+            "no OVF_STORE can be read, so the disks come without their VMs, and their snapshots are merged".to_owned(),
+        );
+        return Vec::new();
+    };
+    let read = |(id, text): (uuid::Uuid, String)| {
+        ovf::read(id, &text).map_err(|why| notes.push(format!("vm {id} stays behind: {why}"))).ok()
+    };
+    files.into_iter().filter_map(read).collect()
+}
+
+fn unpack(domain: &Domain, place: &Place, bytes: u64) -> Option<Vec<(uuid::Uuid, String)>> {
+    let tar = domain.bytes(place, 0, bytes.min(STORE_MAX)).ok()?;
+    let (mut files, mut has_any) = (Vec::new(), false);
+    for entry in tar::Archive::new(&tar[..]).entries().ok()? {
+        let (entry, mut text) = (entry.ok().filter(|it| it.header().entry_type().is_file())?, String::new());
+        let id = entry.path().ok()?.to_str()?.strip_suffix(".ovf").and_then(|id| id.parse().ok());
+        entry.take(STORE_MAX).read_to_string(&mut text).ok()?;
+        files.extend(id.map(|id| (id, text)));
+        has_any = true;
+    }
+    has_any.then_some(files)
+}
+
+type Chain<'a> = Vec<(VolumeId, &'a Volume)>;
+
+fn disk<'a>(
+    domain: &'a Domain,
+    id: DiskId,
+    tops: &[(VolumeId, &'a Volume)],
+) -> Result<(StoredDisk, Chain<'a>), String> {
+    let [(top, leaf)] = *tops else {
+        return Err("it has a snapshot in preview; commit or undo that in oVirt".to_owned());
+    };
+    let content = match leaf.says("DISKTYPE") {
+        "DATA" | "1" | "2" => DiskContent::Data,
+        "ISOF" if leaf.stored.allocation != Allocation::Thin => DiskContent::Iso,
+        other => return Err(format!("it is of type {other:?}: memory, or the engine's own")),
+    };
+    let (mut chain, mut next): (Chain<'a>, _) = (Vec::new(), Some(top));
+    while let Some(at) = next {
+        let volume = domain.volumes.get(&at).filter(|_| chain.len() <= vmm_control::disk::MAX_BACKING_IMAGES);
+        let volume = volume.ok_or("a layer is missing, or it has more than 33")?;
+        if volume.says("LEGALITY") != "LEGAL" || volume.stored.disk != id && volume.says("VOLTYPE") != "SHARED" {
+            return Err(format!("volume {at} is illegal, or is another disk's"));
+        }
+        if domain.backing_name(volume)?.is_some() != volume.stored.parent.is_some() {
+            return Err(format!("the header of volume {at} and its metadata differ about its parent"));
+        }
+        chain.push((at, volume));
+        next = volume.stored.parent;
+    }
+    let name = chain.iter().filter(|(_, it)| it.stored.disk == id).find_map(|(_, it)| alias(&about(it)));
+    // Others lie on it, so nobody may write it, whether or not its template is found.
+    let owner =
+        if leaf.says("VOLTYPE") == "SHARED" { DiskOwner::Template(TemplateId::default()) } else { DiskOwner::Nobody };
+    let name = name.unwrap_or_else(|| "disk".to_owned());
+    Ok((
+        StoredDisk { name, content, domain: domain.store.id, top: Some(top), shareable: false, wipe: false, owner },
+        chain,
+    ))
+}
+
+/// The lowest bit of `Enc` says that it is in hexadecimal, as UTF-16.
+fn alias(about: &Value) -> Option<String> {
+    let text = about["DiskAlias"].as_str()?;
+    let flags = about["Enc"].as_u64().or_else(|| about["Enc"].as_str()?.parse().ok()).unwrap_or(0);
+    let unit = |digits: &[u8]| Some(u16::from_str_radix(std::str::from_utf8(digits).ok()?, 16).ok()?.swap_bytes());
+    let decoded = || String::from_utf16(&text.as_bytes().chunks(4).map(unit).collect::<Option<Vec<_>>>()?).ok();
+    Some(decoded().filter(|_| flags & 1 == 1).unwrap_or_else(|| text.to_owned()))
+}
+
+impl Domain {
+    /// What an image's header names. It is compared, and never followed.
+    pub(super) fn backing_name(&self, volume: &Volume) -> Result<Option<String>, String> {
+        let start = self.bytes(&volume.place, 0, 64 << 10).map_err(|why| why.to_string())?;
+        if volume.stored.allocation != Allocation::Thin {
+            return Ok(None);
+        }
+        header::parse(Path::new("a layer"), &start, 1 << 56).map(|it| it.backing_name).map_err(|why| why.to_string())
+    }
+}
+
+fn own_disks(domain: &Domain, machine: &Machine, disks: &mut BTreeMap<DiskId, StoredDisk>) {
+    let owner = machine.version.map_or(DiskOwner::Vm, |_| DiskOwner::Template(TemplateId(machine.id)));
+    for device in &machine.spec.disks {
+        if let Some(disk) = DiskId::of_path(&device.path).and_then(|id| disks.get_mut(&id)) {
+            disk.shareable |= device.shareable;
+            if !device.shareable && matches!(disk.owner, DiskOwner::Template(_)) == machine.version.is_some() {
+                disk.owner = owner;
+            }
+        }
+    }
+    if machine.spec.uefi_variables.is_some() {
+        let (name, content) = (format!("{}-efivars", machine.name), DiskContent::Variables);
+        let disk =
+            StoredDisk { name, content, domain: domain.store.id, top: None, shareable: false, wipe: false, owner };
+        disks.insert(ovf::variables_of(machine.id), disk);
+    }
+}
+
+fn definitions(machine: Machine) -> Vec<Described> {
+    let Machine { id, name, version, spec, snapshots, .. } = machine;
+    if let Some(version) = version {
+        return vec![Described::Template(
+            TemplateId(id),
+            Template { name, version, note: String::new(), spec: Arc::new(spec) },
+        )];
+    }
+    let snapshots = snapshots.into_iter().filter(|moment| !moment.volumes.is_empty()).map(|moment| {
+        let snapshot = Snapshot {
+            note: moment.text.chars().filter(|sign| !sign.is_control()).take(64).collect(),
+            name: moment.text,
+            kind: SnapshotKind::Manual,
+            at_ms: moment.at_ms,
+            consistency: Consistency::Crash,
+            spec: Arc::new(moment.spec),
+            volumes: moment.volumes,
+            memory: None,
+        };
+        Described::Snapshot(VmId(id), moment.id, snapshot)
+    });
+    std::iter::once(Described::Vm { id: VmId(id), name, spec: Arc::new(spec) }).chain(snapshots).collect()
+}

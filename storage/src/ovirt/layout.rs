@@ -1,0 +1,229 @@
+//! Where vdsm keeps things.
+//!
+//! ```text
+//! files:  <domain>/dom_md/{metadata,ids}    <domain>/images/<disk>/<volume>, and <volume>.meta
+//! LUNs:   tags MDT_<key>=<value> of the group; a logical volume for each volume, whose tag MD_<slot> says where its lines are in `metadata`
+//! ```
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use statemachine::State;
+use statemachine::storage::extents::{self, Extents};
+use statemachine::storage::{Allocation, BlockLayout, DomainId, MIB, StoredVolume, VolumeId};
+
+use crate::direct::Direct;
+use crate::error::refused;
+use crate::medium::Medium;
+use crate::store::{self, Store};
+use crate::{Error, Result, lvm};
+
+pub(super) const POOL: &str = "POOL_UUID";
+/// A host renews its lease every 20 seconds.
+const WATCHED_SECONDS: u32 = 60;
+const LEASE_MAGIC: [u8; 4] = 0x1221_2010_u32.to_le_bytes();
+
+pub(super) type Keys = BTreeMap<String, String>;
+
+#[derive(Debug, Clone)]
+pub(super) enum Place {
+    File(PathBuf),
+    Extents(Vec<Extents>),
+}
+
+#[derive(Debug, Clone)]
+pub(super) struct Volume {
+    pub(super) stored: StoredVolume,
+    pub(super) keys: Keys,
+    pub(super) place: Place,
+}
+
+pub struct Domain {
+    pub(super) store: Store,
+    pub(super) keys: Keys,
+    pub(super) volumes: BTreeMap<VolumeId, Volume>,
+    /// sanlock's leases of the hosts.
+    ids: Place,
+    pub(super) group: Option<lvm::Group>,
+}
+
+/// `KEY=VALUE`, until a line `EOF`.
+fn keys(bytes: &[u8]) -> Keys {
+    let text = String::from_utf8_lossy(bytes.split(|byte| *byte == 0).next().unwrap_or_default()).into_owned();
+    let pairs = text.lines().take_while(|line| *line != "EOF").filter_map(|line| line.split_once('='));
+    pairs.map(|(key, value)| (key.trim().to_owned(), value.trim().to_owned())).collect()
+}
+
+/// In a tag, `&32&` is a space.
+fn unescaped(tag: &str) -> String {
+    let sign = |code: &str| code.parse().ok().and_then(char::from_u32).map(String::from).unwrap_or_default();
+    tag.split('&').enumerate().map(|(at, part)| if at % 2 == 0 { part.to_owned() } else { sign(part) }).collect()
+}
+
+pub(crate) fn ids_in(directory: &Path) -> Result<Vec<DomainId>> {
+    let names = store::list(directory)?.into_iter();
+    Ok(names
+        .filter_map(|name| name.parse().ok().filter(|_| directory.join(&name).join("dom_md/metadata").exists()))
+        .collect())
+}
+
+impl Volume {
+    pub(super) fn says(&self, key: &str) -> &str {
+        self.keys.get(key).map_or("", String::as_str)
+    }
+
+    fn of(domain: DomainId, keys: Keys, place: Place) -> Option<Volume> {
+        let number = |key: &str| keys.get(key)?.parse::<u64>().ok();
+        let stored = StoredVolume {
+            domain,
+            disk: keys.get("IMAGE")?.parse().ok()?,
+            parent: Some(keys.get("PUUID")?.parse().ok()?).filter(|parent| *parent != VolumeId::default()),
+            allocation: match (&**keys.get("FORMAT")?, &**keys.get("TYPE")?) {
+                ("COW", _) => Allocation::Thin,
+                ("RAW", "SPARSE") => Allocation::Sparse,
+                ("RAW", _) => Allocation::Preallocated,
+                _ => return None,
+            },
+            bytes: number("CAP").or_else(|| number("SIZE")?.checked_mul(512))?,
+            extents: if let Place::Extents(extents) = &place { extents.clone() } else { Vec::new() },
+            wipe: false,
+        };
+        // A guest saw the whole logical volume, and may have put its partition table at the end.
+        let seen = if stored.allocation == Allocation::Thin { 0 } else { extents::bytes(&stored.extents) };
+        let is_leaf = keys.get("VOLTYPE").is_some_and(|kind| kind == "LEAF");
+        Some(Volume {
+            stored: StoredVolume { bytes: stored.bytes.max(if is_leaf { seen } else { 0 }), ..stored },
+            keys,
+            place,
+        })
+    }
+}
+
+impl Domain {
+    pub(super) fn read(medium: &Medium) -> Result<Domain> {
+        let domain = match medium {
+            Medium::Directory(directory) => Domain::of_files(medium, directory)?,
+            Medium::Devices(devices) => Domain::of_group(medium, lvm::read(devices)?)?,
+        };
+        match (domain.keys.get("CLASS").map(String::as_str), domain.keys.get("VERSION").map(String::as_str)) {
+            (Some("Data"), Some("3" | "4" | "5")) => Ok(domain),
+            _ => refused(
+                "this domain of oVirt is no data domain of version 3 to 5; ISO images and exports go in by `quorate disk upload`",
+            ),
+        }
+    }
+
+    fn of_files(medium: &Medium, directory: &Path) -> Result<Domain> {
+        let id = match ids_in(directory)?[..] {
+            [id] => id,
+            [] => {
+                return refused("there is no storage domain, of Quorate or of oVirt; `quorate storage add` makes one");
+            }
+            _ => {
+                return refused(
+                    "there are several domains of oVirt in this directory; move each to a directory of its own",
+                );
+            }
+        };
+        let root = directory.join(id.to_string());
+        let keys_of =
+            |path: PathBuf| Ok::<_, Error>(keys(&Direct::open(&store::regular(path)?, false)?.read(0, 64 << 10)?));
+        let mut volumes = BTreeMap::new();
+        for disk in store::list(&root.join("images"))?.iter().filter(|name| name.parse::<uuid::Uuid>().is_ok()) {
+            let folder = root.join("images").join(disk);
+            for name in store::list(&folder)?.iter().filter_map(|name| name.strip_suffix(".meta")) {
+                let volume =
+                    Volume::of(id, keys_of(folder.join(format!("{name}.meta")))?, Place::File(folder.join(name)));
+                // A template's volume is in each disk that lies on it, too.
+                volumes.extend(name.parse::<VolumeId>().ok().zip(volume));
+            }
+        }
+        let store = Store { id, medium: medium.clone(), layout: BlockLayout::default() };
+        Ok(Domain {
+            store,
+            keys: keys_of(root.join("dom_md/metadata"))?,
+            volumes,
+            ids: Place::File(root.join("dom_md/ids")),
+            group: None,
+        })
+    }
+
+    fn of_group(medium: &Medium, group: lvm::Group) -> Result<Domain> {
+        let foreign =
+            || Error::Refused(format!("volume group {:?} is no storage domain, of Quorate or of oVirt", group.name));
+        let id = group.name.parse().map_err(|_| foreign())?;
+        let special =
+            |name: &str| group.volumes.get(name).map(|it| Place::Extents(it.extents.clone())).ok_or_else(foreign);
+        let lines: Vec<_> = group.tags.iter().filter_map(|tag| tag.strip_prefix("MDT_")).map(unescaped).collect();
+        let store = Store {
+            id,
+            medium: medium.clone(),
+            layout: BlockLayout { luns: group.luns.clone(), reserved: Vec::new() },
+        };
+        let mut domain = Domain {
+            store,
+            keys: keys(lines.join("\n").as_bytes()),
+            volumes: BTreeMap::new(),
+            ids: special("ids")?,
+            group: None,
+        };
+        let (metadata, is_5) = (special("metadata")?, domain.keys.get("VERSION").is_some_and(|version| version == "5"));
+        for (name, logical) in &group.volumes {
+            let slot = logical.tags.iter().find_map(|tag| tag.strip_prefix("MD_")?.parse::<u32>().ok()).map(u64::from);
+            let is_half =
+                logical.tags.iter().any(|tag| tag == "OVIRT_VOL_INITIALIZING" || tag.starts_with("IU__remove_me"));
+            let (Ok(volume), Some(slot), false) = (name.parse::<VolumeId>(), slot, is_half) else { continue };
+            let lines = domain.bytes(&metadata, if is_5 { MIB + slot * 8192 } else { slot * 512 }, 512)?;
+            domain
+                .volumes
+                .extend(Volume::of(id, keys(&lines), Place::Extents(logical.extents.clone())).map(|it| (volume, it)));
+        }
+        Ok(Domain { group: Some(group), ..domain })
+    }
+
+    pub(super) fn bytes(&self, place: &Place, offset: u64, len: u64) -> Result<Vec<u8>> {
+        let extents = match place {
+            Place::File(path) => {
+                return Direct::open(&store::regular(path.clone())?, false)?.read(offset, len as usize);
+            }
+            Place::Extents(extents) => extents,
+        };
+        let mut bytes = Vec::new();
+        for piece in self.store.pieces(extents, offset + len)?.iter().filter(|piece| piece.at + piece.bytes > offset) {
+            let skip = offset.saturating_sub(piece.at);
+            bytes.extend(Direct::open(piece.device, false)?.read(piece.offset + skip, (piece.bytes - skip) as usize)?);
+        }
+        Ok(bytes)
+    }
+
+    /// oVirt has a template's volume under one id on several domains. Each but the first gets its own.
+    pub(super) fn rename_copies(&mut self, state: &State) {
+        let id = self.store.id;
+        let own = |volume: VolumeId| match state.volumes.get(&volume) {
+            Some(known) if known.domain != id => VolumeId(super::derived(volume.0, id.0.as_bytes())),
+            _ => volume,
+        };
+        self.volumes = std::mem::take(&mut self.volumes).into_iter().map(|(id, volume)| (own(id), volume)).collect();
+        self.volumes.values_mut().for_each(|volume| volume.stored.parent = volume.stored.parent.map(own));
+    }
+
+    /// Takes a minute where a host has a lease, and none renews it.
+    pub fn check_no_host(&self) -> Result {
+        let stamps = || -> Result<Vec<Vec<u8>>> {
+            let ids = self.bytes(&self.ids, 0, 8 * MIB)?;
+            let leases = ids.chunks_exact(512).filter(|sector| sector.starts_with(&LEASE_MAGIC));
+            Ok(leases.map(|sector| sector[152..160].to_vec()).filter(|stamp| *stamp != [0; 8]).collect())
+        };
+        let before = stamps()?;
+        for _ in (0..WATCHED_SECONDS).filter(|_| !before.is_empty()) {
+            std::thread::sleep(Duration::from_secs(1));
+            if stamps()? != before {
+                return refused(
+                    "a host of oVirt renews its lease on this domain, and may run its VMs; put the domain into maintenance there, and detach it",
+                );
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,32 @@
+//! Data domains of oVirt 4 and of Oracle Linux Virtualization Manager: read as they lie, then taken over without a copy.
+//!
+//! [`layout`] finds the volumes on files or in a volume group, [`ovf`] reads what the engine has left of its VMs, [`describe`] makes our
+//! description of both, and [`take_over`] is the only one that writes.
+
+mod describe;
+mod layout;
+mod ovf;
+mod take_over;
+
+use statemachine::State;
+
+pub use self::layout::Domain;
+pub(crate) use self::layout::ids_in;
+use crate::Result;
+use crate::import::Found;
+use crate::medium::Medium;
+
+pub(crate) fn look(medium: &Medium, state: &State) -> Result<Found> {
+    let mut domain = Domain::read(medium)?;
+    domain.rename_copies(state);
+    let (description, notes) = describe::describe(&domain);
+    let own = state.site.as_ref().map(|site| site.id.to_string());
+    let is_attached = domain.keys.get(layout::POOL).is_some_and(|pool| !pool.is_empty() && Some(pool) != own.as_ref());
+    Ok(Found { store: domain.store.clone(), description, generation: 0, is_attached, notes, ovirt: Some(domain) })
+}
+
+/// An id that is the same at each import.
+fn derived(of: uuid::Uuid, purpose: &[u8]) -> uuid::Uuid {
+    let hash = blake3::hash(&[of.as_bytes(), purpose].concat());
+    uuid::Builder::from_custom_bytes(*hash.as_bytes().first_chunk().unwrap_or(&[0; 16])).into_uuid()
+}

@@ -1,0 +1,216 @@
+//! qemu-img, told each file and its format. It follows no name in a header, and Landlock keeps it from every other file of the host: images come
+//! from strangers, and guests write them.
+
+use std::os::unix::fs::FileTypeExt;
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use landlock::{ABI, Access, AccessFs, Ruleset, RulesetAttr, RulesetCreatedAttr, path_beneath_rules};
+use rustix::process::{Resource, Rlimit, setrlimit};
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+use statemachine::state::DiskFormat;
+use statemachine::storage::VolumeId;
+
+use crate::Result;
+use crate::direct::Direct;
+use crate::program::Program;
+use crate::volumes::Layer;
+
+const QEMU_IMG: Program = Program { name: "qemu-img", package: "qemu-utils" };
+/// What it needs to run.
+const SYSTEM: [&str; 8] =
+    ["/usr", "/bin", "/lib", "/lib64", "/etc/ld.so.cache", "/sys/devices", "/dev/null", "/dev/urandom"];
+/// A header can ask for tables of any size.
+const MEMORY_MAX: u64 = 4 << 30;
+
+/// Told which part is done, from 0 to 1. An error ends the work.
+pub type Watch<'a> = &'a dyn Fn(f64) -> Result;
+
+/// An image with all that is under it.
+#[derive(Debug, Clone)]
+pub struct Node {
+    options: Value,
+    files: Vec<PathBuf>,
+}
+
+pub fn driver(format: DiskFormat) -> &'static str {
+    match format {
+        DiskFormat::Raw => "raw",
+        DiskFormat::Qcow2 => "qcow2",
+    }
+}
+
+impl Node {
+    /// The log says who writes. QEMU's locks would keep a merge from what a guest reads.
+    pub fn single(path: &Path, driver: &str) -> Node {
+        let is_device = path.metadata().is_ok_and(|it| it.file_type().is_block_device());
+        let file = json!({ "driver": if is_device { "host_device" } else { "file" }, "filename": path.to_string_lossy(), "locking": "off" });
+        let mut options = json!({ "driver": driver, "file": file });
+        if ["qcow2", "vmdk"].contains(&driver) {
+            options["backing"] = Value::Null;
+        }
+        Node { options, files: vec![path.to_owned()] }
+    }
+
+    pub fn chain(layers: &[Layer]) -> Node {
+        let single = |layer: &Layer| Node::single(&layer.path, driver(layer.format)).options;
+        let options = layers.iter().rev().map(single).reduce(|under, mut above| {
+            above["backing"] = under;
+            above
+        });
+        Node { options: options.unwrap_or_default(), files: layers.iter().map(|layer| layer.path.clone()).collect() }
+    }
+
+    /// The first bytes of a file or device, whatever they mean.
+    pub fn start_of(path: &Path, bytes: u64) -> Node {
+        let mut node = Node::single(path, "raw");
+        node.options["size"] = bytes.next_multiple_of(512).into();
+        node
+    }
+
+    /// Past the page cache where that can be, also for the commands that have no option for it.
+    fn name(&self) -> String {
+        let mut options = self.options.clone();
+        options["cache"] = json!({ "direct": self.cache() == "none" });
+        format!("json:{options}")
+    }
+
+    fn cache(&self) -> &'static str {
+        let is_direct = self.files.iter().all(|file| Direct::open(file, false).is_ok_and(|it| it.is_direct));
+        if is_direct { "none" } else { "writeback" }
+    }
+}
+
+fn confined(reads: &[PathBuf], writes: &[PathBuf]) -> Result<Command> {
+    let rules = Ruleset::default()
+        .handle_access(AccessFs::from_all(ABI::V3))
+        .and_then(Ruleset::create)
+        .and_then(|rules| rules.add_rules(path_beneath_rules(SYSTEM, AccessFs::from_read(ABI::V3))))
+        .and_then(|rules| rules.add_rules(path_beneath_rules(reads, AccessFs::ReadFile)))
+        .and_then(|rules| rules.add_rules(path_beneath_rules(writes, AccessFs::from_file(ABI::V3))));
+    let mut rules = Some(rules.map_err(|error| QEMU_IMG.failed(error))?);
+    let mut command = QEMU_IMG.command();
+    let confine = move || {
+        setrlimit(Resource::Data, Rlimit { current: Some(MEMORY_MAX), maximum: Some(MEMORY_MAX) })?;
+        rules
+            .take()
+            .map_or(Ok(()), |rules| rules.restrict_self().map(drop))
+            .map_err(|_| std::io::Error::last_os_error())
+    };
+    // SAFETY: system calls on what was prepared before the fork; nothing is allocated.
+    unsafe { command.pre_exec(confine) };
+    Ok(command)
+}
+
+/// With `-p` it prints `(12.34/100%)` again and again.
+fn watched(command: &mut Command, watch: Watch<'_>) -> Result<String> {
+    let look = |printed: &[u8]| {
+        let last = String::from_utf8_lossy(&printed[printed.len().saturating_sub(40)..]).into_owned();
+        let percent = last.rsplit_once("/100%").and_then(|(before, _)| before.rsplit_once('(')?.1.parse::<f64>().ok());
+        watch(percent.unwrap_or(0.0) / 100.0)
+    };
+    QEMU_IMG.watch(command, &look).map_err(|error| match error {
+        crate::Error::Program { words, .. } => QEMU_IMG.failed(without_options(&words)),
+        other => other,
+    })
+}
+
+/// It quotes the whole of [`Node::name`] before the cause.
+fn without_options(words: &str) -> String {
+    match words.find("json:{").zip(words.rfind('}')) {
+        Some((from, to)) if from < to => format!("{}the image{}", &words[..from], &words[to + 1..]),
+        _ => words.to_owned(),
+    }
+}
+
+fn ask<T: DeserializeOwned>(words: &[&str], node: &Node, watch: Watch<'_>) -> Result<T> {
+    let said = watched(confined(&node.files, &[])?.args(words).args(["--output", "json", &node.name()]), watch)?;
+    serde_json::from_str(&said).map_err(|error| QEMU_IMG.failed(error))
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct Info {
+    pub virtual_size: u64,
+    pub backing_filename: Option<String>,
+}
+
+pub fn info(node: &Node, watch: Watch<'_>) -> Result<Info> {
+    // It opens the first layer alone, and takes no word about the others.
+    let mut top = node.clone();
+    top.options.get_mut("backing").map(Value::take);
+    ask(&["info"], &top, watch)
+}
+
+/// What a qcow2 image with this content takes.
+pub fn measure(node: &Node, watch: Watch<'_>) -> Result<u64> {
+    #[derive(Deserialize)]
+    struct Measured {
+        required: u64,
+    }
+    ask::<Measured>(&["measure", "-O", "qcow2"], node, watch).map(|measured| measured.required)
+}
+
+/// A range of what a guest reads.
+#[derive(Debug, Clone, Copy, Deserialize)]
+pub struct Mapped {
+    pub start: u64,
+    pub length: u64,
+    /// The layer that says what is there.
+    pub depth: usize,
+    /// Any does.
+    pub present: bool,
+    pub zero: bool,
+    /// In that layer; not of compressed data.
+    pub offset: Option<u64>,
+}
+
+pub fn map(node: &Node, start: u64, length: u64, watch: Watch<'_>) -> Result<Vec<Mapped>> {
+    ask(&["map", "--start-offset", &start.to_string(), "--max-length", &length.to_string()], node, watch)
+}
+
+fn parent_words(parent: (VolumeId, DiskFormat)) -> [String; 5] {
+    ["-u", "-b", &parent.0.to_string(), "-F", driver(parent.1)].map(str::to_owned)
+}
+
+/// An empty qcow2 image in a file or device that exists.
+pub fn create(path: &Path, bytes: u64, parent: Option<(VolumeId, DiskFormat)>, watch: Watch<'_>) -> Result {
+    let mut command = confined(&[], &[path.to_owned()])?;
+    command.args(["create", "-q", "-f", "qcow2"]).args(parent.into_iter().flat_map(parent_words));
+    watched(command.arg(path).arg(bytes.to_string()), watch).map(drop)
+}
+
+/// Into an image that exists.
+pub fn convert(from: &Node, to: &Node, is_zero: bool, watch: Watch<'_>) -> Result {
+    let mut command = confined(&from.files, &to.files)?;
+    command.args([
+        "convert",
+        "-p",
+        "-n",
+        "-T",
+        from.cache(),
+        "-t",
+        to.cache(),
+        "-O",
+        to.options["driver"].as_str().unwrap_or("raw"),
+    ]);
+    watched(command.args(is_zero.then_some("--target-is-zero")).args([from.name(), to.name()]), watch).map(drop)
+}
+
+/// The first layer into the second. The first stays as it is.
+pub fn commit(chain: &Node, watch: Watch<'_>) -> Result {
+    let mut command = confined(&chain.files, chain.files.get(..2).unwrap_or_default())?;
+    watched(command.args(["commit", "-p", "-d", "-t", chain.cache(), &chain.name()]), watch).map(drop)
+}
+
+/// Changes the name in a header, and nothing else.
+pub fn rebase(path: &Path, parent: (VolumeId, DiskFormat), watch: Watch<'_>) -> Result {
+    let mut node = Node::single(path, "qcow2");
+    // It opens no parent, and takes no word about one.
+    node.options.as_object_mut().map(|options| options.remove("backing"));
+    let mut command = confined(&[], &node.files)?;
+    watched(command.args(["rebase", "-t", node.cache()]).args(parent_words(parent)).arg(node.name()), watch).map(drop)
+}

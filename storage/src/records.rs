@@ -1,0 +1,264 @@
+//! A domain's description on the domain, written whole each time under its keeper's token, the generation. Readers take the highest generation, and in
+//! it the highest number that is whole. So whatever a keeper of the past writes, and whenever, is never taken for current (S1).
+//!
+//! - **Files**: a directory for each generation, and a record gets its name by `link`, which replaces nothing. A new keeper removes the directories
+//!   of those before it, so the file server itself refuses what they go on to write.
+//! - **LUNs**: each generation has two slots of its own, used in turn, so no sector has two writers until eight more keepers have come.
+//!
+//! ```text
+//! 0     "QUORREC1" | CRC32C of the rest of the block | length u32 | Head, length and CRC32C of the body, as JSON
+//! 4096  the Description in the log's encoding, deflated
+//! ```
+
+use std::fs;
+use std::io::{ErrorKind, Read, Write};
+use std::path::{Path, PathBuf};
+
+use flate2::Compression;
+use flate2::read::{DeflateDecoder, DeflateEncoder};
+use serde::{Deserialize, Serialize};
+use statemachine::storage::{Description, DomainId, MIB};
+use statemachine::{SiteId, codec};
+
+use crate::direct::{BLOCK, Direct};
+use crate::error::{refused, unless};
+use crate::store::{self, Store};
+use crate::{At, Error, Result};
+
+const MAGIC: &[u8; 8] = b"QUORREC1";
+const SLOT_BYTES: u64 = 16 * MIB;
+const SLOTS: u64 = 16;
+/// Of a description that is not deflated.
+const DESCRIPTION_MAX: u64 = 1 << 30;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Head {
+    pub domain: DomainId,
+    pub site: SiteId,
+    pub generation: u64,
+    /// Never given twice in a generation.
+    pub number: u64,
+    /// The site has let go of the domain.
+    pub detached: bool,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Label {
+    head: Head,
+    body_bytes: u32,
+    body_crc: u32,
+}
+
+/// A record that has a sound first block.
+struct Found {
+    label: Label,
+    file: Direct,
+    offset: u64,
+}
+
+/// Each item by itself: the log's encoding has a bound that a large domain is above.
+fn encode(head: Head, description: &Description) -> Result<Vec<u8>> {
+    let parts = std::iter::once(codec::encode(&(&description.name, &description.layout)))
+        .chain(description.items.iter().map(codec::encode));
+    let plain = parts.map(|part| framed(&part)).collect::<Vec<_>>().concat();
+    let (mut body, nowhere) = (Vec::new(), Path::new("a record"));
+    DeflateEncoder::new(&plain[..], Compression::fast()).read_to_end(&mut body).at("deflate", nowhere)?;
+    let label = Label { head, body_bytes: body.len() as u32, body_crc: crc32c::crc32c(&body) };
+    let mut rest = framed(&serde_json::to_vec(&label).at("encode", nowhere)?);
+    rest.resize(BLOCK - 12, 0);
+    Ok([MAGIC, &crc32c::crc32c(&rest).to_le_bytes()[..], &rest, &body].concat())
+}
+
+fn framed(part: &[u8]) -> Vec<u8> {
+    [&(part.len() as u32).to_le_bytes()[..], part].concat()
+}
+
+fn unframed<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let (len, rest) = bytes.split_first_chunk()?;
+    let part;
+    (part, *bytes) = rest.split_at_checked(u32::from_le_bytes(*len) as usize)?;
+    Some(part)
+}
+
+impl Found {
+    fn at(path: &Path, offset: u64) -> Result<Option<Found>> {
+        let file = Direct::open(path, false)?;
+        let block = file.read(offset, BLOCK)?;
+        let sound = block.strip_prefix(MAGIC).and_then(<[u8]>::split_first_chunk);
+        let sound = sound.filter(|(crc, rest)| u32::from_le_bytes(**crc) == crc32c::crc32c(rest));
+        let label = sound.and_then(|(_, mut rest)| serde_json::from_slice(unframed(&mut rest)?).ok());
+        Ok(label.map(|label| Found { label, file, offset }))
+    }
+
+    /// `None`: it was not written to its end.
+    fn description(&self) -> Result<Option<Description>> {
+        let body = self.file.read(self.offset + BLOCK as u64, self.label.body_bytes.min(256 << 20) as usize)?;
+        if crc32c::crc32c(&body) != self.label.body_crc {
+            return Ok(None);
+        }
+        let decode = || {
+            let mut plain = Vec::new();
+            DeflateDecoder::new(&body[..]).take(DESCRIPTION_MAX).read_to_end(&mut plain).ok()?;
+            let (mut rest, mut items) = (&plain[..], Vec::new());
+            let (name, layout) = codec::decode(unframed(&mut rest)?).ok()?;
+            while !rest.is_empty() {
+                items.push(codec::decode(unframed(&mut rest)?).ok()?);
+            }
+            Some(Description { name, layout, items })
+        };
+        decode().map(Some).ok_or_else(|| {
+            Error::Refused("a later release of Quorate has written this domain; upgrade this host".to_owned())
+        })
+    }
+}
+
+fn slot(store: &Store, number: u64) -> Result<(PathBuf, u64)> {
+    match store.pieces(&store.layout.reserved, SLOTS * SLOT_BYTES)?.first() {
+        Some(area) if area.bytes == SLOTS * SLOT_BYTES => {
+            Ok((area.device.to_owned(), area.offset + number * SLOT_BYTES))
+        }
+        _ => refused("the volume group has no place for records"),
+    }
+}
+
+fn numbered(dir: &Path) -> Result<Vec<(u64, PathBuf)>> {
+    Ok(store::list(dir)?
+        .iter()
+        .filter_map(|name| Some((u64::from_str_radix(name, 16).ok()?, dir.join(name))))
+        .collect())
+}
+
+/// Newest first.
+fn all(store: &Store) -> Result<Vec<Found>> {
+    let mut found = Vec::new();
+    // Its keeper may replace all that was listed before it is opened.
+    for _ in 0..3 {
+        let mut places = Vec::new();
+        match store.root() {
+            Some(root) => {
+                for (_, generation) in numbered(&root.join("rec"))? {
+                    places.extend(numbered(&generation)?.into_iter().map(|(_, path)| (path, 0)));
+                }
+            }
+            None => places = (0..SLOTS).map(|number| slot(store, number)).collect::<Result<_>>()?,
+        }
+        for (path, offset) in places {
+            found
+                .extend(Found::at(&path, offset).or_else(|error| if error.is_gone() { Ok(None) } else { Err(error) })?);
+        }
+        // A LUN may hold those of a domain that was there before.
+        found.retain(|found| found.label.head.domain == store.id);
+        if !found.is_empty() {
+            break;
+        }
+    }
+    found.sort_by_key(|found| std::cmp::Reverse((found.label.head.generation, found.label.head.number)));
+    Ok(found)
+}
+
+pub fn newest_head(store: &Store) -> Result<Option<Head>> {
+    Ok(all(store)?.first().map(|found| found.label.head))
+}
+
+/// The newest head, with the newest description that is whole.
+pub fn read(store: &Store) -> Result<Option<(Head, Description)>> {
+    let all = all(store)?;
+    let description = all.iter().find_map(|found| found.description().transpose()).transpose()?;
+    Ok(all.first().map(|found| found.label.head).zip(description))
+}
+
+/// [`Error::Stale`] when the domain has a later keeper, whether that came before or meanwhile.
+pub fn publish(store: &Store, head: Head, description: &Description) -> Result {
+    let check = || match newest_head(store)? {
+        Some(newest) if newest.generation > head.generation => Err(Error::Stale),
+        Some(newest) if newest.generation == head.generation && newest.site != head.site => Err(Error::Stale),
+        _ => Ok(()),
+    };
+    check()?;
+    let written = write(store, head, description);
+    check().and(written)
+}
+
+fn write(store: &Store, head: Head, description: &Description) -> Result {
+    let record = encode(head, description)?;
+    let Some(root) = store.root() else {
+        if record.len() as u64 > SLOT_BYTES {
+            return refused("the description of this domain is above 16 MiB; move VMs to another");
+        }
+        let (device, offset) = slot(store, head.generation % (SLOTS / 2) * 2 + head.number % 2)?;
+        return Direct::open(&device, true)?.write(offset, &record);
+    };
+    let folder = root.join(format!("rec/{:016x}", head.generation));
+    if head.number == 0 {
+        store::make_folder(&folder)?;
+    }
+    let (part, whole) = (folder.join(format!("{:08x}.part", head.number)), folder.join(format!("{:08x}", head.number)));
+    let written = store::make_file(&part)
+        .and_then(|mut file| file.write_all(&record).and_then(|()| file.sync_all()).at("write", &part));
+    // The name is ours alone, so one that exists is from a request whose answer was lost.
+    let linked =
+        written.and_then(|()| unless(ErrorKind::AlreadyExists, fs::hard_link(&part, &whole).at("publish", &whole)));
+    let _ = fs::remove_file(&part);
+    linked.and_then(|()| store::sync_name(&whole))?;
+    // What stays is tried again with the next.
+    for (_, old) in numbered(&folder)?.into_iter().filter(|(number, _)| number + 1 < head.number) {
+        let _ = fs::remove_file(old);
+    }
+    for (_, old) in numbered(&root.join("rec"))?.into_iter().filter(|(generation, _)| *generation < head.generation) {
+        let _ = fs::remove_dir_all(old);
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use statemachine::storage::extents::Extents;
+    use statemachine::storage::{BlockLayout, Lun};
+
+    use super::*;
+    use crate::medium::Medium;
+
+    fn stores(dir: &Path) -> [Store; 2] {
+        let (id, lun) = (DomainId::default(), dir.join("lun"));
+        fs::File::create(&lun).unwrap().set_len(1 << 30).unwrap();
+        let luns = vec![Lun { id: String::new(), start: MIB, extents: 7 }];
+        let layout = BlockLayout { luns, reserved: vec![Extents { lun: 0, first: 1, count: 2 }] };
+        [
+            Store::create(id, Medium::Directory(dir.to_owned())).unwrap(),
+            Store { id, medium: Medium::Devices(vec![lun]), layout },
+        ]
+    }
+
+    fn record(generation: u64, number: u64) -> (Head, Description) {
+        let head = Head { domain: DomainId::default(), site: SiteId::default(), generation, number, detached: false };
+        (head, Description { name: format!("{generation}.{number}"), ..Description::default() })
+    }
+
+    fn put(how: fn(&Store, Head, &Description) -> Result, store: &Store, generation: u64, number: u64) -> Result {
+        let (head, description) = record(generation, number);
+        how(store, head, &description)
+    }
+
+    #[test]
+    fn a_keeper_that_wakes_behind_its_check_changes_nothing() {
+        let dir = tempfile::tempdir().unwrap();
+        for store in stores(dir.path()) {
+            (0..3).for_each(|number| put(publish, &store, 1, number).unwrap());
+            put(publish, &store, 2, 0).unwrap();
+            assert!(matches!(put(publish, &store, 1, 3), Err(Error::Stale)));
+            assert_eq!(put(write, &store, 1, 4).is_err(), store.root().is_some(), "a file server refuses it by itself");
+            put(write, &store, 1, 0).unwrap();
+            assert_eq!(read(&store).unwrap(), Some(record(2, 0)));
+        }
+    }
+
+    #[test]
+    fn a_torn_record_leaves_the_one_before_it() {
+        let dir = tempfile::tempdir().unwrap();
+        let [_, store] = stores(dir.path());
+        (0..2).for_each(|number| put(publish, &store, 3, number).unwrap());
+        let (device, offset) = slot(&store, 7).unwrap();
+        Direct::open(&device, true).unwrap().write(offset + BLOCK as u64, b"torn").unwrap();
+        assert_eq!(read(&store).unwrap().unwrap().1.name, "3.0");
+    }
+}

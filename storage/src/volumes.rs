@@ -1,0 +1,131 @@
+//! The domains that this host reaches, and their volumes as things to open.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::ErrorKind;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use statemachine::State;
+use statemachine::state::DiskFormat;
+use statemachine::storage::{Allocation, DomainId, StoredVolume, VolumeId, extents};
+
+use crate::error::unless;
+use crate::mapper::Mapper;
+use crate::store::{self, Store};
+use crate::{At, Error, Result};
+
+/// A volume where this host has it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Layer {
+    pub path: PathBuf,
+    pub format: DiskFormat,
+}
+
+#[derive(Debug)]
+pub struct Volumes {
+    /// One directory with a link for each volume that a guest has. An image finds its parent beside itself there, on whichever domain that is.
+    links: PathBuf,
+    stores: Mutex<BTreeMap<DomainId, Arc<Store>>>,
+    /// Each under a lock of its own: one domain that hangs holds up no other.
+    mappers: Mutex<BTreeMap<DomainId, Arc<Mutex<Mapper>>>>,
+}
+
+fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Volumes {
+    pub fn new(links: PathBuf) -> Volumes {
+        Volumes { links, stores: Mutex::default(), mappers: Mutex::default() }
+    }
+
+    /// It was probed, and is what the log says.
+    pub fn admit(&self, store: Store) {
+        locked(&self.stores).insert(store.id, Arc::new(store));
+    }
+
+    pub fn dismiss(&self, domain: DomainId) {
+        locked(&self.stores).remove(&domain);
+    }
+
+    pub fn store(&self, domain: DomainId) -> Result<Arc<Store>> {
+        let unreached =
+            || Error::Refused("this host does not reach its storage domain; see `quorate storage list`".to_owned());
+        locked(&self.stores).get(&domain).cloned().ok_or_else(unreached)
+    }
+
+    fn mapper(&self, domain: DomainId) -> Arc<Mutex<Mapper>> {
+        locked(&self.mappers).entry(domain).or_insert_with(|| Arc::new(Mutex::new(Mapper::of(domain)))).clone()
+    }
+
+    /// Its file, or its device with all the extents that it has by now.
+    pub fn layer(&self, id: VolumeId, volume: &StoredVolume) -> Result<Layer> {
+        let (store, format) = (self.store(volume.domain)?, volume.allocation.format());
+        if let Some(file) = store.file(id) {
+            return Ok(Layer { path: store::regular(file)?, format });
+        }
+        let all = store.pieces(&volume.extents, extents::bytes(&volume.extents))?;
+        let pieces = match all.first().filter(|_| volume.allocation != Allocation::Thin) {
+            Some(first) => {
+                let sector = File::open(first.device)
+                    .and_then(|lun| Ok(rustix::fs::ioctl_blksszget(lun)?))
+                    .at("open", first.device)?;
+                store.pieces(&volume.extents, volume.bytes.next_multiple_of(sector.into()))?
+            }
+            None => all,
+        };
+        Ok(Layer { path: locked(&self.mapper(volume.domain)).map(id, &pieces)?, format })
+    }
+
+    /// A volume and those under it, nearest first.
+    pub fn chain(&self, state: &State, top: VolumeId) -> Result<Vec<Layer>> {
+        whole(state, top)?.into_iter().map(|(id, volume)| self.layer(id, volume)).collect()
+    }
+
+    /// The same by their links, for a guest or for a program that follows the names in headers.
+    pub fn linked_chain(&self, state: &State, top: VolumeId) -> Result<Vec<Layer>> {
+        fs::create_dir_all(&self.links).at("create", &self.links)?;
+        let link = |(id, volume): (VolumeId, &StoredVolume)| {
+            let (layer, path) = (self.layer(id, volume)?, self.links.join(id.to_string()));
+            if fs::read_link(&path).ok().as_ref() != Some(&layer.path) {
+                let new = path.with_extension(uuid::Uuid::new_v4().to_string());
+                std::os::unix::fs::symlink(&layer.path, &new)
+                    .and_then(|()| fs::rename(&new, &path))
+                    .at("create", &path)?;
+            }
+            Ok(Layer { path, ..layer })
+        };
+        whole(state, top)?.into_iter().map(link).collect()
+    }
+
+    pub fn remove(&self, id: VolumeId, domain: DomainId) -> Result {
+        match self.store(domain)?.file(id) {
+            Some(file) => unless(ErrorKind::NotFound, fs::remove_file(&file).at("remove", &file))
+                .and_then(|()| store::sync_name(&file)),
+            None => locked(&self.mapper(domain)).unmap(id),
+        }
+    }
+
+    /// Gives up a domain's devices that have been `idle` and are not `kept`, and the links that lead nowhere then or are of volumes that are gone.
+    pub fn tidy(&self, state: &State, domain: DomainId, idle: Duration, kept: &dyn Fn(VolumeId) -> bool) {
+        locked(&self.mapper(domain)).tidy(idle, kept);
+        for name in store::list(&self.links).unwrap_or_default() {
+            let link = self.links.join(&name);
+            // A young one may be of a volume that `state` is too old for.
+            let is_old = link
+                .symlink_metadata()
+                .and_then(|it| it.modified())
+                .is_ok_and(|at| at.elapsed().is_ok_and(|age| age.as_secs() > 60));
+            let is_unmapped = fs::read_link(&link).is_ok_and(|target| target.starts_with("/dev") && !target.exists());
+            if is_unmapped || is_old && name.parse().is_ok_and(|id| !state.volumes.contains(&id)) {
+                let _ = fs::remove_file(link);
+            }
+        }
+    }
+}
+
+pub(crate) fn whole(state: &State, top: VolumeId) -> Result<Vec<(VolumeId, &StoredVolume)>> {
+    state.chain(top).ok_or_else(|| Error::Refused(format!("volume {top}, or one under it, is not in this site")))
+}

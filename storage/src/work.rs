@@ -1,0 +1,350 @@
+//! The tasks of an attempt that need no guest.
+
+use std::fs::File;
+use std::ops::Range;
+use std::os::unix::fs::{FileExt, MetadataExt};
+use std::path::Path;
+
+use ring::digest;
+use rustix::fs::{FallocateFlags, fallocate};
+use statemachine::State;
+use statemachine::state::DiskFormat;
+use statemachine::storage::{
+    Allocation, Image, ImageFormat, MIB, Progress, StoredDisk, StoredVolume, VolumeId, extents, size_in_words,
+};
+use vmm_control::image::header;
+
+use crate::direct::{self, BLOCK, Direct};
+use crate::error::refused;
+use crate::program::Program;
+use crate::qemu_img::{self, Node};
+use crate::volumes::{Layer, Volumes, whole};
+use crate::{At, Error, Result, store};
+
+const SYSPREP: Program = Program { name: "virt-sysprep", package: "guestfs-tools" };
+/// Between two questions whether to go on.
+const STRIDE: u64 = 8 * MIB;
+
+/// The log, as an attempt needs it.
+pub trait Permit {
+    /// What this host has applied.
+    fn state(&self) -> State;
+
+    /// Asked before each thing that writes, and all the time beside it. An error ends the work.
+    fn go_on(&self, progress: Progress) -> Result;
+
+    /// Returns when the volume has extents for so many bytes.
+    fn grow(&self, volume: VolumeId, bytes: u64) -> Result;
+}
+
+pub struct Work<'a> {
+    pub volumes: &'a Volumes,
+    pub permit: &'a dyn Permit,
+}
+
+impl Work<'_> {
+    fn volume(&self, id: VolumeId) -> Result<StoredVolume> {
+        self.permit.state().volumes.get(&id).cloned().ok_or(Error::Interrupted)
+    }
+
+    fn watch(&self, total_bytes: u64) -> impl Fn(f64) -> Result {
+        move |part| self.permit.go_on(Progress { done_bytes: (total_bytes as f64 * part) as u64, total_bytes })
+    }
+
+    fn is_block(&self, volume: &StoredVolume) -> Result<bool> {
+        Ok(self.volumes.store(volume.domain)?.root().is_none())
+    }
+
+    fn parent(&self, volume: &StoredVolume) -> Result<Option<(VolumeId, DiskFormat)>> {
+        volume.parent.map(|parent| Ok((parent, self.volume(parent)?.allocation.format()))).transpose()
+    }
+
+    /// A new volume of `bytes`, as a file of `room` or a device with as much. What is on a device is what others have left.
+    fn place(&self, id: VolumeId, bytes: u64, room: u64) -> Result<Layer> {
+        self.watch(0)(0.0)?;
+        let volume = self.volume(id)?;
+        match self.volumes.store(volume.domain)?.file(id) {
+            Some(path) => {
+                store::make_file(&path)?.set_len(room).at("create", &path).and_then(|()| store::sync_name(&path))?
+            }
+            None if extents::bytes(&volume.extents) < room => self.permit.grow(id, room)?,
+            None => {}
+        }
+        self.volumes.layer(id, &StoredVolume { bytes, ..self.volume(id)? })
+    }
+
+    /// One that its caller writes from the first byte on.
+    pub fn unwritten(&self, id: VolumeId) -> Result<Layer> {
+        let bytes = self.volume(id)?.bytes;
+        self.place(id, bytes, bytes)
+    }
+
+    /// One that reads as its parent does, or as zeros.
+    pub fn empty(&self, id: VolumeId) -> Result {
+        direct::sync(&self.create(id, self.volume(id)?.bytes, 0)?.path)
+    }
+
+    /// The caller goes on to write `written` bytes: from the start of a raw volume, or anywhere in an image.
+    fn create(&self, id: VolumeId, bytes: u64, written: u64) -> Result<Layer> {
+        let volume = self.volume(id)?;
+        let layer = self.place(id, bytes, if volume.allocation == Allocation::Thin { written } else { bytes })?;
+        match volume.allocation {
+            Allocation::Thin => qemu_img::create(&layer.path, bytes, self.parent(&volume)?, &self.watch(0))?,
+            _ if self.is_block(&volume)? => {
+                self.zero(&layer.path, written - written % BLOCK as u64..u64::MAX, false)?
+            }
+            Allocation::Preallocated => self.zero(&layer.path, 0..bytes, false)?,
+            Allocation::Sparse => {}
+        }
+        Ok(layer)
+    }
+
+    /// Up to its end at most. `overwrite`: a file system's note that the range is zero will not do.
+    fn zero(&self, path: &Path, range: Range<u64>, overwrite: bool) -> Result {
+        let end = range.end.min(Direct::open(path, false)?.bytes()?);
+        let (file, zeros) = (File::options().write(true).open(path).at("open", path)?, vec![0; STRIDE as usize]);
+        let is_file = path.is_file();
+        for at in (range.start..end).step_by(STRIDE as usize) {
+            self.permit.go_on(Progress { done_bytes: at, total_bytes: end })?;
+            let len = STRIDE.min(end - at);
+            let is_done = match (is_file, overwrite) {
+                (true, true) => rustix::fs::seek(&file, rustix::fs::SeekFrom::Data(at))
+                    .map_or_else(|no| no == rustix::io::Errno::NXIO, |data| data >= at + len),
+                (true, false) => fallocate(&file, FallocateFlags::empty(), at, len).is_ok(),
+                (false, _) => fallocate(&file, FallocateFlags::ZERO_RANGE, at, len).is_ok(),
+            };
+            if !is_done {
+                file.write_all_at(&zeros[..len as usize], at).and_then(|()| file.sync_data()).at("write", path)?;
+            }
+        }
+        file.sync_all().at("sync", path)
+    }
+
+    /// Fills a new volume with what a guest would read of `from`. Returns its size.
+    fn fill(&self, from: &Node, id: VolumeId) -> Result<u64> {
+        let (volume, size) = (self.volume(id)?, qemu_img::info(from, &self.watch(0))?.virtual_size);
+        let bytes = size.max(volume.bytes).next_multiple_of(512);
+        if bytes == 0 || bytes > StoredDisk::MAX_BYTES {
+            return refused(format!("the image is of a disk of {}, which cannot be", size_in_words(bytes)));
+        }
+        let (is_thin, is_block) = (volume.allocation == Allocation::Thin, self.is_block(&volume)?);
+        let written = match (is_thin, is_block) {
+            (true, true) => qemu_img::measure(from, &self.watch(0))? + bytes / 4096,
+            (true, false) => 0,
+            (false, _) => size,
+        };
+        let layer = self.create(id, bytes, written)?;
+        qemu_img::convert(from, &Node::chain(std::slice::from_ref(&layer)), is_thin || !is_block, &self.watch(size))?;
+        direct::sync(&layer.path).map(|()| bytes)
+    }
+
+    pub fn copy(&self, from: VolumeId, to: VolumeId) -> Result<u64> {
+        self.fill(&Node::chain(&self.volumes.chain(&self.permit.state(), from)?), to)
+    }
+
+    /// A single file on the domain's file system gets a second name, and nothing is copied.
+    pub fn adopt(&self, chain: &[Layer], to: VolumeId) -> Result<u64> {
+        let (volume, node) = (self.volume(to)?, Node::chain(chain));
+        let size = qemu_img::info(&node, &self.watch(0))?.virtual_size;
+        match (chain, self.volumes.store(volume.domain)?.file(to)) {
+            ([only], Some(file))
+                if only.path.is_file() && size >= volume.bytes && std::fs::hard_link(&only.path, &file).is_ok() =>
+            {
+                store::sync_name(&file).map(|()| size)
+            }
+            _ => self.fill(&node, to),
+        }
+    }
+
+    /// From a file that was uploaded.
+    pub fn convert(&self, from: VolumeId, image: &Image, to: VolumeId) -> Result<u64> {
+        let path = self.volumes.layer(from, &self.volume(from)?)?.path;
+        let file = Direct::open(&path, false)?;
+        image.sha256.iter().try_for_each(|sum| self.verify(&file, image.bytes, sum))?;
+        let node = Node::single(&path, checked_driver(image.format, &file.read(0, BLOCK)?)?);
+        let (info, wanted) = (qemu_img::info(&node, &self.watch(0))?, self.volume(to)?.bytes);
+        if info.backing_filename.is_some() {
+            return refused(names_other_files());
+        }
+        if (1..info.virtual_size).contains(&wanted) {
+            let (has, wanted) = (size_in_words(info.virtual_size), size_in_words(wanted));
+            return refused(format!(
+                "the image is of a disk of {has}, which does not fit into {wanted}; ask for more, or for no size"
+            ));
+        }
+        // qemu-img would read zeros behind the end. An image need not have its last cluster whole.
+        let is_beyond =
+            |it: &qemu_img::Mapped| !it.zero && it.offset.is_some_and(|at| at + it.length > image.bytes + (64 << 10));
+        let possible = info.virtual_size.min(StoredDisk::MAX_BYTES);
+        if qemu_img::map(&node, 0, possible, &self.watch(0))?.iter().any(is_beyond) {
+            return refused("the image is cut off: it names data behind its end; fetch or copy it again");
+        }
+        self.fill(&node, to)
+    }
+
+    fn verify(&self, file: &Direct, total_bytes: u64, expected: &str) -> Result {
+        let mut sum = digest::Context::new(&digest::SHA256);
+        for done_bytes in (0..total_bytes).step_by(STRIDE as usize) {
+            self.permit.go_on(Progress { done_bytes, total_bytes })?;
+            sum.update(&file.read(done_bytes, STRIDE.min(total_bytes - done_bytes) as usize)?);
+        }
+        match crate::hex(sum.finish().as_ref()) {
+            found if found.eq_ignore_ascii_case(expected) => Ok(()),
+            found => refused(format!("what arrived has the SHA-256 {found}, and not {expected}; upload it again")),
+        }
+    }
+
+    pub fn copy_layer(&self, from: VolumeId, to: VolumeId) -> Result {
+        let (source, volume) = (self.volumes.layer(from, &self.volume(from)?)?, self.volume(to)?);
+        let used = used_bytes(&source)?.next_multiple_of(512);
+        let target = match volume.allocation {
+            Allocation::Thin => self.place(to, volume.bytes, used)?,
+            Allocation::Preallocated | Allocation::Sparse => self.create(to, used.max(volume.bytes), used)?,
+        };
+        let is_zero = !self.is_block(&volume)?;
+        qemu_img::convert(
+            &Node::start_of(&source.path, used),
+            &Node::single(&target.path, "raw"),
+            is_zero,
+            &self.watch(used),
+        )?;
+        self.parent(&volume)?.map_or(Ok(()), |parent| qemu_img::rebase(&target.path, parent, &self.watch(0)))?;
+        direct::sync(&target.path)
+    }
+
+    /// Into a new file of this host.
+    pub fn copy_out(&self, from: VolumeId, path: &Path) -> Result {
+        let volume = self.volume(from)?;
+        let (source, file) = (self.volumes.layer(from, &volume)?, store::make_file(path)?);
+        file.set_len(volume.bytes.next_multiple_of(BLOCK as u64)).at("create", path)?;
+        qemu_img::convert(
+            &Node::start_of(&source.path, volume.bytes),
+            &Node::single(path, "raw"),
+            true,
+            &self.watch(volume.bytes),
+        )?;
+        file.set_len(volume.bytes).and_then(|()| file.sync_all()).at("write", path)
+    }
+
+    /// The parent has all the room that it needs before the first byte is written.
+    pub fn commit(&self, child: VolumeId, parent: VolumeId) -> Result {
+        let (upper, lower) = (self.volume(child)?, self.volume(parent)?);
+        let chain = self.volumes.chain(&self.permit.state(), child)?;
+        let added = used_bytes(&chain[0])?;
+        if self.is_block(&lower)? && lower.allocation == Allocation::Thin {
+            let used = used_bytes(&chain[1])?;
+            let full = upper.bytes + upper.bytes / 64;
+            self.permit.grow(parent, (used + added).min(used.max(full)) + upper.bytes / 4096 + MIB)?;
+            self.volumes.layer(parent, &self.volume(parent)?)?;
+        } else if self.is_block(&lower)? && upper.bytes > lower.bytes {
+            self.lengthen(parent, lower.bytes..upper.bytes)?;
+        }
+        qemu_img::commit(&Node::chain(&chain), &self.watch(added))?;
+        direct::sync(&chain[1].path)
+    }
+
+    /// The new end of a raw volume is cleared under another name, before anybody can read it.
+    fn lengthen(&self, id: VolumeId, new: Range<u64>) -> Result {
+        self.permit.grow(id, new.end)?;
+        let (longer, alias) = (StoredVolume { bytes: new.end, ..self.volume(id)? }, VolumeId(uuid::Uuid::new_v4()));
+        self.zero(&self.volumes.layer(alias, &longer)?.path, new, false)?;
+        self.volumes.layer(id, &longer).map(drop)
+    }
+
+    pub fn rebase(&self, id: VolumeId, onto: VolumeId) -> Result {
+        let path = self.volumes.layer(id, &self.volume(id)?)?.path;
+        qemu_img::rebase(&path, (onto, self.volume(onto)?.allocation.format()), &self.watch(0))?;
+        direct::sync(&path)
+    }
+
+    /// What was written to it is on the disk.
+    pub fn sync(&self, id: VolumeId) -> Result {
+        direct::sync(&self.volumes.layer(id, &self.volume(id)?)?.path)
+    }
+
+    pub fn used(&self, id: VolumeId) -> Result<u64> {
+        used_bytes(&self.volumes.layer(id, &self.volume(id)?)?)
+    }
+
+    /// Host name, SSH host keys, machine id and logs leave the Linux on these, each of which has no parent.
+    pub fn seal(&self, ids: &[VolumeId]) -> Result {
+        let mut command = SYSPREP.command();
+        command.env("LIBGUESTFS_BACKEND", "direct").args([
+            "--quiet",
+            "--hostname",
+            "localhost",
+            "--truncate",
+            "/etc/machine-id",
+        ]);
+        for id in ids {
+            if self.is_block(&self.volume(*id)?)? {
+                self.permit.grow(*id, self.used(*id)? + 256 * MIB)?;
+            }
+            let state = self.permit.state();
+            let layer = self.volumes.layer(*id, whole(&state, *id)?[0].1)?;
+            command.args(["--format", qemu_img::driver(layer.format), "--add"]).arg(layer.path);
+        }
+        SYSPREP.watch(&mut command, &|_| self.watch(0)(0.0))?;
+        ids.iter().try_for_each(|id| self.sync(*id))
+    }
+
+    pub fn delete(&self, id: VolumeId) -> Result {
+        let volume = self.volume(id)?;
+        self.watch(0)(0.0)?;
+        let exists =
+            self.volumes.store(volume.domain)?.file(id).map_or(!volume.extents.is_empty(), |file| file.exists());
+        if volume.wipe && exists {
+            let all = self.volumes.layer(id, &StoredVolume { allocation: Allocation::Thin, ..volume.clone() })?.path;
+            // A file with another name is still somebody's.
+            if all.metadata().at("find", &all)?.nlink() == 1 {
+                self.zero(&all, 0..u64::MAX, true)?;
+            }
+        }
+        self.volumes.remove(id, volume.domain)
+    }
+}
+
+fn names_other_files() -> &'static str {
+    "the image names other files, which are never opened here; make one file of it where those are: `qemu-img convert -O qcow2 IMAGE NEW`"
+}
+
+/// Refuses the headers with which qemu-img would open other files before it says that there are any.
+fn checked_driver(format: ImageFormat, start: &[u8]) -> Result<&'static str> {
+    let is_zero = |range: Range<usize>| start[range].iter().all(|byte| *byte == 0);
+    match format {
+        // A parent, or in version 3 a file for the data.
+        ImageFormat::Qcow2
+            if start.starts_with(&header::MAGIC) && (!is_zero(8..16) || start[7] > 2 && start[79] & 4 != 0) =>
+        {
+            refused(names_other_files())
+        }
+        // A descriptor, alone or in an extent without a capacity.
+        ImageFormat::Vmdk if !start.starts_with(b"KDMV") || is_zero(12..20) => refused(names_other_files()),
+        ImageFormat::Iso | ImageFormat::Raw => Ok("raw"),
+        ImageFormat::Qcow2 => Ok("qcow2"),
+        ImageFormat::Vmdk => Ok("vmdk"),
+        ImageFormat::Vhdx => Ok("vhdx"),
+        ImageFormat::Vdi => Ok("vdi"),
+    }
+}
+
+/// Where a volume's data ends. On a device that is the last cluster that an image counts: behind it lies what others have left.
+pub fn used_bytes(layer: &Layer) -> Result<u64> {
+    let file = Direct::open(&layer.path, false)?;
+    let bytes = file.bytes()?;
+    if layer.format == DiskFormat::Raw || layer.path.is_file() {
+        return Ok(bytes);
+    }
+    let head =
+        header::parse(&layer.path, &file.read(0, 64 << 10)?, bytes).map_err(|why| Error::Refused(why.to_string()))?;
+    let (cluster, bits) = (head.cluster_bytes(), 1u64 << head.refcount_order);
+    let table = file.read(head.reftable_offset, (head.reftable_clusters * cluster) as usize)?;
+    let blocks = table.as_chunks::<8>().0.iter().map(|entry| u64::from_be_bytes(*entry)).enumerate();
+    for (index, block) in blocks.rev().filter(|(_, block)| *block != 0) {
+        if let Some(last) = file.read(block, cluster as usize)?.iter().rposition(|byte| *byte != 0) {
+            let counted = ((index as u64 * cluster + last as u64 + 1) * 8).div_ceil(bits);
+            return Ok(counted.saturating_mul(cluster).min(bytes));
+        }
+    }
+    Ok(bytes)
+}

@@ -1,0 +1,85 @@
+//! `lab show domains`: storage domains on three Debian hosts with our package, a kernel NFS server, shared LUNs and an iSCSI target. What an
+//! administrator types is in the scripts of `lab/domains`; [`spm`] takes the storage manager away in the middle of its work.
+
+mod spm;
+
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::{Result, ensure};
+use futures::future::try_join_all;
+
+use super::install;
+use super::stage::Stage;
+use crate::control::PowerAction;
+use crate::image::{Images, run};
+use crate::state::HostId;
+
+const SCRIPTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../lab/domains");
+/// It has the exports and the target, and nothing happens to it.
+const SERVER: HostId = HostId(1);
+const TYPIST: HostId = HostId(2);
+
+pub async fn tell(stage: &mut Stage, snapshots: u32) -> Result<()> {
+    prepare(stage).await?;
+    script(stage, TYPIST, "add").await?;
+    for domain in ["local-host2", "nfs4", "nfs3", "san", "iscsi"] {
+        script(stage, TYPIST, &format!("life {domain}")).await?;
+    }
+    script(stage, TYPIST, "fill").await?;
+    script(stage, TYPIST, &format!("load {snapshots}")).await?;
+    spm::tell(stage).await?;
+
+    stage.say("the site is destroyed");
+    stage.sh(SERVER, "systemctl stop hostd; cd /root/domains; ./make-ovirt-domain /srv/nas/ovirt writer.raw").await?;
+    stage.power(TYPIST, PowerAction::Off).await?;
+    let heir = HostId(3);
+    stage
+        .sh(heir, "systemctl stop hostd; find /var/lib/quorate -mindepth 1 -maxdepth 1 ! -name images -exec rm -r {} +")
+        .await?;
+    script(stage, heir, "import").await
+}
+
+async fn script(stage: &Stage, host: HostId, line: &str) -> Result<()> {
+    stage.say(line);
+    let done = stage.run_within(host, &["/bin/sh", "-c", &format!("/root/domains/{line} 2>&1")], 1800).await?;
+    print!("{}", done.stdout);
+    ensure!(done.code == 0, "`{line}` failed on {host}");
+    Ok(())
+}
+
+async fn prepare(stage: &Stage) -> Result<()> {
+    stage.say("our package, the scripts and their guests come to each host");
+    let work = stage.dir.root().join("package");
+    bundle(stage, &work)?;
+    try_join_all(stage.hosts().map(async |host| {
+        let (address, timers) = (host.address(), "heartbeat_ms = 300\nelection_min_ms = 1500\nelection_max_ms = 3000");
+        let lines = format!(
+            "set -e; systemctl is-system-running --wait || true; tar -xf /dev/disk/by-id/virtio-bundle -C /root; cd /root/domains
+             dpkg -i quorate.deb; mv guest-* /var/lib/quorate/images
+             echo InitiatorName=iqn.2026-01.lab:{host} >/etc/iscsi/initiatorname.iscsi
+             echo 'name = \"{host}\"\naddress = \"{address}:7443\"\nreserved_memory_mib = 512\n[timers]\n{timers}' >/etc/quorate/hostd.toml
+             systemctl enable --now hostd; sync"
+        );
+        let done = stage.run_within(host, &["/bin/sh", "-c", &lines], 600).await?;
+        ensure!(done.code == 0, "{host} cannot be set up: {}", done.stderr);
+        Ok(())
+    }))
+    .await?;
+    script(stage, SERVER, "serve").await?;
+    stage.form_cluster().await?;
+    stage.hosts_are_up().await?;
+    let hand_over = "quorate host change host1 --spm-priority=-1 && quorate host maintenance host1
+        while quorate spm | grep -q host1; do sleep 1; done; quorate host activate host1";
+    stage.sh(SERVER, hand_over).await.map(drop)
+}
+
+/// On a disk that all hosts see, which is quicker than their agents.
+fn bundle(stage: &Stage, work: &Path) -> Result<()> {
+    let (package, images) = (install::package(work)?, Images::current(&stage.dir)?);
+    let lines = r#"rm -rf domains; cp -r "$1" domains; cd domains; cp "$2" quorate.deb; cp "$3" guest-vmlinuz; cp "$4" guest-initrd.gz
+        as --32 -o writer.o writer.s; objcopy -O binary writer.o writer.raw; truncate -s 16M writer.raw
+        tar -cSf - -C .. domains | dd of="$5" bs=1M conv=notrunc status=none"#;
+    let files = [package, images.guest_kernel, images.guest_agent_initrd, stage.dir.shared_disk("bundle")];
+    run(Command::new("sh").args(["-ec", lines, "sh", SCRIPTS]).args(files).current_dir(work)).map(drop)
+}

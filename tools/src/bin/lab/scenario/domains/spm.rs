@@ -1,0 +1,89 @@
+//! The storage manager is lost in the middle of 100 jobs on NFS and on a LUN, and comes back after another has done them. A person's word fences it,
+//! which of a paused or cut host is a lie: it wakes in the middle of its writes.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use serde_json::Value;
+
+use super::super::stage::Stage;
+use super::super::table::Table;
+use super::{SERVER, script};
+use crate::control::{LinkChange, PowerAction};
+use crate::state::HostId;
+
+const JOBS: usize = 100;
+const PATIENCE: Duration = Duration::from_secs(400);
+
+#[derive(Debug, Clone, Copy)]
+enum Blow {
+    Paused,
+    Cut,
+    Off,
+}
+
+pub async fn tell(stage: &Stage) -> Result<()> {
+    let mut table = Table::default();
+    for blow in [Blow::Paused, Blow::Cut, Blow::Off] {
+        table.row(&format!("SPM {blow:?}"), lose(stage, blow).await?, "each job once");
+    }
+    table.print();
+    Ok(())
+}
+
+async fn strike(stage: &Stage, host: HostId, blow: Blow, begins: bool) -> Result<()> {
+    match blow {
+        Blow::Paused => stage.power(host, if begins { PowerAction::Pause } else { PowerAction::Resume }).await,
+        Blow::Cut => stage.link(host, if begins { LinkChange::Cut } else { LinkChange::Heal }).await,
+        Blow::Off => stage.power(host, if begins { PowerAction::Off } else { PowerAction::On }).await,
+    }
+}
+
+async fn events(stage: &Stage, after: u64, kind: &str) -> Result<Vec<Value>> {
+    let said = stage.sh(SERVER, &format!("quorate -o json events --kind {kind}")).await?;
+    let all: Vec<Value> = said.lines().map(serde_json::from_str).collect::<Result<_, _>>()?;
+    Ok(all
+        .into_iter()
+        .filter(|event| event["seq"].as_u64() > Some(after))
+        .map(|mut event| event["data"].take())
+        .collect())
+}
+
+async fn lose(stage: &Stage, blow: Blow) -> Result<String> {
+    stage.hosts_are_up().await?;
+    let shown = stage.query(SERVER, &["storage", "show", "san"]).await?;
+    let victim: HostId =
+        shown["item"]["keeper"].as_str().and_then(|name| name.parse().ok()).context("there is no SPM")?;
+    let before = shown["applied_seq"].as_u64().context("no seq")?;
+    script(stage, SERVER, &format!("jobs order {blow:?} {JOBS}")).await?;
+    strike(stage, victim, blow, true).await?;
+    let done_before = events(stage, before, "JobEnded").await?.len();
+    let fence = format!("quorate host fence {victim} --is-off");
+    stage.until("it is fenced", PATIENCE, async || stage.sh(SERVER, &fence).await.map(Some)).await?;
+    script(stage, SERVER, &format!("jobs mark {blow:?} {JOBS}")).await?;
+
+    let fenced = events(stage, before, "AttemptFenced").await?.len();
+    ensure!(fenced > 0, "{victim} was at no job when it was lost");
+    strike(stage, victim, blow, false).await?;
+    let all_refused = async || {
+        let refused = events(stage, before, "StaleWriteRefused").await?;
+        Ok((refused.iter().filter(|event| !event["job"].is_null()).count() == fenced).then_some(refused.len()))
+    };
+    let records = stage.until("each of its attempts is refused", PATIENCE, all_refused).await? - fenced;
+    let mut ended = events(stage, before, "JobEnded").await?;
+    ended.retain(|job| job["kind"] == "create");
+    let made: BTreeSet<_> =
+        ended.iter().filter(|job| job["failure"].is_null()).map(|job| job["subject"].to_string()).collect();
+    ensure!(
+        (ended.len(), made.len()) == (JOBS, JOBS),
+        "{} jobs ended, and {} disks were made",
+        ended.len(),
+        made.len()
+    );
+    script(stage, SERVER, &format!("jobs verify {blow:?} {JOBS}")).await?;
+    Ok(format!(
+        "lost after {done_before} jobs; {fenced} stale attempts and {records} stale records refused; {} disks",
+        made.len()
+    ))
+}

@@ -1,0 +1,173 @@
+//! `quorate disk ...`.
+
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand, ValueEnum};
+use hostd_api::storage::DiskCreate;
+use statemachine::storage::{Allocation, ImageFormat};
+
+use super::{Follow, parse_size};
+
+#[derive(Debug, Clone, Default, Args)]
+pub struct NewDiskArgs {
+    /// As the guest sees it: 20GiB [default: that of what it is made of]
+    #[arg(long, value_parser = parse_size)]
+    pub size: Option<u64>,
+    /// Its domain [default: the shared one with most space, else the local one of the host that is asked]
+    #[arg(long, value_name = "DOMAIN")]
+    pub storage: Option<String>,
+    /// Raw with all its space, and not a thin qcow2 image
+    #[arg(long)]
+    pub preallocated: bool,
+    /// Several guests may write it; it is raw, and in no snapshot
+    #[arg(long)]
+    pub shareable: bool,
+    /// Overwrite it with zeros when it is deleted
+    #[arg(long)]
+    pub wipe: bool,
+}
+
+impl NewDiskArgs {
+    pub fn named(self, name: String) -> DiskCreate {
+        let NewDiskArgs { size: bytes, storage, preallocated, shareable, wipe } = self;
+        let allocation = preallocated.then_some(Allocation::Preallocated);
+        DiskCreate { name, storage, bytes, allocation, shareable, wipe, ..DiskCreate::default() }
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum FileFormat {
+    Raw,
+    Qcow2,
+    Vmdk,
+    Vhdx,
+    Vdi,
+    Iso,
+}
+
+impl From<FileFormat> for ImageFormat {
+    fn from(format: FileFormat) -> ImageFormat {
+        match format {
+            FileFormat::Raw => ImageFormat::Raw,
+            FileFormat::Qcow2 => ImageFormat::Qcow2,
+            FileFormat::Vmdk => ImageFormat::Vmdk,
+            FileFormat::Vhdx => ImageFormat::Vhdx,
+            FileFormat::Vdi => ImageFormat::Vdi,
+            FileFormat::Iso => ImageFormat::Iso,
+        }
+    }
+}
+
+#[derive(Debug, Subcommand)]
+pub enum DiskCommand {
+    /// List disks and ISO images
+    #[command(after_help = "Example:\n  quorate disk list")]
+    List,
+    /// A disk and its layers
+    #[command(after_help = "Example:\n  quorate disk show web1-root")]
+    Show { disk: String },
+    /// Make an empty disk
+    #[command(after_help = "Example:\n  quorate disk create data1 --size 100GiB")]
+    Create {
+        name: String,
+        #[command(flatten)]
+        disk: NewDiskArgs,
+        #[command(flatten)]
+        follow: Follow,
+    },
+    /// Make a disk or an ISO image of a file on this machine; the same command goes on with one that broke off
+    #[command(
+        after_help = "Examples:\n  quorate disk upload debian-13-netinst.iso\n  quorate disk upload old.vmdk --name db1-root --size 200GiB"
+    )]
+    Upload {
+        file: PathBuf,
+        /// Its name [default: that of the file]
+        #[arg(long)]
+        name: Option<String>,
+        /// What the file is [default: what its first bytes say]
+        #[arg(long, value_enum)]
+        format: Option<FileFormat>,
+        #[command(flatten)]
+        disk: NewDiskArgs,
+    },
+    /// Write a disk into a new raw file with holes, or bring such a file up to date
+    #[command(after_help = "Examples:
+  quorate disk download db1-root db1.raw --snapshot monday
+  quorate disk download db1-root db1.raw --snapshot tuesday --since monday")]
+    Download {
+        disk: String,
+        file: PathBuf,
+        /// As this snapshot of its VM has it; needed while the guest runs
+        #[arg(long, value_name = "NAME")]
+        snapshot: Option<String>,
+        /// The file holds this older snapshot, and gets only what has changed since
+        #[arg(long, value_name = "NAME")]
+        since: Option<String>,
+    },
+    /// Make a new disk with what another holds, also while its guest runs
+    #[command(visible_alias = "clone", after_help = "Example:\n  quorate disk copy data1 data2")]
+    Copy {
+        original: String,
+        name: String,
+        #[command(flatten)]
+        disk: NewDiskArgs,
+        #[command(flatten)]
+        follow: Follow,
+    },
+    /// Move a disk with its snapshots to another domain, also while its guest runs
+    #[command(after_help = "Example:\n  quorate disk move web1-root san")]
+    Move {
+        disk: String,
+        domain: String,
+        #[command(flatten)]
+        follow: Follow,
+    },
+    /// Make a disk larger, also while its guest runs
+    #[command(after_help = "Example:\n  quorate disk resize data1 200GiB")]
+    Resize {
+        disk: String,
+        #[arg(value_parser = parse_size)]
+        size: u64,
+        #[command(flatten)]
+        follow: Follow,
+    },
+    /// Give a VM a disk, or put an ISO image into its first drive; for more options, `vm plug --disk id=ID,path=disk:NAME`
+    #[command(after_help = "Example:\n  quorate disk attach data1 web1")]
+    Attach {
+        disk: String,
+        vm: String,
+        /// The guest may only read it
+        #[arg(long)]
+        read_only: bool,
+    },
+    /// Take a disk or an ISO image from a VM
+    #[command(after_help = "Example:\n  quorate disk detach data1 web1")]
+    Detach { disk: String, vm: String },
+    /// Make disks of the files that a stopped VM writes: by a hard link on the domain's file system, else by a copy
+    #[command(after_help = "Example:\n  quorate disk adopt old1")]
+    Adopt {
+        vm: String,
+        /// As for `disk create`
+        #[arg(long, value_name = "DOMAIN")]
+        storage: Option<String>,
+        #[command(flatten)]
+        follow: Follow,
+    },
+    /// Rename a disk, or say whether it is wiped
+    #[command(after_help = "Example:\n  quorate disk change data1 --wipe true")]
+    Change {
+        disk: String,
+        /// A new name
+        #[arg(long, value_name = "NAME")]
+        rename: Option<String>,
+        /// Overwrite it with zeros when it is deleted
+        #[arg(long, value_name = "BOOL")]
+        wipe: Option<bool>,
+    },
+    /// Print a disk's layers as paths of the host that is asked, nearest first; to be read, for five minutes
+    #[command(after_help = "Example:\n  quorate disk paths data1 | xargs -n 1 qemu-img check -U")]
+    Paths { disk: String },
+    /// Delete a disk that no VM, snapshot or template has
+    #[command(after_help = "Example:\n  quorate disk delete data1")]
+    Delete { disk: String },
+}

@@ -1,0 +1,132 @@
+//! `quorate disk ...`.
+
+use hostd_api::read::{Item, List};
+use hostd_api::spec::{DiskBody, VmSpecBody};
+use hostd_api::storage::{ContentQuery, DiskAdopt, DiskCreate, DiskMove, DiskPatch, DiskPaths, DiskResize, DiskView};
+use hostd_api::vm::{NoBody, PlugBody, VmPatch};
+use hostd_api::write::WriteAnswer;
+use statemachine::names;
+use statemachine::storage::{DiskContent, size_in_words};
+
+use super::job::{finish, said};
+use super::upload::ImageFile;
+use super::{Context, devices, download};
+use crate::args::{DiskCommand, Wait};
+use crate::exit::Failure;
+use crate::output;
+
+pub async fn run(context: &Context, command: DiskCommand) -> Result<(), Failure> {
+    let client = &context.client;
+    match command {
+        DiskCommand::List => output::show(context.format, &client.get::<List<DiskView>>(&["v1", "disks"], &()).await?),
+        DiskCommand::Show { disk } => output::show(context.format, &show(context, &disk).await?),
+        DiskCommand::Create { name, disk, follow } => {
+            finish(context, &create(context, &disk.named(name.clone())).await?, follow, &format!("disk {name} is made"))
+                .await
+        }
+        DiskCommand::Copy { original, name, disk, follow } => {
+            let answer = create(context, &DiskCreate { copy_of: Some(original), ..disk.named(name.clone()) }).await?;
+            finish(context, &answer, follow, &format!("disk {name} is made")).await
+        }
+        DiskCommand::Upload { file, name, format, disk } => {
+            let image = ImageFile::open(&file, format.map(Into::into))?;
+            let name = name.unwrap_or_else(|| image.name());
+            let answer = image.announce(context, disk.named(name.clone())).await?;
+            image.send(context, &answer).await?;
+            said(context, &answer, &format!("disk {name} is uploaded, and its checksum is right"))
+        }
+        DiskCommand::Download { disk, file, snapshot, since } => {
+            let fetched_bytes = download::into(context, &disk, &ContentQuery { snapshot, since }, &file).await?;
+            let sentence =
+                format!("{} holds disk {disk}; {} were fetched", file.display(), size_in_words(fetched_bytes));
+            output::done(context.format, &serde_json::json!({ "fetched_bytes": fetched_bytes }), &sentence)
+        }
+        DiskCommand::Move { disk, domain, follow } => {
+            let answer = client.post(&["v1", "disks", &disk, "move"], &DiskMove { storage: domain.clone() }).await?;
+            finish(context, &answer, follow, &format!("disk {disk} is on {domain}")).await
+        }
+        DiskCommand::Resize { disk, size, follow } => {
+            let answer = client.post(&["v1", "disks", &disk, "resize"], &DiskResize { bytes: size }).await?;
+            finish(context, &answer, follow, &format!("disk {disk} has {}", size_in_words(size))).await
+        }
+        DiskCommand::Attach { disk, vm, read_only } => {
+            attach(context, show(context, &disk).await?.item, &vm, read_only).await
+        }
+        DiskCommand::Detach { disk, vm } => detach(context, show(context, &disk).await?.item, &vm).await,
+        DiskCommand::Adopt { vm, storage, follow } => {
+            let answer = client.post(&["v1", "vms", &vm, "adopt"], &DiskAdopt { storage }).await?;
+            finish(
+                context,
+                &answer,
+                follow,
+                &format!(
+                    "vm {vm} has stored disks; delete its old files, which may be links to them and are no backup"
+                ),
+            )
+            .await
+        }
+        DiskCommand::Change { disk, rename, wipe } => said(
+            context,
+            &client.patch(&["v1", "disks", &disk], &DiskPatch { name: rename, wipe }).await?,
+            &format!("disk {disk} is changed"),
+        ),
+        DiskCommand::Paths { disk } => {
+            let within = tools::client::storage::STORAGE_ANSWERS_WITHIN;
+            let found: DiskPaths = client.ask(&["v1", "disks", &disk, "paths"], &NoBody {}, within).await?;
+            output::done(context.format, &found, &found.paths.join("\n"))
+        }
+        DiskCommand::Delete { disk } => {
+            said(context, &client.delete(&["v1", "disks", &disk]).await?, &format!("disk {disk} is deleted"))
+        }
+    }
+}
+
+pub async fn show(context: &Context, disk: &str) -> Result<Item<DiskView>, Failure> {
+    Ok(context.client.get(&["v1", "disks", disk], &()).await?)
+}
+
+pub async fn find(context: &Context, disk: &str) -> Result<Option<DiskView>, Failure> {
+    match show(context, disk).await {
+        Err(Failure::Client(error)) if error.is_not_found() => Ok(None),
+        shown => shown.map(|shown| Some(shown.item)),
+    }
+}
+
+pub async fn create(context: &Context, body: &DiskCreate) -> Result<WriteAnswer, Failure> {
+    Ok(context.client.post(&["v1", "disks"], body).await?)
+}
+
+async fn attach(context: &Context, disk: DiskView, vm: &str, read_only: bool) -> Result<(), Failure> {
+    let (spec, path) = (context.client.vm(vm, None).await?.item.spec, disk.id.path());
+    if disk.content == DiskContent::Iso {
+        let cdroms = [path].into_iter().chain(spec.cdroms.iter().skip(1).cloned()).collect();
+        return set_media(context, vm, cdroms, &format!("vm {vm} has {} in its first drive", disk.name)).await;
+    }
+    // The guest sees it as the serial, of 20 bytes.
+    let is_fit = names::device(&disk.name).is_ok() && disk.name.len() <= 20 && !spec.has_device(&disk.name);
+    let id = if is_fit { disk.name } else { disk.id.to_string()[..20].to_owned() };
+    let disks = vec![DiskBody { id, path, read_only, ..DiskBody::default() }];
+    devices::plug(context, vm, PlugBody { disks, nics: Vec::new() }, Wait::BRIEFLY).await
+}
+
+async fn detach(context: &Context, disk: DiskView, vm: &str) -> Result<(), Failure> {
+    let (spec, path) = (context.client.vm(vm, None).await?.item.spec, disk.id.path());
+    match spec.disks.iter().find(|device| device.path == path) {
+        Some(device) => devices::unplug(context, vm, vec![device.id.clone()], Wait::BRIEFLY).await,
+        None if spec.cdroms.contains(&path) => {
+            let cdroms =
+                spec.cdroms.iter().map(|image| if *image == path { String::new() } else { image.clone() }).collect();
+            set_media(context, vm, cdroms, &format!("{} is out of vm {vm}", disk.name)).await
+        }
+        None => Err(Failure::Local(format!(
+            "{} is neither a disk nor a CD-ROM of vm {vm}; see `quorate vm show {vm}`",
+            disk.name
+        ))),
+    }
+}
+
+async fn set_media(context: &Context, vm: &str, cdroms: Vec<String>, done: &str) -> Result<(), Failure> {
+    let patch =
+        VmPatch { spec: Some(VmSpecBody { cdroms: Some(cdroms), ..VmSpecBody::default() }), ..VmPatch::default() };
+    said(context, &context.client.vm_change(vm, &patch).await?, done)
+}

@@ -1,0 +1,165 @@
+//! `quorate vm export`: an OVA (DMTF DSP0243) with stream-optimized VMDKs, made on this machine of a snapshot.
+
+use std::fs::{self, File};
+use std::io;
+use std::path::Path;
+use std::process::Command;
+
+use hostd_api::storage::{ContentQuery, SnapshotCreate};
+use hostd_api::vm::VmView;
+use statemachine::state::{DiskBus, OsKind};
+use statemachine::storage::DiskId;
+
+use super::{Context, download, job, snapshot};
+use crate::exit::Failure;
+use crate::output;
+
+/// A disk in the archive.
+struct Packed {
+    file: String,
+    file_bytes: u64,
+    bytes: u64,
+    bus: DiskBus,
+}
+
+pub async fn run(context: &Context, name: &str, path: &Path) -> Result<(), Failure> {
+    let failed = |why: io::Error| Failure::Local(format!("cannot export to {}: {why}", path.display()));
+    if path.exists() {
+        return Err(failed(io::ErrorKind::AlreadyExists.into()));
+    }
+    qemu_img(Command::new("qemu-img").arg("--version")).map_err(failed)?;
+    let folder = tempfile::tempdir_in(path.parent().unwrap_or(Path::new("."))).map_err(failed)?;
+    let (vm, moment) =
+        (context.client.vm(name, None).await?.item, format!("export-{}", jiff::Timestamp::now().as_second()));
+    job::wait(
+        context,
+        snapshot::create(context, name, &SnapshotCreate { name: Some(moment.clone()), ..SnapshotCreate::default() })
+            .await?
+            .seq,
+    )
+    .await?;
+    let own = vm.spec.disks.iter().filter(|disk| !disk.read_only && !disk.shareable);
+    let (query, raw, mut disks) =
+        (ContentQuery { snapshot: Some(moment.clone()), since: None }, folder.path().join("raw"), Vec::new());
+    let fetched = async {
+        for (id, bus) in own.filter_map(|disk| Some((DiskId::of_path(&disk.path)?, disk.bus))) {
+            download::into(context, &id.to_string(), &query, &raw).await?;
+            output::advise(context.format, &format!("compressing disk {}", disks.len() + 1));
+            disks.push(pack(&raw, format!("disk{}.vmdk", disks.len() + 1), bus).map_err(failed)?);
+        }
+        Ok::<(), Failure>(())
+    };
+    let fetched = fetched.await;
+    let deleted = snapshot::delete(context, name, &moment).await;
+    fetched?;
+    archive(folder.path(), &vm, &disks).and_then(|whole| fs::rename(whole, path)).map_err(failed)?;
+    job::wait(context, deleted?.seq).await?;
+    output::done(
+        context.format,
+        &serde_json::json!({ "file": path.display().to_string() }),
+        &format!("{} holds vm {}", path.display(), vm.name),
+    )
+}
+
+fn qemu_img(command: &mut Command) -> io::Result<()> {
+    let output =
+        command.output().map_err(|why| io::Error::other(format!("qemu-img: {why}; install the package qemu-utils")))?;
+    output
+        .status
+        .success()
+        .then_some(())
+        .ok_or_else(|| io::Error::other(String::from_utf8_lossy(&output.stderr).trim().to_owned()))
+}
+
+fn pack(raw: &Path, file: String, bus: DiskBus) -> io::Result<Packed> {
+    let vmdk = raw.with_file_name(&file);
+    qemu_img(
+        Command::new("qemu-img")
+            .args(["convert", "-f", "raw", "-O", "vmdk", "-o", "subformat=streamOptimized"])
+            .args([raw, &vmdk]),
+    )?;
+    let packed = Packed { file, file_bytes: vmdk.metadata()?.len(), bytes: raw.metadata()?.len(), bus };
+    fs::remove_file(raw).map(|()| packed)
+}
+
+/// The envelope comes first.
+fn archive(folder: &Path, vm: &VmView, disks: &[Packed]) -> io::Result<std::path::PathBuf> {
+    fs::write(folder.join("vm.ovf"), envelope(vm, disks))?;
+    let whole = folder.join("ova");
+    let mut tar = tar::Builder::new(File::create(&whole)?);
+    for name in ["vm.ovf"].into_iter().chain(disks.iter().map(|disk| &*disk.file)) {
+        let (file, mut header) = (File::open(folder.join(name))?, tar::Header::new_ustar());
+        header.set_metadata(&file.metadata()?);
+        tar.append_data(&mut header, name, file)?;
+    }
+    tar.into_inner()?.sync_all().map(|()| whole)
+}
+
+fn escaped(text: &str) -> String {
+    text.replace('&', "&amp;").replace('<', "&lt;").replace('"', "&quot;")
+}
+
+fn envelope(vm: &VmView, disks: &[Packed]) -> String {
+    const VMDK: &str = "http://www.vmware.com/interfaces/specifications/vmdk.html#streamOptimized";
+    let (spec, name) = (&vm.spec, escaped(&vm.name));
+    let (mut files, mut described, mut items) = (String::new(), String::new(), Vec::new());
+    // Returns its number. The schema wants the fields in the order of their names.
+    let mut item = |kind: &str, what: &str, more: &[(&str, &str)]| {
+        let number = (items.len() + 1).to_string();
+        let mut fields = [&[("ElementName", what), ("InstanceID", &number), ("ResourceType", kind)], more].concat();
+        fields.sort_unstable();
+        let fields: String =
+            fields.iter().map(|(key, value)| format!("<rasd:{key}>{}</rasd:{key}>", escaped(value))).collect();
+        items.push(format!("<Item>{fields}</Item>"));
+        number
+    };
+    item("3", "processors", &[("VirtualQuantity", &spec.vcpus.to_string())]);
+    item("4", "memory", &[("AllocationUnits", "byte * 2^20"), ("VirtualQuantity", &spec.memory_mib.to_string())]);
+    for Packed { file, file_bytes, bytes, bus } in disks {
+        files += &format!(r#"<File ovf:id="{file}" ovf:href="{file}" ovf:size="{file_bytes}"/>"#);
+        described +=
+            &format!(r#"<Disk ovf:diskId="{file}" ovf:fileRef="{file}" ovf:capacity="{bytes}" ovf:format="{VMDK}"/>"#);
+        let controller = item(
+            "20",
+            "controller",
+            &[("ResourceSubType", if *bus == DiskBus::Scsi { "VirtioSCSI" } else { "virtio" })],
+        );
+        item(
+            "17",
+            file,
+            &[("AddressOnParent", "0"), ("HostResource", &format!("ovf:/disk/{file}")), ("Parent", &controller)],
+        );
+    }
+    for nic in &spec.nics {
+        item(
+            "10",
+            &nic.id,
+            &[("Address", &nic.mac_of(vm.id).to_string()), ("Connection", &nic.bridge), ("ResourceSubType", "virtio")],
+        );
+    }
+    let bridges: std::collections::BTreeSet<_> =
+        spec.nics.iter().map(|nic| format!(r#"<Network ovf:name="{}"/>"#, escaped(&nic.bridge))).collect();
+    let (networks, items) = (bridges.into_iter().collect::<String>(), items.join("\n      "));
+    let system = if spec.os == OsKind::Windows { "Windows" } else { "Other" };
+    let firmware = if spec.machine.has_variables() { "efi" } else { "bios" };
+    format!(
+        r#"<?xml version="1.0" encoding="UTF-8"?>
+<Envelope xmlns="http://schemas.dmtf.org/ovf/envelope/1" xmlns:ovf="http://schemas.dmtf.org/ovf/envelope/1" xmlns:vmw="http://www.vmware.com/schema/ovf"
+    xmlns:rasd="http://schemas.dmtf.org/wbem/wscim/1/cim-schema/2/CIM_ResourceAllocationSettingData">
+  <References>{files}</References>
+  <DiskSection><Info>Disks</Info>{described}</DiskSection>
+  <NetworkSection><Info>Networks</Info>{networks}</NetworkSection>
+  <VirtualSystem ovf:id="{name}">
+    <Info>A virtual machine of Quorate</Info>
+    <Name>{name}</Name>
+    <OperatingSystemSection ovf:id="1"><Info>System</Info><Description>{system}</Description></OperatingSystemSection>
+    <VirtualHardwareSection>
+      <Info>Hardware</Info>
+      {items}
+      <vmw:Config ovf:required="false" vmw:key="firmware" vmw:value="{firmware}"/>
+    </VirtualHardwareSection>
+  </VirtualSystem>
+</Envelope>
+"#
+    )
+}

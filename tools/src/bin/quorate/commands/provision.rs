@@ -1,0 +1,112 @@
+//! A new VM together with its disks. They are announced, the VM is defined, and only then are files sent: what is wrong with the definition is said
+//! before an upload of an hour, and leaves nothing behind.
+
+use hostd_api::spec::DiskBody;
+use hostd_api::storage::{DiskCreate, OriginalBody, VmClone};
+use hostd_api::vm::{VmCreate, VmPatch};
+use hostd_api::write::WriteAnswer;
+use statemachine::names;
+use statemachine::storage::{DISK_PREFIX, DiskContent, ImageFormat};
+
+use super::upload::ImageFile;
+use super::{Context, disk, job};
+use crate::args::OriginArgs;
+use crate::exit::Failure;
+
+/// For a disk of the definition.
+pub struct NewDisk {
+    pub body: DiskCreate,
+    pub file: Option<ImageFile>,
+}
+
+pub async fn create(context: &Context, mut body: VmCreate, origin: OriginArgs) -> Result<WriteAnswer, Failure> {
+    let OriginArgs { image, size, template, full, storage } = origin;
+    if let Some(template) = template {
+        let clone = VmClone { name: body.name, from: OriginalBody::Template(template), full, storage, spec: body.spec };
+        let answer: WriteAnswer = context.client.post(&["v1", "clones"], &clone).await?;
+        job::wait(context, answer.seq).await?;
+        let rest = VmPatch { run_strategy: Some(body.run_strategy), scheduling: body.scheduling, ..VmPatch::default() };
+        return Ok(context.client.vm_change(&clone.name, &rest).await.map(|_| answer)?);
+    }
+    let mut root =
+        NewDisk { body: DiskCreate { bytes: size, storage: storage.clone(), ..DiskCreate::default() }, file: None };
+    if let Some(path) = image {
+        let stored = if path.exists() { None } else { disk::find(context, &path.to_string_lossy()).await? };
+        let mut insert = |id: String| body.spec.cdroms.get_or_insert_default().insert(0, format!("{DISK_PREFIX}{id}"));
+        match stored {
+            Some(iso) if iso.content == DiskContent::Iso => insert(iso.id.to_string()),
+            Some(original) => root.body.copy_of = Some(original.id.to_string()),
+            None => match ImageFile::open(&path, None)? {
+                iso if iso.format == ImageFormat::Iso => insert(medium(context, &iso, storage).await?),
+                file => root.file = Some(file),
+            },
+        }
+    }
+    if root.file.is_none() && root.body.copy_of.is_none() && size.is_none() {
+        return Ok(context.client.vm_create(&body).await?);
+    }
+    body.spec.disks.get_or_insert_default().insert(0, DiskBody { id: "root".to_owned(), ..DiskBody::default() });
+    with_disks(context, body, vec![root]).await
+}
+
+/// An ISO image is nobody's own, and stays for the next VM.
+async fn medium(context: &Context, iso: &ImageFile, storage: Option<String>) -> Result<String, Failure> {
+    if let Some(known) = disk::find(context, &iso.name()).await?.filter(|disk| disk.upload.is_none()) {
+        crate::output::advise(context.format, &format!("the site has {} already, which is taken", known.name));
+        return Ok(known.id.to_string());
+    }
+    let announced = iso.announce(context, DiskCreate { name: iso.name(), storage, ..DiskCreate::default() }).await?;
+    iso.send(context, &announced).await.map(|()| announced.id.unwrap_or_default())
+}
+
+/// `disks` are for the first disks of the definition.
+pub async fn with_disks(context: &Context, mut body: VmCreate, disks: Vec<NewDisk>) -> Result<WriteAnswer, Failure> {
+    let name = names::vm(&body.name).map_err(|why| Failure::Local(format!("vm name is not acceptable: {why}")))?;
+    if context.client.vm(&name, None).await.is_ok() {
+        return Err(Failure::Local(format!(
+            "a vm called {name} exists already; if its upload broke off, `quorate job list` says how to go on"
+        )));
+    }
+    let (mut announced, mut vm) = (Vec::new(), None);
+    let made = async {
+        for (device, new) in body.spec.disks.iter_mut().flatten().zip(&disks) {
+            let stem: String = name.chars().take(names::VM_MAX - 1 - device.id.len()).collect();
+            let create = DiskCreate { name: format!("{stem}-{}", device.id), with_vm: true, ..new.body.clone() };
+            let answer = match &new.file {
+                Some(file) => file.announce(context, create).await?,
+                None => disk::create(context, &create).await?,
+            };
+            device.path = format!("{DISK_PREFIX}{}", answer.id.as_deref().unwrap_or_default());
+            announced.push(answer);
+        }
+        let defined = vm.insert(context.client.vm_create(&body).await?);
+        // For its UEFI variables.
+        job::wait(context, defined.seq).await?;
+        for (answer, new) in announced.iter().zip(&disks) {
+            match &new.file {
+                Some(file) => file.send(context, answer).await?,
+                None => job::wait(context, answer.seq).await?,
+            }
+        }
+        Ok(defined.clone())
+    };
+    let made = made.await;
+    // An upload that only broke off can go on.
+    if vm.is_none() || matches!(made, Err(Failure::CameDifferently(_))) {
+        undo(context, vm, &announced).await;
+    }
+    made
+}
+
+/// As far as it goes: the failure that led here is the one to tell.
+async fn undo(context: &Context, vm: Option<WriteAnswer>, disks: &[WriteAnswer]) {
+    for disk in disks {
+        let _ = job::cancel(context, disk.seq.0).await;
+    }
+    let vm = vm.iter().map(|vm| ("vms", vm));
+    for (kind, id) in
+        vm.chain(disks.iter().map(|disk| ("disks", disk))).filter_map(|(kind, it)| Some((kind, it.id.as_ref()?)))
+    {
+        let _ = context.client.delete::<WriteAnswer>(&["v1", kind, id]).await;
+    }
+}

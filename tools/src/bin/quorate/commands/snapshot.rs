@@ -1,0 +1,97 @@
+//! `quorate snapshot ...`.
+
+use hostd_api::read::Item;
+use hostd_api::storage::{SnapshotCreate, SnapshotRestore, VmSnapshots};
+use hostd_api::write::WriteAnswer;
+use statemachine::storage::{Consistency, Snapshot, SnapshotSchedule};
+
+use super::Context;
+use super::job::{self, finish, said};
+use crate::args::{Follow, RestoreArgs, SnapshotCommand};
+use crate::exit::Failure;
+use crate::output;
+
+pub async fn run(context: &Context, command: SnapshotCommand) -> Result<(), Failure> {
+    match command {
+        SnapshotCommand::List { vm } => output::show(context.format, &list(context, &vm).await?),
+        SnapshotCommand::Create { vm, name, note, memory, follow } => {
+            let answer = create(context, &vm, &SnapshotCreate { name, note, memory }).await?;
+            if follow.no_wait {
+                return finish(context, &answer, follow, "").await;
+            }
+            job::wait(context, answer.seq).await?;
+            let taken = list(context, &vm).await?.item.snapshots.pop();
+            let how = match taken.as_ref().map(|it| it.consistency) {
+                _ if memory => ", with its memory",
+                Some(Consistency::Frozen) => ", with its file systems frozen",
+                Some(Consistency::Crash) => "; no agent froze the guest, so it is as after a power cut",
+                Some(Consistency::Stopped) | None => "",
+            };
+            said(
+                context,
+                &answer,
+                &format!("snapshot {} of vm {vm} is taken{how}", taken.map(|it| it.name).unwrap_or_default()),
+            )
+        }
+        SnapshotCommand::Restore(args) => restore(context, args, false).await,
+        SnapshotCommand::Preview(args) => restore(context, args, true).await,
+        SnapshotCommand::Undo { vm } => {
+            let snapshot = Snapshot::BEFORE_PREVIEW.to_owned();
+            restore(context, RestoreArgs { vm, snapshot, without_memory: false, follow: Follow::default() }, false)
+                .await
+        }
+        SnapshotCommand::Commit { vm } => {
+            let answer = delete(context, &vm, Snapshot::BEFORE_PREVIEW).await?;
+            finish(context, &answer, Follow::default(), &format!("vm {vm} stays as in its preview")).await
+        }
+        SnapshotCommand::Delete { vm, snapshot, follow } => {
+            finish(
+                context,
+                &delete(context, &vm, &snapshot).await?,
+                follow,
+                &format!("snapshot {snapshot} of vm {vm} is deleted"),
+            )
+            .await
+        }
+        SnapshotCommand::Schedule { vm, every, keep, .. } => {
+            let path = ["v1", "vms", &vm, "snapshot-schedule"];
+            match every.map(|every| u32::try_from(every.as_secs() / 60).unwrap_or(u32::MAX)) {
+                Some(every_minutes) => {
+                    let answer = context.client.put(&path, &SnapshotSchedule { every_minutes, keep }).await?;
+                    said(
+                        context,
+                        &answer,
+                        &format!("vm {vm} gets a snapshot every {every_minutes} min, and keeps {keep}"),
+                    )
+                }
+                None => said(context, &context.client.delete(&path).await?, &format!("vm {vm} has no schedule")),
+            }
+        }
+    }
+}
+
+async fn list(context: &Context, vm: &str) -> Result<Item<VmSnapshots>, Failure> {
+    Ok(context.client.get(&["v1", "vms", vm, "snapshots"], &()).await?)
+}
+
+pub async fn create(context: &Context, vm: &str, body: &SnapshotCreate) -> Result<WriteAnswer, Failure> {
+    Ok(context.client.post(&["v1", "vms", vm, "snapshots"], body).await?)
+}
+
+pub async fn delete(context: &Context, vm: &str, snapshot: &str) -> Result<WriteAnswer, Failure> {
+    Ok(context.client.delete(&["v1", "vms", vm, "snapshots", snapshot]).await?)
+}
+
+async fn restore(context: &Context, args: RestoreArgs, preview: bool) -> Result<(), Failure> {
+    let RestoreArgs { vm, snapshot, without_memory, follow } = args;
+    let answer = context
+        .client
+        .post(&["v1", "vms", &vm, "snapshots", &snapshot, "restore"], &SnapshotRestore { preview, without_memory })
+        .await?;
+    let until = if preview {
+        format!(", until `quorate snapshot commit {vm}` or `quorate snapshot undo {vm}`")
+    } else {
+        String::new()
+    };
+    finish(context, &answer, follow, &format!("vm {vm} is as it was at {snapshot}{until}")).await
+}

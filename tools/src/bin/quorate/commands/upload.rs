@@ -1,0 +1,176 @@
+//! Sends an image, and goes on where the site says when that breaks off.
+
+use std::fs::File;
+use std::io::{self, Seek};
+use std::ops::Range;
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use hostd_api::storage::DiskCreate;
+use hostd_api::write::WriteAnswer;
+use indicatif::ProgressBar;
+use ring::digest;
+use statemachine::Seq;
+use statemachine::storage::{Image, ImageFormat};
+
+use super::{Context, disk, job};
+use crate::exit::Failure;
+use crate::output;
+
+const PIECE_BYTES: u64 = 1 << 20;
+/// Tries in a row that bring nothing, a second apart.
+pub const TRIES: u32 = 30;
+/// A connection that takes nothing for so long leads to a host that is gone.
+pub const STALLED: Duration = Duration::from_secs(90);
+
+/// A file, or a part of one.
+pub struct ImageFile {
+    path: PathBuf,
+    file: Arc<File>,
+    range: Range<u64>,
+    pub format: ImageFormat,
+}
+
+/// By its first bytes. Hosts never guess: they are told.
+fn format_of(start: &[u8]) -> Result<ImageFormat, &'static str> {
+    let has = |at: usize, magic: &[u8]| start.get(at..).is_some_and(|rest| rest.starts_with(magic));
+    let packed: [&[u8]; 6] =
+        [b"\xfd7zXZ\0", b"\x1f\x8b\x08", b"\x28\xb5\x2f\xfd", b"PK\x03\x04", b"BZh9", b"7z\xbc\xaf"];
+    let text = String::from_utf8_lossy(&start[..start.len().min(64)]).trim_start().to_ascii_lowercase();
+    match () {
+        () if has(0, b"QFI\xfb") => Ok(ImageFormat::Qcow2),
+        () if has(0, b"KDMV") => Ok(ImageFormat::Vmdk),
+        () if has(0, b"vhdxfile") => Ok(ImageFormat::Vhdx),
+        () if has(64, b"\x7f\x10\xda\xbe") => Ok(ImageFormat::Vdi),
+        () if has(0, b"# Disk DescriptorFile") => {
+            Err("it only describes a disk; upload the -flat.vmdk beside it, or `qemu-img convert -O qcow2` this one")
+        }
+        () if has(0, b"conectix") => Err("it is a VHD; `qemu-img convert -O qcow2` makes an image of it"),
+        () if packed.iter().any(|magic| has(0, magic)) => Err("it is compressed; unpack it first"),
+        () if has(257, b"ustar") => Err("it is an archive; an OVA goes in by `quorate import FILE --upload`"),
+        () if text.starts_with("<!doctype") || text.starts_with("<html") => {
+            Err("it is a web page; its download has failed")
+        }
+        () if has(0x8001, b"CD001") || has(0x8001, b"BEA01") => Ok(ImageFormat::Iso),
+        () => Ok(ImageFormat::Raw),
+    }
+}
+
+fn failed(path: &Path, why: impl std::fmt::Display) -> Failure {
+    Failure::Local(format!("cannot upload {}: {why}", path.display()))
+}
+
+impl ImageFile {
+    pub fn open(path: &Path, format: Option<ImageFormat>) -> Result<ImageFile, Failure> {
+        let bytes =
+            File::open(path).and_then(|mut file| file.seek(io::SeekFrom::End(0))).map_err(|why| failed(path, why))?;
+        ImageFile::part(path, 0..bytes, format)
+    }
+
+    pub fn part(path: &Path, range: Range<u64>, format: Option<ImageFormat>) -> Result<ImageFile, Failure> {
+        let file = Arc::new(File::open(path).map_err(|why| failed(path, why))?);
+        let image = ImageFile { path: path.to_owned(), file, range, format: ImageFormat::Raw };
+        let start = image.pieces(0, ProgressBar::hidden()).next().ok_or_else(|| failed(path, "it is empty"))?;
+        let start = start.map_err(|why| failed(path, why))?;
+        Ok(ImageFile {
+            format: format.map_or_else(|| format_of(&start), Ok).map_err(|why| failed(path, why))?,
+            ..image
+        })
+    }
+
+    fn bytes(&self) -> u64 {
+        self.range.end - self.range.start
+    }
+
+    /// What its disk is called by default. Only of an ISO image does the ending stay true.
+    pub fn name(&self) -> String {
+        let name = if self.format == ImageFormat::Iso { self.path.file_name() } else { self.path.file_stem() };
+        let name = statemachine::names::normal(&name.unwrap_or_default().to_string_lossy());
+        let words: Vec<_> = name
+            .split(|sign: char| !sign.is_alphanumeric() && !"._+".contains(sign))
+            .filter(|word| !word.is_empty())
+            .collect();
+        words.join("-").chars().take(statemachine::names::VM_MAX).collect()
+    }
+
+    fn pieces(&self, from: u64, bar: ProgressBar) -> impl Iterator<Item = io::Result<Vec<u8>>> + use<> {
+        let (file, Range { start, end }) = (self.file.clone(), self.range.clone());
+        (start + from..end).step_by(PIECE_BYTES as usize).map(move |at| {
+            bar.set_position(at - start);
+            let mut piece = vec![0; PIECE_BYTES.min(end - at) as usize];
+            file.read_exact_at(&mut piece, at).map(|()| piece)
+        })
+    }
+
+    /// Has the disk made that waits for this file, unless it does so already.
+    pub async fn announce(&self, context: &Context, new: DiskCreate) -> Result<WriteAnswer, Failure> {
+        let mut sum = digest::Context::new(&digest::SHA256);
+        for piece in self.pieces(0, job::bar(context, "checksum".to_owned(), self.bytes())) {
+            sum.update(&piece.map_err(|why| failed(&self.path, why))?);
+        }
+        let sha256 = Some(sum.finish().as_ref().iter().map(|byte| format!("{byte:02x}")).collect());
+        let image = Image { format: self.format, bytes: self.bytes(), sha256 };
+        let begun = disk::find(context, &new.name).await?.and_then(|disk| Some((disk.id, disk.job?, disk.upload?)));
+        match begun.filter(|_| !context.client.only_tries()) {
+            Some((disk, job, upload)) if upload.image == image => {
+                output::advise(context.format, &format!("going on after {} bytes", upload.received_bytes));
+                Ok(WriteAnswer { seq: Seq(job.0), id: Some(disk.to_string()), events: None })
+            }
+            Some((_, job, _)) => Err(failed(
+                &self.path,
+                format!("disk {} waits for another file; `quorate job cancel {job}` gives that up", new.name),
+            )),
+            None => disk::create(context, &DiskCreate { upload: Some(image), ..new }).await,
+        }
+    }
+
+    /// Returns when the disk is made.
+    pub async fn send(&self, context: &Context, announced: &WriteAnswer) -> Result<(), Failure> {
+        let (id, bar) =
+            (announced.id.as_deref().unwrap_or_default(), job::bar(context, "upload".to_owned(), self.bytes()));
+        let (mut furthest, mut tries) = (0, 0);
+        let broken = loop {
+            let sent = async {
+                let received =
+                    disk::find(context, id).await?.and_then(|disk| disk.upload).map(|upload| upload.received_bytes);
+                let Some(from) = received.filter(|received| *received < self.bytes()) else { return Ok(true) };
+                (furthest, tries) = (from, if from > furthest { 0 } else { tries });
+                let body = || reqwest::Body::wrap_stream(futures::stream::iter(self.pieces(from, bar.clone())));
+                tokio::select! {
+                    sent = context.client.upload(id, from..self.bytes(), body) => Ok(sent?.received_bytes == self.bytes()),
+                    () = stalled(&bar) => Ok(false),
+                }
+            };
+            match sent.await {
+                Ok(true) => break None,
+                Err(Failure::Client(why)) if tries < TRIES && (why.is_transient() || why.is_unreachable()) => {}
+                Ok(false) if tries < TRIES => {}
+                Ok(false) => break Some(failed(&self.path, "the host takes no more")),
+                Err(why) => break Some(why),
+            }
+            tries += 1;
+            tokio::time::sleep(Duration::from_secs(1)).await;
+        };
+        bar.finish_and_clear();
+        // Of a disk that is gone, its job knows why.
+        match (broken, disk::find(context, id).await) {
+            (None, _) | (_, Ok(None)) => job::wait(context, announced.seq).await,
+            (Some(why), disk) => {
+                let name = disk.ok().flatten().map_or_else(|| id.to_owned(), |disk| disk.name);
+                Err(failed(
+                    &self.path,
+                    format!("{why}; what has arrived stays, and `quorate disk upload FILE --name {name}` goes on"),
+                ))
+            }
+        }
+    }
+}
+
+async fn stalled(bar: &ProgressBar) {
+    let mut before = None;
+    while before.replace(bar.position()) != Some(bar.position()) {
+        tokio::time::sleep(STALLED).await;
+    }
+}

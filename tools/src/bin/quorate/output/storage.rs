@@ -1,0 +1,198 @@
+//! Domains, disks, snapshots, templates, pools and jobs.
+
+use hostd_api::read::{Item, List};
+use hostd_api::storage::{DiskView, DomainFound, DomainView, JobView, PoolView, TemplateView, VmSnapshots};
+use statemachine::storage::{SpaceLevel, size_in_words};
+
+use super::fields::moment;
+use super::table::{memory, or_dash, yes_no};
+use super::{Show, Table, word};
+
+fn listed<'a>(names: impl IntoIterator<Item = &'a String>) -> String {
+    let names: Vec<&str> = names.into_iter().map(String::as_str).collect();
+    or_dash((!names.is_empty()).then(|| names.join(", ")))
+}
+
+fn rows<T>(header: &[&str], items: &[T], row: impl Fn(&T) -> Vec<String>) -> String {
+    let mut table = Table::with_header(header);
+    items.iter().for_each(|item| table.row(row(item)));
+    table.render()
+}
+
+fn free(domain: &DomainView) -> String {
+    let level =
+        domain.space_level.filter(|level| *level != SpaceLevel::Enough).map(|level| format!(" ({})", word(&level)));
+    or_dash(domain.space.map(|space| size_in_words(space.free_bytes) + &level.unwrap_or_default()))
+}
+
+impl Show for List<DomainView> {
+    fn table(&self) -> String {
+        rows(&["NAME", "TYPE", "STATUS", "SIZE", "FREE", "DISKS", "PLACE"], &self.items, |it| {
+            let size = or_dash(it.space.map(|space| size_in_words(space.total_bytes)));
+            vec![
+                it.name.clone(),
+                it.kind.clone(),
+                word(&it.status),
+                size,
+                free(it),
+                it.disks.to_string(),
+                it.location.clone(),
+            ]
+        })
+    }
+}
+
+impl Show for Item<DomainView> {
+    fn table(&self) -> String {
+        let (domain, mut table) = (&self.item, Table::bare());
+        table.field("name", &domain.name);
+        table.field("id", domain.id);
+        table.field("status", word(&domain.status));
+        table.field(&domain.kind, &domain.location);
+        table.field("size", or_dash(domain.space.map(|space| size_in_words(space.total_bytes))));
+        table.field("free", free(domain));
+        table.field("warning below", format!("{} %", domain.warning_percent));
+        table.field("critical below", or_dash(domain.critical_bytes.map(size_in_words)));
+        table.field("disks", domain.disks);
+        table.field("required", yes_no(domain.required));
+        table.field("records by", format!("{}, generation {}", or_dash(domain.keeper.as_ref()), domain.generation));
+        table.field("stale writes refused", domain.stale_writes);
+        domain.troubles.iter().for_each(|(host, why)| table.field(&format!("not reached by {host}"), why));
+        table.render()
+    }
+}
+
+impl Show for DomainFound {
+    fn table(&self) -> String {
+        let mut table = Table::bare();
+        table.field(
+            "domain",
+            format!("{} ({}), of {}", self.name, self.id, if self.of_ovirt { "oVirt" } else { "Quorate" }),
+        );
+        table.field("was detached", yes_no(!self.attached_elsewhere));
+        table.field("vms", listed(&self.vms));
+        table.field("templates", listed(&self.templates));
+        table.field("disks", self.disks);
+        table.field("snapshots", self.snapshots);
+        self.notes.iter().for_each(|note| table.field("note", note));
+        table.render()
+    }
+}
+
+fn owner(disk: &DiskView) -> String {
+    disk.template.as_ref().map_or_else(|| listed(&disk.vms), |template| format!("template {template}"))
+}
+
+impl Show for List<DiskView> {
+    fn table(&self) -> String {
+        rows(&["NAME", "CONTENT", "SIZE", "ALLOCATION", "STORAGE", "STATUS", "ATTACHED TO"], &self.items, |it| {
+            let allocation = or_dash(it.layers.last().map(|base| word(&base.allocation)));
+            vec![
+                it.name.clone(),
+                word(&it.content),
+                size_in_words(it.bytes),
+                allocation,
+                it.storage.clone(),
+                word(&it.status),
+                owner(it),
+            ]
+        })
+    }
+}
+
+impl Show for Item<DiskView> {
+    fn table(&self) -> String {
+        let (disk, mut table) = (&self.item, Table::bare());
+        table.field("name", &disk.name);
+        table.field("id", disk.id);
+        table.field("status", word(&disk.status) + &disk.job.map(|job| format!(", by job {job}")).unwrap_or_default());
+        table.field("content", word(&disk.content));
+        table.field("size", size_in_words(disk.bytes));
+        table.field("storage", &disk.storage);
+        table.field("attached to", owner(disk));
+        table.field("deleted with its vm", yes_no(disk.with_vm));
+        table.field("shareable", yes_no(disk.shareable));
+        table.field("wipe after delete", yes_no(disk.wipe));
+        if let Some(upload) = &disk.upload {
+            table.field("uploaded", format!("{} of {} bytes", upload.received_bytes, upload.image.bytes));
+        }
+        for layer in &disk.layers {
+            let takes =
+                layer.allocated_bytes.map(|bytes| format!(", takes {}", size_in_words(bytes))).unwrap_or_default();
+            table.field("layer", format!("{}, {}{takes}", layer.id, word(&layer.allocation)));
+        }
+        table.render()
+    }
+}
+
+impl Show for Item<VmSnapshots> {
+    fn table(&self) -> String {
+        let schedule = self
+            .item
+            .schedule
+            .map(|it| format!("one is taken every {} min, and {} of those are kept\n", it.every_minutes, it.keep));
+        let table = rows(&["NAME", "TAKEN", "CONSISTENCY", "MEMORY", "DISKS", "NOTE"], &self.item.snapshots, |it| {
+            vec![
+                it.name.clone(),
+                moment(it.at),
+                word(&it.consistency),
+                yes_no(it.memory).to_owned(),
+                listed(&it.disks),
+                it.note.clone(),
+            ]
+        });
+        table + &schedule.unwrap_or_default()
+    }
+}
+
+impl Show for List<TemplateView> {
+    fn table(&self) -> String {
+        rows(&["NAME", "VERSION", "READY", "VCPUS", "MEMORY", "DISKS", "NOTE"], &self.items, |it| {
+            let (version, ready) = (it.version.to_string(), yes_no(it.ready).to_owned());
+            vec![
+                it.name.clone(),
+                version,
+                ready,
+                it.vcpus.to_string(),
+                memory(it.memory_mib),
+                listed(&it.disks),
+                it.note.clone(),
+            ]
+        })
+    }
+}
+
+impl Show for List<PoolView> {
+    fn table(&self) -> String {
+        rows(&["NAME", "TEMPLATE", "VMS", "TAKEN", "PRESTARTED", "STATELESS"], &self.items, |it| {
+            let (vms, taken) =
+                (format!("{} of {}", it.vms.len(), it.size), it.vms.values().filter(|taken| **taken).count());
+            vec![
+                it.name.clone(),
+                it.template.clone(),
+                vms,
+                taken.to_string(),
+                it.prestarted.to_string(),
+                yes_no(it.stateless).to_owned(),
+            ]
+        })
+    }
+}
+
+impl Show for List<JobView> {
+    fn table(&self) -> String {
+        rows(&["JOB", "ORDERED", "WHAT", "STATUS", "HOST", "DETAIL"], &self.items, |it| {
+            let percent = it.progress.done_bytes.saturating_mul(100).checked_div(it.progress.total_bytes);
+            let status = word(&it.status) + &percent.map(|percent| format!(" {percent} %")).unwrap_or_default();
+            let what = format!("{} {}", it.kind.name(), it.subject);
+            vec![
+                it.id.to_string(),
+                moment(it.ordered),
+                what,
+                status,
+                or_dash(it.host.as_ref()),
+                it.detail.clone().unwrap_or_default(),
+            ]
+        })
+    }
+}

@@ -1,0 +1,78 @@
+//! Requests about storage that are not plain reads and writes: files, and those that take minutes.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::{Stream, TryStreamExt};
+use hostd_api::DRY_RUN;
+use hostd_api::storage::{ContentQuery, DiskExtents, DomainFound, DomainImport, DomainRemove, UploadView};
+use hostd_api::write::WriteAnswer;
+use reqwest::{Body, Method, header};
+
+use super::connect::Endpoint;
+use super::{Client, ClientError, body_of};
+
+/// For a host to mount, to log in, to watch oVirt's leases, or to map a large disk.
+pub const STORAGE_ANSWERS_WITHIN: Duration = Duration::from_secs(1800);
+
+impl Client {
+    /// Of a client that only tries, this is what is on the domain.
+    pub async fn domain_import(&self, import: &DomainImport) -> Result<DomainFound, ClientError> {
+        let mut body = serde_json::json!(import);
+        body[DRY_RUN] = self.dry_run.into();
+        let request = |it: &Endpoint| {
+            it.request(Method::POST, &["v1", "storage-imports"]).json(&body).timeout(STORAGE_ANSWERS_WITHIN)
+        };
+        let (endpoint, response) = self.send(request).await?;
+        body_of(endpoint, response).await
+    }
+
+    pub fn only_tries(&self) -> bool {
+        self.dry_run
+    }
+
+    pub async fn domain_remove(&self, domain: &str, force: bool) -> Result<WriteAnswer, ClientError> {
+        self.write(Method::DELETE, &["v1", "storage", domain], &DomainRemove { force }).await
+    }
+
+    /// One request with the rest of a file of `range.end` bytes.
+    pub async fn upload(
+        &self,
+        disk: &str,
+        range: Range<u64>,
+        body: impl Fn() -> Body,
+    ) -> Result<UploadView, ClientError> {
+        let range = format!("bytes {}-{}/{}", range.start, range.end - 1, range.end);
+        let request = |it: &Endpoint| {
+            it.request(Method::PUT, &["v1", "disks", disk, "content"])
+                .header(header::CONTENT_RANGE, &range)
+                .body(body())
+        };
+        let (endpoint, response) = self.send(request).await?;
+        body_of(endpoint, response).await
+    }
+
+    pub async fn extents(&self, disk: &str, query: &ContentQuery) -> Result<DiskExtents, ClientError> {
+        let request = |it: &Endpoint| {
+            it.request(Method::GET, &["v1", "disks", disk, "extents"]).query(query).timeout(STORAGE_ANSWERS_WITHIN)
+        };
+        let (endpoint, response) = self.send(request).await?;
+        body_of(endpoint, response).await
+    }
+
+    /// A range of the content that `etag` stands for.
+    pub async fn download(
+        &self,
+        disk: &str,
+        query: &ContentQuery,
+        etag: &str,
+        range: Range<u64>,
+    ) -> Result<impl Stream<Item = Result<Bytes, ClientError>>, ClientError> {
+        let range = format!("bytes={}-{}", range.start, range.end - 1);
+        let request = |it: &Endpoint| it.request(Method::GET, &["v1", "disks", disk, "content"]).query(query);
+        let (endpoint, response) =
+            self.send(|it| request(it).header(header::RANGE, &range).header(header::IF_MATCH, etag)).await?;
+        Ok(response.bytes_stream().map_err(|error| ClientError::of_transport(endpoint, error)))
+    }
+}

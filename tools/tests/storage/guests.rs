@@ -1,0 +1,151 @@
+//! Work on the disk of a guest that writes and checks it all the time (`lab/domains/writer.s`).
+
+use crate::site::{Folder, Host, until};
+
+pub const GUEST: &str = "--firmware bios --memory 64MiB";
+
+fn number(disk: &[u8], at: usize) -> u32 {
+    u32::from_le_bytes(disk[at..at + 4].try_into().unwrap())
+}
+
+/// The last number that the guest had written, of a disk that is as at one moment.
+#[track_caller]
+pub fn last(disk: &[u8]) -> u32 {
+    let slots: Vec<u32> = (0..64).map(|slot| number(disk, (1 << 20) + (slot << 16))).collect();
+    let last = *slots.iter().max().unwrap();
+    assert!((last.saturating_sub(63)..=last).all(|n| slots[n as usize % 64] == n), "a write is lost: {slots:?}");
+    last
+}
+
+fn boots(disk: &[u8]) -> u32 {
+    number(disk, 512)
+}
+
+/// Waits until the guest has read each slot once more, and found it right. Its disk then.
+#[track_caller]
+pub fn goes_on(host: &Host, vm: &str, disk: &str) -> Vec<u8> {
+    let look = || {
+        host.ok(&format!("snapshot create {vm} look"));
+        (host.content(&format!("{disk} --snapshot look")), host.ok(&format!("snapshot delete {vm} look"))).0
+    };
+    let mut now = look();
+    let before = last(&now);
+    until("the guest goes on writing", || {
+        now = look();
+        last(&now) > before + 64
+    });
+    now
+}
+
+fn running(folder: &Folder) -> Host {
+    let host = folder.site("n1");
+    host.ok(&format!("vm create web --image writer.raw --size 32MiB {GUEST} --start --wait"));
+    goes_on(&host, "web", "web-root");
+    host
+}
+
+#[test]
+fn with_kvm_a_guest_notices_nothing_of_snapshots_merges_a_move_and_a_larger_disk() {
+    let folder = Folder::new();
+    let host = running(&folder);
+    host.ok("storage add two --path ~/two/");
+    let take = |name: &'static str| {
+        host.ok(&format!("snapshot create web {name}"));
+        goes_on(&host, "web", "web-root");
+        (name, host.content(&format!("web-root --snapshot {name}")))
+    };
+    let mut taken = vec![take("a"), take("b"), take("c")];
+    host.ok("disk download web-root backup --snapshot a");
+    let fetched = host.json("disk download web-root backup --snapshot c --since a")["fetched_bytes"].as_u64();
+    assert_eq!(fetched, Some(4 << 20), "the slots, and not the boot sector");
+    assert!(std::fs::read(folder.path("backup")).unwrap() == taken[2].1);
+    host.refuses("disk download web-root backup --snapshot a --since c", "full backup");
+    host.refuses("disk download web-root now", "--snapshot");
+
+    host.ok("disk resize web-root 48MiB");
+    host.ok("disk move web-root two");
+    host.ok("vm clone web copy");
+    assert!(last(&host.content("copy-root")) > last(&taken[2].1));
+    for at in [1, 0, 0] {
+        assert!(taken.iter().all(|(name, then)| host.content(&format!("web-root --snapshot {name}")) == *then));
+        host.ok(&format!("snapshot delete web {}", taken.remove(at).0));
+    }
+    host.ok("vm reset web");
+    until("it boots from the new files", || boots(&goes_on(&host, "web", "web-root")) == 2);
+    host.ok("vm stop web --power-off --wait");
+    assert_eq!((host.check("web-root"), host.content("web-root").len()), (1, 48 << 20));
+    host.ok("vm delete web");
+    host.ok("vm delete copy");
+    until("no volume is left", || folder.sh("find . -path '*/vol/*'").is_empty());
+}
+
+#[test]
+fn with_kvm_a_snapshot_is_previewed_and_brings_its_memory_back() {
+    let folder = Folder::new();
+    let host = running(&folder);
+    host.ok("snapshot create web awake --memory");
+    let then = host.content("web-root --snapshot awake");
+    goes_on(&host, "web", "web-root");
+    host.refuses("snapshot restore web awake", "quorate vm stop web");
+    host.ok("vm stop web --power-off --wait");
+    let now = host.content("web-root");
+    host.ok("snapshot preview web awake --without-memory");
+    assert!(host.content("web-root") == then);
+    host.ok("snapshot undo web");
+    assert!(host.content("web-root") == now);
+
+    host.ok("snapshot preview web awake");
+    host.ok("vm start web --wait");
+    host.ok("snapshot commit web");
+    assert_eq!(boots(&goes_on(&host, "web", "web-root")), 1, "it went on, and did not boot");
+    host.ok("snapshot delete web awake");
+    host.ok("vm stop web --power-off --wait");
+    assert_eq!(host.check("web-root"), 1);
+}
+
+#[test]
+fn with_kvm_hostd_is_killed_in_the_middle_of_work_on_a_guest() {
+    let folder = Folder::new();
+    let mut host = running(&folder);
+    for after_ms in [5, 15, 30, 60] {
+        for line in ["create web a", "create web b", "delete web a", "delete web b"] {
+            let job = host.json(&format!("snapshot {line} --no-wait"))["seq"].clone();
+            // Any moment will do, and these differ.
+            std::thread::sleep(std::time::Duration::from_millis(after_ms));
+            host.restart();
+            host.ok(&format!("job wait {job}"));
+        }
+    }
+    assert_eq!(boots(&goes_on(&host, "web", "web-root")), 1);
+    host.ok("vm stop web --power-off --wait");
+    assert_eq!(host.check("web-root"), 1);
+}
+
+#[test]
+fn with_kvm_an_adopted_vm_becomes_a_template_whose_pool_forgets() {
+    let folder = Folder::new();
+    let host = folder.site("n1");
+    folder.sh("cp writer.raw images/old.raw");
+    host.ok(&format!("vm create old --disk id=root,path=~/images/old.raw {GUEST}"));
+    host.refuses("snapshot create old", "quorate disk adopt old");
+    host.ok("disk adopt old");
+    assert_eq!(folder.sh("stat -c %h images/old.raw; rm images/old.raw"), "2", "nothing was copied");
+    host.ok("template create old base");
+    host.ok("pool set lab --template base --size 2 --prestarted 1 --stateless");
+    until("the pool is full, and one runs", || host.names("vm").len() == 3 && host.ok("vm list").contains(" Up "));
+    host.ok("pool set lab --prestarted 0");
+    let vm = host.ok("pool take lab");
+    let disk = format!("{vm}-root");
+    goes_on(&host, &vm, &disk);
+    host.ok("disk create data --size 8MiB --preallocated");
+    host.ok(&format!("disk attach data {vm}"));
+    host.refuses("disk attach data old", "quorate disk detach");
+    host.ok(&format!("vm stop {vm} --power-off --wait"));
+    until("it is free again", || host.json("pool list")["items"][0]["vms"][&vm] == false);
+    host.refuses("template delete base", "quorate pool delete lab");
+    host.ok("pool delete lab");
+    host.ok("template delete base");
+    assert!(host.content(&disk) == host.content("old-root"));
+    host.ok(&format!("vm start {vm} --wait"));
+    goes_on(&host, &vm, &disk);
+}

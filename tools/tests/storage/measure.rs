@@ -1,0 +1,110 @@
+//! The figures of docs/operations/measured.md: `cargo nextest run --workspace --run-ignored only --no-capture -E 'binary(storage)'`.
+
+use std::process::Stdio;
+use std::time::Instant;
+
+use hostd_api::storage::DiskCreate;
+use hostd_api::write::WriteAnswer;
+use tools::client::{Client, Options};
+
+use crate::site::{Folder, Host, until};
+
+fn seconds<T>(work: impl FnOnce() -> T) -> f64 {
+    let began = Instant::now();
+    work();
+    began.elapsed().as_secs_f64()
+}
+
+fn median(mut values: Vec<f64>) -> f64 {
+    values.sort_by(f64::total_cmp);
+    values[values.len() / 2]
+}
+
+#[test]
+#[ignore = "a measurement: minutes, and 8 GiB of disk"]
+fn an_upload_of_2_gib() {
+    let folder = Folder::new();
+    let mut host = folder.site("n1");
+    folder.sh("head -c 2G /dev/urandom >big; sync big");
+    let received = |host: &Host| {
+        let shown = host
+            .try_to("-o json disk show big")
+            .ok()
+            .and_then(|text| serde_json::from_str::<serde_json::Value>(&text).ok());
+        shown.and_then(|shown| shown["item"]["upload"]["received_bytes"].as_u64()).unwrap_or(0)
+    };
+    for time in 1..=5 {
+        let mut upload = host.command("disk upload big").stderr(Stdio::null()).spawn().unwrap();
+        let before = received(&host);
+        until("more has arrived", || received(&host) > before + (200 << 20));
+        if time % 2 == 0 {
+            host.kill();
+        }
+        upload.kill().and_then(|()| upload.wait()).unwrap();
+        if time % 2 == 0 {
+            host.restart();
+        }
+        println!("{} killed, {} MiB are kept", if time % 2 == 0 { "hostd" } else { "client" }, received(&host) >> 20);
+    }
+    println!("{}", host.ok("disk upload big"));
+    println!("download: {:.1} s", seconds(|| host.ok("disk download big back")));
+    folder.sh("cmp big back; rm back");
+    let mut times = [Vec::new(), Vec::new(), Vec::new()];
+    for _ in 0..3 {
+        host.ok("disk delete big");
+        until("its space is free", || folder.sh("find . -path '*/vol/*'").is_empty());
+        for (at, line) in ["cp --reflink=never", "qemu-img convert -t none -f raw -O qcow2"].into_iter().enumerate() {
+            times[at].push(seconds(|| folder.sh(&format!("{line} big copy; sync copy"))));
+            folder.sh("rm copy; sync");
+        }
+        times[2].push(seconds(|| host.ok("disk upload big")));
+    }
+    let [cp, convert, upload] = times.map(median);
+    println!(
+        "cp {cp:.1} s, qemu-img convert {convert:.1} s, upload {upload:.1} s: {:.1} and {:.1} times as long",
+        upload / cp,
+        upload / convert
+    );
+}
+
+#[tokio::test]
+#[ignore = "a measurement: minutes"]
+async fn twenty_thousand_disks() {
+    let folder = Folder::new();
+    let (host, other) = (folder.site("n1"), folder.site("n2"));
+    host.ok("storage add one --shared ~/one");
+    let (client, mut made) = (Client::new(&Options::Socket(host.socket())).unwrap(), 0);
+    for count in [200, 2_000, 20_000] {
+        let (began, before) = (Instant::now(), made);
+        while made < count {
+            let new = async |number| {
+                let allocation = Some(statemachine::storage::Allocation::Sparse);
+                let body = DiskCreate {
+                    name: format!("disk-{number}"),
+                    bytes: Some(1 << 30),
+                    allocation,
+                    ..DiskCreate::default()
+                };
+                client.post::<WriteAnswer>(&["v1", "disks"], &body).await.unwrap()
+            };
+            futures::future::join_all((made..made + 100).map(new)).await;
+            until("they are made", || host.json("job list")["items"][0].is_null());
+            made += 100;
+        }
+        let rate = f64::from(made - before) / began.elapsed().as_secs_f64();
+        let ms = |line: &str| {
+            1e3 * median(
+                (0..5).map(|time| seconds(|| host.ok(&line.replace('#', &format!("{count}-{time}"))))).collect(),
+            )
+        };
+        let [list, json, show, create] =
+            ["disk list", "-o json disk list", "disk show disk-77", "disk create new-# --size 1GiB"].map(ms);
+        let memory = folder.sh(&format!("awk '/VmRSS/ {{ print int($2 / 1024) }}' /proc/{}/status", host.process.id()));
+        println!(
+            "{count} disks, made at {rate:.0} a second: list {list:.0} ms ({json:.0} as JSON), show {show:.0} ms, create {create:.0} ms; hostd {memory} MiB"
+        );
+    }
+    host.ok("storage detach one");
+    println!("import into another site: {:.1} s", seconds(|| other.ok("storage import one --shared ~/one")));
+    assert_eq!(other.names("disk").len(), 20_015);
+}

@@ -1,0 +1,189 @@
+//! Hosts in a folder of their own.
+
+use std::fs::{self, File, Permissions};
+use std::net::TcpListener;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command};
+use std::time::{Duration, Instant};
+
+use serde_json::Value;
+use tempfile::TempDir;
+
+pub const SCRIPTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../lab/domains");
+const QUORATE: &str = env!("CARGO_BIN_EXE_quorate");
+
+/// Where all commands run.
+pub struct Folder(TempDir);
+
+pub struct Host {
+    folder: PathBuf,
+    name: String,
+    pub process: Child,
+}
+
+#[track_caller]
+pub fn until(what: &str, mut is_so: impl FnMut() -> bool) {
+    let began = Instant::now();
+    while !is_so() {
+        assert!(began.elapsed() < Duration::from_secs(90), "not in time: {what}");
+        std::thread::sleep(Duration::from_millis(50));
+    }
+}
+
+/// What it printed, or its complaint.
+fn run(command: &mut Command) -> Result<String, String> {
+    let output = command.output().unwrap();
+    let [out, err] = [output.stdout, output.stderr].map(|bytes| String::from_utf8_lossy(&bytes).trim().to_owned());
+    if output.status.success() { Ok(out) } else { Err(err + &out) }
+}
+
+impl Folder {
+    /// With `writer.raw`, the disk of a guest.
+    pub fn new() -> Folder {
+        let folder = Folder(tempfile::tempdir().unwrap());
+        // Guests run as users of their own.
+        fs::set_permissions(folder.0.path(), Permissions::from_mode(0o755)).unwrap();
+        folder.sh(&format!(
+            "as --32 -o writer.o {SCRIPTS}/writer.s; objcopy -O binary writer.o writer.raw; truncate -s 16M writer.raw"
+        ));
+        folder.sh("mkdir images one two");
+        folder
+    }
+
+    pub fn path(&self, name: &str) -> PathBuf {
+        self.0.path().join(name)
+    }
+
+    #[track_caller]
+    pub fn sh(&self, lines: &str) -> String {
+        run(Command::new("sh").args(["-ec", lines]).current_dir(self.0.path())).expect(lines)
+    }
+
+    /// One that belongs to no site.
+    pub fn host(&self, name: &str) -> Host {
+        let (home, port) = (self.path(name), TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port());
+        let (data, run, images, vmm) =
+            (home.join("data"), home.join("run"), self.path("images"), Path::new(QUORATE).with_file_name("vmm"));
+        fs::create_dir_all(&run).unwrap();
+        let lines = format!(
+            "name = {name:?}\naddress = '127.0.0.1:{port}'\ndata_dir = {data:?}\nrun_dir = {run:?}\nallowed_paths = [{images:?}]\nvmm = {vmm:?}\n\
+             reserved_memory_mib = 256"
+        );
+        fs::write(home.join("hostd.toml"), lines).unwrap();
+        let host = Host { folder: self.0.path().to_owned(), name: name.to_owned(), process: spawn(&home) };
+        until("hostd answers", || host.try_to("status").is_ok());
+        host
+    }
+
+    pub fn site(&self, name: &str) -> Host {
+        let host = self.host(name);
+        host.ok("init --wait");
+        host
+    }
+}
+
+fn spawn(home: &Path) -> Child {
+    let log = || File::options().create(true).append(true).open(home.join("log")).unwrap();
+    let mut hostd = Command::new(Path::new(QUORATE).with_file_name("hostd"));
+    hostd
+        .arg("--config")
+        .arg(home.join("hostd.toml"))
+        .stdout(log())
+        .stderr(log())
+        .spawn()
+        .expect("hostd is built by `make test`")
+}
+
+impl Host {
+    pub fn socket(&self) -> PathBuf {
+        self.folder.join(&self.name).join("run/hostd.sock")
+    }
+
+    /// `quorate` with these words, in which `~` is the folder.
+    pub fn command(&self, line: &str) -> Command {
+        let mut command = Command::new(QUORATE);
+        let line = line.replace('~', &self.folder.to_string_lossy());
+        command.arg("--socket").arg(self.socket()).args(line.split(' ')).current_dir(&self.folder);
+        command
+    }
+
+    pub fn try_to(&self, line: &str) -> Result<String, String> {
+        run(&mut self.command(line))
+    }
+
+    #[track_caller]
+    pub fn ok(&self, line: &str) -> String {
+        self.try_to(line).expect(line)
+    }
+
+    #[track_caller]
+    pub fn refuses(&self, line: &str, words: &str) {
+        let said = self.try_to(line).expect_err(line);
+        assert!(said.contains(words), "{line}: {said}");
+    }
+
+    #[track_caller]
+    pub fn json(&self, line: &str) -> Value {
+        serde_json::from_str(&self.ok(&format!("-o json {line}"))).unwrap()
+    }
+
+    #[track_caller]
+    pub fn names(&self, noun: &str) -> Vec<String> {
+        let listed = self.json(&format!("{noun} list"));
+        let mut names: Vec<_> =
+            listed["items"].as_array().unwrap().iter().map(|it| it["name"].as_str().unwrap().to_owned()).collect();
+        names.sort();
+        names
+    }
+
+    /// What a guest would read; `disk` may be followed by options.
+    #[track_caller]
+    pub fn content(&self, disk: &str) -> Vec<u8> {
+        let path = self.folder.join("downloaded");
+        self.ok(&format!("disk download {disk} downloaded"));
+        (fs::read(&path).unwrap(), fs::remove_file(&path).unwrap()).0
+    }
+
+    /// Has qemu-img check each layer of a disk that no guest writes. How many it has.
+    #[track_caller]
+    pub fn check(&self, disk: &str) -> usize {
+        let paths = self.ok(&format!("disk paths {disk}"));
+        for path in paths.lines() {
+            let said = run(Command::new("qemu-img").args(["check", path]));
+            assert!(said.as_ref().err().is_none_or(|why| why.contains("does not support checks")), "{disk}: {said:?}");
+        }
+        paths.lines().count()
+    }
+
+    pub fn kill(&mut self) {
+        self.process.kill().and_then(|()| self.process.wait()).unwrap();
+    }
+
+    pub fn restart(&mut self) {
+        self.kill();
+        until("hostd is back", || {
+            // Again, as systemd does: a child between its fork and its exec has the lock of the data for a moment.
+            if self.process.try_wait().unwrap().is_some() {
+                self.process = spawn(&self.folder.join(&self.name));
+            }
+            self.try_to("vm list").is_ok()
+        });
+    }
+}
+
+impl Drop for Host {
+    /// Guests outlive their hostd.
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            let logs = format!("tail -n 15 {0}/log {0}/run/vm/*/vmm.log", self.name);
+            let _ = Command::new("sh").args(["-c", &logs]).current_dir(&self.folder).status();
+        }
+        for vm in fs::read_dir(self.folder.join(&self.name).join("run/vm")).into_iter().flatten().flatten() {
+            if self.process.try_wait().is_ok_and(|ended| ended.is_none()) {
+                let _ = self.try_to(&format!("vm stop {} --power-off --wait --timeout 10s", vm.file_name().display()));
+            }
+        }
+        self.kill();
+    }
+}

@@ -1,0 +1,140 @@
+//! Disks get other files while their guest runs: for a snapshot, a merge, a move, a larger size.
+//!
+//! ```text
+//!         close_disks                       stage_disk for each, then open_disks
+//! (none) ------------> Closing --> Closed ----------------------------------------> Opening --> (none)
+//!                                    ^----------------- one does not open -------------'
+//! ```
+//!
+//! All disks stop at one moment, and the guest's requests wait in their rings. Nothing here decides anything or gives up: while the files are
+//! closed, hostd changes what it must and has the log say so, so a guest never writes to a file that the log does not name.
+
+use std::collections::BTreeMap;
+use std::os::fd::OwnedFd;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use vmm_control::{DiskConfig, SwitchState, SwitchStatus};
+
+use super::DeviceManager;
+use crate::devices::block::BlockHandle;
+use crate::error::chain;
+use crate::lease::Phase;
+use crate::lease::quiesce::Quiesce;
+use crate::machine::inventory::Refusal;
+use crate::sandbox::Role;
+use crate::sync::locked;
+
+const DRAIN: Duration = Duration::from_secs(20);
+const PAUSE: Duration = Duration::from_millis(1);
+
+type Staged = BTreeMap<String, (DiskConfig, Vec<OwnedFd>)>;
+
+pub(super) struct Switch {
+    status: SwitchStatus,
+    staged: Staged,
+}
+
+impl DeviceManager {
+    pub fn switch_status(&self) -> Option<SwitchStatus> {
+        locked(&self.switch).as_ref().map(|switch| switch.status.clone())
+    }
+
+    pub fn close_disks(self: &Arc<Self>, disks: Vec<String>) -> Result<(), Refusal> {
+        let mut switch = locked(&self.switch);
+        if switch.is_some() {
+            return Err(Refusal::Switching);
+        }
+        if self.host.lease.phase() != Phase::Valid {
+            return Err(Refusal::LeaseOver);
+        }
+        disks.iter().try_for_each(|id| locked(&self.inventory).device(id).map(drop))?;
+        let named = disks.clone();
+        self.go_on(move |manager| manager.close_all(&named).map(|()| true))?;
+        let status = SwitchStatus { state: SwitchState::Closing, disks, failure: None };
+        *switch = Some(Switch { status, staged: Staged::new() });
+        Ok(())
+    }
+
+    pub fn stage_disk(&self, config: DiskConfig, files: Vec<OwnedFd>) -> Result<(), Refusal> {
+        let mut switch = locked(&self.switch);
+        let switch = closed(&mut switch)?;
+        if !switch.status.disks.contains(&config.id) {
+            return Err(Refusal::NotFound { id: config.id });
+        }
+        switch.staged.insert(config.id.clone(), (config, files));
+        Ok(())
+    }
+
+    pub fn open_staged(self: &Arc<Self>) -> Result<(), Refusal> {
+        let mut switch = locked(&self.switch);
+        let switch = closed(&mut switch)?;
+        let staged = std::mem::take(&mut switch.staged);
+        if matches!(self.host.lease.phase(), Phase::Expired | Phase::Quiesced) {
+            return Err(Refusal::LeaseOver);
+        }
+        self.go_on(move |manager| manager.open_all_staged(staged).map(|()| false))?;
+        (switch.status.state, switch.status.failure) = (SwitchState::Opening, None);
+        Ok(())
+    }
+
+    /// On a thread that may wait for storage, with a machine that stays. `work` says whether disks are closed afterwards.
+    fn go_on(
+        self: &Arc<Self>,
+        work: impl FnOnce(&Self) -> Result<bool, String> + Send + 'static,
+    ) -> Result<(), Refusal> {
+        let manager = Arc::clone(self);
+        let life = move || {
+            let _no_reset = manager.hold();
+            manager.wait_for_machine();
+            let done = work(&manager);
+            let taken = manager.disks().into_iter().filter(|disk| disk.files().is_taken_back());
+            let disks = taken.map(|disk| disk.name().to_owned()).collect();
+            let status = SwitchStatus { state: SwitchState::Closed, disks, failure: done.clone().err() };
+            *locked(&manager.switch) = (done != Ok(false)).then(|| Switch { status, staged: Staged::new() });
+        };
+        Role::PlugOpen.spawn("", life).map(drop).map_err(|source| Refusal::Thread { id: "disks".to_owned(), source })
+    }
+
+    fn close_all(&self, named: &[String]) -> Result<(), String> {
+        let (gate, until) = (self.host.lease.disk_gate(), Instant::now() + DRAIN);
+        gate.begin_switch();
+        while gate.submitters() > 0 && Instant::now() < until {
+            std::thread::sleep(PAUSE);
+        }
+        let is_named = |disk: &Arc<BlockHandle>| named.iter().any(|id| id == disk.name());
+        let disks: Vec<_> = self.disks().into_iter().filter(is_named).collect();
+        disks.iter().try_for_each(|disk| disk.cancel_and_drain(until).map(drop)).map_err(|error| chain(&error))?;
+        for disk in disks {
+            disk.close();
+            let hangs = disk.files().are_here();
+            disk.files().take_back();
+            if hangs {
+                return Err(format!("disk {} does not close", disk.name()));
+            }
+        }
+        Ok(())
+    }
+
+    fn open_all_staged(&self, mut staged: Staged) -> Result<(), String> {
+        for disk in self.disks().iter().filter(|disk| disk.files().is_taken_back()) {
+            let (config, files) =
+                staged.remove(disk.name()).ok_or_else(|| format!("no files came for disk {}", disk.name()))?;
+            let opened = disk.files().replace(&config, files).map_err(|error| chain(&error));
+            opened
+                .and_then(|()| disk.open_as(&config).map_err(|error| chain(&error)))
+                .inspect_err(|_| disk.files().take_back())?;
+            locked(&self.inventory).set_files(&config);
+        }
+        // A lease that has ended meanwhile has them closed again, and one that was confirmed has waited for them.
+        self.guard();
+        self.host.lease.files_came();
+        self.host.lease.disk_gate().end_switch();
+        self.disks().iter().for_each(|disk| disk.kick());
+        Ok(())
+    }
+}
+
+fn closed(switch: &mut Option<Switch>) -> Result<&mut Switch, Refusal> {
+    switch.as_mut().filter(|switch| switch.status.state == SwitchState::Closed).ok_or(Refusal::NotClosed)
+}
