@@ -16,7 +16,15 @@ export const VM_STATUSES = [
 ] as const;
 export type VmStatus = (typeof VM_STATUSES)[number];
 
-export const HOST_STATUSES = ["Up", "Initializing", "PreparingForMaintenance", "Maintenance", "Connecting", "NonResponsive"] as const;
+export const HOST_STATUSES = [
+  "Up",
+  "Initializing",
+  "PreparingForMaintenance",
+  "Maintenance",
+  "Connecting",
+  "NonOperational",
+  "NonResponsive",
+] as const;
 export type HostStatus = (typeof HOST_STATUSES)[number];
 
 /** A sentence of the host's; `code` and `params` let another language say it. */

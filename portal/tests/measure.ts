@@ -19,15 +19,21 @@ const site = await Site.make();
 const browser = await launch();
 try {
   const token = site.first.quorate("token", "create", "--purpose", "admin").trim();
-  while (site.hosts.length < HOSTS) {
-    const host = await site.add(`n${site.hosts.length + 1}`);
-    await host.quorateBeside("join", site.first.quorate("token", "create").trim());
-    if (site.hosts.length > HOSTS_UP) {
-      await host.stop();
-      rmSync(join(site.folder, host.name), { recursive: true });
+  let joined = site.hosts.length;
+  const joinUpTo = async (last: number) => {
+    while (joined < last) {
+      const number = (joined += 1);
+      const host = await site.add(`n${number}`);
+      await host.quorateBeside("join", (await site.first.quorateBeside("token", "create")).trim());
+      if (number > HOSTS_UP) {
+        await host.stop();
+        rmSync(join(site.folder, host.name), { recursive: true });
+      }
+      if (number % 100 === 0) console.log(`${number} hosts`);
     }
-    if (site.hosts.length % 100 === 0) console.log(`${site.hosts.length} hosts`);
-  }
+  };
+  await joinUpTo(Math.min(HOSTS, HOSTS_UP));
+  await Promise.all(Array.from({ length: CLIENTS }, () => joinUpTo(HOSTS)));
   const create = (name: string) => post("/v1/vms", token, { name, spec: { kernel: site.image("kernel"), vcpus: 2, memory_mib: 2048 } });
   let next = 0;
   await Promise.all(

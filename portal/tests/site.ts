@@ -30,6 +30,16 @@ export const noMoves = spawnSync(APART[0], [...APART.slice(1), "true"]).status !
 /** The texts in an answer of the API; a refusal has a `detail`. */
 export type Answer = Partial<Record<string, string>>;
 
+const given = new Set<number>();
+
+/** A host that was stopped keeps its address in the site. */
+async function newPort(): Promise<number> {
+  const port = await freePort();
+  if (given.has(port)) return newPort();
+  given.add(port);
+  return port;
+}
+
 export class Host {
   private process: ChildProcess | null = null;
 
@@ -40,7 +50,7 @@ export class Host {
   ) {}
 
   static async in(site: string, name: string): Promise<Host> {
-    const host = new Host(name, join(site, name), await freePort());
+    const host = new Host(name, join(site, name), await newPort());
     const images = join(site, "images");
     mkdirSync(images, { recursive: true });
     mkdirSync(join(host.folder, "run"), { recursive: true });

@@ -3,6 +3,7 @@
 import { useState } from "react";
 import { type Wish, write } from "../api.ts";
 import { shellWord } from "../clean.ts";
+import { useSpareDisks } from "../disks.ts";
 import { Dialog } from "../parts/dialog.tsx";
 import { Field } from "../parts/field.tsx";
 import { Refused } from "../parts/refused.tsx";
@@ -25,6 +26,7 @@ export function DeviceDialog({ view, asked, close }: { view: VmView; asked: Devi
   const words = useWords();
   const texts = words.doing.devices;
   const [value, setValue] = useState(asked.kind === "medium" ? (view.spec.cdroms?.[asked.drive] ?? "") : "");
+  const spare = useSpareDisks(asked.kind === "disk");
   const what = value.trim();
   const vm = shellWord(view.name);
   const id = asked.kind === "remove" ? asked.id : free(asked.kind === "disk" ? "disk" : "net", view);
@@ -77,7 +79,14 @@ export function DeviceDialog({ view, asked, close }: { view: VmView; asked: Devi
       {asked.kind === "remove" ? (
         <p>{texts.removeMeans}</p>
       ) : (
-        <Field label={label} value={value} change={setValue} autoFocus {...(asked.kind === "medium" && { means: texts.mediumMeans })} />
+        <Field
+          label={label}
+          value={value}
+          change={setValue}
+          autoFocus
+          {...(asked.kind === "disk" && { known: spare, means: texts.diskMeans })}
+          {...(asked.kind === "medium" && { means: texts.mediumMeans })}
+        />
       )}
       {error && <Refused error={error} />}
     </Dialog>

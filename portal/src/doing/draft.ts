@@ -43,7 +43,7 @@ export function like(draft: Draft, { spec }: VmView): Draft {
   const [, folder = "", ending = ""] = /^(.*\/)[^/]*?(\.[a-z0-9]+)?$/.exec(disk) ?? [];
   return {
     ...draft,
-    disk: disk && draft.name && !disk.startsWith("/dev/") ? `${folder}${draft.name}${ending}` : draft.disk,
+    disk: folder && draft.name && !disk.startsWith("/dev/") ? `${folder}${draft.name}${ending}` : draft.disk,
     memoryGib: String(spec.memory_mib / GIB),
     vcpus: String(spec.vcpus),
     bridge: spec.nics[0]?.bridge ?? "",

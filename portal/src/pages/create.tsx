@@ -4,6 +4,7 @@ import { Button } from "@patternfly/react-core/dist/esm/components/Button";
 import { type SubmitEvent, useState } from "react";
 import { useLocation } from "wouter";
 import { item, write } from "../api.ts";
+import { useSpareDisks } from "../disks.ts";
 import { vmWish } from "../doing/actions.ts";
 import { act, done } from "../doing/deeds.ts";
 import { createWish, type Draft, EMPTY, FIELDS, like } from "../doing/draft.ts";
@@ -28,6 +29,7 @@ export function CreatePage() {
   const [refusal, setRefusal] = useState<Error | null>(null);
   const [isBusy, setBusy] = useState(false);
   const vms = useSignal(site, (it) => it.vms);
+  const spare = useSpareDisks();
   const wish = createWish(draft);
   // A disk is asked for last, so its absence is no error while others are still empty.
   const { error: foreseen } = useOutlook(draft.disk || draft.iso ? wish : null);
@@ -75,7 +77,13 @@ export function CreatePage() {
             of={[["", texts.likeNone], ...models.map(({ id, name }) => [id, name] as const)]}
           />
         )}
-        <Field label={texts.disk} {...typed("disk")} means={texts.diskMeans} placeholder="/var/lib/quorate/images/web1.qcow2" />
+        <Field
+          label={texts.disk}
+          {...typed("disk")}
+          known={spare}
+          means={texts.diskMeans}
+          placeholder="/var/lib/quorate/images/web1.qcow2"
+        />
         <div className="side-by-side">
           <Field label={words.columns.memory} type="number" unit="GiB" {...typed("memoryGib")} />
           <Field label={words.columns.vcpus} type="number" {...typed("vcpus")} />

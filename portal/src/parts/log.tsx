@@ -116,7 +116,7 @@ function useTelling(words: Words, names: ReadonlyMap<string, string>): Telling {
       return words.actor(kind.replace("@host", ""), host(id), id);
     },
     event: ({ kind, data }) => {
-      const text = (field: string) => textOf(data[field]);
+      const text = (field: string) => textOf(within(data, field));
       const choice = (field: string) => {
         const value = data[field];
         return typeof value === "object" && value !== null ? (Object.keys(value)[0] ?? "") : textOf(value);
@@ -127,10 +127,21 @@ function useTelling(words: Words, names: ReadonlyMap<string, string>): Telling {
         const vmName = vm && (vms.get(vm)?.name ?? names.get(vm) ?? vm.slice(0, 8));
         return words.people.binding({ role, ...principal, vm: vmName ?? null, cluster: clusters.get(cluster ?? 0)?.name ?? null });
       };
-      const told = { vm: vm(text("vm")), host: host(data.host), hostOf: (field: string) => host(data[field]), text, choice, binding };
+      const told = {
+        vm: vm(text("vm")),
+        host: host(data.host),
+        hostOf: (field: string) => host(within(data, field)),
+        text,
+        choice,
+        binding,
+      };
       return words.event(kind)?.(told) ?? kind;
     },
   };
+}
+
+function within(data: unknown, path: string): unknown {
+  return path.split(".").reduce((value, field) => (value as Record<string, unknown> | null | undefined)?.[field], data);
 }
 
 function textOf(value: unknown): string {

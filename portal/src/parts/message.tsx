@@ -17,7 +17,9 @@ export function inWords(message: Message, words: Words): string {
 
 /** What was refused, why, and what would help. */
 export function refusalInWords({ detail, action, params = {} }: Problem, code: string, words: Words): string {
-  return translated(words.problems[code], params) ?? capital([detail, action].filter(Boolean).join("; "));
+  // What storage itself said comes as the detail alone.
+  const named = code === "storage-failed" ? { why: detail, ...params } : params;
+  return translated(words.problems[code], named) ?? capital([detail, action].filter(Boolean).join("; "));
 }
 
 /** None where the catalogue does not have it, or an older host left out what the sentence names. */

@@ -27,6 +27,7 @@ const HOST_TONES: Record<HostStatus, Tone> = {
   PreparingForMaintenance: "busy",
   Maintenance: "idle",
   Connecting: "held",
+  NonOperational: "bad",
   NonResponsive: "bad",
 };
 

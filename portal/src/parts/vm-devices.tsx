@@ -6,6 +6,8 @@ import { useState } from "react";
 import type { Possibility } from "../doing/actions.ts";
 import { DoButton } from "../doing/do-button.tsx";
 import { DeviceDialog, type DeviceWish } from "../doing/devices.tsx";
+import { isStored, useDisk } from "../disks.ts";
+import { useFormat } from "../format.ts";
 import type { VmView } from "../views.ts";
 import { useWords } from "../words/index.ts";
 import { Section } from "./page.tsx";
@@ -24,7 +26,9 @@ export function Devices({ view, may }: { view: VmView; may: Possibility | undefi
       id: disk.id,
       kind: words.disk,
       what: disk.path,
-      more: [disk.format, disk.read_only && words.readOnly, disk.shareable && words.shared].filter(Boolean).join(", "),
+      more: [!isStored(disk.path) && disk.format, disk.read_only && words.readOnly, disk.shareable && words.shared]
+        .filter(Boolean)
+        .join(", "),
       wish: { kind: "remove", id: disk.id } as const,
     })),
     ...cdroms.map((image, index) => ({
@@ -64,7 +68,7 @@ export function Devices({ view, may }: { view: VmView; may: Possibility | undefi
             <li key={`${kind} ${id}`}>
               <strong>{id}</strong>
               <span>{kind}</span>
-              <code>{what}</code>
+              <Source path={what} />
               <span>
                 {more}
                 {state(id)}
@@ -85,4 +89,11 @@ export function Devices({ view, may }: { view: VmView; may: Possibility | undefi
       {asked && <DeviceDialog view={view} asked={asked} close={() => ask(null)} />}
     </Section>
   );
+}
+
+/** A disk of a domain by its name and size, all else as it is written. */
+function Source({ path }: { path: string }) {
+  const format = useFormat();
+  const disk = useDisk(path);
+  return <code>{disk ? `${disk.name}, ${format.bytes(disk.bytes)}` : path}</code>;
 }

@@ -26,7 +26,7 @@ const host: Record<HostAction, string> = {
 const vmLoses: Partial<Record<VmAction, string>> = {
   reset: "The guest loses what it has not written to its disks, as by a reset button.",
   power_off: "The guest loses what it has not written to its disks, as when its plug is pulled.",
-  delete: "Its definition and history go. The files of its disks stay where they are.",
+  delete: "Its definition, history and snapshots go, and the disks that were made with it. Other disks and files stay.",
 };
 
 const hostLoses: Partial<Record<HostAction, string>> = {
@@ -77,7 +77,7 @@ export const doingInEnglish = {
     like: "Like",
     likeNone: "No other VM",
     disk: "Disk that it boots",
-    diskMeans: "A path on the hosts: a cloud image of its own, a disk that ran elsewhere, or an empty one for an installer.",
+    diskMeans: "A path on the hosts, or disk:NAME: a cloud image of its own, a disk that ran elsewhere, or an empty one for an installer.",
     bridge: "Network bridge",
     runs: "Runs",
     runsNow: "From now on, until somebody stops it",
@@ -97,6 +97,7 @@ export const doingInEnglish = {
   devices: {
     add: "Add",
     addDisk: "Add a disk",
+    diskMeans: "Or disk:NAME, for a disk of a storage domain.",
     diskPath: "Path on the hosts",
     addNic: "Add a network card",
     remove: "Remove",

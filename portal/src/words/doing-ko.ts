@@ -25,7 +25,7 @@ export const doingInKorean: DoingWords = {
   vmLoses: {
     reset: "리셋 버튼을 누른 것처럼, 디스크에 쓰지 않은 내용을 잃습니다.",
     power_off: "전원 플러그를 뽑은 것처럼, 디스크에 쓰지 않은 내용을 잃습니다.",
-    delete: "정의와 기록이 사라집니다. 디스크 파일은 그대로 남습니다.",
+    delete: "정의, 기록, 스냅샷과 함께 만든 디스크가 사라집니다. 다른 디스크와 파일은 그대로 남습니다.",
   },
   hostLoses: {
     confirm_off:
@@ -68,7 +68,7 @@ export const doingInKorean: DoingWords = {
     like: "기준 가상 머신",
     likeNone: "없음",
     disk: "부팅할 디스크",
-    diskMeans: "호스트의 경로입니다. 전용 클라우드 이미지, 다른 곳에서 쓰던 디스크, 또는 설치용 빈 디스크를 쓸 수 있습니다.",
+    diskMeans: "호스트의 경로 또는 disk:이름입니다. 전용 클라우드 이미지, 다른 곳에서 쓰던 디스크, 또는 설치용 빈 디스크를 쓸 수 있습니다.",
     bridge: "네트워크 브리지",
     runs: "실행",
     runsNow: "지금 시작, 멈출 때까지",
@@ -88,6 +88,7 @@ export const doingInKorean: DoingWords = {
   devices: {
     add: "추가",
     addDisk: "디스크 추가",
+    diskMeans: "스토리지 도메인의 디스크는 disk:이름으로 입력합니다.",
     diskPath: "호스트의 경로",
     addNic: "네트워크 카드 추가",
     remove: "제거",

@@ -31,6 +31,7 @@ const hostStatus: Record<HostStatus, string> = {
   PreparingForMaintenance: "Preparing for maintenance",
   Maintenance: "Maintenance",
   Connecting: "Connecting",
+  NonOperational: "Non operational",
   NonResponsive: "Non responsive",
 };
 
@@ -256,7 +257,7 @@ export const en = {
     screen: "Its screen",
     move: "Move it to another host",
     change: "Change it",
-    delete: "Delete it; its disks stay",
+    delete: "Delete it, and the disks made with it",
     rehearse: "What if it were lost?",
     maintenance: "Empty it for maintenance",
     activate: "End maintenance",

@@ -189,4 +189,65 @@ export const eventsInEnglish = sentences({
   WebhookDefined: ({ text }) => `Webhook ${text("name")} set`,
   WebhookRemoved: ({ text }) => `Webhook ${text("name")} removed`,
   WebhookDelivered: ({ text }) => `Webhook ${text("name")} is up to date`,
+  DomainDefined: ({ text }) => `Storage domain ${text("definition.name")} set`,
+  DomainRemoved: ({ text }) => `Storage domain ${text("name")} removed`,
+  DomainObserved: ({ host, text }) => (
+    <>
+      Host {host} {text("trouble") ? "does not reach" : "reaches"} storage domain {text("name")}
+      {because(text("trouble"))}
+    </>
+  ),
+  DomainSpaceReported: ({ text }) => `Free space of storage domain ${text("name")} is ${text("level")}`,
+  DomainKeeperChanged: ({ host }) => <>Host {host} keeps a storage domain’s records</>,
+  StaleWriteRefused: ({ host }) => <>Outdated write of host {host} refused</>,
+  DiskDefined: ({ text }) => `Disk ${text("definition.name")} set`,
+  DiskRemoved: ({ text }) => `Disk ${text("name")} deleted`,
+  VolumeDefined: () => "Volume set",
+  VolumeRemoved: () => "Volume freed",
+  SnapshotDefined: ({ vm, text }) => (
+    <>
+      Snapshot {text("definition.name")} of VM {vm} recorded
+    </>
+  ),
+  SnapshotRemoved: ({ vm, text }) => (
+    <>
+      Snapshot {text("name")} of VM {vm} deleted
+    </>
+  ),
+  SnapshotRestored: ({ vm, text }) => (
+    <>
+      VM {vm} restored to snapshot {text("name")}
+    </>
+  ),
+  SnapshotScheduleChanged: ({ vm }) => <>Snapshot schedule of VM {vm} changed</>,
+  TemplateDefined: ({ text }) => `Template ${text("definition.name")}@${text("definition.version")} set`,
+  TemplateRemoved: ({ text }) => `Template ${text("name")} deleted`,
+  PoolDefined: ({ text }) => `Pool ${text("name")} set`,
+  PoolRemoved: ({ text }) => `Pool ${text("name")} removed`,
+  PoolMemberChanged: ({ vm, text }) => (
+    <>
+      VM {vm} of pool {text("member.pool")} is {text("member.taken") === "true" ? "taken" : "free"}
+    </>
+  ),
+  JobOrdered: ({ text }) => `Job ${text("job")} ordered: ${text("definition.kind")} ${text("definition.subject")}`,
+  JobProgressed: ({ text }) => `Job ${text("job")} is under way`,
+  JobAdvanced: ({ text }) => `Job ${text("job")} finished a step`,
+  JobEnded: ({ text }) =>
+    `Job ${text("job")} (${text("kind")} ${text("subject")}) ${text("failure") ? "failed" : "done"}${because(text("failure"))}`,
+  AttemptBegan: ({ hostOf, text }) => (
+    <>
+      Host {hostOf("attempt.host")} works on job {text("attempt.job")}
+    </>
+  ),
+  AttemptFenced: ({ host, text }) => (
+    <>
+      Work of host {host} on job {text("job")} counts no more
+    </>
+  ),
+  AttemptEnded: ({ host, text }) => (
+    <>
+      Host {host} ended its work on job {text("job")}
+      {because(text("failure"))}
+    </>
+  ),
 });

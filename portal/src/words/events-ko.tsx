@@ -9,6 +9,23 @@ const STATUSES: Record<string, string> = {
   powering_down: "꺼지는 중",
 };
 
+const LEVELS: Record<string, string> = { enough: "충분", low: "부족", critical: "매우 부족" };
+const JOBS: Record<string, string> = {
+  create: "생성",
+  upload: "업로드",
+  adopt: "편입",
+  copy: "복사",
+  move: "이동",
+  resize: "크기 변경",
+  snapshot: "스냅샷",
+  restore: "복원",
+  merge: "병합",
+  template: "템플릿 생성",
+  clone: "복제",
+  delete: "삭제",
+};
+
+const job = (kind: string) => JOBS[kind] ?? kind;
 const because = (detail: string) => (detail === "" ? "" : `: ${detail}`);
 
 export const eventsInKorean = sentences({
@@ -188,4 +205,64 @@ export const eventsInKorean = sentences({
   WebhookDefined: ({ text }) => `${text("name")} 웹훅 설정`,
   WebhookRemoved: ({ text }) => `${text("name")} 웹훅 제거`,
   WebhookDelivered: ({ text }) => `${text("name")} 웹훅 전달 완료`,
+  DomainDefined: ({ text }) => `${text("definition.name")} 스토리지 도메인 설정`,
+  DomainRemoved: ({ text }) => `${text("name")} 스토리지 도메인 제거`,
+  DomainObserved: ({ host, text }) => (
+    <>
+      {host} 호스트가 {text("name")} 스토리지 도메인에 {text("trouble") ? "접근하지 못함" : "접근함"}
+      {because(text("trouble"))}
+    </>
+  ),
+  DomainSpaceReported: ({ text }) => `${text("name")} 스토리지 도메인의 여유 공간 ${LEVELS[text("level")] ?? text("level")}`,
+  DomainKeeperChanged: ({ host }) => <>{host} 호스트가 스토리지 도메인의 기록을 맡음</>,
+  StaleWriteRefused: ({ host }) => <>{host} 호스트의 만료된 쓰기 거부</>,
+  DiskDefined: ({ text }) => `${text("definition.name")} 디스크 설정`,
+  DiskRemoved: ({ text }) => `${text("name")} 디스크 삭제`,
+  VolumeDefined: () => "볼륨 설정",
+  VolumeRemoved: () => "볼륨 해제",
+  SnapshotDefined: ({ vm, text }) => (
+    <>
+      {vm} 가상 머신의 {text("definition.name")} 스냅샷 기록
+    </>
+  ),
+  SnapshotRemoved: ({ vm, text }) => (
+    <>
+      {vm} 가상 머신의 {text("name")} 스냅샷 삭제
+    </>
+  ),
+  SnapshotRestored: ({ vm, text }) => (
+    <>
+      {vm} 가상 머신을 {text("name")} 스냅샷으로 복원
+    </>
+  ),
+  SnapshotScheduleChanged: ({ vm }) => <>{vm} 가상 머신의 스냅샷 일정 변경</>,
+  TemplateDefined: ({ text }) => `${text("definition.name")}@${text("definition.version")} 템플릿 설정`,
+  TemplateRemoved: ({ text }) => `${text("name")} 템플릿 삭제`,
+  PoolDefined: ({ text }) => `${text("name")} 풀 설정`,
+  PoolRemoved: ({ text }) => `${text("name")} 풀 제거`,
+  PoolMemberChanged: ({ vm, text }) => (
+    <>
+      {text("member.pool")} 풀의 {vm} 가상 머신 {text("member.taken") === "true" ? "할당됨" : "사용 가능"}
+    </>
+  ),
+  JobOrdered: ({ text }) => `${text("job")}번 작업 요청: ${text("definition.subject")} ${job(text("definition.kind"))}`,
+  JobProgressed: ({ text }) => `${text("job")}번 작업 진행 중`,
+  JobAdvanced: ({ text }) => `${text("job")}번 작업의 한 단계 완료`,
+  JobEnded: ({ text }) =>
+    `${text("job")}번 작업(${text("subject")} ${job(text("kind"))}) ${text("failure") ? "실패" : "완료"}${because(text("failure"))}`,
+  AttemptBegan: ({ hostOf, text }) => (
+    <>
+      {hostOf("attempt.host")} 호스트가 {text("attempt.job")}번 작업 시작
+    </>
+  ),
+  AttemptFenced: ({ host, text }) => (
+    <>
+      {host} 호스트의 {text("job")}번 작업 시도 무효화
+    </>
+  ),
+  AttemptEnded: ({ host, text }) => (
+    <>
+      {host} 호스트의 {text("job")}번 작업 시도 종료{because(text("failure"))}
+    </>
+  ),
 });

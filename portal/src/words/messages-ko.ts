@@ -55,4 +55,10 @@ export const messagesInKorean: MessageWords = {
   "clocks-apart": ({ leader, here, there }) =>
     `이 호스트의 시계(${here})와 ${leader} 리더의 시계(${there})가 다릅니다. 틀린 쪽을 맞추십시오: \`timedatectl set-ntp true\``,
   "no-authority-key": () => "이 투표 호스트에 아직 인증 기관의 키가 없습니다. 이 호스트가 리더인 동안 새 호스트가 참여할 수 없습니다.",
+  "storage-unreached": ({ storage, count, why }) =>
+    `호스트 ${count}대가 ${storage} 스토리지 도메인에 접근하지 못합니다${detail(why)}: \`quorate storage show ${storage}\``,
+  "storage-low": ({ storage, free, critical }) =>
+    `${storage} 스토리지 도메인에 ${free} 남았습니다. ${critical} 미만이면 새로 만들 수 없습니다. 디스크나 스냅샷을 삭제하거나 공간을 늘리십시오.`,
+  "storage-unrecorded": ({ storage, why }) => `${storage} 스토리지 도메인의 기록이 뒤처져, 가져올 때 최근 변경이 빠집니다${detail(why)}.`,
+  "vm-waits-for-job": ({ job }) => `디스크를 쓰는 ${job}번 작업이 끝나면 시작합니다: \`quorate job wait ${job}\``,
 };

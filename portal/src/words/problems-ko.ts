@@ -11,6 +11,12 @@ const NOUNS: Readonly<Record<string, string>> = {
   Token: "토큰",
   Cluster: "클러스터",
   DataCenter: "데이터 센터",
+  Domain: "스토리지 도메인",
+  Disk: "디스크",
+  Snapshot: "스냅샷",
+  Template: "템플릿",
+  Pool: "풀",
+  Job: "작업",
   AffinityGroup: "선호도 그룹",
 };
 const noun = (name = "") => NOUNS[name] ?? name;
@@ -32,4 +38,6 @@ export const problemsInKorean: MessageWords = {
   "mac-in-use": ({ mac, holder }) =>
     `${mac} 주소를 ${holder} 가상 머신의 네트워크 카드가 쓰고 있습니다. 다른 주소를 고르거나 비워 두십시오.`,
   "migration-limit": ({ place, limit }) => `${place}: 동시에 이동할 수 있는 가상 머신은 ${limit}개입니다. 하나가 끝날 때까지 기다리십시오.`,
+  "storage-state": (it) => `${it.name} ${noun(it.noun)}의 지금 상태에서는 할 수 없습니다 (${reasonInKorean(it.why)}).`,
+  "storage-failed": ({ why }) => `스토리지가 요청을 거부했거나 처리하지 못했습니다 (${why}).`,
 };

@@ -18,6 +18,11 @@ const REASONS: readonly (readonly [RegExp, string])[] = [
   [/\bits cluster has no host\b/g, "클러스터에 호스트가 없습니다"],
   [/\bcannot be opened on this host\b/g, "이 호스트에서 열 수 없음"],
   [/("[^"]*") is not an absolute path without \. and \.\. in it/g, "$1: /로 시작하고 . 또는 ..가 없는 경로를 입력하십시오"],
+  // Of storage.
+  [/\bstorage domain (\S+) is not imported/g, "$1 스토리지 도메인을 가져오지 않음"],
+  [/\bstorage domain (\S+) is local to another host/g, "$1 스토리지 도메인은 다른 호스트 전용"],
+  [/\bit does not reach storage domain ([^\s:]+)/g, "$1 스토리지 도메인에 접근할 수 없음"],
+  [/\bvm (\S+) has it\b/g, "$1 가상 머신이 쓰고 있습니다"],
   // Of what the loss of a host would mean.
   [
     /\bwhen it is lost, (.+) switches it off, and its highly available guests start elsewhere/g,

@@ -7,7 +7,7 @@ export interface Told {
   vm: ReactNode;
   host: ReactNode;
   hostOf: (field: string) => ReactNode;
-  /** A field of the event as text; empty where it has none. */
+  /** A field of the event as text, or one within it as `definition.name`; empty where it has none. */
   text: (field: string) => string;
   /** What a field is, where it is a choice with more in it: `{"Stopped": "shutdown"}` is `Stopped`. */
   choice: (field: string) => string;
@@ -102,7 +102,33 @@ export type EventKind =
   | "SiteUpgradeOrdered"
   | "WebhookDefined"
   | "WebhookRemoved"
-  | "WebhookDelivered";
+  | "WebhookDelivered"
+  | "DomainDefined"
+  | "DomainRemoved"
+  | "DomainObserved"
+  | "DomainSpaceReported"
+  | "DomainKeeperChanged"
+  | "StaleWriteRefused"
+  | "DiskDefined"
+  | "DiskRemoved"
+  | "VolumeDefined"
+  | "VolumeRemoved"
+  | "SnapshotDefined"
+  | "SnapshotRemoved"
+  | "SnapshotRestored"
+  | "SnapshotScheduleChanged"
+  | "TemplateDefined"
+  | "TemplateRemoved"
+  | "PoolDefined"
+  | "PoolRemoved"
+  | "PoolMemberChanged"
+  | "JobOrdered"
+  | "JobProgressed"
+  | "JobAdvanced"
+  | "JobEnded"
+  | "AttemptBegan"
+  | "AttemptFenced"
+  | "AttemptEnded";
 
 /** For those of a kind that is not known here there is none. */
 export function sentences(known: Record<EventKind, Sentence>): (kind: string) => Sentence | undefined {
@@ -119,16 +145,19 @@ type ParamName =
   | "cluster"
   | "configured"
   | "count"
+  | "critical"
   | "days"
   | "device"
   | "directory"
   | "disk"
   | "field"
+  | "free"
   | "free_mib"
   | "heartbeat_ms"
   | "here"
   | "holder"
   | "host"
+  | "job"
   | "key"
   | "known"
   | "leader"
@@ -142,6 +171,7 @@ type ParamName =
   | "port"
   | "round_trip_ms"
   | "seq"
+  | "storage"
   | "there"
   | "total_mib"
   | "vm"

@@ -1,0 +1,38 @@
+// Disks of storage domains (`hostd/api/src/storage/disk.rs`). A VM has one as the path `disk:<name or id>`.
+
+import { useEffect, useState } from "react";
+import { item } from "./api.ts";
+import { useItem } from "./item.ts";
+import { useSeesSite } from "./session.ts";
+
+const PREFIX = "disk:";
+
+interface DiskView {
+  name: string;
+  content: string;
+  bytes: number;
+  shareable: boolean;
+  vms: string[];
+  template: string | null;
+}
+
+export const isStored = (path: string) => path.startsWith(PREFIX);
+
+export function useDisk(path: string): DiskView | null {
+  return useItem<DiskView>(useSeesSite() && isStored(path) ? `/v1/disks/${encodeURIComponent(path.slice(PREFIX.length))}` : null).value;
+}
+
+/** Paths for a form to propose. They are read once: there may be 20,000. */
+export function useSpareDisks(isWanted = true): string[] {
+  const [disks, setDisks] = useState<DiskView[]>([]);
+  const isRead = useSeesSite() && isWanted;
+  useEffect(() => {
+    const stop = new AbortController();
+    // Without an answer a name can still be typed.
+    if (isRead) item<DiskView[]>("/v1/disks", stop.signal).then(setDisks, () => undefined);
+    return () => stop.abort();
+  }, [isRead]);
+  return disks
+    .filter((it) => it.content === "data" && it.template === null && (it.shareable || it.vms.length === 0))
+    .map(({ name }) => PREFIX + name);
+}
