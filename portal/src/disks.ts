@@ -7,7 +7,11 @@ import { useSeesSite } from "./session.ts";
 
 const PREFIX = "disk:";
 
-interface DiskView {
+export interface DiskView {
+  id: string;
+  storage: string;
+  status: string;
+  upload: { image: { bytes: number }; received_bytes: number } | null;
   name: string;
   content: string;
   bytes: number;

@@ -13,6 +13,7 @@ import { Overview } from "./pages/overview.tsx";
 import { PeoplePage } from "./pages/people.tsx";
 import { RehearsePage } from "./pages/rehearse.tsx";
 import { SignIn } from "./pages/sign-in.tsx";
+import { StoragePage } from "./pages/storage.tsx";
 import { VmPage } from "./pages/vm.tsx";
 import { VmsPage } from "./pages/vms.tsx";
 import { Banners } from "./frame/banners.tsx";
@@ -83,6 +84,7 @@ function Pages() {
       <Route path="/hosts" component={HostsPage} />
       <Route path="/hosts/:host">{({ host }) => <HostPage key={host} host={decodeURIComponent(host)} />}</Route>
       <Route path="/rehearse" component={RehearsePage} />
+      <Route path="/storage" component={StoragePage} />
       <Route path="/events" component={EventsPage} />
       <Route path="/people" component={PeoplePage} />
       <Route component={Nowhere} />

@@ -19,6 +19,7 @@ const PAGES = [
   { path: "/hosts/n1", en: "n1", ko: "n1", whole: ".log li" },
   { path: "/new-vm", en: "New VM", ko: "새 가상 머신", whole: ".create" },
   { path: "/rehearse", en: "Rehearse a loss", ko: "장애 예행연습", whole: ".racks label" },
+  { path: "/storage", en: "Storage", ko: "스토리지", whole: ".aside" },
   { path: "/events", en: "Events", ko: "이벤트", whole: ".log li" },
   { path: "/people", en: "People", ko: "사용자", whole: ".aside code" },
 ] as const;

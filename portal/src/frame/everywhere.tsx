@@ -83,6 +83,7 @@ function usePlaces(query: string): Place[] {
     ["/vms", words.vms],
     ["/hosts", words.hosts],
     ["/events", words.events],
+    ["/storage", words.storage.title],
     ["/people", words.people.title],
   ] as const;
   const has = (name: string) => name.toLowerCase().includes(text);

@@ -1,6 +1,7 @@
 // The pages: beside the content on a desk, at the thumb on a phone.
 
 import BellIcon from "@patternfly/react-icons/dist/esm/icons/list-icon";
+import DatabaseIcon from "@patternfly/react-icons/dist/esm/icons/database-icon";
 import DesktopIcon from "@patternfly/react-icons/dist/esm/icons/desktop-icon";
 import ServerIcon from "@patternfly/react-icons/dist/esm/icons/server-icon";
 import TachometerIcon from "@patternfly/react-icons/dist/esm/icons/tachometer-alt-icon";
@@ -21,6 +22,7 @@ export function Navigation() {
       <Entry to="/" Icon={TachometerIcon} text={words.overview} />
       <Entry to="/vms" Icon={DesktopIcon} text={words.vms} count={format.number(vms)} />
       <Entry to="/hosts" Icon={ServerIcon} text={words.hosts} count={format.number(hosts)} />
+      <Entry to="/storage" Icon={DatabaseIcon} text={words.storage.title} />
       <Entry to="/events" Icon={BellIcon} text={words.events} />
       <Entry to="/people" Icon={UsersIcon} text={words.people.title} />
     </nav>

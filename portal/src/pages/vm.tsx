@@ -3,6 +3,7 @@
 import { useState } from "react";
 import { Link } from "wouter";
 import { shellWord } from "../clean.ts";
+import { isStored } from "../disks.ts";
 import { useFormat } from "../format.ts";
 import { useItem } from "../item.ts";
 import type { Possibilities, Possibility } from "../doing/actions.ts";
@@ -26,6 +27,7 @@ import { Why } from "../parts/why.tsx";
 import type { VmRow } from "../rows.ts";
 import { useSeesSite } from "../session.ts";
 import { useSignal } from "../signal.ts";
+import { Snapshots } from "../storage/snapshots.tsx";
 import { site } from "../stream.ts";
 import type { VmView, WhyView } from "../views.ts";
 import { useWords, type Words } from "../words/index.ts";
@@ -68,6 +70,7 @@ function Known({ row }: { row: VmRow }) {
         <div>
           <Machine row={row} view={view} />
           {view && <Devices view={view} may={may?.plug} />}
+          {view?.spec.disks.some(({ path }) => isStored(path)) && <Snapshots vm={row.id} may={may?.change} />}
           {seesSite && <Roles vm={row} />}
           {seesSite && <History entity={`vm/${row.id}`} />}
         </div>

@@ -5,6 +5,7 @@ import type { HostStatus, VmStatus } from "../rows.ts";
 import type { Column } from "../search.ts";
 import { doingInEnglish } from "./doing-en.ts";
 import { eventsInEnglish } from "./events-en.tsx";
+import { storageInEnglish } from "./storage-en.ts";
 import { peopleInEnglish } from "./people-en.ts";
 import type { MessageWords } from "./telling.ts";
 
@@ -317,6 +318,7 @@ export const en = {
   },
   event: eventsInEnglish,
   doing: doingInEnglish,
+  storage: storageInEnglish,
   people: peopleInEnglish,
 
   /** Sentences of hosts come in English. */

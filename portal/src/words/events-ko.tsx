@@ -25,7 +25,7 @@ const JOBS: Record<string, string> = {
   delete: "삭제",
 };
 
-const job = (kind: string) => JOBS[kind] ?? kind;
+export const job = (kind: string) => JOBS[kind] ?? kind;
 const because = (detail: string) => (detail === "" ? "" : `: ${detail}`);
 
 export const eventsInKorean = sentences({

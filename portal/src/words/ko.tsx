@@ -5,6 +5,7 @@ import type { Words } from "./en.tsx";
 import { doingInKorean } from "./doing-ko.ts";
 import { eventsInKorean } from "./events-ko.tsx";
 import { messagesInKorean } from "./messages-ko.ts";
+import { storageInKorean } from "./storage-ko.ts";
 import { peopleInKorean } from "./people-ko.ts";
 import { problemsInKorean } from "./problems-ko.ts";
 import { reasonInKorean } from "./reasons-ko.ts";
@@ -282,6 +283,7 @@ export const ko: Words = {
     }
   },
   event: eventsInKorean,
+  storage: storageInKorean,
   people: peopleInKorean,
   doing: doingInKorean,
   messages: messagesInKorean,

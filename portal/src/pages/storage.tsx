@@ -1,0 +1,26 @@
+// Where disks are, and what is done with them.
+
+import { Page } from "../parts/page.tsx";
+import { useWords } from "../words/index.ts";
+import { Disks } from "../storage/disks.tsx";
+import { Domains } from "../storage/domains.tsx";
+import { Jobs } from "../storage/jobs.tsx";
+import { Templates } from "../storage/templates.tsx";
+
+export function StoragePage() {
+  const words = useWords();
+  return (
+    <Page title={words.storage.title}>
+      <div className="columns">
+        <div>
+          <Domains />
+          <Disks />
+        </div>
+        <div>
+          <Jobs />
+          <Templates />
+        </div>
+      </div>
+    </Page>
+  );
+}

@@ -1,0 +1,37 @@
+// An empty disk is made; a disk grows.
+
+import { useState } from "react";
+import type { DiskView } from "../disks.ts";
+import { Field } from "../parts/field.tsx";
+import { useWords } from "../words/index.ts";
+import { type Asked, WishDialog } from "./asking.tsx";
+import { DomainChoice } from "./domains.tsx";
+
+const GIB_BYTES = 2 ** 30;
+const bytesOf = (gib: string) => Math.max(0, Math.round(Number(gib) * 1024) || 0) * 2 ** 20;
+
+export function CreateDisk(asked: Asked) {
+  const words = useWords();
+  const [name, setName] = useState("");
+  const [size, setSize] = useState("20");
+  const [storage, setStorage] = useState("");
+  const body = { name, bytes: bytesOf(size), ...(storage && { storage }) };
+  // A dry run does not know of the built-in domain that a first disk makes.
+  return (
+    <WishDialog {...asked} isTried={storage !== ""} wish={name ? { method: "POST", path: "/v1/disks", body } : null}>
+      <Field label={words.columns.name} value={name} change={setName} autoFocus />
+      <Field label={words.storage.size} type="number" unit="GiB" value={size} change={setSize} />
+      <DomainChoice value={storage} change={setStorage} />
+    </WishDialog>
+  );
+}
+
+export function ResizeDisk({ disk, ...asked }: Asked & { disk: DiskView }) {
+  const words = useWords();
+  const [size, setSize] = useState(String(Math.floor(disk.bytes / GIB_BYTES) + 1));
+  return (
+    <WishDialog {...asked} wish={{ method: "POST", path: `/v1/disks/${disk.id}/resize`, body: { bytes: bytesOf(size) } }}>
+      <Field label={words.storage.size} type="number" unit="GiB" value={size} change={setSize} autoFocus />
+    </WishDialog>
+  );
+}

@@ -1,0 +1,63 @@
+// Jobs under way, and those of the latest that failed.
+
+import { useItem } from "../item.ts";
+import { Sentence } from "../parts/command.tsx";
+import { Entries } from "../parts/entries.tsx";
+import { Meter } from "../parts/meter.tsx";
+import { Section } from "../parts/page.tsx";
+import { useWords } from "../words/index.ts";
+import { RowMenu, WishDialog } from "./asking.tsx";
+
+interface JobView {
+  id: number;
+  kind: string;
+  subject: string;
+  vm: string | null;
+  status: string;
+  detail: string | null;
+  progress: { done_bytes: number; total_bytes: number };
+}
+
+const LATEST = 5;
+
+export function Jobs({ vm }: { vm?: string }) {
+  const words = useWords();
+  const { value, error } = useItem<JobView[]>("/v1/jobs");
+  const all = (value ?? []).filter((job) => vm === undefined || job.vm === vm).reverse();
+  const shown = all.filter(({ status }, index) => (status === "failed" ? index < LATEST : status !== "done"));
+  if (vm !== undefined && shown.length === 0) return null;
+  return (
+    <Section title={words.storage.jobs}>
+      <Entries of={{ value: value && shown, error }} none={words.none} text={(job) => job.subject}>
+        {({ id, kind, subject, status, detail, progress }) => (
+          <li key={id}>
+            <strong>{subject}</strong>
+            <span>{words.storage.job(kind)}</span>
+            <span>
+              {words.storage.status(status)}{" "}
+              {progress.total_bytes > 0 && <Meter used={progress.done_bytes} all={progress.total_bytes} label={subject} />}
+            </span>
+            {status !== "failed" && (
+              <RowMenu
+                name={`${subject} #${id}`}
+                deeds={[
+                  {
+                    text: words.storage.cancelJob,
+                    dialog: (asked) => (
+                      <WishDialog {...asked} loses={words.storage.cancelMeans} wish={{ method: "POST", path: `/v1/jobs/${id}/cancel` }} />
+                    ),
+                  },
+                ]}
+              />
+            )}
+            {detail && (
+              <small style={{ gridColumn: "1 / -1" }}>
+                <Sentence text={words.reason(detail)} />
+              </small>
+            )}
+          </li>
+        )}
+      </Entries>
+    </Section>
+  );
+}

@@ -1,0 +1,100 @@
+// An image's way from the browser to a VM of a template.
+
+import assert from "node:assert/strict";
+import { randomBytes } from "node:crypto";
+import { mkdtempSync, readFileSync, writeFileSync } from "node:fs";
+import { test } from "node:test";
+import { button, cutWords, hindrances, isSidewaysScrolled, launch, rootOn, visit } from "./browser.ts";
+import { Sheet } from "./sheet.ts";
+import { Site, until } from "./site.ts";
+
+test("an upload is resumed, snapshotted, restored, and becomes a template and a VM", async (t) => {
+  const [site, browser, sheet] = [await Site.make(), await launch(), new Sheet()];
+  t.after(async () => {
+    await sheet.print(browser, "../target/portal-storage-sheet.png");
+    await browser.close();
+    await site.close();
+  });
+  const { first } = site;
+  const { page } = await visit(browser, { as: await rootOn(browser, first) });
+  page.setDefaultTimeout(10_000);
+  const dialog = page.getByRole("dialog");
+  const submit = dialog.locator("[type=submit]");
+  const choose = async (row: string, name: string) => {
+    await button(page, `More for ${row}`).click();
+    await page.getByRole("menuitem", { name }).click();
+  };
+  const finish = async (name?: string) => {
+    if (name) await dialog.getByLabel("Name").fill(name);
+    await submit.click();
+    await dialog.waitFor({ state: "detached" });
+    await until(
+      "no job is under way",
+      async () => assert.doesNotMatch(await page.evaluate(async () => (await fetch("/v1/jobs")).text()), /"(waiting|running|failed)"/),
+      10,
+    );
+  };
+  const [file, bytes] = [site.image("os.raw"), randomBytes(17 << 20)];
+  writeFileSync(file, bytes);
+
+  const ranges: unknown[] = [];
+  await page.route("**/content", (route) =>
+    ranges.push(route.request().headers()["content-range"]) === 2 ? route.abort() : route.continue(),
+  );
+  await page.goto(`${first.url}/storage`);
+  await button(page, "Upload an image").click();
+  await dialog.getByLabel("File").setInputFiles(file);
+  await sheet.take(page, "upload");
+  await submit.click();
+  await dialog.getByRole("alert").waitFor();
+  await sheet.take(page, "broken off");
+  await page.reload();
+  await choose("os", "Resume the upload");
+  await dialog.getByLabel("File").setInputFiles(file);
+  await finish();
+  assert.deepEqual(ranges.slice(2), [ranges[1]], "only the missing piece is sent again");
+  first.quorate("disk", "download", "os", site.image("back.raw"));
+  assert.ok(bytes.equals(readFileSync(site.image("back.raw"))));
+
+  first.quorate("vm", "create", "web1", "--kernel", site.image("kernel"), "--disk", "id=root,path=disk:os");
+  await page.goto(`${first.url}/vms/web1`);
+  await page.getByText("os, 17 MiB").waitFor();
+  await button(page, "Take a snapshot").click();
+  await finish("fresh");
+  first.quorate("vm", "change", "web1", "--memory", "3GiB");
+  await page.getByText("3 GiB").waitFor();
+  await choose("fresh", "Restore");
+  await finish();
+  await page.getByText("512 MiB").waitFor();
+  await sheet.take(page, "snapshots");
+  await button(page, "Make a template").click();
+  await finish("gold");
+
+  await page.goto(`${first.url}/storage`);
+  await choose("gold@1", "Create a VM");
+  await finish("web2");
+  assert.match(first.quorate("vm", "list"), /web2/);
+  await button(page, "Create a disk").click();
+  await finish("spare");
+  await choose("spare", "Resize");
+  await finish();
+  await page
+    .getByText(/^21 GiB/)
+    .first()
+    .waitFor();
+  await choose("spare", "Delete");
+  await finish();
+  await button(page, "Add a domain").click();
+  await dialog.getByLabel("Path").fill(mkdtempSync(site.image("more")));
+  await sheet.take(page, "domain");
+  await finish("more");
+  await choose("more", "Maintenance");
+  await finish();
+  await page.locator(".entries span", { hasText: /^Maintenance/ }).waitFor();
+  await sheet.take(page, "storage");
+  assert.deepEqual(await hindrances(page), []);
+  await page.setViewportSize({ width: 320, height: 640 });
+  await sheet.take(page, "320");
+  assert.equal(await isSidewaysScrolled(page), false);
+  assert.deepEqual(await cutWords(page), []);
+});
