@@ -318,6 +318,9 @@ fn samples() -> Vec<Event> {
         }
         .into(),
     ]
+    .into_iter()
+    .chain(world::storage::events())
+    .collect()
 }
 
 /// Events that hold a spec of a later layout: (layout, event).

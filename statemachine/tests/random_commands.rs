@@ -132,7 +132,9 @@ fn random_sequences_reach_permits_exits_and_reboots() {
     // A site that this build begins is at its level; how an older one gets there is told in `rules.rs`. And who is called back has to have left
     // in order before: `placement_rules.rs`.
     let told = ["FeatureLevelActivated", "HostGuestsCalledBack"];
-    let all = statemachine::Event::KINDS.iter().map(|(_, name)| *name);
+    // Storage has sequences of its own, with hosts that do its work: `storage_simulation/`.
+    let storage: Vec<_> = world::storage::events().iter().map(statemachine::Event::kind).collect();
+    let all = statemachine::Event::KINDS.iter().filter(|(kind, _)| !storage.contains(kind)).map(|(_, name)| *name);
     let missing: Vec<_> = all.filter(|name| !told.contains(name) && !names.contains_key(name)).collect();
     assert!(missing.is_empty(), "no random sequence ever decided {missing:?}; seen: {names:?}");
 }

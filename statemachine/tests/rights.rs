@@ -138,15 +138,18 @@ fn samples(cluster: &mut Cluster, host: HostId) -> Vec<Command> {
         Command::ReportVmSuspended { report, vm, suspension, bytes: 1 },
         Command::ReportSuspensionFailed { report, vm, suspension, detail: text() },
     ]
+    .into_iter()
+    .chain(world::storage::commands(host, vm).into_iter().map(Command::from))
+    .collect()
 }
 
 fn variant(value: &impl Debug) -> String {
-    format!("{value:?}").split(' ').next().unwrap_or_default().to_owned()
+    format!("{value:?}").split([' ', '(']).next().unwrap_or_default().to_owned()
 }
 
 /// Serde lists them where it refuses another.
-fn every_command() -> BTreeSet<String> {
-    let refusal = serde_json::from_str::<Command>(r#""None""#).expect_err("there is no such command").to_string();
+fn variants<T: serde::de::DeserializeOwned + Debug>() -> BTreeSet<String> {
+    let refusal = serde_json::from_str::<T>(r#""None""#).expect_err("there is no such command").to_string();
     refusal.split('`').skip(3).step_by(2).map(str::to_owned).collect()
 }
 
@@ -207,7 +210,13 @@ fn rights_are_what_the_table_says() {
         ("arriving", Actor::User { name: account("ann"), token: None, address: None }, leader),
     ];
     let samples = samples(&mut cluster, host);
-    assert_eq!(samples.iter().map(variant).collect::<BTreeSet<_>>(), every_command(), "each command has a sample");
+    assert_eq!(
+        samples.iter().map(variant).collect::<BTreeSet<_>>(),
+        variants::<Command>(),
+        "each command has a sample"
+    );
+    let of_storage = world::storage::commands(host, cluster.vm("web"));
+    assert_eq!(of_storage.iter().map(variant).collect::<BTreeSet<_>>(), variants::<StorageCommand>());
 
     let line = |name: &str, cells: Vec<&str>| {
         let cells: String = cells.iter().map(|cell| format!("{cell:<9}")).collect();
@@ -221,6 +230,7 @@ fn rights_are_what_the_table_says() {
     for command in &samples {
         let name = match command {
             Command::Considered { placing, .. } => format!("Considered {}", variant(placing)),
+            Command::Storage(command) => format!("Storage {}", variant(command)),
             _ => variant(command),
         };
         let cell = |(_, actor, origin): &(_, _, _)| if may(&cluster, actor, *origin, command) { "yes" } else { "-" };

@@ -7,7 +7,7 @@ pub type Result<T = ()> = std::result::Result<T, Error>;
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    #[error("cannot {verb} {path}: {cause}")]
+    #[error("cannot {verb} {path}: {cause}{}", advice(cause))]
     Io { verb: &'static str, path: PathBuf, cause: io::Error },
     #[error("this host has no {program}; install the package {package}")]
     NotInstalled { program: &'static str, package: &'static str },
@@ -21,6 +21,16 @@ pub enum Error {
     /// The host may not go on.
     #[error("the work was interrupted")]
     Interrupted,
+}
+
+/// Only a file server says no to root.
+fn advice(cause: &io::Error) -> &'static str {
+    match cause.kind() {
+        io::ErrorKind::PermissionDenied => {
+            "; on the file server, give the directory to 36:36 and export it with anonuid=36,anongid=36"
+        }
+        _ => "",
+    }
 }
 
 /// Says which file an error is of.

@@ -5,6 +5,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use nix::unistd::{Gid, Uid, getgroups, setfsgid, setfsuid, setgroups};
+use rustix::thread::{capabilities, set_capabilities};
 
 use crate::error::unless;
 use crate::medium::Access;
@@ -33,7 +34,7 @@ fn is_mounted(point: &Path) -> Result<bool> {
 
 pub fn mount(export: &str, version: Option<&str>, mounts: &Path, access: Access) -> Result<PathBuf> {
     let point = mount_point(export, version, mounts, access);
-    // A server that squashes root leaves its other groups alone, and all our files are open to their group.
+    // A server that squashes root leaves its other groups alone, unless it has `manage-gids`, and all our files are open to their group.
     let groups = getgroups().at("mount", &point)?;
     if !groups.contains(&Gid::from_raw(OVIRT)) {
         setgroups(&[&groups[..], &[Gid::from_raw(OVIRT)]].concat()).at("mount", &point)?;
@@ -59,8 +60,10 @@ pub fn unmount(export: &str, version: Option<&str>, mounts: &Path, access: Acces
 pub fn or_as_ovirt(work: impl Fn() -> Result) -> Result {
     match work() {
         Err(error) if error.is(ErrorKind::PermissionDenied) => {
+            let own = capabilities(None).at("read", Path::new("this thread's capabilities"))?;
             let before = (setfsgid(Gid::from_raw(OVIRT)), setfsuid(Uid::from_raw(OVIRT)));
-            let done = work();
+            // They went with root's id, and the way to the mount is root's alone.
+            let done = set_capabilities(None, own).map_or(Err(error), |()| work());
             setfsuid(before.1);
             setfsgid(before.0);
             done

@@ -57,7 +57,11 @@ impl Store {
     pub(crate) fn make_folders(&self) -> Result {
         let (Medium::Directory(directory), Some(root)) = (&self.medium, self.root()) else { return Ok(()) };
         let folders = [directory.join(TOP), root.clone(), root.join("vol"), root.join("rec")];
-        nfs::or_as_ovirt(|| folders.iter().try_for_each(|folder| make_folder(folder)))
+        nfs::or_as_ovirt(|| folders.iter().try_for_each(|folder| make_folder(folder)))?;
+        // Folders that root cannot use would be taken for a domain by the next try.
+        direct::sync(&root).inspect_err(|_| {
+            drop(nfs::or_as_ovirt(|| folders.iter().rev().try_for_each(|it| fs::remove_dir(it).at("remove", it))));
+        })
     }
 
     /// Of a domain of files.

@@ -236,15 +236,18 @@ impl Work<'_> {
             let full = upper.bytes + upper.bytes / 64;
             self.permit.grow(parent, (used + added).min(used.max(full)) + upper.bytes / 4096 + MIB)?;
             self.volumes.layer(parent, &self.volume(parent)?)?;
-        } else if self.is_block(&lower)? && upper.bytes > lower.bytes {
-            self.lengthen(parent, lower.bytes..upper.bytes)?;
         }
         qemu_img::commit(&Node::chain(&chain), &self.watch(added))?;
         direct::sync(&chain[1].path)
     }
 
-    /// The new end of a raw volume is cleared under another name, before anybody can read it.
-    fn lengthen(&self, id: VolumeId, new: Range<u64>) -> Result {
+    /// Before a larger child is committed into a raw device: its new end is cleared under another name, so that nobody reads what was there.
+    pub fn lengthen(&self, child: VolumeId, id: VolumeId) -> Result {
+        let lower = self.volume(id)?;
+        let new = lower.bytes..self.volume(child)?.bytes;
+        if new.is_empty() || lower.allocation == Allocation::Thin || !self.is_block(&lower)? {
+            return Ok(());
+        }
         self.permit.grow(id, new.end)?;
         let (longer, alias) = (StoredVolume { bytes: new.end, ..self.volume(id)? }, VolumeId(uuid::Uuid::new_v4()));
         self.zero(&self.volumes.layer(alias, &longer)?.path, new, false)?;

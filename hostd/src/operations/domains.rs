@@ -209,6 +209,13 @@ async fn look(writer: &Writer, body: &mut DomainAdd, state: State, force: bool) 
             );
             return Err(storage::Error::Refused(words));
         }
+        if let Some(disk) =
+            found.description.disks_to_merge().first().filter(|_| is_meant && found.ovirt.is_some() && !force)
+        {
+            return Err(storage::Error::Refused(format!(
+                "disk {disk:?} has snapshots that no OVF names, which would be merged; --dry-run lists all; update the OVFs in oVirt, or add --force"
+            )));
+        }
         found.ovirt.iter().filter(|_| is_meant).try_for_each(|ovirt| ovirt.check_no_host())?;
         Ok((medium, found))
     });

@@ -42,7 +42,9 @@ impl Keeper {
     /// Up to which seq this host owes the domain nothing; `None`: it was not the time to look.
     pub(super) fn record(&mut self, storage: &Storage) -> Option<Result<Seq>> {
         let (began, fold) = (Instant::now(), storage.log.fold());
-        if fold.state.keeper(self.domain) != Some(storage.log.host()) {
+        // After a recovery its records may know more than the log, and stay until a person has chosen.
+        let rests = fold.state.domains.get(&self.domain).is_some_and(|it| it.phase == DomainPhase::Maintenance);
+        if fold.state.keeper(self.domain) != Some(storage.log.host()) || rests && self.tenure.is_none() {
             self.tenure = None;
             return Some(Ok(fold.head.seq));
         }

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use statemachine::command::StorageReport;
 use statemachine::state::Disk;
 use statemachine::storage::{
-    Attempt, DiskContent, Job, JobId, MIB, Outcome, Progress, Source, Task, VolumeId, extents,
+    Attempt, DiskContent, DomainPhase, Job, JobId, MIB, Outcome, Progress, Source, Task, VolumeId, extents,
 };
 use statemachine::{Seq, State, VmId};
 use storage::volumes::Layer;
@@ -25,7 +25,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(20);
 const PROGRESS_EVERY: Duration = Duration::from_secs(2);
 /// So much is copied while a guest's disks wait.
 const HELD_BYTES_MAX: u64 = 32 * MIB;
-/// For the records to say that a volume has no use, before it is deleted. On a full domain they cannot.
+/// For the records to say that a volume has no use, before it is deleted. On a full file system they cannot.
 const RECORDS_WAIT: Duration = Duration::from_secs(15);
 
 /// Its next step is this host's, which knows by now whether it reaches the domains.
@@ -36,6 +36,7 @@ pub(super) fn is_due(storage: &Storage, state: &State, job: &Job) -> bool {
         && !job.waits_for_client()
         && state.worker(job) == Some(own)
         && job.domains.iter().all(is_known)
+        && job.domains.iter().filter_map(|id| state.domains.get(id)).all(|domain| domain.phase == DomainPhase::Active)
 }
 
 /// An attempt that no thread is at.
@@ -119,8 +120,11 @@ impl Run<'_> {
             guest.check_able()?;
             guest.release();
         }
-        if let Some(Task::Delete(volume)) = attempt.tasks.first() {
-            self.wait_for_records(*volume);
+        match attempt.tasks.last() {
+            Some(Task::Delete(volume)) => self.wait_for_records(*volume)?,
+            // It can take long, so it is done before a guest is held.
+            Some(Task::Commit { child, parent }) => work.lengthen(*child, *parent)?,
+            _ => {}
         }
         let (mut sizes, mut frozen) = (BTreeMap::new(), false);
         for task in &attempt.tasks {
@@ -204,11 +208,13 @@ impl Run<'_> {
         work.copy_out(volume, &path)
     }
 
-    fn wait_for_records(&self, volume: VolumeId) {
-        let Some(domain) = self.state().volumes.get(&volume).map(|it| it.domain) else { return };
+    fn wait_for_records(&self, volume: VolumeId) -> Result {
+        let (domain, is_file) =
+            self.state().volumes.get(&volume).map(|it| (it.domain, it.extents.is_empty())).ok_or(Error::Interrupted)?;
         let is_behind = || locked(&self.storage.sights).get(&domain).is_none_or(|sight| sight.recorded < self.token);
         let began = Instant::now();
         while is_behind() && began.elapsed() < RECORDS_WAIT && self.storage.log.pause(LOOK_EVERY) {}
+        (is_file || !is_behind()).then_some(()).ok_or(Error::Interrupted)
     }
 
     /// The log has said what came of it.

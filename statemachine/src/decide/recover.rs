@@ -3,10 +3,12 @@
 use super::site::FEATURE_LEVEL;
 use super::{Context, Decided, form, migration};
 use crate::event::{
-    Event, FeatureLevelActivated, HostRemoved, ReleaseEvidence, SiteRecovered, SpmReleased, VmObservedExit,
+    DomainDefined, Event, FeatureLevelActivated, HostRemoved, ReleaseEvidence, SiteRecovered, SpmReleased,
+    VmObservedExit,
 };
 use crate::rejection::Rejection;
 use crate::state::{AbortReason, ExitReason, Fingerprint, Permit};
+use crate::storage::{Domain, DomainPhase};
 
 /// Events of one batch: the largest, of 79 bytes, leave room below a batch's limit of 1 MiB.
 pub(super) const EVENTS_MAX: usize = 8_000;
@@ -31,6 +33,17 @@ pub(super) fn site(context: &Context<'_>, generation: u32, ca: Fingerprint) -> R
             return Err(form::invalid("generation", why));
         }
     };
+    // This log may lack entries that the domains have seen. A person says which is right (docs/operations/recovery.md).
+    if !events.is_empty() {
+        let shared = context
+            .state
+            .domains
+            .iter()
+            .filter(|(_, it)| it.phase == DomainPhase::Active && it.place.only_host().is_none());
+        events.extend(shared.map(|(id, it)| {
+            DomainDefined { domain: *id, definition: Domain { phase: DomainPhase::Maintenance, ..it.clone() } }.into()
+        }));
+    }
     let hosts = context.state.hosts.iter().map(|(id, _)| *id);
     for gone in hosts.filter(|id| *id != context.request.origin && id.0 < before.0) {
         for (vm, _, Permit { epoch, host, .. }) in context.state.permits_on(gone) {

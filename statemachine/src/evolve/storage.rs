@@ -18,7 +18,9 @@ pub(super) fn domain_removed(state: &mut State, e: &event::DomainRemoved) {
     state.domain_facts.remove(&e.domain);
     state.domain_troubles.retain(|(_, domain), _| *domain != e.domain);
     state.volumes.retain(|_, volume| volume.domain != e.domain);
-    state.disks.retain(|_, disk| disk.domain != e.domain);
+    // A disk that was moved half way keeps its other half from being taken for unused.
+    let left: std::collections::BTreeSet<_> = state.volumes.values().map(|volume| volume.disk).collect();
+    state.disks.retain(|id, disk| state.domains.contains(&disk.domain) || left.contains(id));
     state.disk_names.retain(|_, disk| state.disks.contains(disk));
 }
 

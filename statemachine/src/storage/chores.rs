@@ -15,7 +15,12 @@ pub fn due(state: &State, now_ms: u64) -> Vec<Command> {
     let mut due = tidying(state);
     let forgotten = state.jobs.iter().filter(|(_, job)| job.waits_for_client() && job.attempt.is_none());
     let forgotten = forgotten.filter(|(_, job)| now_ms.saturating_sub(job.ordered_ms) > UPLOAD_LASTS_MS);
-    due.extend(forgotten.map(|(job, _)| StorageCommand::JobCancel { job: *job }));
+    // Nobody else can take these to their end, and their guests are to start elsewhere.
+    let stranded = state.jobs.iter().filter(|(_, job)| {
+        let has_ended = job.live && job.vm.and_then(|vm| state.vms.get(&vm)).is_some_and(|vm| vm.permit.is_none());
+        has_ended && job.host.is_some_and(|host| state.losses.contains(&host)) && !job.must_finish()
+    });
+    due.extend(forgotten.chain(stranded).map(|(job, _)| StorageCommand::JobCancel { job: *job }));
     due.extend(state.snapshot_schedules.iter().filter_map(|(vm, schedule)| scheduled(state, *vm, *schedule, now_ms)));
     let used_up = state.pool_members.iter().filter(|(vm, _)| state.is_used_up(**vm) && is_idle(state, **vm));
     due.extend(used_up.map(|(vm, _)| StorageCommand::PoolRefresh { vm: *vm }));

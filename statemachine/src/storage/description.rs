@@ -1,6 +1,6 @@
 //! What a domain says of itself: enough for another site to make its disks, VMs, snapshots and templates again.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -31,6 +31,28 @@ pub enum Described {
 }
 
 impl Description {
+    /// The disks with a layer under their top that no snapshot names, which a site would merge.
+    pub fn disks_to_merge(&self) -> Vec<&str> {
+        let (mut owners, mut names) = (BTreeMap::new(), BTreeMap::new());
+        let (mut named, mut under) = (BTreeSet::new(), BTreeSet::new());
+        for item in &self.items {
+            match item {
+                Described::Volume(id, volume) => {
+                    owners.insert(*id, volume.disk);
+                    under.extend(volume.parent);
+                }
+                Described::Disk(id, disk) => {
+                    names.insert(*id, &*disk.name);
+                    named.extend(disk.top);
+                }
+                Described::Snapshot(_, _, snapshot) => named.extend(snapshot.all_volumes()),
+                Described::Template(..) | Described::Vm { .. } => {}
+            }
+        }
+        let disks: BTreeSet<_> = under.difference(&named).filter_map(|volume| owners.get(volume)).collect();
+        disks.into_iter().filter_map(|disk| names.get(disk).copied()).collect()
+    }
+
     /// A VM with disks on several domains is described on each.
     pub fn of(state: &State, id: DomainId) -> Option<Description> {
         let domain = state.domains.get(&id)?;

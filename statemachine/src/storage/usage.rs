@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Attempt, DiskId, Job, Snapshot, StoredVolume, VolumeId};
+use super::{DiskId, Job, Snapshot, StoredVolume, Task, VolumeId};
 use crate::mutant::{self, Mutant};
 use crate::state::State;
 
@@ -14,6 +14,8 @@ pub struct Usage<'a> {
     busy: BTreeSet<VolumeId>,
     /// Those of both kinds and all under them, each with the number of its children among them.
     needed: BTreeMap<VolumeId, u32>,
+    /// What attempts are deleting. These keep their own space, and nothing under them.
+    doomed: BTreeSet<VolumeId>,
 }
 
 impl<'a> Usage<'a> {
@@ -21,8 +23,16 @@ impl<'a> Usage<'a> {
         let tops = state.disks.values().filter_map(|disk| disk.top);
         let named: BTreeSet<_> = tops.chain(state.snapshots.values().flat_map(Snapshot::all_volumes)).collect();
         let attempts = state.attempts.values().filter(|it| !(it.fenced && mutant::is_on(Mutant::FencedVolumesReused)));
-        let mut busy: BTreeSet<_> =
-            state.jobs.values().flat_map(Job::sources).chain(attempts.flat_map(Attempt::written)).collect();
+        let mut busy: BTreeSet<_> = state.jobs.values().flat_map(Job::sources).collect();
+        let mut doomed = BTreeSet::new();
+        for task in attempts.flat_map(|attempt| &attempt.tasks) {
+            match task {
+                Task::Delete(volume) => doomed.extend([*volume]),
+                // The name that it may still write into a header has to stay the right one.
+                Task::Rebase { volume, onto } => busy.extend([*volume, *onto]),
+                task => busy.extend(task.written()),
+            }
+        }
         // Nobody knows what rests on the volumes of a disk whose other ones are on a domain that is not imported yet.
         let torn = state.disks.iter().filter(|(id, disk)| disk.top.is_some() && state.chain_of_disk(**id).is_none());
         let torn: BTreeSet<DiskId> = torn.map(|(id, _)| *id).collect();
@@ -35,11 +45,11 @@ impl<'a> Usage<'a> {
                 *needed.entry(parent).or_default() += 1;
             }
         }
-        Usage { state, named, busy, needed }
+        Usage { state, named, busy, needed, doomed }
     }
 
     pub fn is_needed(&self, volume: VolumeId) -> bool {
-        self.needed.contains_key(&volume)
+        self.needed.contains_key(&volume) || self.doomed.contains(&volume)
     }
 
     /// Once a volume is here, nothing ever uses it again.

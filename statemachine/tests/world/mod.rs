@@ -3,6 +3,8 @@
 mod devices;
 pub mod people;
 mod placement;
+#[allow(dead_code, reason = "samples for the golden files")]
+pub mod storage;
 
 use pnet_base::MacAddr;
 use proptest::prelude::*;

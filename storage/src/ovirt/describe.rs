@@ -44,7 +44,10 @@ pub(super) fn describe(domain: &Domain) -> (Description, Vec<String>) {
     let volumes = volumes.into_iter().map(|(id, volume)| Described::Volume(id, volume));
     let items = volumes.chain(disks.into_iter().map(|(id, disk)| Described::Disk(id, disk))).chain(rest).collect();
     let name = domain.keys.get("DESCRIPTION").cloned().unwrap_or_default();
-    (Description { name, layout: domain.store.layout.clone(), items }, notes)
+    let description = Description { name, layout: domain.store.layout.clone(), items };
+    let merged = description.disks_to_merge().into_iter();
+    notes.extend(merged.map(|disk| format!("disk {disk:?} has snapshots that no OVF names; they are merged")));
+    (description, notes)
 }
 
 fn about(volume: &Volume) -> Value {
@@ -69,9 +72,7 @@ fn machines(domain: &Domain, notes: &mut Vec<String>) -> Vec<Machine> {
         domain.volumes.values().filter(|it| is_store(it)).map(|it| (about(it), &it.place)).collect();
     stores.sort_by_key(|(about, _)| std::cmp::Reverse((about["Updated"] == true, written(about))));
     let Some(files) = stores.iter().find_map(|(about, place)| unpack(domain, place, about["Size"].as_u64()?)) else {
-        notes.push(
-            "no OVF_STORE can be read, so the disks come without their VMs, and their snapshots are merged".to_owned(),
-        );
+        notes.push("no OVF_STORE can be read, so the disks come without their VMs".to_owned());
         return Vec::new();
     };
     let read = |(id, text): (uuid::Uuid, String)| {

@@ -25,7 +25,6 @@ impl Domain {
             .filter_map(|item| if let Described::Volume(id, _) = item { Some(id) } else { None });
         let taken: Vec<_> = ids.filter_map(|id| self.volumes.get_key_value(id)).collect();
         let mut store = self.store.clone();
-        self.mark(site)?;
         store.make_folders()?;
         if let (Medium::Devices(devices), Some(group)) = (&store.medium, &self.group) {
             store.layout = volume_group::cover(devices)?;
@@ -36,6 +35,8 @@ impl Domain {
             let left = others.filter(|(_, logical)| taken.iter().all(|(_, it)| it.stored.extents != logical.extents));
             store.layout.reserved.extend(left.flat_map(|(_, logical)| &logical.extents));
         }
+        // Only now: a domain without room or rights for the above is still oVirt's.
+        self.mark(site)?;
         volumes.admit(store.clone());
         for (id, volume) in taken {
             if let (Place::File(old), Some(new)) = (&volume.place, store.file(*id)) {

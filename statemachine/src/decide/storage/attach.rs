@@ -5,7 +5,7 @@ use super::job::{self, Order};
 use super::{Judged, disk};
 use crate::decide::context::{found, wrong_state};
 use crate::decide::{Context, form};
-use crate::event::{DiskRemoved, Event, SnapshotRemoved};
+use crate::event::{DiskDefined, DiskRemoved, Event, SnapshotRemoved};
 use crate::ids::VmId;
 use crate::rejection::Noun;
 use crate::state::{Disk, DiskFormat, State, Vm, VmSpec};
@@ -46,12 +46,20 @@ pub(in crate::decide) fn settle(context: &Context<'_>, vm: VmId, name: &str, spe
             check_usable(state, known, &new.collect::<Vec<_>>())?;
         }
     }
+    // One that is taken from its VM is not deleted with the next that it is lent to.
+    let left =
+        known.into_iter().flat_map(|known| disks_of(&known.spec)).filter(|old| disks_of(spec).all(|it| it != *old));
+    let freed = left.filter_map(|disk| {
+        let known = state.disks.get(&disk).filter(|it| it.owner == DiskOwner::Vm)?;
+        Some(DiskDefined { disk, definition: StoredDisk { owner: DiskOwner::Nobody, ..known.clone() } }.into())
+    });
+    let freed: Vec<Event> = freed.collect();
     let first = spec.disks.iter().find(|disk| !disk.read_only && !disk.shareable);
     let first = first.and_then(|disk| state.disks.get(&DiskId::of_path(&disk.path)?));
     let Some(domain) =
         first.map(|disk| disk.domain).filter(|_| spec.machine.has_variables() && spec.uefi_variables.is_none())
     else {
-        return Ok(Vec::new());
+        return Ok(freed);
     };
     let decided = Draft::decide(context, |draft| {
         let name = format!("{name}-{VARIABLES}");
@@ -59,7 +67,7 @@ pub(in crate::decide) fn settle(context: &Context<'_>, vm: VmId, name: &str, spe
         spec.uefi_variables = Some(disk.path());
         Order::new(JobKind::Create, &name).make(vec![no_variables(disk, domain)], Then::Nothing).place(draft)
     });
-    decided.map(|decided| decided.events)
+    decided.map(|decided| [freed, decided.events].concat())
 }
 
 pub(super) fn no_variables(disk: DiskId, domain: DomainId) -> NewVolume {
@@ -97,7 +105,9 @@ pub(super) fn check_takes(state: &State, vm: VmId, spec: &VmSpec) -> Judged {
             return Err(refusal(Noun::Disk, &disk.name, why));
         }
         let mut snapshots = state.snapshots.iter();
-        let kept = snapshots.find(|((of, _), it)| *of != vm && own_disks_of(&it.spec).any(|own| own == id));
+        let kept = snapshots.find(|((of, _), it)| {
+            *of != vm && (it.volumes.contains_key(&id) || own_disks_of(&it.spec).any(|own| own == id))
+        });
         if let Some(other) = kept.and_then(|((of, _), _)| state.vms.get(of)) {
             let why = format!(
                 "snapshots of vm {} have it; delete those, or `quorate disk copy {} NAME`",
@@ -119,6 +129,8 @@ pub(in crate::decide) fn check_usable(state: &State, vm: &Vm, disks: &[DiskId]) 
             );
             return Err(wrong_state(vm, why));
         };
+        // An imported definition may name a template's.
+        check_content(disk, disk.content)?;
         // Two guests would ruin the tables of one qcow2 image.
         if disk.shareable && chain[0].1.allocation == Allocation::Thin || chain.len() > Disk::MAX_BACKING + 1 {
             return Err(refusal(

@@ -88,7 +88,7 @@ fn make(draft: &mut Draft<'_>, job: &Job, volumes: &[NewVolume], then: &Then) ->
     let layers: Vec<_> = volumes.iter().take_while(|new| matches!(new.source, Source::Over(_))).collect();
     let freeze = match then {
         Then::Snapshot { .. } => volumes.iter().all(|new| new.source != Source::Memory),
-        _ => job.product.is_some(),
+        _ => job::is_making(&draft.state, job),
     };
     if let Some(hold) = hold(&draft.state, job, layers.iter().map(|new| new.disk), freeze) {
         tasks.insert(layers.len(), hold);

@@ -13,7 +13,7 @@ use crate::state::{Created, Disk, DiskFormat};
 use crate::storage::usage::Usage;
 use crate::storage::{
     Allocation, DiskContent, DiskId, DiskOwner, DomainId, Image, ImageFormat, JobKind, MIB, NewVolume, Product, Source,
-    Step, StoredDisk, StoredVolume, Then, disks_of, size_in_words,
+    Step, StoredDisk, StoredVolume, Task, Then, disks_of, size_in_words,
 };
 
 pub(super) fn create(draft: &mut Draft<'_>, new: &NewDisk, from: &DiskOrigin) -> Judged {
@@ -150,6 +150,14 @@ pub(super) fn relocate(draft: &mut Draft<'_>, disk: DiskId, domain: DomainId) ->
     if order.0.live && known.content != DiskContent::Data {
         return Err(refusal(Noun::Disk, &known.name, "UEFI variables move while their VM is down"));
     }
+    let is_its = |task: &Task| matches!(task, Task::Rebase { volume, .. } if draft.state.volumes.get(volume).is_some_and(|it| it.disk == disk));
+    if let Some(stale) = draft.state.attempts.values().find(|attempt| attempt.tasks.iter().any(is_its)) {
+        let why = format!(
+            "host {0} was lost while it changed its layers; bring that back, or `quorate host remove {0}`",
+            draft.context().host(stale.host)?.name
+        );
+        return Err(refusal(Noun::Disk, &known.name, why));
+    }
     if order.0.live {
         order = order.make(vec![layer], Then::Nothing);
     }
@@ -172,7 +180,8 @@ pub(super) fn remove(draft: &mut Draft<'_>, disk: DiskId) -> Judged {
         state.vms_with(disk).next().map(|(_, vm)| format!("vm {0} has it: `quorate disk detach {name} {0}`", vm.name));
     let in_snapshot = || {
         let mut all = state.snapshots.iter().filter(|_| content != DiskContent::Iso);
-        let ((vm, _), snapshot) = all.find(|(_, it)| disks_of(&it.spec).any(|id| id == disk))?;
+        let ((vm, _), snapshot) =
+            all.find(|(_, it)| it.volumes.contains_key(&disk) || disks_of(&it.spec).any(|id| id == disk))?;
         Some(format!("a snapshot has it: `quorate snapshot delete {} {}`", state.vms.get(vm)?.name, snapshot.name))
     };
     let in_template = || {

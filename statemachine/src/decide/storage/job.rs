@@ -202,10 +202,15 @@ pub(super) fn cancel(draft: &mut Draft<'_>, id: JobId) -> Judged {
     Ok(())
 }
 
+/// A disk of it is not whole yet.
+pub(super) fn is_making(state: &State, job: &Job) -> bool {
+    job.kind == JobKind::Upload || job.locks.iter().any(|id| state.disks.get(id).is_some_and(|disk| disk.top.is_none()))
+}
+
 pub(super) fn end(draft: &mut Draft<'_>, id: JobId, failure: Option<String>) {
     let Some(job) = draft.state.jobs.get(&id).cloned() else { return };
     // What is left to merge takes nothing from what was made.
-    let is_undone = failure.is_some() && job.steps.iter().any(|step| matches!(step, Step::Make { .. }));
+    let is_undone = failure.is_some() && is_making(&draft.state, &job);
     draft.emit(JobEnded { job: id, kind: job.kind, subject: job.subject.clone(), vm: job.vm, failure });
     if !is_undone {
         return;

@@ -11,7 +11,7 @@ use crate::event::{DiskDefined, DomainDefined, SnapshotDefined, TemplateDefined,
 use crate::rejection::Noun;
 use crate::state::{RunStrategy, VmSpec};
 use crate::storage::{
-    Described, Domain, DomainId, DomainPhase, JobKind, Snapshot, StoredDisk, Template, Then, extents,
+    Described, DiskOwner, Domain, DomainId, DomainPhase, JobKind, Snapshot, StoredDisk, Template, Then, extents,
 };
 
 /// Without items: that was all, and the domain is active.
@@ -47,12 +47,22 @@ fn one(draft: &mut Draft<'_>, domain: DomainId, item: Described) -> Judged {
             }
             draft.emit(VolumeDefined { volume, definition });
         }
-        Described::Disk(disk, found) if !state.disks.contains(&disk) => {
+        // The domain of its top knows best what that is.
+        Described::Disk(disk, found)
+            if state.disks.get(&disk).is_none_or(|known| known.domain == domain && found.top.is_some()) =>
+        {
             if found.top.and_then(|top| state.volumes.get(&top)).is_some_and(|top| top.disk != disk) {
                 return Err(form::invalid("disk", format!("{disk} would write to a volume of another")));
             }
-            let name = free_name(&found.name, |name| state.disk_names.get(name).is_some());
+            let name = free_name(&found.name, |name| state.disk_names.get(name).is_some_and(|other| *other != disk));
             draft.emit(DiskDefined { disk, definition: StoredDisk { name, ..found } });
+        }
+        // Each of two domains says that it has the top, and one is behind. Only a template's disk is the same on both.
+        Described::Disk(disk, found)
+            if found.domain == domain && found.top.is_some() && !matches!(found.owner, DiskOwner::Template(_)) =>
+        {
+            let why = "it is on this domain too, for it was being moved; delete it in this site to get that copy";
+            return Err(refusal(Noun::Disk, &draft.disk(disk)?.name, why));
         }
         Described::Template(template, found) if !state.templates.contains(&template) => {
             let is_taken = |name: &str| state.versions_of(name).iter().any(|(_, it)| it.version == found.version);
@@ -72,6 +82,9 @@ fn one(draft: &mut Draft<'_>, domain: DomainId, item: Described) -> Judged {
             let spec = checked(draft, &draft.vm(vm)?.name, &found.spec)?;
             form::text("note", &found.note, form::NOTE_MAX)?;
             let name = free_name(&found.name, |name| state.snapshots_of(vm).iter().any(|(_, it)| it.name == name));
+            if found.volumes.iter().any(|(disk, volume)| state.volumes.get(volume).is_some_and(|it| it.disk != *disk)) {
+                return Err(form::invalid("snapshot", format!("{snapshot} names a volume of another disk")));
+            }
             let known = state.snapshots.get(&(vm, snapshot)).cloned();
             let mut definition = known.unwrap_or_else(|| Snapshot { name, spec, ..found.clone() });
             let is_here = |volume| state.volumes.get(volume).is_some_and(|volume| volume.domain == domain);

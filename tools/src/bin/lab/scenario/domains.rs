@@ -53,7 +53,7 @@ async fn prepare(stage: &Stage) -> Result<()> {
     let work = stage.dir.root().join("package");
     bundle(stage, &work)?;
     try_join_all(stage.hosts().map(async |host| {
-        let (address, timers) = (host.address(), "heartbeat_ms = 300\nelection_min_ms = 1500\nelection_max_ms = 3000");
+        let (address, timers) = (host.address(), "heartbeat_ms = 500\nelection_min_ms = 2500\nelection_max_ms = 3900");
         let lines = format!(
             "set -e; systemctl is-system-running --wait || true; tar -xf /dev/disk/by-id/virtio-bundle -C /root; cd /root/domains
              dpkg -i quorate.deb; mv guest-* /var/lib/quorate/images
@@ -69,7 +69,7 @@ async fn prepare(stage: &Stage) -> Result<()> {
     script(stage, SERVER, "serve").await?;
     stage.form_cluster().await?;
     stage.hosts_are_up().await?;
-    let hand_over = "quorate host change host1 --spm-priority=-1 && quorate host maintenance host1
+    let hand_over = "set -e; quorate host set host1 --spm-priority=-1; quorate host maintenance host1
         while quorate spm | grep -q host1; do sleep 1; done; quorate host activate host1";
     stage.sh(SERVER, hand_over).await.map(drop)
 }

@@ -1,0 +1,47 @@
+//! Storage in a simulation: the real rules, and a model of hosts, guests and what lies on the domains.
+//!
+//! Users order work at random while guests write. Hosts stop at any moment, are fenced, and wake to finish all that they were at without looking
+//! at the log. After each move every disk and snapshot has to read as [`oracle`] says. `QUORATE_SEEDS` sets the number of runs.
+
+#[allow(dead_code, reason = "other stories use the rest")]
+#[path = "../cluster/mod.rs"]
+mod cluster;
+mod medium;
+mod moves;
+mod oracle;
+mod rules;
+mod site;
+
+use std::collections::BTreeMap;
+
+use statemachine::mutant::{self, Mutant};
+
+/// What went wrong.
+type Checked<T = ()> = Result<T, String>;
+
+#[test]
+fn no_disk_and_no_job_is_lost_whenever_hosts_stop_and_wake() {
+    let seeds = std::env::var("QUORATE_SEEDS").map_or(50, |seeds| seeds.parse().expect("a number"));
+    let mut seen: BTreeMap<&str, usize> = BTreeMap::new();
+    // 133: a host wakes and changes a header of a disk that was to be moved meanwhile.
+    for seed in (0..seeds).chain([133]) {
+        let events = moves::run(seed).unwrap_or_else(|why| panic!("seed {seed}: {why}"));
+        events.into_iter().for_each(|name| *seen.entry(name).or_default() += 1);
+    }
+    for name in ["JobEnded", "AttemptFenced", "StaleWriteRefused", "SnapshotRestored", "TemplateRemoved"] {
+        println!("{name}: {}", seen[name]);
+        assert!(seen[name] as u64 > seeds / 2, "{name} is too rare");
+    }
+}
+
+#[test]
+fn each_mutant_is_caught() {
+    for broken in Mutant::OF_STORAGE {
+        mutant::switch_on(Some(broken));
+        let caught = (0..150).find_map(|seed| Some((seed, moves::run(seed).err()?)));
+        let (seed, why) = caught.unwrap_or_else(|| panic!("{broken:?} survives"));
+        mutant::switch_on(None);
+        assert_eq!(moves::run(seed).err(), None, "seed {seed} fails without {broken:?} too");
+        println!("{broken:?}: seed {seed}: {why}");
+    }
+}

@@ -1,0 +1,77 @@
+//! What lies on the domains. It knows nothing of tokens: whoever has a place writes there.
+
+use std::collections::BTreeMap;
+
+use statemachine::State;
+use statemachine::storage::{Source, Task, VolumeId};
+
+/// The blocks that are not zero.
+pub type Content = BTreeMap<u8, u64>;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Place {
+    File(VolumeId),
+    /// The first, which stands for all of them.
+    Extent(u32),
+}
+
+#[derive(Debug, Clone, Default)]
+struct Image {
+    blocks: Content,
+    /// As its header says.
+    parent: Option<VolumeId>,
+}
+
+#[derive(Debug, Default)]
+pub struct Medium(BTreeMap<Place, Image>);
+
+/// Each host goes by the state that it knows, however old.
+fn place(state: &State, id: VolumeId) -> Option<Place> {
+    Some(state.volumes.get(&id)?.extents.first().map_or(Place::File(id), |run| Place::Extent(run.first)))
+}
+
+impl Medium {
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    fn image(&self, state: &State, id: VolumeId) -> Option<&Image> {
+        self.0.get(&place(state, id)?)
+    }
+
+    pub fn read(&self, state: &State, top: VolumeId) -> Option<Content> {
+        let mut content = Content::new();
+        for (id, _) in state.chain(top)?.into_iter().rev() {
+            content.extend(&self.image(state, id)?.blocks);
+        }
+        Some(content)
+    }
+
+    /// A vmm opens a chain only if its headers name what the log does.
+    pub fn opens(&self, state: &State, top: VolumeId) -> bool {
+        let chain = state.chain(top).unwrap_or_default();
+        chain.iter().all(|(id, volume)| self.image(state, *id).is_some_and(|image| image.parent == volume.parent))
+    }
+
+    pub fn write(&mut self, state: &State, id: VolumeId, blocks: &Content) -> Option<()> {
+        self.0.get_mut(&place(state, id)?).map(|image| image.blocks.extend(blocks))
+    }
+
+    fn make(&mut self, state: &State, id: VolumeId, blocks: Content) -> Option<()> {
+        self.0.insert(place(state, id)?, Image { blocks, parent: state.volumes.get(&id)?.parent });
+        Some(())
+    }
+
+    /// `None`: something that it needs is not there.
+    pub fn work(&mut self, state: &State, task: &Task) -> Option<()> {
+        match *task {
+            Task::Fill { volume, source: Source::Copy(from) } => self.make(state, volume, self.read(state, from)?),
+            Task::Fill { volume, .. } => self.make(state, volume, Content::new()),
+            Task::CopyLayer { from, to } => self.make(state, to, self.image(state, from)?.blocks.clone()),
+            Task::Commit { child, parent } => self.write(state, parent, &self.image(state, child)?.blocks.clone()),
+            Task::Rebase { volume, onto } => self.0.get_mut(&place(state, volume)?).map(|it| it.parent = Some(onto)),
+            Task::Delete(volume) => place(state, volume).map(|place| drop(self.0.remove(&place))),
+            _ => Some(()),
+        }
+    }
+}

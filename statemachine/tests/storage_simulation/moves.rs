@@ -1,0 +1,153 @@
+//! One run: what users and fate do, by the dice.
+
+use statemachine::command::{Actor, Command, Original, StorageCommand};
+use statemachine::ids::{DataCenterId, HostId, VmId};
+use statemachine::state::ExitReason;
+use statemachine::storage::{Description, MIB, Outcome};
+
+use crate::Checked;
+use crate::cluster::Cluster;
+use crate::site::{NAS, SAN, Site, add_domain};
+
+const MOVES: u64 = 2500;
+
+struct Dice(blake3::OutputReader);
+
+impl Dice {
+    fn below(&mut self, end: usize) -> usize {
+        let mut bytes = [0; 4];
+        self.0.fill(&mut bytes);
+        u32::from_le_bytes(bytes) as usize % end
+    }
+
+    fn toss(&mut self) -> bool {
+        self.below(2) == 0
+    }
+
+    fn key<'a, K: Copy + 'a, V>(&mut self, table: impl Iterator<Item = (&'a K, V)>) -> Option<K> {
+        let keys: Vec<K> = table.map(|(key, _)| *key).collect();
+        keys.get(self.below(keys.len().max(1))).copied()
+    }
+}
+
+/// The names of its events.
+pub fn run(seed: u64) -> Checked<Vec<&'static str>> {
+    let (mut site, mut dice) = (Site::new(), Dice(blake3::Hasher::new().update(&seed.to_le_bytes()).finalize_xof()));
+    for number in 0..MOVES {
+        if one_move(&mut site, &mut dice, number).is_some() {
+            site.check().map_err(|why| format!("move {number}: {why}"))?;
+        }
+    }
+    site.stopped.clone().into_iter().for_each(|host| wake(&mut site, host));
+    site.settle()?;
+    import_elsewhere(&site)?;
+    let state = site.state();
+    for (vm, _) in state.vms.iter() {
+        shut_down(&mut site, *vm);
+        site.user(Command::VmDelete { vm: *vm })?;
+    }
+    for (template, _) in state.templates.iter() {
+        site.user(StorageCommand::TemplateRemove { template: *template })?;
+    }
+    site.settle()?;
+    match site.state().volumes.is_empty() && site.medium.is_empty() {
+        true => Ok(site.events),
+        false => Err(format!("all is deleted, and this is left: {:?}", site.medium)),
+    }
+}
+
+/// `None`: nothing came of it.
+fn one_move(site: &mut Site, dice: &mut Dice, number: u64) -> Option<()> {
+    let (state, host) = (site.state(), site.cluster.host(dice.below(3)));
+    let awake = site.workers.iter().filter(|(_, worker)| !site.stopped.contains(&worker.host));
+    let (token, guest) = (dice.key(awake), dice.key(site.guests.iter()));
+    match dice.below(200) {
+        0..60 => site.work(token?, dice.toss()),
+        60..120 => drop(site.take(host, dice.key(state.jobs.iter())?)?),
+        120..145 => site.write(guest?, dice.below(6) as u8, number)?,
+        145..175 => drop(site.user(order(site, dice, number)?).ok()?),
+        175..185 => site.tick(),
+        185..188 => drop(site.user(Command::VmStart { vm: dice.key(state.vms.iter())?, host: None })),
+        188 => shut_down(site, guest?),
+        189 if dice.toss() => site.end(token?, Outcome::Interrupted),
+        189 => site.end(token?, Outcome::Failed("an I/O error".to_owned())),
+        190..193 => wake(site, host),
+        _ if host == HostId(1) => {}
+        193..196 if site.workers.values().any(|worker| worker.host == host) => drop(site.stopped.insert(host)),
+        _ if site.stopped.contains(&host) => {
+            site.duty(Command::HostLost { host });
+            (dice.below(4) > 0).then(|| site.user(Command::HostConfirmOff { host }));
+            site.tick();
+        }
+        // The role goes to a host to which something can happen.
+        _ if state.keeper(NAS) == Some(HostId(1)) => {
+            let _ = site.ask(Actor::Host(HostId(1)), HostId(1), Command::SpmRelease { data_center: DataCenterId(1) });
+            site.duty(Command::SpmGrant { data_center: DataCenterId(1), host });
+        }
+        _ => {}
+    }
+    Some(())
+}
+
+fn order(site: &Site, dice: &mut Dice, number: u64) -> Option<Command> {
+    use StorageCommand::*;
+    let (state, name, note) = (site.state(), format!("n{number}"), String::new());
+    let (vm, disk, domain) = (dice.key(state.vms.iter())?, dice.key(state.disks.iter())?, [NAS, SAN][dice.below(2)]);
+    let (kept, template) = (dice.key(state.snapshots.iter()), dice.key(state.templates.iter()));
+    let from = [None, kept.map(|(vm, id)| Original::Snapshot(vm, id)), template.map(Original::Template)];
+    let from = from[dice.below(3)].unwrap_or(Original::Vm(vm));
+    let command = match dice.below(24) {
+        0..6 => SnapshotCreate { vm, name: Some(name), note, memory: dice.below(4) == 0 },
+        6..11 => SnapshotRemove { vm: kept?.0, snapshot: kept?.1 },
+        11..13 => SnapshotRestore { vm: kept?.0, snapshot: kept?.1, preview: dice.toss(), memory: false },
+        13..16 => DiskMove { disk, domain },
+        16 => DiskResize { disk, bytes: (1 + number / 32) * MIB },
+        17..20 if state.vms.len() < 5 => {
+            VmClone { name, from, full: false, domain: dice.toss().then_some(domain), change: Box::default() }
+        }
+        20 if state.templates.len() < 2 => TemplateCreate { name, note, from, domain: Some(domain), seal: false },
+        21 => TemplateRemove { template: template? },
+        22 => JobCancel { job: dice.key(state.jobs.iter())? },
+        23 if state.vms.len() > 2 => return Some(Command::VmDelete { vm }),
+        _ => return None,
+    };
+    Some(command.into())
+}
+
+fn wake(site: &mut Site, host: HostId) {
+    site.stopped.remove(&host);
+    site.duty(Command::HostRecover { host });
+}
+
+fn shut_down(site: &mut Site, vm: VmId) {
+    if site.guests.get(&vm).is_some_and(|guest| !site.stopped.contains(&guest.permit.host)) {
+        site.guests.remove(&vm);
+        site.cluster.exit(&site.state().vms.get(&vm).expect("it runs").name, ExitReason::GuestPoweredOff);
+    }
+}
+
+/// What the domains say of themselves is all that a new site needs, and it deletes nothing while it has only one of them.
+fn import_elsewhere(site: &Site) -> Checked {
+    let old = site.state();
+    for domains in [[NAS, SAN], [SAN, NAS]] {
+        let mut heir = Cluster::of(1);
+        for domain in domains {
+            add_domain(&mut heir, domain);
+            let found = Description::of(&old, domain).expect("a domain").items;
+            for items in found.chunks(7).map(<[_]>::to_vec).chain([Vec::new()]) {
+                heir.root(StorageCommand::DomainStock { domain, items }.into()).map_err(|why| why.to_string())?;
+            }
+            if let Some(chore) = statemachine::storage::chores::due(&heir.fold.state, 0).first() {
+                return Err(format!("the new site takes something for unused: {chore:?}"));
+            }
+        }
+        let new = &heir.fold.state;
+        if (&new.disks, &new.snapshots, &new.templates, new.vms.len())
+            != (&old.disks, &old.snapshots, &old.templates, old.vms.len())
+        {
+            return Err("the new site has another inventory".to_owned());
+        }
+        site.oracle.check(new, &site.medium)?;
+    }
+    Ok(())
+}

@@ -1,0 +1,146 @@
+//! Rules that the dice do not reach. One story each.
+
+use statemachine::command::{Actor, Command, DomainChange, StorageCommand, StorageReport, VmChange, VmSpecChange};
+use statemachine::ids::DataCenterId;
+use statemachine::state::Fingerprint;
+use statemachine::storage::{
+    CHAIN_MAX, Description, DomainPhase, DomainStatus, GIB, JobId, MIB, SnapshotSchedule, Space, extents,
+};
+
+use crate::cluster::Cluster;
+use crate::site::{NAS, SAN, Site, add_domain, new_disk};
+
+#[track_caller]
+fn refuses(site: &mut Site, command: impl Into<Command>, words: &str) {
+    let said = site.user(command).expect_err(words);
+    assert!(said.contains(words), "{said}");
+}
+
+fn snapshot(site: &Site, vm: &str) -> StorageCommand {
+    StorageCommand::SnapshotCreate { vm: site.cluster.vm(vm), name: None, note: String::new(), memory: false }
+}
+
+#[test]
+fn a_schedule_keeps_its_newest_snapshots_and_all_that_people_took() {
+    let mut site = Site::new();
+    let vm = site.cluster.vm("web");
+    site.ok(snapshot(&site, "web"));
+    site.ok(StorageCommand::SnapshotSchedule { vm, schedule: Some(SnapshotSchedule { every_minutes: 60, keep: 2 }) });
+    for _ in 0..8 {
+        site.cluster.clock_ms += 30 * 60_000;
+        site.settle().unwrap();
+    }
+    let hours: Vec<_> = site.state().snapshots_of(vm).iter().map(|(_, it)| it.at_ms / 3_600_000).collect();
+    assert_eq!(hours, [0, 3, 4]);
+}
+
+#[test]
+fn a_chain_has_an_end_and_can_still_be_moved_there() {
+    let mut site = Site::new();
+    site.ok(Command::VmStart { vm: site.cluster.vm("web"), host: None });
+    let (more, disk) = (snapshot(&site, "web"), site.state().find_disk("web").unwrap());
+    (1..CHAIN_MAX).for_each(|_| site.ok(more.clone()));
+    refuses(&mut site, more, "quorate snapshot list web");
+    site.ok(StorageCommand::DiskMove { disk, domain: SAN });
+    assert_eq!(
+        site.state().volumes.values().filter(|it| it.disk == disk).map(|it| it.domain).collect::<Vec<_>>(),
+        [SAN; CHAIN_MAX]
+    );
+}
+
+#[test]
+fn a_host_without_a_domain_takes_no_guests_and_no_spm_unless_all_are_without_it() {
+    let mut site = Site::new();
+    let (spm, vm) = (site.state().keeper(SAN).unwrap(), site.cluster.vm("web"));
+    let lost = StorageReport::Reach { domain: SAN, trouble: Some("no path".to_owned()) };
+    site.report(spm, lost.clone()).and_then(|_| site.settle()).unwrap();
+    refuses(&mut site, Command::VmStart { vm, host: Some(spm) }, "no path");
+    site.ask(Actor::Host(spm), spm, Command::SpmRelease { data_center: DataCenterId(1) }).unwrap();
+    site.report(site.cluster.host(0), lost.clone()).and_then(|_| site.settle()).unwrap();
+    assert_eq!(site.state().keeper(NAS), Some(site.cluster.host(2)));
+    for index in 0..3 {
+        site.report(site.cluster.host(index), lost.clone()).unwrap();
+    }
+    let state = site.state();
+    assert_eq!(state.domain_status(SAN, state.domains.get(&SAN).unwrap()), DomainStatus::Inactive);
+    site.ok(Command::VmStart { vm, host: Some(spm) });
+    refuses(&mut site, new_disk("more", SAN, MIB), "Inactive");
+}
+
+#[test]
+fn a_full_domain_makes_nothing_new_and_still_deletes() {
+    let mut site = Site::new();
+    let space = Space { total_bytes: 1000 * GIB, free_bytes: 4 * GIB };
+    site.report(site.state().keeper(NAS).unwrap(), StorageReport::Space { domain: NAS, space }).unwrap();
+    refuses(&mut site, new_disk("more", NAS, MIB), "4 GiB free");
+    site.ok(Command::VmDelete { vm: site.cluster.vm("web") });
+    assert!(site.state().volumes.values().all(|volume| volume.domain == SAN));
+}
+
+#[test]
+fn a_thin_volume_grows_for_the_host_of_its_guest_alone_up_to_the_last_extent() {
+    let mut site = Site::new();
+    site.ok(new_disk("big", SAN, 500 * GIB));
+    site.ok(Cluster::define_on_disk("big", "disk:big", false));
+    let (home, other, state) = (site.cluster.host(2), site.cluster.host(1), site.state());
+    site.ok(Command::VmStart { vm: site.cluster.vm("big"), host: Some(home) });
+    let volume = state.chain_of_disk(state.find_disk("big").unwrap()).unwrap()[0].0;
+    let mut grow = |host, bytes| {
+        site.report(host, StorageReport::Grow { volume, bytes })?;
+        site.check().map(|()| extents::bytes(&site.state().volumes.get(&volume).unwrap().extents))
+    };
+    assert!(grow(other, 3 * GIB).is_err());
+    assert_eq!([grow(home, 3 * GIB), grow(home, 3 * GIB)], [Ok(3 * GIB), Ok(3 * GIB)]);
+    assert_eq!(grow(home, 200 * GIB), Ok(100 * GIB - extents::EXTENT_BYTES));
+    assert!(grow(home, 200 * GIB).unwrap_err().contains("quorate storage extend san"));
+}
+
+#[test]
+fn a_domain_in_use_stays_active_and_one_in_maintenance_starts_no_guest() {
+    let mut site = Site::new();
+    let change = DomainChange { phase: Some(DomainPhase::Maintenance), ..DomainChange::default() };
+    let [web, db] = ["web", "db"].map(|name| Command::VmStart { vm: site.cluster.vm(name), host: None });
+    site.ok(web);
+    refuses(&mut site, StorageCommand::DomainChange { domain: NAS, change: change.clone() }, "quorate vm stop web");
+    refuses(&mut site, StorageCommand::DomainRemove { domain: NAS, force: true }, "quorate vm stop web");
+    site.ok(StorageCommand::DomainChange { domain: SAN, change });
+    refuses(&mut site, db, "quorate storage activate san");
+}
+
+#[test]
+fn a_disk_that_is_lent_to_another_vm_is_not_deleted_with_that() {
+    let mut site = Site::new();
+    let spec = VmSpecChange { disks: Some(Vec::new()), ..VmSpecChange::default() };
+    site.ok(Command::VmChange { vm: site.cluster.vm("web"), change: VmChange { spec, ..VmChange::default() } });
+    site.ok(Cluster::define_on_disk("rescue", "disk:web", false));
+    site.ok(Command::VmDelete { vm: site.cluster.vm("rescue") });
+    assert!(site.state().find_disk("web").is_some());
+}
+
+#[test]
+fn a_disk_that_was_moved_half_way_is_whole_when_its_domain_comes_back() {
+    let mut site = Site::new();
+    site.ok(Command::VmStart { vm: site.cluster.vm("web"), host: None });
+    let disk = site.state().find_disk("web").unwrap();
+    let job = JobId(site.user(StorageCommand::DiskMove { disk, domain: SAN }).unwrap().0);
+    let token = site.take(site.cluster.permit("web").host, job).unwrap();
+    (0..3).for_each(|_| site.work(token, false));
+    site.ok(StorageCommand::JobCancel { job });
+    site.cluster.exit("web", statemachine::state::ExitReason::GuestPoweredOff);
+    let items = Description::of(&site.state(), SAN).unwrap().items;
+    site.user(StorageCommand::DomainRemove { domain: SAN, force: true }).unwrap();
+    site.tick();
+    assert!(site.state().jobs.is_empty(), "nothing is swept");
+    add_domain(&mut site.cluster, SAN);
+    site.ok(StorageCommand::DomainStock { domain: SAN, items });
+    assert_eq!(site.state().domains_under([disk].into_iter()), [NAS, SAN].into());
+}
+
+#[test]
+fn a_recovered_site_keeps_off_its_shared_domains_until_it_is_told() {
+    let mut site = Site::new();
+    let generation = site.state().site.unwrap().generation + 1;
+    site.ok(Command::SiteRecover { generation, ca: Fingerprint([1; 32]) });
+    let start = Command::VmStart { vm: site.cluster.vm("db"), host: None };
+    refuses(&mut site, start, "quorate storage activate san");
+}

@@ -1,0 +1,227 @@
+//! Three hosts with a directory and a LUN, doing as hostd does. The first leads, and nothing happens to it.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use statemachine::command::{Actor, Command, DiskOrigin, NewDisk, StorageCommand, StorageReport};
+use statemachine::fold::Decision;
+use statemachine::ids::{DataCenterId, HostId, Seq, VmId};
+use statemachine::state::{GuestStatus, Permit};
+use statemachine::storage::{BlockLayout, DomainId, DomainPlace, JobId, Lun, MIB, Outcome, Task, chores};
+use statemachine::{State, planner};
+use uuid::Uuid;
+
+use crate::Checked;
+use crate::cluster::Cluster;
+use crate::medium::Medium;
+use crate::oracle::{Oracle, disk_of};
+
+pub const NAS: DomainId = DomainId(Uuid::from_u128(1));
+pub const SAN: DomainId = DomainId(Uuid::from_u128(2));
+
+pub struct Worker {
+    pub host: HostId,
+    /// When it took its step.
+    knows: State,
+    tasks: VecDeque<Task>,
+    guest: Option<(VmId, Permit)>,
+}
+
+pub struct Guest {
+    pub permit: Permit,
+    /// By which it has opened its disk. `None` while that is closed.
+    opened: Option<State>,
+}
+
+pub struct Site {
+    pub cluster: Cluster,
+    pub medium: Medium,
+    pub oracle: Oracle,
+    pub workers: BTreeMap<Seq, Worker>,
+    pub guests: BTreeMap<VmId, Guest>,
+    pub stopped: BTreeSet<HostId>,
+    pub events: Vec<&'static str>,
+    fault: Checked,
+}
+
+/// Up to where what is on it is told.
+pub fn add_domain(cluster: &mut Cluster, domain: DomainId) {
+    let luns = vec!["/dev/lun".to_owned()];
+    let (name, place) = match domain {
+        NAS => ("nas", DomainPlace::Shared { path: "/srv/nas".to_owned() }),
+        _ => ("san", DomainPlace::Block { luns: luns.clone(), iscsi: None }),
+    };
+    let add = StorageCommand::DomainAdd { domain, name: name.to_owned(), place, secret: None, generation: 1 };
+    cluster.root(add.into()).expect("a new place");
+    if domain == SAN {
+        let layout =
+            BlockLayout { luns: vec![Lun { id: "a".to_owned(), start: 0, extents: 800 }], reserved: Vec::new() };
+        cluster.root(StorageCommand::DomainLayOut { domain, luns, layout }.into()).expect("a LUN");
+    }
+}
+
+pub fn new_disk(name: &str, domain: DomainId, bytes: u64) -> StorageCommand {
+    let disk = NewDisk {
+        name: name.to_owned(),
+        domain: Some(domain),
+        bytes: Some(bytes),
+        with_vm: true,
+        ..NewDisk::default()
+    };
+    StorageCommand::DiskCreate { disk, from: DiskOrigin::Blank }
+}
+
+impl Site {
+    /// With the VM web on the directory, and db on the LUN.
+    pub fn new() -> Site {
+        let (medium, oracle, workers, guests, stopped, events) = Default::default();
+        let mut site =
+            Site { cluster: Cluster::of(3), medium, oracle, workers, guests, stopped, events, fault: Ok(()) };
+        site.duty(Command::SpmGrant { data_center: DataCenterId(1), host: site.cluster.host(1) });
+        for (name, domain) in [("web", NAS), ("db", SAN)] {
+            add_domain(&mut site.cluster, domain);
+            site.ok(StorageCommand::DomainStock { domain, items: Vec::new() });
+            site.ok(new_disk(name, domain, MIB));
+            site.ok(Cluster::define_on_disk(name, &format!("disk:{name}"), false));
+        }
+        site
+    }
+
+    pub fn state(&self) -> State {
+        self.cluster.fold.state.clone()
+    }
+
+    pub fn ask(&mut self, actor: Actor, origin: HostId, command: Command) -> Checked<Seq> {
+        let request = self.cluster.request(actor, origin, command);
+        self.cluster.clock_ms += 1;
+        match self.cluster.fold.decide(&request, self.cluster.clock_ms) {
+            Decision::Rejected(why) => Err(why.to_string()),
+            Decision::Settled(answer) => Ok(answer.seq),
+            Decision::Batch { batch, sealed, answer } => {
+                self.cluster.fold.apply_sealed(&sealed).expect("what was decided applies");
+                let state = self.state();
+                for event in &batch.events {
+                    self.events.push(event.name());
+                    self.fault = self
+                        .fault
+                        .clone()
+                        .and_then(|()| self.oracle.hear(&state, &self.medium, &request.command, event));
+                }
+                self.guests.retain(|id, guest| state.vms.get(id).is_some_and(|vm| vm.permit == Some(guest.permit)));
+                Ok(answer.seq)
+            }
+        }
+    }
+
+    pub fn user(&mut self, command: impl Into<Command>) -> Checked<Seq> {
+        self.ask(Actor::Root(HostId(1)), HostId(1), command.into())
+    }
+
+    /// It is accepted, and all that follows from it is done.
+    #[track_caller]
+    pub fn ok(&mut self, command: impl Into<Command>) {
+        self.user(command).and_then(|_| self.settle()).unwrap();
+    }
+
+    pub fn duty(&mut self, command: Command) {
+        let _ = self.ask(Actor::Duty(HostId(1)), HostId(1), command);
+    }
+
+    pub fn report(&mut self, host: HostId, report: StorageReport) -> Checked<Seq> {
+        self.ask(Actor::Host(host), host, StorageCommand::Report { host, report }.into())
+    }
+
+    /// The leader's duties, and the start of guests that have a permit.
+    pub fn tick(&mut self) {
+        let state = self.state();
+        let due = planner::due(&state, HostId(1)).into_iter().chain(chores::due(&state, self.cluster.clock_ms));
+        due.for_each(|command| self.duty(command));
+        for (vm, permit) in state.vms.iter().filter_map(|(id, vm)| Some((*id, vm.permit?))) {
+            if !self.guests.contains_key(&vm) && !self.stopped.contains(&permit.host) {
+                self.guests.insert(vm, Guest { permit, opened: Some(state.clone()) });
+                let (report, status) = (self.cluster.report(permit.host), GuestStatus::Up);
+                let up = Command::ReportVmStatus { report, vm, epoch: permit.epoch, status };
+                self.ask(Actor::Host(permit.host), permit.host, up).expect("its own guest");
+            }
+        }
+    }
+
+    pub fn write(&mut self, vm: VmId, block: u8, value: u64) -> Option<()> {
+        let opened = self.guests.get(&vm)?.opened.as_ref()?;
+        let (disk, blocks) = (disk_of(&opened.vms.get(&vm)?.spec), [(block, value)].into());
+        self.oracle.wrote(disk, &blocks);
+        self.medium.write(opened, opened.disks.get(&disk)?.top?, &blocks)
+    }
+
+    /// One thread of a host has a guest's disks at a time.
+    pub fn take(&mut self, host: HostId, job: JobId) -> Option<Seq> {
+        let state = self.state();
+        let guest = state.jobs.get(&job)?.vm.and_then(|vm| Some((vm, state.vms.get(&vm)?.permit?)));
+        if self.stopped.contains(&host) || guest.is_some() && self.workers.values().any(|it| it.guest == guest) {
+            return None;
+        }
+        let token = self.report(host, StorageReport::Take { job }).ok()?;
+        let tasks = self.state().attempts.get(&token)?.tasks.clone().into();
+        self.workers.insert(token, Worker { host, knows: self.state(), tasks, guest });
+        Some(token)
+    }
+
+    /// One task, or the report.
+    pub fn work(&mut self, token: Seq, guest_is_fast: bool) {
+        let Some(worker) = self.workers.get_mut(&token).filter(|it| !self.stopped.contains(&it.host)) else { return };
+        let guest = worker.guest.and_then(|(vm, permit)| self.guests.get_mut(&vm).filter(|it| it.permit == permit));
+        let outcome = match (worker.tasks.pop_front(), guest) {
+            (None, _) => Outcome::Done { sizes: BTreeMap::new(), frozen: false },
+            (Some(Task::Weigh(_)), _) if guest_is_fast => Outcome::TooLarge,
+            (Some(Task::Hold { .. }), Some(guest)) => return drop(guest.opened.take()),
+            (Some(Task::Hold { .. }), None) => Outcome::Interrupted,
+            (Some(task), _) if self.medium.work(&worker.knows, &task).is_some() => return,
+            (Some(task), _) => Outcome::Failed(format!("a volume is missing for {task:?}")),
+        };
+        self.end(token, outcome);
+    }
+
+    pub fn end(&mut self, token: Seq, outcome: Outcome) {
+        let worker = self.workers.remove(&token).expect("at work");
+        let before = self.state();
+        self.report(worker.host, StorageReport::Ended { token, outcome }).expect("an end is always heard");
+        if before.attempts.get(&token).is_some_and(|it| it.fenced) && before.jobs != self.state().jobs {
+            self.fault = Err(format!("the report of attempt {token}, which is fenced, has changed a job"));
+        }
+        let (state, Some((vm, permit))) = (self.state(), worker.guest) else { return };
+        let is_half = state.jobs.values().any(|job| job.vm == Some(vm) && job.must_finish());
+        if let Some(guest) = self.guests.get_mut(&vm).filter(|it| it.permit == permit && !is_half) {
+            guest.opened.get_or_insert(state);
+        }
+    }
+
+    /// Until nothing is left to do.
+    pub fn settle(&mut self) -> Checked {
+        for _ in 0..1000 {
+            let before = self.cluster.fold.head.seq;
+            self.tick();
+            let state = self.state();
+            for (id, job) in state.jobs.iter().filter(|(_, job)| job.attempt.is_none()) {
+                state.worker(job).and_then(|host| self.take(host, *id));
+            }
+            self.workers.keys().copied().collect::<Vec<_>>().into_iter().for_each(|token| self.work(token, false));
+            self.check()?;
+            let are_open = self.guests.values().all(|guest| guest.opened.is_some());
+            if before == self.cluster.fold.head.seq && state.jobs.is_empty() && state.attempts.is_empty() && are_open {
+                return Ok(());
+            }
+        }
+        Err(format!("it never comes to rest: {:?}", self.state().jobs.values().collect::<Vec<_>>()))
+    }
+
+    pub fn check(&self) -> Checked {
+        self.fault.clone()?;
+        for (vm, opened) in self.guests.iter().filter_map(|(vm, guest)| Some((vm, guest.opened.as_ref()?))) {
+            let vm = opened.vms.get(vm).expect("it runs");
+            let read = opened.disks.get(&disk_of(&vm.spec)).and_then(|disk| self.medium.read(opened, disk.top?));
+            if read.as_ref() != self.oracle.disks.get(&disk_of(&vm.spec)) {
+                return Err(format!("guest {} reads {read:?} of the volumes that it has open", vm.name));
+            }
+        }
+        self.oracle.check(&self.cluster.fold.state, &self.medium)
+    }
+}
