@@ -46,8 +46,20 @@ async fn of_all_operations_none_serves_the_owner_of_one_vm_what_is_not_hers() {
             }
         }
     }
-    let open = ["get /healthz", "post /v1/hosts/join", "get /v1/openapi.json", "get /v1/vms", "post /v1/vms"];
+    let open = [
+        "get /healthz",
+        "post /v1/hosts/join",
+        "get /v1/jobs",
+        "get /v1/jobs/{job}",
+        "get /v1/openapi.json",
+        "get /v1/vms",
+        "post /v1/vms",
+    ];
     assert_eq!(not_refused, open);
+    let job = format!("/v1/jobs/{}", site.0.post("/v1/disks", r#"{"name":"theirs","bytes":1048576}"#).await.1["seq"]);
+    assert_eq!(site.0.get(&job).await.0, StatusCode::OK);
+    assert_eq!(ask(&site, Method::GET, &job, "").await.0, StatusCode::NOT_FOUND);
+    assert_eq!(ask(&site, Method::GET, "/v1/jobs", "").await.1["items"], json!([]));
     let created = ask(&site, Method::POST, "/v1/vms", r#"{"name":"a","spec":{"kernel":"/k"}}"#).await;
     assert!(sentence(&created).contains("admin on the cluster"), "{created:?}");
     let request = Request::get("/v1/rows").header("authorization", &site.1).body(Body::empty()).unwrap();
