@@ -32,6 +32,7 @@ mod rows;
 mod samples;
 mod sessions;
 mod site;
+mod small_body;
 mod snapshots;
 mod sse;
 mod state;
@@ -235,6 +236,7 @@ pub fn router(api: Api) -> Router {
         .fallback(unknown_path)
         .method_not_allowed_fallback(unknown_method)
         .layer(axum::middleware::from_fn_with_state(api.clone(), account))
+        .layer(axum::middleware::map_request(small_body::awaited))
         .layer(DefaultBodyLimit::max(MAX_BODY_BYTES))
         .with_state(api)
 }
