@@ -18,6 +18,8 @@ pub struct WriteAnswer {
     pub id: Option<String>,
     /// Of a write with `dry_run`: what would follow. `seq` then says how far the site was.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    // Else each route that answers with this builds the schemas of all events, while hostd starts.
+    #[schema(no_recursion)]
     pub events: Option<Vec<EventView>>,
 }
 

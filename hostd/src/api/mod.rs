@@ -51,7 +51,7 @@ mod session_tests;
 #[cfg(test)]
 mod tests;
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::Instant;
 
 use axum::Router;
@@ -227,8 +227,9 @@ fn operations() -> OpenApiRouter<Api> {
 }
 
 pub fn router(api: Api) -> Router {
-    let (router, _) = operations().split_for_parts();
-    router
+    static ROUTES: LazyLock<Router<Api>> = LazyLock::new(|| operations().split_for_parts().0);
+    ROUTES
+        .clone()
         // Between hosts, and no client's.
         .route("/v1/vms/{vm}/migrations/{migration}", get(migrations::take_in))
         // Before all that is above it, and nothing below.
