@@ -11,7 +11,7 @@ export interface DiskView {
   id: string;
   storage: string;
   status: string;
-  upload: { image: { bytes: number }; received_bytes: number } | null;
+  upload: { image: { bytes: number; sha256: string | null }; received_bytes: number } | null;
   name: string;
   content: string;
   bytes: number;

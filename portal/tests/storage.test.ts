@@ -4,6 +4,7 @@ import assert from "node:assert/strict";
 import { randomBytes } from "node:crypto";
 import { mkdtempSync, readFileSync, writeFileSync } from "node:fs";
 import { test } from "node:test";
+import { gzipSync } from "node:zlib";
 import { button, cutWords, hindrances, isSidewaysScrolled, launch, rootOn, visit } from "./browser.ts";
 import { Sheet } from "./sheet.ts";
 import { Site, until } from "./site.ts";
@@ -37,12 +38,20 @@ test("an upload is resumed, snapshotted, restored, and becomes a template and a 
   const [file, bytes] = [site.image("os.raw"), randomBytes(17 << 20)];
   writeFileSync(file, bytes);
 
+  const refuses = async (buffer: Buffer, words: string) => {
+    writeFileSync(site.image("other"), buffer);
+    await dialog.getByLabel("File").setInputFiles(site.image("other"));
+    await dialog.getByText(words).waitFor();
+    assert.ok(await submit.isDisabled());
+  };
   const ranges: unknown[] = [];
   await page.route("**/content", (route) =>
     ranges.push(route.request().headers()["content-range"]) === 2 ? route.abort() : route.continue(),
   );
   await page.goto(`${first.url}/storage`);
   await button(page, "Upload an image").click();
+  await refuses(gzipSync("an image"), "Unpack it");
+  await sheet.take(page, "an archive");
   await dialog.getByLabel("File").setInputFiles(file);
   await sheet.take(page, "upload");
   await submit.click();
@@ -50,6 +59,7 @@ test("an upload is resumed, snapshotted, restored, and becomes a template and a 
   await sheet.take(page, "broken off");
   await page.reload();
   await choose("os", "Resume the upload");
+  await refuses(randomBytes(bytes.length), "waits for another file");
   await dialog.getByLabel("File").setInputFiles(file);
   await finish();
   assert.deepEqual(ranges.slice(2), [ranges[1]], "only the missing piece is sent again");

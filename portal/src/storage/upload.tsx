@@ -9,22 +9,9 @@ import { Choice, Field } from "../parts/field.tsx";
 import { useWords } from "../words/index.ts";
 import type { Asked } from "./asking.tsx";
 import { DomainChoice } from "./domains.tsx";
+import { FORMATS, checksumOf, formatOf } from "./image.ts";
 
 const PIECE_BYTES = 16 << 20;
-/** Where a format has its mark. Hosts never guess, so the form proposes one. */
-const MARKS = [
-  ["qcow2", 0, "QFI\xfb"],
-  ["vmdk", 0, "KDMV"],
-  ["vhdx", 0, "vhdxfile"],
-  ["vdi", 64, "\x7f\x10\xda\xbe"],
-  ["iso", 0x8001, "CD001"],
-  ["raw", 0, ""],
-] as const;
-
-async function formatOf(file: File): Promise<string> {
-  const start = new TextDecoder("latin1").decode(await file.slice(0, 1 << 16).arrayBuffer());
-  return MARKS.find(([, at, mark]) => start.startsWith(mark, at))?.[0] ?? "raw";
-}
 
 async function send(path: string, file: File, signal: AbortSignal, tell: (bytes: number) => void): Promise<void> {
   let at = (await item<DiskView>(path, signal)).upload?.received_bytes ?? 0;
@@ -45,38 +32,61 @@ export function UploadDialog({ disk, ...asked }: Asked & { disk?: DiskView }) {
   const [format, setFormat] = useState("raw");
   const [storage, setStorage] = useState("");
   const [id, setId] = useState(disk?.id ?? null);
-  const [sent, setSent] = useState<number | null>(null);
+  const [objection, setObjection] = useState<string>();
+  const [progress, setProgress] = useState<{ step: string; bytes: number }>();
   const stop = useRef<AbortController>(null);
   useEffect(() => () => stop.current?.abort(), []);
-  const isOther = file && disk && file.size !== disk.upload?.image.bytes;
-  const choose = (chosen?: File) => {
-    setFile(chosen);
-    if (!chosen) return;
-    setName(name || chosen.name.replace(/\.(?!iso$)\w+$/, ""));
-    void formatOf(chosen).then(setFormat);
-  };
-  const submit = async () => {
+  const [sum, setSum] = useState<string>();
+  const choose = async (file?: File) => {
+    stop.current?.abort();
+    const { signal } = (stop.current = new AbortController());
+    setFile(file);
+    setSum(undefined);
+    setProgress(undefined);
+    setObjection(undefined);
     if (!file) return;
-    stop.current = new AbortController();
-    const body = { name, upload: { format, bytes: file.size }, ...(storage && { storage }) };
+    const [found, awaited] = [await formatOf(file), disk?.upload?.image];
+    if (!found) return setObjection(words.storage.noImage);
+    setFormat(found);
+    setName((typed) => typed || file.name.replace(/\.(?!iso$)\w+$/, ""));
+    const sum = await checksumOf(file, signal, (bytes) => setProgress({ step: words.storage.checksum, bytes }));
+    setProgress(undefined);
+    const isOther = awaited && (awaited.bytes !== file.size || (awaited.sha256 ?? sum).toLowerCase() !== sum);
+    return isOther ? setObjection(words.storage.otherFile) : setSum(sum);
+  };
+  const unread = (error: unknown) => error instanceof Error && error.name !== "AbortError" && setObjection(error.message);
+  const submit = async () => {
+    if (!file || !stop.current) return;
+    const { signal } = stop.current;
+    const body = { name, upload: { format, bytes: file.size, sha256: sum }, ...(storage && { storage }) };
     const made = id ?? (await write({ method: "POST", path: "/v1/disks", body })).id ?? name;
     setId(made);
-    await send(`/v1/disks/${made}`, file, stop.current.signal, setSent);
+    await send(`/v1/disks/${made}`, file, signal, (bytes) => setProgress({ step: words.storage.sent, bytes }));
     done.set(asked.title);
   };
   return (
-    <Dialog {...asked} isReady={file !== undefined && !isOther} submit={submit}>
-      <input type="file" aria-label={words.storage.file} disabled={sent !== null} onChange={(event) => choose(event.target.files?.[0])} />
+    <Dialog {...asked} isReady={sum !== undefined} submit={submit}>
+      <input
+        type="file"
+        aria-label={words.storage.file}
+        disabled={progress?.step === words.storage.sent}
+        onChange={(event) => void choose(event.target.files?.[0]).catch(unread)}
+      />
       {id === null && (
         <>
           <Field label={words.columns.name} value={name} change={setName} />
-          <Choice label={words.storage.format} value={format} change={setFormat} of={MARKS.map(([it]) => [it, it] as const)} />
+          <Choice label={words.storage.format} value={format} change={setFormat} of={FORMATS.map((it) => [it, it] as const)} />
           <DomainChoice value={storage} change={setStorage} />
         </>
       )}
-      {sent !== null && <progress aria-label={asked.title} value={sent} max={file?.size} style={{ inlineSize: "100%" }} />}
-      <p role="status" className={isOther ? "refused" : "aside"}>
-        {isOther ? words.storage.otherFile : words.storage.uploadMeans}
+      {progress && (
+        <label>
+          {progress.step}
+          <progress value={progress.bytes} max={file?.size} style={{ inlineSize: "100%" }} />
+        </label>
+      )}
+      <p role="status" className={objection ? "refused" : "aside"}>
+        {objection ?? words.storage.uploadMeans}
       </p>
     </Dialog>
   );
