@@ -1,7 +1,7 @@
 # Two commands do everything on a fresh Debian machine with Rust:
 #
 #   make demo   three emulated hosts form a cluster, run a Linux guest, lose their leader
-#   make test   every test, the lab's included
+#   make test   the tests, with two of the lab's stories
 #
 # What they need they install themselves (`make setup`): Debian packages, and cargo-nextest.
 
@@ -22,7 +22,7 @@ WITHOUT_COMPAT := $(shell unshare --net --mount --pid --fork true 2>/dev/null ||
 # hostd takes the web portal in as it finds it. Without Node.js it is built without.
 PORTAL := $(if $(wildcard portal/build),portal/build --if-possible)
 
-.PHONY: help setup build package demo test test-fast lint shows fuzz fuzz-planted clean-lab
+.PHONY: help setup build package demo test test-lab test-fast lint shows fuzz fuzz-planted clean-lab
 
 help: ## What can be made
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -46,11 +46,16 @@ demo: build ## The main job, shown on three emulated hosts
 	$(SUDO) $(LAB) demo
 
 # Programs and tests at once: apart, they would be built with other features of some libraries, and all of ours twice.
-test: setup ## Every test; the lab's run in emulated hosts
+test: setup ## The tests of each commit; two run in emulated hosts
 	@$(if $(WITHOUT_COMPAT),echo "compat/check is left out: no namespaces can be made here; run it as root")
 	$(PORTAL)
 	cargo build --workspace --bins --tests
 	cargo nextest run --workspace -E 'all() $(WITHOUT_TAPS) $(WITHOUT_KVM) $(WITHOUT_COMPAT)'
+
+test-lab: setup ## Boot, import, migration, hot plug and suspend in emulated hosts (20 minutes)
+	$(PORTAL)
+	cargo build --workspace --bins --tests
+	cargo nextest run --workspace --run-ignored only -E 'binary(lab_stories)'
 
 test-fast: ## Tests that need no emulator
 	cargo nextest run --workspace -E 'not binary(lab_stories) $(WITHOUT_TAPS) $(WITHOUT_KVM) $(WITHOUT_COMPAT)'
@@ -61,7 +66,7 @@ lint: ## Format, clippy, the portal's types and rules
 	cargo check --manifest-path fuzz/Cargo.toml --target-dir target/fuzz-check
 	portal/lint
 
-shows: build ## The long runs behind docs/operations/measured.md (about an hour)
+shows: build ## The long runs behind docs/operations/measured.md (about two hours)
 	for story in demo join guest first-boot uefi screen import netboot agent storage domains migrate host-loss plug suspend restart failover lease minority recover clocks poweroff; do $(SUDO) $(LAB) show $$story; done
 
 fuzz: setup ## Every fuzz target for SECONDS (60)

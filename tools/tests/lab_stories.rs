@@ -1,7 +1,7 @@
 //! The product as a whole, in emulated hosts: what `lab demo` and the shorter stories of `lab show` promise, as tests.
 //!
-//! They need root (a network namespace) and the programs beside this one: `make test` builds them first. The long
-//! stories (20 and 50 runs), and all others, are `make shows`.
+//! They need root (a network namespace) and the programs beside this one: `make test` builds them first. Those that do not fit
+//! into CI's time are `make test-lab`; the long stories (20 and 50 runs), and all others, are `make shows`.
 
 use std::path::Path;
 use std::process::Command;
@@ -37,12 +37,14 @@ fn the_package_makes_a_cluster_of_three_debian_hosts_as_the_readme_says() {
 
 /// The machine of others brings a disk whose initramfs has no driver but that of virtio-scsi.
 #[test]
+#[ignore = "8 to 13 minutes: `make test-lab`"]
 fn a_debian_disk_a_machine_of_others_and_an_installer_boot_as_they_are() {
     tell(&["show", "first-boot", "import", "--runs", "1"], "import: ok");
 }
 
 /// One lab for all: to boot its hosts takes as long as a story.
 #[test]
+#[ignore = "8 to 13 minutes: `make test-lab`"]
 fn a_guest_moves_while_it_writes_takes_devices_and_sleeps_through_a_loss_of_power() {
     tell(&["show", "migrate", "plug", "suspend", "--runs", "2"], "suspend: ok");
 }

@@ -19,9 +19,9 @@ use crate::state::HostId;
 const DISK: &str = "shared1";
 const ADDRESS: &str = "10.77.0.104";
 const PING_EVERY_MS: u32 = 100;
-/// MiB a second that a migration may take.
-const CAP: &str = "4";
-/// Writes 8 MiB round and round, 4 MiB at a time, faster than that also where others need the processors. Not zeros: those cost nothing.
+/// MiB a second that a migration may take. The second is for a machine that emulates too slowly for the guest to outrun the first.
+const CAPS: [&str; 2] = ["4", "2"];
+/// Writes 8 MiB round and round, 4 MiB at a time. Not zeros: those cost nothing.
 const WRITER: &str = "dd if=/dev/urandom of=/run/pattern bs=1M count=4 2>/dev/null; \
     (i=0; while :; do dd if=/run/pattern of=/run/dirt bs=1M count=4 seek=$((i * 4)) conv=notrunc 2>/dev/null; \
     i=$(((i + 1) % 2)); usleep 20000; done) </dev/null >/dev/null 2>&1 & echo writes";
@@ -34,12 +34,12 @@ pub async fn tell(stage: &mut Stage, runs: u32) -> Result<()> {
     stage.form_cluster().await?;
     let shape = Shape { vcpus: stage.cpus.min(2), disks: &[DISK], address: Some(ADDRESS), agent: false, lease: true };
     let guest = Guest::define(stage, ASKER, "web1", &shape).await?;
-    stage.quorate(ASKER, &["vm", "change", &guest.name, "--migrate-bandwidth", CAP]).await?;
+    stage.quorate(ASKER, &["vm", "change", &guest.name, "--migrate-bandwidth", CAPS[0]]).await?;
     let up = guest.start(stage, ASKER, HOMES[0]).await?;
     println!("  {} | {}", HOMES[0], up.line);
 
     let (mut legs, mut seen, mut stops) = (Vec::new(), Seen::default(), 0);
-    while legs.len() < runs as usize {
+    while is_more_due(&legs, runs as usize) {
         busy(stage, &guest).await?;
         let (since_ns, before) = (stage.now_ns(), legs.len());
         let end = back_and_forth(stage, &guest, runs as usize, &mut legs).await;
@@ -62,13 +62,13 @@ pub async fn tell(stage: &mut Stage, runs: u32) -> Result<()> {
     let said = guest.console(stage, ASKER, &["disk-check"]).await?;
     ensure!(said.contains("disk-check ok"), "the disk is not as it was written: {said}");
     guest.stop(stage, ASKER).await?;
-    let pressed = legs.iter().filter(|leg| leg.rounds >= 3 && leg.throttle_percent > 0).count();
-    table(&legs, pressed, &seen, stops).print();
-    ensure!(pressed == legs.len(), "in some migrations the guest was not written to faster than it was copied");
+    let pressed = legs.iter().filter(|leg| leg.is_pressed()).count();
+    table(&legs, pressed, runs, &seen, stops).print();
+    ensure!(pressed == runs as usize, "in some migrations the guest was not written to faster than it was copied");
     Ok(())
 }
 
-fn table(legs: &[Leg], pressed: usize, seen: &Seen, stops: u32) -> Table {
+fn table(legs: &[Leg], pressed: usize, runs: u32, seen: &Seen, stops: u32) -> Table {
     let mut table = Table::default();
     table.row("migrations", legs.len().to_string(), "");
     let mut column = |name: &str, of: fn(&Leg) -> f64| {
@@ -85,7 +85,7 @@ fn table(legs: &[Leg], pressed: usize, seen: &Seen, stops: u32) -> Table {
     };
     table.row("rounds", span(|leg| leg.rounds), "at least 3");
     table.row("held back at the end, %", span(|leg| leg.throttle_percent), "more than 0");
-    table.row("written to faster than it was copied", pressed.to_string(), &legs.len().to_string());
+    table.row("written to faster than it was copied", pressed.to_string(), &runs.to_string());
     table.row("times that the disk's writer changed", seen.hands.to_string(), &legs.len().to_string());
     table.row("stamps that are missing in a row, at most", seen.stamps_missing.to_string(), "");
     table.seconds("longest time between two writes (one a second)", seen.silent_s, "");
@@ -105,18 +105,29 @@ async fn busy(stage: &Stage, guest: &Guest) -> Result<()> {
     stage.sh(ASKER, &ping).await.map(drop)
 }
 
+/// One in which the guest wrote too slowly is done again.
+fn is_more_due(legs: &[Leg], runs: usize) -> bool {
+    legs.iter().filter(|leg| leg.is_pressed()).count() < runs && legs.len() <= runs
+}
+
 /// Until there were so many in all, or one does not come about.
 async fn back_and_forth(stage: &mut Stage, guest: &Guest, runs: usize, legs: &mut Vec<Leg>) -> Result<()> {
-    while legs.len() < runs {
+    while is_more_due(legs, runs) {
         let from = guest.home(stage, ASKER).await?;
         let to = if from == HOMES[0] { HOMES[1] } else { HOMES[0] };
         stage.say(&format!("migration {} of {runs}, to {to}", legs.len() + 1));
         let begun = Instant::now();
-        let said = stage.quorate(ASKER, &["vm", "migrate", &guest.name, "--to", &to.to_string(), "--wait"]).await?;
+        let line =
+            ["/usr/bin/quorate", "vm", "migrate", &guest.name, "--to", &to.to_string(), "--wait", "--timeout=3m"];
+        let said = stage.run_within(ASKER, &line, 200).await?;
+        ensure!(said.code == 0, "the migration to {to} failed: {}", said.stderr.trim());
         let took_s = begun.elapsed().as_secs_f64();
         writes_from(stage, to).await?;
-        let leg = Leg::of(stage, guest, from, to, seq_of(&said)?).await?;
+        let leg = Leg::of(stage, guest, from, to, seq_of(&said.stdout)?).await?;
         println!("  {leg}");
+        if !leg.is_pressed() {
+            stage.quorate(ASKER, &["vm", "change", &guest.name, "--migrate-bandwidth", CAPS[1]]).await?;
+        }
         legs.push(Leg { took_s, ..leg });
     }
     Ok(())
@@ -152,6 +163,11 @@ struct Leg {
 }
 
 impl Leg {
+    /// The guest wrote faster than it was copied.
+    fn is_pressed(&self) -> bool {
+        self.rounds >= 3 && self.throttle_percent > 0
+    }
+
     async fn of(stage: &Stage, guest: &Guest, from: HostId, to: HostId, migration: u64) -> Result<Leg> {
         let sent = log_line(stage, from, "all of the guest was sent", migration).await?;
         let runs = log_line(stage, to, "a guest from another host runs here", migration).await?;
