@@ -193,14 +193,25 @@ impl Member {
     /// What a command would do now, decided on this host and proposed to nobody: the events that would follow, or the refusal.
     pub async fn rehearse(&self, actor: Actor, command: Command) -> Result<WriteAnswer, Problem> {
         let command = placing::considered(&self.node, command, &mut Silent::new()).await;
-        let fold = self.read_linearizable().await?;
-        let request = Request { actor, origin: self.own(), idempotency: None, command };
-        let events = match fold.decide(&request, self.now_ms()) {
-            Decision::Batch { batch, .. } => EventView::of_batch(self.site(), &batch),
-            Decision::Settled(_) => Vec::new(),
-            Decision::Rejected(rejection) => return Err(Problem::from(&rejection)),
-        };
-        Ok(WriteAnswer { seq: fold.head.seq, id: None, events: Some(events) })
+        self.rehearse_all(actor, vec![command]).await
+    }
+
+    /// The same of several, each on what those before it would leave.
+    pub async fn rehearse_all(&self, actor: Actor, commands: Vec<Command>) -> Result<WriteAnswer, Problem> {
+        let mut fold = Fold::clone(&*self.read_linearizable().await?);
+        let (seq, mut events) = (fold.head.seq, Vec::new());
+        for command in commands {
+            let request = Request { actor: actor.clone(), origin: self.own(), idempotency: None, command };
+            match fold.decide(&request, self.now_ms()) {
+                Decision::Batch { batch, sealed, .. } => {
+                    fold.apply_sealed(&sealed).map_err(|why| Problem::new(Code::Internal, why.to_string()))?;
+                    events.extend(EventView::of_batch(self.site(), &batch));
+                }
+                Decision::Settled(_) => {}
+                Decision::Rejected(rejection) => return Err(Problem::from(&rejection)),
+            }
+        }
+        Ok(WriteAnswer { seq, id: None, events: Some(events) })
     }
 
     /// A removed host hears of no leader any more; what it should say is why.

@@ -69,8 +69,15 @@ impl Mapper {
         find().map(|(_, node, _)| node).ok_or_else(|| DMSETUP.failed(format!("{name} did not appear")))
     }
 
+    /// Its extents are about to be another's. Whoever still has it open gets errors from here on, and it ends with them.
+    pub fn cut_off(&mut self, id: VolumeId) -> Result {
+        let (name, dead) = (format!("{}{id}", self.prefix), format!("quorate_deleted_{}", uuid::Uuid::new_v4()));
+        let steps = [["wipe_table", "--nolockfs", &name], ["rename", &name, &dead], ["remove", "--deferred", &dead]];
+        self.unmap(id).or_else(|_| steps.iter().try_for_each(|words| run(words, "")))
+    }
+
     /// Fails while somebody has it open.
-    pub fn unmap(&mut self, id: VolumeId) -> Result {
+    fn unmap(&mut self, id: VolumeId) -> Result {
         if self.devices().any(|(it, ..)| it == id) {
             run(&["remove", &format!("{}{id}", self.prefix)], "")?;
         }

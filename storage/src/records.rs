@@ -6,8 +6,8 @@
 //! - **LUNs**: each generation has two slots of its own, used in turn, so no sector has two writers until eight more keepers have come.
 //!
 //! ```text
-//! 0     "QUORREC1" | CRC32C of the rest of the block | length u32 | Head, length and CRC32C of the body, as JSON
-//! 4096  the Description in the log's encoding, deflated
+//! 0     "QUORREC1" | CRC32C of the rest of the block | length u32 | Head, position in the log, length and CRC32C of the body, as JSON
+//! 4096  the Description and the leases in the log's encoding, deflated
 //! ```
 
 use std::fs;
@@ -22,6 +22,7 @@ use statemachine::{SiteId, codec};
 
 use crate::direct::{BLOCK, Direct};
 use crate::error::{refused, unless};
+use crate::leases::{Leases, Position};
 use crate::store::{self, Store};
 use crate::{At, Error, Result};
 
@@ -45,6 +46,7 @@ pub struct Head {
 #[derive(Serialize, Deserialize)]
 struct Label {
     head: Head,
+    as_of: Position,
     body_bytes: u32,
     body_crc: u32,
 }
@@ -57,13 +59,13 @@ struct Found {
 }
 
 /// Each item by itself: the log's encoding has a bound that a large domain is above.
-fn encode(head: Head, description: &Description) -> Result<Vec<u8>> {
-    let parts = std::iter::once(codec::encode(&(&description.name, &description.layout)))
+fn encode(head: Head, description: &Description, leases: &Leases) -> Result<Vec<u8>> {
+    let parts = std::iter::once(codec::encode(&(&description.name, &description.layout, &leases.epochs)))
         .chain(description.items.iter().map(codec::encode));
     let plain = parts.map(|part| framed(&part)).collect::<Vec<_>>().concat();
     let (mut body, nowhere) = (Vec::new(), Path::new("a record"));
     DeflateEncoder::new(&plain[..], Compression::fast()).read_to_end(&mut body).at("deflate", nowhere)?;
-    let label = Label { head, body_bytes: body.len() as u32, body_crc: crc32c::crc32c(&body) };
+    let label = Label { head, as_of: leases.as_of, body_bytes: body.len() as u32, body_crc: crc32c::crc32c(&body) };
     let mut rest = framed(&serde_json::to_vec(&label).at("encode", nowhere)?);
     rest.resize(BLOCK - 12, 0);
     Ok([MAGIC, &crc32c::crc32c(&rest).to_le_bytes()[..], &rest, &body].concat())
@@ -91,7 +93,7 @@ impl Found {
     }
 
     /// `None`: it was not written to its end.
-    fn description(&self) -> Result<Option<Description>> {
+    fn body(&self) -> Result<Option<(Description, Leases)>> {
         let body = self.file.read(self.offset + BLOCK as u64, self.label.body_bytes.min(256 << 20) as usize)?;
         if crc32c::crc32c(&body) != self.label.body_crc {
             return Ok(None);
@@ -100,11 +102,11 @@ impl Found {
             let mut plain = Vec::new();
             DeflateDecoder::new(&body[..]).take(DESCRIPTION_MAX).read_to_end(&mut plain).ok()?;
             let (mut rest, mut items) = (&plain[..], Vec::new());
-            let (name, layout) = codec::decode(unframed(&mut rest)?).ok()?;
+            let (name, layout, epochs) = codec::decode(unframed(&mut rest)?).ok()?;
             while !rest.is_empty() {
                 items.push(codec::decode(unframed(&mut rest)?).ok()?);
             }
-            Some(Description { name, layout, items })
+            Some((Description { name, layout, items }, Leases { as_of: self.label.as_of, epochs }))
         };
         decode().map(Some).ok_or_else(|| {
             Error::Refused("a later release of Quorate has written this domain; upgrade this host".to_owned())
@@ -163,24 +165,40 @@ pub fn newest_head(store: &Store) -> Result<Option<Head>> {
 /// The newest head, with the newest description that is whole.
 pub fn read(store: &Store) -> Result<Option<(Head, Description)>> {
     let all = all(store)?;
-    let description = all.iter().find_map(|found| found.description().transpose()).transpose()?;
-    Ok(all.first().map(|found| found.label.head).zip(description))
+    let body = all.iter().find_map(|found| found.body().transpose()).transpose()?;
+    Ok(all.first().map(|found| found.label.head).zip(body.map(|(description, _)| description)))
 }
 
-/// [`Error::Stale`] when the domain has a later keeper, whether that came before or meanwhile.
-pub fn publish(store: &Store, head: Head, description: &Description) -> Result {
-    let check = || match newest_head(store)? {
-        Some(newest) if newest.generation > head.generation => Err(Error::Stale),
-        Some(newest) if newest.generation == head.generation && newest.site != head.site => Err(Error::Stale),
-        _ => Ok(()),
-    };
+/// The site that has the domain, and its leases if they are later than `known`. Otherwise no body is read.
+pub fn leases_after(store: &Store, known: Position) -> Result<Option<(SiteId, Leases)>> {
+    let all = all(store)?;
+    let Some(site) = all.first().map(|newest| newest.label.head.site) else { return Ok(None) };
+    let mut later = all.iter().take_while(|found| found.label.head.site == site && found.label.as_of > known);
+    let body = later.find_map(|found| found.body().transpose()).transpose()?;
+    Ok(Some((site, body.map(|(_, leases)| leases).unwrap_or_default())))
+}
+
+/// By a keeper. [`Error::Stale`] when the domain has a later one or another site, whether that came before or meanwhile.
+pub fn publish(store: &Store, head: Head, description: &Description, leases: &Leases) -> Result {
+    let is_stale = |newest: Head| newest.generation > head.generation || newest.site != head.site;
+    guarded(store, is_stale, || write(store, head, description, leases))
+}
+
+/// The first record of a site, which makes the domain its own.
+pub fn claim(store: &Store, head: Head, description: &Description) -> Result {
+    let is_stale = |newest: Head| newest.generation >= head.generation && newest != head;
+    guarded(store, is_stale, || write(store, head, description, &Leases::default()))
+}
+
+fn guarded(store: &Store, is_stale: impl Fn(Head) -> bool, write: impl FnOnce() -> Result) -> Result {
+    let check = || if newest_head(store)?.is_some_and(&is_stale) { Err(Error::Stale) } else { Ok(()) };
     check()?;
-    let written = write(store, head, description);
+    let written = write();
     check().and(written)
 }
 
-fn write(store: &Store, head: Head, description: &Description) -> Result {
-    let record = encode(head, description)?;
+fn write(store: &Store, head: Head, description: &Description, leases: &Leases) -> Result {
+    let record = encode(head, description, leases)?;
     let Some(root) = store.root() else {
         if record.len() as u64 > SLOT_BYTES {
             return refused("the description of this domain is above 16 MiB; move VMs to another");
@@ -214,6 +232,7 @@ fn write(store: &Store, head: Head, description: &Description) -> Result {
 mod tests {
     use statemachine::storage::extents::Extents;
     use statemachine::storage::{BlockLayout, Lun};
+    use statemachine::{Epoch, Seq};
 
     use super::*;
     use crate::medium::Medium;
@@ -234,9 +253,18 @@ mod tests {
         (head, Description { name: format!("{generation}.{number}"), ..Description::default() })
     }
 
-    fn put(how: fn(&Store, Head, &Description) -> Result, store: &Store, generation: u64, number: u64) -> Result {
+    fn leases(generation: u64) -> Leases {
+        Leases { as_of: Position { recovery: 0, seq: Seq(generation) }, epochs: [Epoch(generation)].into() }
+    }
+
+    fn put(
+        how: fn(&Store, Head, &Description, &Leases) -> Result,
+        store: &Store,
+        generation: u64,
+        number: u64,
+    ) -> Result {
         let (head, description) = record(generation, number);
-        how(store, head, &description)
+        how(store, head, &description, &leases(generation))
     }
 
     #[test]
@@ -249,6 +277,7 @@ mod tests {
             assert_eq!(put(write, &store, 1, 4).is_err(), store.root().is_some(), "a file server refuses it by itself");
             put(write, &store, 1, 0).unwrap();
             assert_eq!(read(&store).unwrap(), Some(record(2, 0)));
+            assert_eq!(leases_after(&store, Position::default()).unwrap().unwrap().1, leases(2));
         }
     }
 
@@ -260,5 +289,18 @@ mod tests {
         let (device, offset) = slot(&store, 7).unwrap();
         Direct::open(&device, true).unwrap().write(offset + BLOCK as u64, b"torn").unwrap();
         assert_eq!(read(&store).unwrap().unwrap().1.name, "3.0");
+        assert_eq!(leases_after(&store, Position::default()).unwrap().unwrap().1, leases(3));
+    }
+
+    #[test]
+    fn no_keeper_outbids_the_site_that_has_taken_its_domain() {
+        let dir = tempfile::tempdir().unwrap();
+        for store in stores(dir.path()) {
+            put(publish, &store, 1, 0).unwrap();
+            let (head, description) = record(2, 0);
+            claim(&store, Head { site: SiteId(uuid::Uuid::max()), ..head }, &description).unwrap();
+            assert!(matches!(put(publish, &store, 5, 0), Err(Error::Stale)));
+            assert!(matches!(claim(&store, head, &description), Err(Error::Stale)));
+        }
     }
 }

@@ -100,11 +100,24 @@ impl Volumes {
         whole(state, top)?.into_iter().map(link).collect()
     }
 
+    /// Only sees that all are there, and gives the first, or its LUN in the place of a device. Making devices takes seconds on a busy host.
+    pub fn unmapped(&self, state: &State, top: VolumeId) -> Result<Vec<Layer>> {
+        let layer = |(id, volume): (VolumeId, &StoredVolume)| match self
+            .store(volume.domain)?
+            .pieces(&volume.extents, 1)?
+            .first()
+        {
+            Some(piece) => Ok(Layer { path: piece.device.to_owned(), format: volume.allocation.format() }),
+            None => self.layer(id, volume),
+        };
+        whole(state, top)?.into_iter().map(layer).collect::<Result<Vec<_>>>().map(|all| all[..1].to_vec())
+    }
+
     pub fn remove(&self, id: VolumeId, domain: DomainId) -> Result {
         match self.store(domain)?.file(id) {
             Some(file) => unless(ErrorKind::NotFound, fs::remove_file(&file).at("remove", &file))
                 .and_then(|()| store::sync_name(&file)),
-            None => locked(&self.mapper(domain)).unmap(id),
+            None => locked(&self.mapper(domain)).cut_off(id),
         }
     }
 

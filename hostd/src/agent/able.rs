@@ -87,7 +87,7 @@ impl Able {
             has_run: false,
         };
         let places = GuestPlaces { run_dir: self.vms_dir.clone(), mark: self.vms_dir.join("mark") };
-        let here = self.resolve(&question.spec)?;
+        let here = self.stored.look(&question.spec, &self.allowed_paths)?;
         guest_files::vmm_config(&identity, &here.spec, &here.allowed, places).map(drop)
     }
 }

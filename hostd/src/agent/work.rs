@@ -310,6 +310,10 @@ async fn inspect(launcher: &Launcher, vm: VmId) -> Found {
 
 async fn start(launcher: Launcher, identity: GuestIdentity, spec: Arc<VmSpec>) -> Worked {
     let (vm, epoch, release) = (identity.vm, identity.epoch, identity.release);
+    let stored = launcher.stored.clone();
+    if identity.incoming.is_none() && blocking(move || stored.take_lease(vm, epoch)).await != Some(false) {
+        return Worked::NotStarted { epoch };
+    }
     let launched = {
         let launcher = launcher.clone();
         blocking(move || launcher.launch(&identity, &spec)).await

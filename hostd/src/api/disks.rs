@@ -43,12 +43,15 @@ pub async fn create(Write { writer, body }: Write<DiskCreate>) -> Result<Json<Wr
         (None, Some(original)) => DiskOrigin::Copy(writer.named(|state| find::disk(state, &original)).await?),
         (Some(_), Some(_)) => return Err(Failure::new(Code::BadRequest, "a disk is uploaded or copied, not both")),
     };
-    let domain = match from {
-        DiskOrigin::Copy(_) => writer.domain_if_named(storage.as_deref()).await?,
-        _ => writer.domain_for_disk(storage.as_deref()).await?,
+    let is_copy = matches!(from, DiskOrigin::Copy(_));
+    let create = |domain| {
+        let disk = NewDisk { name, domain, bytes, allocation, shareable, wipe, with_vm };
+        StorageCommand::DiskCreate { disk, from }
     };
-    let disk = NewDisk { name, domain, bytes, allocation, shareable, wipe, with_vm };
-    Ok(Json(writer.write(StorageCommand::DiskCreate { disk, from }.into()).await?))
+    Ok(Json(match is_copy {
+        true => writer.write(create(writer.domain_if_named(storage.as_deref()).await?).into()).await?,
+        false => writer.write_on_domain(storage.as_deref(), create).await?,
+    }))
 }
 
 /// One disk.
@@ -130,6 +133,6 @@ pub async fn adopt(
     Write { writer, body }: Write<DiskAdopt>,
 ) -> Result<Json<WriteAnswer>, Failure> {
     writer.caller.on(&writer.host.member.fold().state, Scope::Site).require(Right::Administer)?;
-    let (vm, domain) = (writer.vm(&name).await?, writer.domain_for_disk(body.storage.as_deref()).await?);
-    Ok(Json(writer.write(StorageCommand::DiskAdopt { vm, domain }.into()).await?))
+    let vm = writer.vm(&name).await?;
+    Ok(Json(writer.write_on_domain(body.storage.as_deref(), |domain| StorageCommand::DiskAdopt { vm, domain }).await?))
 }

@@ -2,6 +2,7 @@
 //! leaves the log again.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use hostd_api::problem::Code;
 use hostd_api::storage::{DomainAdd, DomainFound, DomainImport, DomainPatch, find};
@@ -21,7 +22,7 @@ use storage::volume_group;
 
 use super::Writer;
 use crate::power::secrets;
-use crate::storage::apart;
+use crate::storage::{READ_BY_ALL, apart};
 
 /// Of what was found, in one command.
 const STOCK_BYTES: usize = 64 << 10;
@@ -42,21 +43,34 @@ impl Writer {
         self.named(|state| name.map(|name| find::domain(state, name)).transpose()).await
     }
 
-    /// For a new disk. A host that has no domain at all gets its built-in one.
-    pub async fn domain_for_disk(&self, name: Option<&str>) -> Result<Option<DomainId>, Problem> {
+    /// A command that makes disks, on the domain of this name or on any. A host that has none at all gets its built-in one first.
+    pub async fn write_on_domain(
+        &self,
+        name: Option<&str>,
+        command: impl FnOnce(Option<DomainId>) -> StorageCommand,
+    ) -> Result<WriteAnswer, Problem> {
+        let command = command(self.domain_if_named(name).await?).into();
         let (storage, host) = (&self.host.storage, self.host.member.own());
-        let _alone = storage.making_local.lock().await;
+        let alone = storage.making_local.lock().await;
         let state = self.host.member.fold().state.clone();
         let has_one = state.domains.values().any(|domain| domain.place.only_host().is_none_or(|only| only == host));
-        if name.is_none() && !has_one && !self.dry_run {
+        if name.is_none() && !has_one {
             let path = storage.config.data_dir.join("storage");
-            storage::At::at(tokio::fs::create_dir_all(&path).await, "create", &path).map_err(problem)?;
             let own: String =
                 state.hosts.get(&host).map(|host| host.name.chars().take(58).collect()).unwrap_or_default();
             let place = DomainPlace::Local { host, path: path.display().to_string() };
-            add(self.clone(), DomainAdd { name: format!("local-{own}"), place, password: None }).await?;
+            let body = DomainAdd { name: format!("local-{own}"), place, password: None };
+            if self.dry_run {
+                let domain = DomainId::default();
+                let stock = StorageCommand::DomainStock { domain, items: Vec::new() };
+                let commands = vec![adding(domain, &body, None, 1).into(), stock.into(), command];
+                return self.host.member.rehearse_all(self.actor(), commands).await;
+            }
+            storage::At::at(tokio::fs::create_dir_all(&path).await, "create", &path).map_err(problem)?;
+            add(self.clone(), body).await?;
         }
-        self.domain_if_named(name).await
+        drop(alone);
+        self.write(command).await
     }
 
     /// One of the commands of such a request. They follow from what is on the storage, so none is the same when the request comes again.
@@ -116,18 +130,21 @@ fn stocking(domain: DomainId, place: &DomainPlace, description: &Description) ->
     }
 }
 
-/// `make` gives the store and what is on it, which becomes the first record of `generation`. Goes on when the caller has left.
+/// `make` gives the store and what is on it, which becomes the first record of `generation`. Whoever had it gets `notice` to read that.
+/// Goes on when the caller has left.
 async fn establish(
     writer: Writer,
     body: DomainAdd,
     (domain, generation): (DomainId, u64),
+    notice: Duration,
     make: impl FnOnce(Medium) -> storage::Result<(Store, Description)> + Send + 'static,
 ) -> Result<WriteAnswer, Problem> {
     let head = Head { domain, site: writer.host.member.site(), generation, number: 0, detached: false };
     let (connect, volumes) = (writer.connection(&body, Access::Use), writer.host.storage.volumes.clone());
     let made = move || {
         let (store, description) = make(connect()?)?;
-        records::publish(&store, head, &description)?;
+        records::claim(&store, head, &description)?;
+        std::thread::sleep(notice);
         volumes.admit(store);
         Ok(description)
     };
@@ -160,7 +177,7 @@ pub async fn add(writer: Writer, body: DomainAdd) -> Result<WriteAnswer, Problem
         let store = Store::create(domain, medium)?;
         Ok((store.clone(), Description { name, layout: store.layout, items: Vec::new() }))
     };
-    establish(writer, body, (domain, 1), make).await
+    establish(writer, body, (domain, 1), Duration::ZERO, make).await
 }
 
 pub async fn import(
@@ -191,7 +208,8 @@ pub async fn import(
         Ok((store, description))
     };
     if !writer.dry_run {
-        establish(writer, body, (domain, generation), take_over).await?;
+        let notice = if attached_elsewhere && !of_ovirt { READ_BY_ALL } else { Duration::ZERO };
+        establish(writer, body, (domain, generation), notice, take_over).await?;
     }
     Ok(answer)
 }

@@ -22,7 +22,7 @@ pub(super) fn watch(storage: &Arc<Storage>, vm: VmId, epoch: Epoch) {
     let guest = Guest::of(storage, vm, epoch);
     let (mut mapped, mut is_released, mut complaint) = (BTreeMap::new(), false, None);
     while guest.spec().is_ok() {
-        is_released = is_released || release_if_left(storage, &guest, vm);
+        is_released = is_released || guest.status().is_ok() && release_if_left(storage, &guest, vm);
         let failure = grow(storage, &guest, &mut mapped).err().map(|why| why.to_string());
         if let Some(why) = failure.as_ref().filter(|_| failure != complaint) {
             tracing::warn!(%vm, "a thin disk does not grow: {why}");

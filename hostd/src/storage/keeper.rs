@@ -1,15 +1,16 @@
-//! Writes a domain's description onto it whenever that changes, as long as the log names this host for it.
+//! Writes a domain's description and leases onto it whenever they change, as long as the log names this host for it.
 
 use std::time::{Duration, Instant};
 
 use statemachine::command::StorageReport;
 use statemachine::digest::Digest;
 use statemachine::storage::{Description, DomainId, DomainPhase};
-use statemachine::{Seq, State};
+use statemachine::{Epoch, Seq, State};
+use storage::leases::Leases;
 use storage::records::{self, Head};
 use storage::{Error, Result};
 
-use super::Storage;
+use super::{Storage, leases};
 
 const AGAIN: Duration = Duration::from_secs(5);
 /// It rests so many times as long as a record took, within [`AGAIN`]: a large domain that changes all the time is written less often.
@@ -26,7 +27,16 @@ struct Tenure {
     head: Head,
     /// Of all that descriptions are made of, when the last was.
     digests: Option<[Digest; 6]>,
-    written: Option<(Description, bool)>,
+    written: Option<Content>,
+}
+
+/// When any of this changes, a record is due.
+#[derive(PartialEq)]
+struct Content {
+    description: Description,
+    detached: bool,
+    /// Of the guests on this domain.
+    epochs: Vec<Epoch>,
 }
 
 fn digests(state: &State) -> [Digest; 6] {
@@ -67,7 +77,7 @@ impl Keeper {
             .ok_or(Error::Interrupted)?
             .id;
         let head = Head { domain: self.domain, site, generation: facts.generation, number: 0, detached: false };
-        // Another site may have taken it since it was probed, under a generation that this one would outbid.
+        // Where its file system is not mounted, no record would say whose it is.
         storage.volumes.store(self.domain)?.probe(site)?;
         Ok(Tenure { head, digests: None, written: None })
     }
@@ -86,10 +96,13 @@ impl Keeper {
             .domains
             .get(&domain)
             .is_some_and(|it| matches!(it.phase, DomainPhase::Detaching | DomainPhase::Detached));
-        let now = (Description::of(state, domain).ok_or(Error::Interrupted)?, detached);
+        let guests = state.vms.values().filter(|vm| leases::domains_of(state, vm).contains(&domain));
+        let epochs = guests.filter_map(|vm| Some(vm.permit?.epoch)).collect();
+        let now = Content { description: Description::of(state, domain).ok_or(Error::Interrupted)?, detached, epochs };
         if tenure.written.as_ref() != Some(&now) {
             let head = Head { detached, ..tenure.head };
-            let published = records::publish(&*storage.volumes.store(domain)?, head, &now.0);
+            let published =
+                records::publish(&*storage.volumes.store(domain)?, head, &now.description, &Leases::of(&fold));
             // After a failure the same slot again: the other has the last whole record.
             tenure.head.number += if published.is_ok() { 1 } else { 2 };
             if let Err(why) = published {

@@ -3,6 +3,7 @@
 //! [`Storage::keep`] never touches storage. It starts a thread for each thing that may hang:
 //!
 //! - [`monitor`], for a domain: connects and probes it, and has its [`keeper`] write the records.
+//! - [`leases`], for a shared domain with guests of this host: ends those that it says are over.
 //! - [`worker`], for a job whose next step is this host's. [`guest`] is what that asks of a guest's process.
 //! - [`growth`], for a guest with stored disks: thin volumes grow ahead of it.
 //! - [`upload`], for a request that brings a file.
@@ -13,6 +14,7 @@ mod chores;
 mod growth;
 mod guest;
 mod keeper;
+mod leases;
 mod log;
 mod monitor;
 pub mod resolve;
@@ -29,6 +31,7 @@ use statemachine::storage::{DomainId, DomainPhase, JobId, SpaceLevel, disks_of, 
 use statemachine::{State, VmId};
 use storage::volumes::Volumes;
 
+pub use self::leases::READ_BY_ALL;
 pub use self::log::Log;
 use self::monitor::Sight;
 use self::resolve::Resolver;
@@ -57,6 +60,7 @@ pub struct Storage {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Subject {
     Domain(DomainId),
+    LeasesOn(DomainId),
     Job(JobId),
     /// The right to close and open them.
     DisksOf(VmId),
@@ -127,7 +131,22 @@ impl Storage {
 
     /// Until it is dropped.
     pub async fn keep(self: Arc<Self>) {
-        tokio::join!(self.start_threads(), monitor::report(&self), chores::keep(self.log.cluster.clone()));
+        tokio::join!(
+            self.start_threads(),
+            self.watch_leases(),
+            monitor::report(&self),
+            chores::keep(self.log.cluster.clone())
+        );
+    }
+
+    /// With a grant or without.
+    async fn watch_leases(self: &Arc<Self>) {
+        loop {
+            for (domain, _) in leases::held(self, &self.log.fold().state) {
+                self.start(vec![Subject::LeasesOn(domain)], move |storage| leases::watch(storage, domain));
+            }
+            tokio::time::sleep(4 * LOOK_EVERY).await;
+        }
     }
 
     async fn start_threads(self: &Arc<Self>) {

@@ -1,25 +1,33 @@
 //! From `disk:<id>` in a definition to the files that this host has for it now.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use statemachine::Fold;
 use statemachine::state::{BackingImage, Disk, VmSpec};
-use statemachine::storage::{DiskId, places_of};
+use statemachine::storage::{DiskId, VolumeId, places_of};
+use statemachine::{Epoch, Fold, State, VmId};
 use storage::volumes::{Layer, Volumes};
 use tokio::sync::watch;
 use vmm_control::{DiskConfig, MediumConfig};
 
+use super::{leases, locked};
 use crate::agent::guest_files::{self, GuestFilesError};
 
 /// A host that is asked about a disk may be a moment behind the log, or may have just started and be mounting its domain.
 const PATIENCE: Duration = Duration::from_millis(1500);
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
+type Chain = fn(&Volumes, &State, VolumeId) -> storage::Result<Vec<Layer>>;
+
 /// The default knows no stored disk.
 #[derive(Debug, Clone, Default)]
-pub struct Resolver(Option<(Arc<Volumes>, watch::Receiver<Arc<Fold>>)>);
+pub struct Resolver {
+    site: Option<(Arc<Volumes>, watch::Receiver<Arc<Fold>>)>,
+    /// Between a guest's lease and its start.
+    leased: Arc<Mutex<BTreeMap<VmId, Epoch>>>,
+}
 
 /// A definition with paths alone, and where they may lead.
 pub struct Resolved {
@@ -29,21 +37,33 @@ pub struct Resolved {
 
 impl Resolver {
     pub fn new(volumes: Arc<Volumes>, fold: watch::Receiver<Arc<Fold>>) -> Resolver {
-        Resolver(Some((volumes, fold)))
+        Resolver { site: Some((volumes, fold)), leased: Arc::default() }
     }
 
-    fn layers(&self, id: DiskId) -> Result<Vec<Layer>, GuestFilesError> {
+    /// Once for a permit ([`leases::take`]). True: that took long, and the start is to be judged again.
+    pub fn take_lease(&self, vm: VmId, epoch: Epoch) -> bool {
+        let Some((volumes, fold)) = &self.site else { return false };
+        if locked(&self.leased).remove(&vm) == Some(epoch) {
+            return false;
+        }
+        let (fold, began) = (fold.borrow().clone(), Instant::now());
+        leases::take(volumes, &fold, vm);
+        let has_waited = began.elapsed() > PATIENCE;
+        locked(&self.leased).extend(has_waited.then_some((vm, epoch)));
+        has_waited
+    }
+
+    fn layers(&self, id: DiskId, chain: Chain) -> Result<Vec<Layer>, GuestFilesError> {
         let unknown = || GuestFilesError::Stored {
             disk: id.to_string(),
             why: "it is not made yet, or is not in this site".to_owned(),
         };
-        let (volumes, fold) = self.0.as_ref().ok_or_else(unknown)?;
+        let (volumes, fold) = self.site.as_ref().ok_or_else(unknown)?;
         let look = || {
             let fold = fold.borrow().clone();
             let (name, top) =
                 fold.state.disks.get(&id).and_then(|disk| Some((&disk.name, disk.top?))).ok_or_else(unknown)?;
-            volumes
-                .linked_chain(&fold.state, top)
+            chain(volumes, &fold.state, top)
                 .map_err(|why| GuestFilesError::Stored { disk: name.clone(), why: why.to_string() })
         };
         let began = Instant::now();
@@ -57,10 +77,19 @@ impl Resolver {
 
     /// Blocks on storage. An ISO image that is out of reach is left as it is: a guest may be able to do without.
     pub fn resolve(&self, spec: &VmSpec, allowed: &[PathBuf]) -> Result<Resolved, GuestFilesError> {
+        self.resolve_by(Volumes::linked_chain, spec, allowed)
+    }
+
+    /// The same for a question, which changes nothing on this host. No guest may get these paths.
+    pub fn look(&self, spec: &VmSpec, allowed: &[PathBuf]) -> Result<Resolved, GuestFilesError> {
+        self.resolve_by(Volumes::unmapped, spec, allowed)
+    }
+
+    fn resolve_by(&self, chain: Chain, spec: &VmSpec, allowed: &[PathBuf]) -> Result<Resolved, GuestFilesError> {
         let (mut spec, mut allowed) = (spec.clone(), allowed.to_vec());
         let mut chains = Vec::new();
         for (path, content) in places_of(&mut spec) {
-            let layers = match DiskId::of_path(path).map(|id| self.layers(id)) {
+            let layers = match DiskId::of_path(path).map(|id| self.layers(id, chain)) {
                 Some(Err(why)) if content != statemachine::storage::DiskContent::Iso => return Err(why),
                 found => found.and_then(Result::ok).unwrap_or_default(),
             };
@@ -89,7 +118,10 @@ impl Resolver {
 
     pub fn medium(&self, image: &str, allowed: &[PathBuf]) -> Result<MediumConfig, GuestFilesError> {
         match DiskId::of_path(image) {
-            Some(id) => Ok(MediumConfig { name: image.to_owned(), path: self.layers(id)?.swap_remove(0).path }),
+            Some(id) => Ok(MediumConfig {
+                name: image.to_owned(),
+                path: self.layers(id, Volumes::linked_chain)?.swap_remove(0).path,
+            }),
             None => guest_files::medium(image, allowed),
         }
     }

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use statemachine::command::StorageReport;
 use statemachine::state::Disk;
 use statemachine::storage::{
-    Attempt, DiskContent, DomainPhase, Job, JobId, MIB, Outcome, Progress, Source, Task, VolumeId, extents,
+    Attempt, DiskContent, Job, JobId, MIB, Outcome, Progress, Source, Task, VolumeId, extents,
 };
 use statemachine::{Seq, State, VmId};
 use storage::volumes::Layer;
@@ -36,7 +36,7 @@ pub(super) fn is_due(storage: &Storage, state: &State, job: &Job) -> bool {
         && !job.waits_for_client()
         && state.worker(job) == Some(own)
         && job.domains.iter().all(is_known)
-        && job.domains.iter().filter_map(|id| state.domains.get(id)).all(|domain| domain.phase == DomainPhase::Active)
+        && !state.is_held_up(job)
 }
 
 /// An attempt that no thread is at.

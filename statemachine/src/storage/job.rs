@@ -9,7 +9,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::{Allocation, DiskId, DomainId, JobId, SnapshotId, SnapshotKind, TemplateId, VolumeId, disks_of};
+use super::{
+    Allocation, DiskId, DomainId, DomainPhase, JobId, SnapshotId, SnapshotKind, TemplateId, VolumeId, disks_of,
+};
 use crate::ids::{Epoch, HostId, Seq, VmId};
 use crate::state::{Disk, State, Vm};
 
@@ -350,6 +352,11 @@ impl State {
     pub fn worker(&self, job: &Job) -> Option<HostId> {
         let of_guest = job.vm.and_then(|vm| Some(self.vms.get(&vm)?.permit?.host));
         of_guest.or(job.host).or_else(|| self.keeper(*job.domains.first()?))
+    }
+
+    /// A recovery puts domains into maintenance under their jobs.
+    pub fn is_held_up(&self, job: &Job) -> bool {
+        job.domains.iter().filter_map(|id| self.domains.get(id)).any(|domain| domain.phase != DomainPhase::Active)
     }
 
     /// The attempt of this token and its job, as long as it counts.

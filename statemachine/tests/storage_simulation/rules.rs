@@ -140,7 +140,14 @@ fn a_disk_that_was_moved_half_way_is_whole_when_its_domain_comes_back() {
 fn a_recovered_site_keeps_off_its_shared_domains_until_it_is_told() {
     let mut site = Site::new();
     let generation = site.state().site.unwrap().generation + 1;
+    let job = JobId(site.user(new_disk("more", NAS, MIB)).unwrap().0);
     site.duty(Command::SiteRecover { generation, ca: Fingerprint([1; 32]) });
     let start = Command::VmStart { vm: site.cluster.vm("db"), host: None };
     refuses(&mut site, start, "quorate storage activate san");
+    site.tick();
+    let spm = site.state().keeper(NAS).unwrap();
+    assert_eq!(site.take(spm, job), None);
+    let change = DomainChange { phase: Some(DomainPhase::Active), ..DomainChange::default() };
+    site.user(StorageCommand::DomainChange { domain: NAS, change }).unwrap();
+    assert!(site.take(spm, job).is_some());
 }

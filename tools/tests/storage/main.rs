@@ -3,6 +3,7 @@
 
 mod guests;
 mod imports;
+mod leases;
 mod measure;
 mod site;
 mod transfers;

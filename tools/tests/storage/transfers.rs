@@ -77,6 +77,7 @@ fn an_upload_goes_on_where_it_broke_off_and_a_wrong_byte_is_found() {
 fn bad_input_is_refused_in_words_and_leaves_nothing() {
     let folder = Folder::new();
     let host = folder.site("n1");
+    assert!(host.ok("--dry-run disk create first --size 1GiB").contains("DiskDefined"), "on the built-in domain");
     host.ok("storage add one --shared ~/one");
     host.ok("disk upload writer.raw --name kept");
     folder.sh(r#"head -c 1M /dev/urandom >secret; : >empty; gzip -k writer.raw

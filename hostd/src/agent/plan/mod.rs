@@ -31,7 +31,8 @@ use statemachine::fold::Fold;
 use statemachine::ids::{BootId, Epoch, HostId, MigrationId, Seq, VmId};
 use statemachine::mutant::{self, Mutant};
 use statemachine::state::{
-    Desired, DeviceReport, DiskFault, GuestFacts, GuestStatus, MigrationProgress, Permit, ReleaseClass, StopMode, Vm,
+    Desired, DeviceReport, DiskFault, ExitReason, GuestFacts, GuestStatus, MigrationProgress, Permit, ReleaseClass,
+    StopMode, Vm,
 };
 
 pub use guest::{Ended, Feeding, Guest, Order, Outgoing, Phase, Retry, Stopping};
@@ -299,7 +300,12 @@ fn plan_guest(view: &View<'_>, vm: VmId, guest: &Guest, actions: &mut Vec<Action
         (_, None) if view.has_reached(epoch) => {
             // Superseded. Nobody waits for its file systems: its disks may belong to another by now.
             let order = |order| Action::Order { vm, epoch, order, desired_at: view.fold.head.seq };
-            actions.extend(end_at_once(view, guest.stopping).map(order));
+            // One that has outlived its fence must not even write the tables of its images back.
+            let exit = known.and_then(|known| known.last_exit.as_ref());
+            let is_fenced = exit.is_some_and(|exit| (exit.epoch, exit.reason) == (epoch, ExitReason::HostFenced));
+            let is_killed = guest.stopping.is_some_and(|stopping| stopping.killed.is_some());
+            let end = if is_fenced && !is_killed { Some(Order::Kill) } else { end_at_once(view, guest.stopping) };
+            actions.extend(end.map(order));
         }
         // This host starts from an old state; what it has not read yet cannot be judged.
         (_, None) => {}

@@ -380,3 +380,13 @@ fn a_permit_that_comes_too_late_starts_nothing_on_a_host_that_shuts_down() {
     agent.going_down.insert(vm);
     assert!(matches!(agent.plan()[..], [Action::Renounce { .. }]), "{:?}", agent.plan());
 }
+
+#[test]
+fn a_guest_that_has_outlived_its_fence_is_killed_before_it_is_asked() {
+    let mut agent = Agent::new();
+    agent.running(ReleaseClass::Operator);
+    agent.site.duty(Command::HostLost { host: agent.host() });
+    agent.site.root(Command::HostConfirmOff { host: agent.host() });
+    agent.catch_up();
+    assert_eq!(agent.carry_out_orders(), [Order::Kill]);
+}

@@ -20,7 +20,7 @@ pub(super) fn take(draft: &mut Draft<'_>, host: HostId, id: JobId) -> Judged {
     // A client that comes again has given up its last request, which would only write the same bytes.
     let is_its_turn = job.waits_for_client() || job.attempt.is_none() && draft.state.worker(&job) == Some(host);
     let is_heard = draft.context().host(host)?.liveness != Liveness::Unreachable;
-    if !(is_its_turn || mutant::is_on(Mutant::TakeoverBeforeEvidence)) || !is_heard {
+    if !(is_its_turn || mutant::is_on(Mutant::TakeoverBeforeEvidence)) || !is_heard || draft.state.is_held_up(&job) {
         return Err(Rejection::StaleReport);
     }
     let permit = job.vm.and_then(|vm| draft.state.vms.get(&vm)?.permit);

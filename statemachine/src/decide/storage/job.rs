@@ -150,10 +150,10 @@ fn check_domain(draft: &Draft<'_>, id: DomainId, worker: Option<HostId>, needed:
     }
     match needed.and_then(|needed| Some((needed, state.domain_space(id)?))) {
         Some((needed, space)) if space.free_bytes.saturating_sub(needed) <= domain.critical(space) => refused(format!(
-            "it has {} free, {} of which are kept for guests that run, and this needs {}; delete disks or snapshots, or add space",
+            "{}it has {} free and keeps the last {} for guests that run; delete disks or snapshots, or add space",
+            if needed == 0 { String::new() } else { format!("this needs {}, but ", size_in_words(needed)) },
             size_in_words(space.free_bytes),
-            size_in_words(domain.critical(space).min(space.free_bytes)),
-            if needed == 0 { "more".to_owned() } else { size_in_words(needed) },
+            size_in_words(domain.critical(space)),
         )),
         _ => Ok(()),
     }

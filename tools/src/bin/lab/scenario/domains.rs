@@ -1,6 +1,8 @@
 //! `lab show domains`: storage domains on three Debian hosts with our package, a kernel NFS server, shared LUNs and an iSCSI target. What an
-//! administrator types is in the scripts of `lab/domains`; [`spm`] takes the storage manager away in the middle of its work.
+//! administrator types is in the scripts of `lab/domains`; [`spm`] takes the storage manager away in the middle of its work, and
+//! [`lease`] the host of a guest.
 
+mod lease;
 mod spm;
 
 use std::path::Path;
@@ -23,6 +25,9 @@ const TYPIST: HostId = HostId(2);
 pub async fn tell(stage: &mut Stage, snapshots: u32) -> Result<()> {
     prepare(stage).await?;
     script(stage, TYPIST, "add").await?;
+    script(stage, spm::holder(stage).await?.0, "held").await?;
+    lease::tell(stage).await?;
+    stage.hosts_are_up().await?;
     for domain in ["local-host2", "nfs4", "nfs3", "san", "iscsi"] {
         script(stage, TYPIST, &format!("life {domain}")).await?;
     }
@@ -42,7 +47,7 @@ pub async fn tell(stage: &mut Stage, snapshots: u32) -> Result<()> {
 
 async fn script(stage: &Stage, host: HostId, line: &str) -> Result<()> {
     stage.say(line);
-    let done = stage.run_within(host, &["/bin/sh", "-c", &format!("/root/domains/{line} 2>&1")], 1800).await?;
+    let done = stage.run_within(host, &["/bin/sh", "-c", &format!("/root/domains/{line} 2>&1")], 3600).await?;
     print!("{}", done.stdout);
     ensure!(done.code == 0, "`{line}` failed on {host}");
     Ok(())

@@ -50,17 +50,25 @@ async fn events(stage: &Stage, after: u64, kind: &str) -> Result<Vec<Value>> {
         .collect())
 }
 
-async fn lose(stage: &Stage, blow: Blow) -> Result<String> {
+/// The SPM, once all hosts are up, and the seq then.
+pub async fn holder(stage: &Stage) -> Result<(HostId, u64)> {
     stage.hosts_are_up().await?;
     let shown = stage.query(SERVER, &["storage", "show", "san"]).await?;
-    let victim: HostId =
-        shown["item"]["keeper"].as_str().and_then(|name| name.parse().ok()).context("there is no SPM")?;
-    let before = shown["applied_seq"].as_u64().context("no seq")?;
+    let host = shown["item"]["keeper"].as_str().and_then(|name| name.parse().ok());
+    host.zip(shown["applied_seq"].as_u64()).context("there is no SPM")
+}
+
+pub async fn fence(stage: &Stage, host: HostId) -> Result<()> {
+    let fence = format!("quorate host fence {host} --is-off");
+    stage.until("it is fenced", PATIENCE, async || stage.sh(SERVER, &fence).await.map(|_| Some(()))).await
+}
+
+async fn lose(stage: &Stage, blow: Blow) -> Result<String> {
+    let (victim, before) = holder(stage).await?;
     script(stage, SERVER, &format!("jobs order {blow:?} {JOBS}")).await?;
     strike(stage, victim, blow, true).await?;
     let done_before = events(stage, before, "JobEnded").await?.len();
-    let fence = format!("quorate host fence {victim} --is-off");
-    stage.until("it is fenced", PATIENCE, async || stage.sh(SERVER, &fence).await.map(Some)).await?;
+    fence(stage, victim).await?;
     script(stage, SERVER, &format!("jobs mark {blow:?} {JOBS}")).await?;
 
     let fenced = events(stage, before, "AttemptFenced").await?.len();
