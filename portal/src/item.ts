@@ -13,6 +13,8 @@ interface Reading<T> {
 
 /** At most so often, while much happens elsewhere. */
 const READ_EVERY_MS = 1_000;
+/** A long list less often: 20,000 disks each 10 s. */
+const REST_PER_ENTRY_MS = 0.5;
 
 /** Without a `path` nothing is read. */
 export function useItem<T>(path: string | null): Reading<T> {
@@ -20,13 +22,16 @@ export function useItem<T>(path: string | null): Reading<T> {
   useEffect(() => {
     if (path === null) return undefined;
     const stop = new AbortController();
-    let [seen, isWaiting] = [-1, false];
+    let [seen, isWaiting, rest] = [-1, false, READ_EVERY_MS];
     const read = () => {
       const seq = Math.max(site.value.seq, written.value);
       if (isWaiting || seq === seen || !isReadable(link.value)) return;
       [seen, isWaiting] = [seq, true];
       item<T>(then(path), stop.signal)
-        .then((value) => setReading({ path, value, error: null }))
+        .then((value) => {
+          if (Array.isArray(value)) rest = Math.max(READ_EVERY_MS, value.length * REST_PER_ENTRY_MS);
+          setReading({ path, value, error: null });
+        })
         .catch((error: unknown) => {
           if (!stop.signal.aborted)
             setReading((before) => ({ path, value: before.path === path ? before.value : null, error: error as Error }));
@@ -35,7 +40,7 @@ export function useItem<T>(path: string | null): Reading<T> {
           setTimeout(() => {
             isWaiting = false;
             if (!stop.signal.aborted) read();
-          }, READ_EVERY_MS),
+          }, rest),
         );
     };
     read();

@@ -231,7 +231,7 @@ fn write(store: &Store, head: Head, description: &Description, leases: &Leases) 
 #[cfg(test)]
 mod tests {
     use statemachine::storage::extents::Extents;
-    use statemachine::storage::{BlockLayout, Lun};
+    use statemachine::storage::{BlockLayout, Described, Lun};
     use statemachine::{Epoch, Seq};
 
     use super::*;
@@ -279,6 +279,23 @@ mod tests {
             assert_eq!(read(&store).unwrap(), Some(record(2, 0)));
             assert_eq!(leases_after(&store, Position::default()).unwrap().unwrap().1, leases(2));
         }
+    }
+
+    /// Of a domain with a VM, its snapshot and a template. It never changes: users' domains have such.
+    #[test]
+    fn a_record_of_format_1_is_read_whole() {
+        let found = Found::at(Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/records/1")), 0).unwrap().unwrap();
+        let (description, _) = found.body().unwrap().unwrap();
+        let name = |item: &Described| match item {
+            Described::Volume(..) => None,
+            Described::Disk(_, disk) => Some(disk.name.clone()),
+            Described::Template(_, template) => Some(template.name.clone()),
+            Described::Vm { name, spec, .. } => Some(format!("{name}, {} MiB", spec.memory_mib)),
+            Described::Snapshot(_, _, snapshot) => Some(snapshot.name.clone()),
+        };
+        let mut names: Vec<_> = description.items.iter().filter_map(name).collect();
+        names.sort();
+        assert_eq!(names, ["template-nfs4", "template-nfs4.1-root", "vm-nfs4, 64 MiB", "vm-nfs4-root", "written"]);
     }
 
     #[test]

@@ -78,6 +78,8 @@ fn enforce(storage: &Storage, fold: &Fold, id: DomainId, guests: &[GuestView]) -
         let (vm, epoch, name) = (guest.vm, guest.epoch, &domain.name);
         match kill(storage, guest) {
             Ok(()) => tracing::error!(%vm, %epoch, "the guest is killed: storage domain {name} says that {why}"),
+            // It has just ended, or has not said its number yet and is met by the next read.
+            Err(rustix::io::Errno::SRCH) => {}
             Err(error) => tracing::warn!(%vm, %epoch, "a guest without a lease is not killed yet: {error}"),
         }
     }

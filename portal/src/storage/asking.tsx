@@ -52,12 +52,11 @@ export function RowMenu({ name, deeds }: { name: string; deeds: Deed[] }) {
 interface Props extends Asked {
   wish: Wish | null;
   loses?: string;
-  isTried?: boolean;
   children?: ReactNode;
 }
 
-export function WishDialog({ wish, loses, isTried = true, children, ...asked }: Props) {
-  const { error } = useOutlook(isTried ? wish : null);
+export function WishDialog({ wish, loses, children, ...asked }: Props) {
+  const { error } = useOutlook(wish);
   const submit = async () => {
     if (!wish) return;
     const { seq } = await write(wish);

@@ -16,9 +16,8 @@ export function CreateDisk(asked: Asked) {
   const [size, setSize] = useState("20");
   const [storage, setStorage] = useState("");
   const body = { name, bytes: bytesOf(size), ...(storage && { storage }) };
-  // A dry run does not know of the built-in domain that a first disk makes.
   return (
-    <WishDialog {...asked} isTried={storage !== ""} wish={name ? { method: "POST", path: "/v1/disks", body } : null}>
+    <WishDialog {...asked} wish={name ? { method: "POST", path: "/v1/disks", body } : null}>
       <Field label={words.columns.name} value={name} change={setName} autoFocus />
       <Field label={words.storage.size} type="number" unit="GiB" value={size} change={setSize} />
       <DomainChoice value={storage} change={setStorage} />

@@ -2,9 +2,10 @@
 
 use statemachine::command::{Actor, Command, DomainChange, StorageCommand, StorageReport, VmChange, VmSpecChange};
 use statemachine::ids::DataCenterId;
-use statemachine::state::Fingerprint;
+use statemachine::state::{Disk, Fingerprint};
 use statemachine::storage::{
-    CHAIN_MAX, Description, DomainPhase, DomainStatus, GIB, JobId, MIB, SnapshotSchedule, Space, extents,
+    CHAIN_MAX, Description, DomainId, DomainPhase, DomainPlace, DomainStatus, GIB, JobId, MIB, SnapshotSchedule, Space,
+    extents,
 };
 
 use crate::cluster::Cluster;
@@ -150,4 +151,36 @@ fn a_recovered_site_keeps_off_its_shared_domains_until_it_is_told() {
     let change = DomainChange { phase: Some(DomainPhase::Active), ..DomainChange::default() };
     site.user(StorageCommand::DomainChange { domain: NAS, change }).unwrap();
     assert!(site.take(spm, job).is_some());
+}
+
+#[test]
+fn a_disk_that_an_undo_would_give_back_goes_to_no_other_vm() {
+    let mut site = Site::new();
+    let vm = site.cluster.vm("web");
+    site.ok(snapshot(&site, "web"));
+    site.ok(new_disk("data", NAS, MIB));
+    let mut disks = site.state().vms.get(&vm).unwrap().spec.disks.clone();
+    disks.push(Disk { id: "later".to_owned(), path: "disk:data".to_owned(), slot: None, ..disks[0].clone() });
+    let spec = VmSpecChange { disks: Some(disks), ..VmSpecChange::default() };
+    site.ok(Command::VmChange { vm, change: VmChange { spec, ..VmChange::default() } });
+    let snapshot = site.state().snapshots_of(vm)[0].0;
+    site.ok(StorageCommand::SnapshotRestore { vm, snapshot, preview: true, memory: false });
+    refuses(&mut site, Cluster::define_on_disk("other", "disk:data", false), "snapshots of vm web have it");
+}
+
+#[test]
+fn a_job_that_only_a_lost_host_could_do_does_not_keep_its_vm_down() {
+    let mut site = Site::new();
+    let (host, vm, domain) = (site.cluster.host(2), site.cluster.vm("web"), DomainId(uuid::Uuid::max()));
+    let place = DomainPlace::Local { host, path: "/srv/own".to_owned() };
+    let add = StorageCommand::DomainAdd { domain, name: "own".to_owned(), place, secret: None, generation: 1 };
+    site.ask(Actor::Root(host), host, add.into()).unwrap();
+    site.ok(StorageCommand::DomainStock { domain, items: Vec::new() });
+    site.ok(Command::VmStart { vm, host: Some(host) });
+    site.user(StorageCommand::DiskMove { disk: site.state().find_disk("web").unwrap(), domain }).unwrap();
+    site.stopped.insert(host);
+    site.duty(Command::HostLost { host });
+    site.ok(Command::HostConfirmOff { host });
+    site.ok(Command::VmStart { vm, host: None });
+    assert_ne!(site.cluster.permit("web").host, host);
 }
