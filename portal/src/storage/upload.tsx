@@ -46,15 +46,16 @@ export function UploadDialog({ disk, ...asked }: Asked & { disk?: DiskView }) {
     setObjection(undefined);
     if (!file) return;
     const [found, awaited] = [await formatOf(file), disk?.upload?.image];
-    if (!found) return setObjection(words.storage.noImage);
+    if (!found) throw new Error(words.storage.noImage);
     setFormat(found);
     setName((typed) => typed || file.name.replace(/\.(?!iso$)\w+$/, ""));
     const sum = await checksumOf(file, signal, (bytes) => setProgress({ step: words.storage.checksum, bytes }));
     setProgress(undefined);
     const isOther = awaited && (awaited.bytes !== file.size || (awaited.sha256 ?? sum).toLowerCase() !== sum);
-    return isOther ? setObjection(words.storage.otherFile) : setSum(sum);
+    if (isOther) throw new Error(words.storage.otherFile);
+    setSum(sum);
   };
-  const unread = (error: unknown) => error instanceof Error && error.name !== "AbortError" && setObjection(error.message);
+  const refuse = (error: unknown) => error instanceof Error && error.name !== "AbortError" && setObjection(error.message);
   const submit = async () => {
     if (!file || !stop.current) return;
     const { signal } = stop.current;
@@ -70,7 +71,7 @@ export function UploadDialog({ disk, ...asked }: Asked & { disk?: DiskView }) {
         type="file"
         aria-label={words.storage.file}
         disabled={progress?.step === words.storage.sent}
-        onChange={(event) => void choose(event.target.files?.[0]).catch(unread)}
+        onChange={(event) => void choose(event.target.files?.[0]).catch(refuse)}
       />
       {id === null && (
         <>
