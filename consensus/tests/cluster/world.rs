@@ -298,6 +298,8 @@ impl Site {
             folds.iter().all(|fold| fold.head.seq >= furthest && fold.head == folds[0].head)
         })
         .await;
+        // A batch reaches the stream a moment after the fold.
+        self.until("all streams are as far", async || self.nodes().all(|node| node.events().head() >= furthest)).await;
         let digests: Vec<_> = self.nodes().map(|node| node.fold().state.recompute_digest()).collect();
         assert!(digests.windows(2).all(|pair| pair[0] == pair[1]), "equal seq, equal digest (E2)");
         assert_eq!(self.exits.seen(), Vec::<String>::new(), "no host had to stop");
