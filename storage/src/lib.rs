@@ -4,7 +4,7 @@
 //! - [`medium`]: from a domain's place to a directory or devices, by [`nfs`] and [`iscsi`].
 //! - [`store`]: a domain on its medium. [`volumes`]: those that this host has, and their volumes as files or devices ([`mapper`]).
 //! - [`work`]: the tasks of an attempt, mostly by [`qemu_img`]. [`content`]: a disk as its guest reads it, for downloads and backups.
-//! - [`records`]: what a domain says of itself, and the token that guards that. [`leases`]: the guests that may run.
+//! - [`records`]: what a domain says of itself, and the token that guards that. [`leases`]: the guests that may run. [`recorded`]: what may be written.
 //! - [`import`]: domains that exist, ours and those of [`ovirt`]. [`lvm`] reads volume groups, [`volume_group`] makes them.
 
 pub mod content;
@@ -20,6 +20,7 @@ mod nfs;
 pub mod ovirt;
 mod program;
 mod qemu_img;
+pub mod recorded;
 pub mod records;
 pub mod store;
 pub mod volume_group;

@@ -1,5 +1,5 @@
-//! Volumes of a block domain as devices: linear tables of the device mapper over their extents. udev never looks into them, for what is in them is a
-//! guest's, and may be a volume group.
+//! Volumes of a block domain as devices: linear tables of the device mapper over their extents. The package's `56-quorate.rules` keeps udev out of them,
+//! for what is in them is a guest's, and may be a volume group.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};

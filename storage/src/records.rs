@@ -123,6 +123,10 @@ fn slot(store: &Store, number: u64) -> Result<(PathBuf, u64)> {
     }
 }
 
+fn folder_of(root: &Path, head: Head) -> PathBuf {
+    root.join(format!("rec/{:016x}", head.generation))
+}
+
 fn numbered(dir: &Path) -> Result<Vec<(u64, PathBuf)>> {
     Ok(store::list(dir)?
         .iter()
@@ -169,6 +173,13 @@ pub fn read(store: &Store) -> Result<Option<(Head, Description)>> {
     Ok(all.first().map(|found| found.label.head).zip(body.map(|(description, _)| description)))
 }
 
+/// The newest that is whole, with its own head, of the generations below `below`.
+pub(crate) fn whole(store: &Store, below: u64) -> Result<Option<(Head, Description)>> {
+    let read = |found: Found| Ok(found.body()?.map(|(description, _)| (found.label.head, description)));
+    let mut earlier = all(store)?.into_iter().filter(|found| found.label.head.generation < below);
+    earlier.find_map(|found| read(found).transpose()).transpose()
+}
+
 /// The site that has the domain, and its leases if they are later than `known`. Otherwise no body is read.
 pub fn leases_after(store: &Store, known: Position) -> Result<Option<(SiteId, Leases)>> {
     let all = all(store)?;
@@ -181,13 +192,26 @@ pub fn leases_after(store: &Store, known: Position) -> Result<Option<(SiteId, Le
 /// By a keeper. [`Error::Stale`] when the domain has a later one or another site, whether that came before or meanwhile.
 pub fn publish(store: &Store, head: Head, description: &Description, leases: &Leases) -> Result {
     let is_stale = |newest: Head| newest.generation > head.generation || newest.site != head.site;
-    guarded(store, is_stale, || write(store, head, description, leases))
+    guarded(store, is_stale, || write(store, head, description, leases))?;
+    prune(store, head)
 }
 
 /// The first record of a site, which makes the domain its own.
 pub fn claim(store: &Store, head: Head, description: &Description) -> Result {
-    let is_stale = |newest: Head| newest.generation >= head.generation && newest != head;
+    let is_stale =
+        |newest: Head| newest.generation >= head.generation && Head { number: head.number, ..newest } != head;
     guarded(store, is_stale, || write(store, head, description, &Leases::default()))
+}
+
+/// After a [`claim`], when the site before has had the time to read it. That site may have written one more record while the claim was on its way,
+/// and its guests have gone by that.
+pub fn settle(store: &Store, head: Head, claimed: Description) -> Result<Description> {
+    match whole(store, head.generation)? {
+        Some((_, last)) if last != claimed => {
+            claim(store, Head { number: head.number + 1, ..head }, &last).map(|()| last)
+        }
+        _ => Ok(claimed),
+    }
 }
 
 fn guarded(store: &Store, is_stale: impl Fn(Head) -> bool, write: impl FnOnce() -> Result) -> Result {
@@ -206,7 +230,7 @@ fn write(store: &Store, head: Head, description: &Description, leases: &Leases) 
         let (device, offset) = slot(store, head.generation % (SLOTS / 2) * 2 + head.number % 2)?;
         return Direct::open(&device, true)?.write(offset, &record);
     };
-    let folder = root.join(format!("rec/{:016x}", head.generation));
+    let folder = folder_of(&root, head);
     if head.number == 0 {
         store::make_folder(&folder)?;
     }
@@ -217,9 +241,13 @@ fn write(store: &Store, head: Head, description: &Description, leases: &Leases) 
     let linked =
         written.and_then(|()| unless(ErrorKind::AlreadyExists, fs::hard_link(&part, &whole).at("publish", &whole)));
     let _ = fs::remove_file(&part);
-    linked.and_then(|()| store::sync_name(&whole))?;
-    // What stays is tried again with the next.
-    for (_, old) in numbered(&folder)?.into_iter().filter(|(number, _)| number + 1 < head.number) {
+    linked.and_then(|()| store::sync_name(&whole))
+}
+
+/// What stays is tried again with the next.
+fn prune(store: &Store, head: Head) -> Result {
+    let Some(root) = store.root() else { return Ok(()) };
+    for (_, old) in numbered(&folder_of(&root, head))?.into_iter().filter(|(number, _)| number + 1 < head.number) {
         let _ = fs::remove_file(old);
     }
     for (_, old) in numbered(&root.join("rec"))?.into_iter().filter(|(generation, _)| *generation < head.generation) {
@@ -307,6 +335,18 @@ mod tests {
         Direct::open(&device, true).unwrap().write(offset + BLOCK as u64, b"torn").unwrap();
         assert_eq!(read(&store).unwrap().unwrap().1.name, "3.0");
         assert_eq!(leases_after(&store, Position::default()).unwrap().unwrap().1, leases(3));
+    }
+
+    #[test]
+    fn a_record_that_came_between_a_look_and_its_claim_is_the_one_to_import() {
+        let dir = tempfile::tempdir().unwrap();
+        for store in stores(dir.path()) {
+            (0..2).for_each(|number| put(publish, &store, 1, number).unwrap());
+            let (head, looked) = (Head { site: SiteId(uuid::Uuid::max()), ..record(2, 0).0 }, record(1, 0).1);
+            claim(&store, head, &looked).unwrap();
+            assert_eq!(settle(&store, head, looked).unwrap().name, "1.1");
+            assert_eq!(read(&store).unwrap(), Some((Head { number: 1, ..head }, record(1, 1).1)));
+        }
     }
 
     #[test]

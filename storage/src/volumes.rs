@@ -13,8 +13,9 @@ use statemachine::storage::{Allocation, DomainId, StoredVolume, VolumeId, extent
 
 use crate::error::unless;
 use crate::mapper::Mapper;
+use crate::recorded::Recorded;
 use crate::store::{self, Store};
-use crate::{At, Error, Result};
+use crate::{At, Error, Result, records};
 
 /// A volume where this host has it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -30,6 +31,8 @@ pub struct Volumes {
     stores: Mutex<BTreeMap<DomainId, Arc<Store>>>,
     /// Each under a lock of its own: one domain that hangs holds up no other.
     mappers: Mutex<BTreeMap<DomainId, Arc<Mutex<Mapper>>>>,
+    /// The last that was read of each.
+    records: Mutex<BTreeMap<DomainId, Arc<Recorded>>>,
 }
 
 fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -38,7 +41,7 @@ fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 impl Volumes {
     pub fn new(links: PathBuf) -> Volumes {
-        Volumes { links, stores: Mutex::default(), mappers: Mutex::default() }
+        Volumes { links, stores: Mutex::default(), mappers: Mutex::default(), records: Mutex::default() }
     }
 
     /// It was probed, and is what the log says.
@@ -48,12 +51,26 @@ impl Volumes {
 
     pub fn dismiss(&self, domain: DomainId) {
         locked(&self.stores).remove(&domain);
+        locked(&self.records).remove(&domain);
     }
 
     pub fn store(&self, domain: DomainId) -> Result<Arc<Store>> {
         let unreached =
             || Error::Refused("this host does not reach its storage domain; see `quorate storage list`".to_owned());
         locked(&self.stores).get(&domain).cloned().ok_or_else(unreached)
+    }
+
+    /// Asks the storage each time, and reads a record once.
+    pub fn recorded(&self, domain: DomainId) -> Result<Arc<Recorded>> {
+        let store = self.store(domain)?;
+        let newest = records::newest_head(&store)?;
+        if let Some(known) = locked(&self.records).get(&domain).filter(|known| Some(known.head) == newest) {
+            return Ok(known.clone());
+        }
+        let (head, description) = records::whole(&store, u64::MAX)?.ok_or(Error::Interrupted)?;
+        let read = Arc::new(Recorded::of(head, description));
+        locked(&self.records).insert(domain, read.clone());
+        Ok(read)
     }
 
     fn mapper(&self, domain: DomainId) -> Arc<Mutex<Mapper>> {
@@ -102,13 +119,12 @@ impl Volumes {
 
     /// Only sees that all are there, and gives the first, or its LUN in the place of a device. Making devices takes seconds on a busy host.
     pub fn unmapped(&self, state: &State, top: VolumeId) -> Result<Vec<Layer>> {
-        let layer = |(id, volume): (VolumeId, &StoredVolume)| match self
-            .store(volume.domain)?
-            .pieces(&volume.extents, 1)?
-            .first()
-        {
-            Some(piece) => Ok(Layer { path: piece.device.to_owned(), format: volume.allocation.format() }),
-            None => self.layer(id, volume),
+        let layer = |(id, volume): (VolumeId, &StoredVolume)| {
+            let store = self.store(volume.domain)?;
+            match store.pieces(&volume.extents, 1)?.first() {
+                Some(piece) => Ok(Layer { path: piece.device.to_owned(), format: volume.allocation.format() }),
+                None => self.layer(id, volume),
+            }
         };
         whole(state, top)?.into_iter().map(layer).collect::<Result<Vec<_>>>().map(|all| all[..1].to_vec())
     }

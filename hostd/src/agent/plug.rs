@@ -64,6 +64,7 @@ pub fn plug(launcher: &Launcher, vm: VmId, epoch: Epoch, device: &Device) -> Res
     match device {
         Device::Disk(disk) => {
             // Its storage may hang for as long as it likes: only then is the guest looked for that it is for.
+            launcher.stored.wait_for_records([disk]);
             let mut config = launcher.stored.disk_config(disk, &launcher.allowed_paths)?;
             guest_files::ask_device(&mut config);
             let files = open(&config)?;

@@ -38,8 +38,10 @@ async fn admitted(asked: &Asked, name: &str) -> Result<(Arc<Fold>, DiskId, Optio
     }
     let (fold, own) = (asked.host.member.read_linearizable().await?, asked.host.member.own());
     let disk = find::disk(&fold.state, name)?;
-    let mut domains = fold.state.domains_under([disk].into_iter()).into_iter();
+    let domains = fold.state.domains_under([disk].into_iter());
+    asked.host.storage.connected(domains.clone()).await;
     let lacking = domains
+        .into_iter()
         .find(|id| asked.host.storage.volumes.store(*id).is_err() || fold.state.out_of_reach(*id, own).is_some());
     let other = lacking.and_then(|id| fold.state.keeper(id)).filter(|keeper| *keeper != own && !is_host);
     Ok((fold, disk, other))

@@ -121,6 +121,7 @@ pub async fn paths(Path(name): Path<String>, Write { writer, .. }: Write<NoBody>
     let disk = writer.named(|state| find::disk(state, &name)).await?;
     let (fold, volumes) = (writer.host.member.read_linearizable().await?, writer.host.storage.volumes.clone());
     let top = fold.state.disks.get(&disk).and_then(|disk| disk.top).ok_or_else(|| find::missing(Noun::Disk, &name))?;
+    writer.host.storage.connected(fold.state.domains_under([disk].into_iter())).await;
     let layers = apart(move || volumes.linked_chain(&fold.state, top)).await.map_err(problem)?;
     Ok(Json(DiskPaths { paths: layers.iter().map(|layer| layer.path.display().to_string()).collect() }))
 }

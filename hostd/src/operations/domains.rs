@@ -142,9 +142,12 @@ async fn establish(
     let head = Head { domain, site: writer.host.member.site(), generation, number: 0, detached: false };
     let (connect, volumes) = (writer.connection(&body, Access::Use), writer.host.storage.volumes.clone());
     let made = move || {
-        let (store, description) = make(connect()?)?;
+        let (store, mut description) = make(connect()?)?;
         records::claim(&store, head, &description)?;
-        std::thread::sleep(notice);
+        if !notice.is_zero() {
+            std::thread::sleep(notice);
+            description = records::settle(&store, head, description)?;
+        }
         volumes.admit(store);
         Ok(description)
     };
@@ -271,6 +274,7 @@ pub async fn change(writer: &Writer, name: &str, patch: DomainPatch) -> Result<W
 
 pub async fn extend(writer: &Writer, name: &str, new: Vec<String>) -> Result<WriteAnswer, Problem> {
     let (domain, fold) = (writer.domain(name).await?, writer.host.member.read_linearizable().await?);
+    writer.host.storage.connected([domain].into()).await;
     let store = writer.host.storage.volumes.store(domain).map_err(problem)?;
     let known = fold.state.domains.get(&domain).map(|known| (known.place.clone(), known.layout.clone()));
     let Some((DomainPlace::Block { luns, iscsi }, before)) = known else {

@@ -170,8 +170,12 @@ impl<'a> Guest<'a> {
     fn open(&self) -> Result {
         let mut line = self.line()?;
         let Status { switch: Some(switch), saving, .. } = self.settled(&mut line)? else { return Ok(()) };
-        self.storage.log.is_current().then_some(()).ok_or(Error::Interrupted)?;
-        for disk in self.spec()?.disks.iter().filter(|disk| switch.disks.contains(&disk.id)) {
+        let is_current = || self.storage.log.is_current().then_some(()).ok_or(Error::Interrupted);
+        let spec = is_current().and_then(|()| self.spec())?;
+        let closed = || spec.disks.iter().filter(|disk| switch.disks.contains(&disk.id));
+        self.storage.resolver.wait_for_records(closed());
+        is_current()?;
+        for disk in closed() {
             let config = self.storage.resolver.disk_config(disk, &[]).map_err(failed)?;
             let files = open_files(&config, Access::Use).map_err(failed)?;
             line.ask(Call::StageDisk { config: Box::new(config) }, &files).map_err(failed)?;

@@ -4,16 +4,17 @@ use std::time::{Duration, Instant};
 
 use statemachine::command::StorageReport;
 use statemachine::digest::Digest;
-use statemachine::storage::{Description, DomainId, DomainPhase};
+use statemachine::storage::{Description, DomainId, DomainPhase, StoredVolume, VolumeId};
 use statemachine::{Epoch, Seq, State};
 use storage::leases::Leases;
 use storage::records::{self, Head};
 use storage::{Error, Result};
 
-use super::{Storage, leases};
+use super::{Storage, write_ahead};
 
 const AGAIN: Duration = Duration::from_secs(5);
 /// It rests so many times as long as a record took, within [`AGAIN`]: a large domain that changes all the time is written less often.
+/// What guests wait for ends its rest.
 const REST: u32 = 10;
 
 pub(super) struct Keeper {
@@ -35,8 +36,19 @@ struct Tenure {
 struct Content {
     description: Description,
     detached: bool,
-    /// Of the guests on this domain.
-    epochs: Vec<Epoch>,
+    guests: Guests,
+}
+
+/// The volumes of one domain that lie under each permit.
+type Guests = Vec<(Epoch, VolumeId, StoredVolume)>;
+
+fn guests(state: &State, domain: DomainId) -> Guests {
+    let mut guests = Guests::new();
+    for (permit, spec) in state.vms.values().filter_map(|vm| vm.permit.zip(vm.granted_spec.as_deref())) {
+        let volumes = write_ahead::written_by(spec).filter_map(|disk| state.chain_of_disk(disk)).flatten();
+        guests.extend(volumes.filter(|(_, it)| it.domain == domain).map(|(id, it)| (permit.epoch, id, it.clone())));
+    }
+    guests
 }
 
 fn digests(state: &State) -> [Digest; 6] {
@@ -58,12 +70,18 @@ impl Keeper {
             self.tenure = None;
             return Some(Ok(fold.head.seq));
         }
-        if began < self.next || !storage.log.may_act() {
+        if began < self.next && !self.is_awaited(&fold.state) || !storage.log.may_act() {
             return None;
         }
         let recorded = self.write(storage);
         self.next = Instant::now() + if recorded.is_ok() { (began.elapsed() * REST).min(AGAIN) } else { AGAIN };
         Some(recorded)
+    }
+
+    /// Not after a failure, which leaves nothing `written`.
+    fn is_awaited(&self, state: &State) -> bool {
+        let changed = self.tenure.as_ref().filter(|tenure| tenure.digests != Some(digests(state)));
+        changed.and_then(|tenure| tenure.written.as_ref()).is_some_and(|it| it.guests != guests(state, self.domain))
     }
 
     fn begin(&self, storage: &Storage) -> Result<Tenure> {
@@ -96,10 +114,10 @@ impl Keeper {
             .domains
             .get(&domain)
             .is_some_and(|it| matches!(it.phase, DomainPhase::Detaching | DomainPhase::Detached));
-        let guests = state.vms.values().filter(|vm| leases::domains_of(state, vm).contains(&domain));
-        let epochs = guests.filter_map(|vm| Some(vm.permit?.epoch)).collect();
-        let now = Content { description: Description::of(state, domain).ok_or(Error::Interrupted)?, detached, epochs };
+        let guests = guests(state, domain);
+        let now = Content { description: Description::of(state, domain).ok_or(Error::Interrupted)?, detached, guests };
         if tenure.written.as_ref() != Some(&now) {
+            (tenure.written, tenure.digests) = (None, None);
             let head = Head { detached, ..tenure.head };
             let published =
                 records::publish(&*storage.volumes.store(domain)?, head, &now.description, &Leases::of(&fold));

@@ -16,6 +16,7 @@ use storage::volumes::Volumes;
 use storage::{Error, Result, records};
 
 use super::Storage;
+use super::write_ahead::RECORD_WITHIN;
 use crate::agent::GuestView;
 
 /// By a host that has no grant.
@@ -26,8 +27,6 @@ const READ_SELDOM: Duration = Duration::from_secs(5);
 const GRACE: Duration = Duration::from_secs(4);
 /// For all hosts to read a record, those with a grant too.
 pub const READ_BY_ALL: Duration = READ_SELDOM.saturating_add(GRACE);
-/// No guest waits longer for a keeper.
-const RECORD_WITHIN: Duration = Duration::from_secs(10);
 
 /// The shared domains of the disks that its guest writes.
 pub(super) fn domains_of(state: &State, vm: &Vm) -> BTreeSet<DomainId> {
@@ -109,20 +108,20 @@ fn grace(state: &State, vm: &Vm) -> Option<Duration> {
     }
 }
 
-/// Before a start: blocks while the guest may still run on its last host, and gives up domains that are another site's by now.
+/// Before a start: blocks while the guest may still run on its last host.
 pub(super) fn take(volumes: &Volumes, fold: &Fold, vm: VmId) {
-    let Some((vm, site)) = fold.state.vms.get(&vm).zip(fold.state.site.as_ref()) else { return };
+    let Some(vm) = fold.state.vms.get(&vm) else { return };
     let domains = domains_of(&fold.state, vm);
-    let stores = || domains.iter().filter_map(|domain| volumes.store(*domain).ok());
-    if let Some((exit, grace)) = vm.last_exit.as_ref().zip(grace(&fold.state, vm)).filter(|_| !domains.is_empty()) {
-        let (before, began) = (Position { seq: Seq(exit.at.0 - 1), ..Position::of(fold) }, Instant::now());
-        let is_revoked = |store: &Store| matches!(records::leases_after(store, before), Ok(Some((_, leases))) if leases.revoke(exit.epoch, before));
-        while !stores().all(|store| is_revoked(&store)) && began.elapsed() < RECORD_WITHIN {
-            std::thread::sleep(READ_EVERY);
-        }
-        std::thread::sleep(grace);
+    let Some((exit, grace)) = vm.last_exit.as_ref().zip(grace(&fold.state, vm)).filter(|_| !domains.is_empty()) else {
+        return;
+    };
+    let (before, began) = (Position { seq: Seq(exit.at.0 - 1), ..Position::of(fold) }, Instant::now());
+    let is_revoked = |domain: &DomainId| {
+        let found = volumes.store(*domain).and_then(|store| records::leases_after(&store, before));
+        matches!(found, Ok(Some((_, leases))) if leases.revoke(exit.epoch, before))
+    };
+    while !domains.iter().all(is_revoked) && began.elapsed() < RECORD_WITHIN {
+        std::thread::sleep(READ_EVERY);
     }
-    let foreign =
-        stores().filter(|store| matches!(records::newest_head(store), Ok(Some(head)) if head.site != site.id));
-    foreign.for_each(|store| volumes.dismiss(store.id));
+    std::thread::sleep(grace);
 }

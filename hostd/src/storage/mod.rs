@@ -8,7 +8,8 @@
 //! - [`growth`], for a guest with stored disks: thin volumes grow ahead of it.
 //! - [`upload`], for a request that brings a file.
 //!
-//! They speak to the cluster through [`log`]. [`resolve`] gives the agent the files of stored disks; [`chores`] is the leader's.
+//! They speak to the cluster through [`log`], and wait for the records in [`write_ahead`].
+//! [`resolve`] gives the agent the files of stored disks; [`chores`] is the leader's.
 
 mod chores;
 mod growth;
@@ -20,8 +21,9 @@ mod monitor;
 pub mod resolve;
 pub mod upload;
 mod worker;
+mod write_ahead;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -39,6 +41,8 @@ use crate::agent::AgentHandle;
 use crate::config::Config;
 
 const LOOK_EVERY: Duration = Duration::from_millis(500);
+/// A request waits so long for a hostd that has just started.
+const CONNECTED_WITHIN: Duration = Duration::from_secs(10);
 /// Jobs that one host works on at a time.
 const JOBS_MAX: usize = 16;
 
@@ -186,6 +190,23 @@ impl Storage {
             if guest::spec(state, vm, epoch).is_some_and(|spec| disks_of(&spec).next().is_some()) {
                 self.start(vec![Subject::GrowthOf(vm)], move |storage| growth::watch(storage, vm, epoch));
             }
+        }
+    }
+
+    /// This host knows by now whether it reaches the domain.
+    fn has_tried(&self, state: &State, domain: DomainId) -> bool {
+        self.volumes.store(domain).is_ok() || state.out_of_reach(domain, self.log.host()).is_some()
+    }
+
+    /// Gives a hostd that has just started the time to connect to these.
+    pub async fn connected(&self, domains: BTreeSet<DomainId>) {
+        let is_coming = |id: &DomainId| {
+            let state = &self.log.fold().state;
+            state.domains.get(id).is_some_and(|domain| domain.is_attached()) && !self.has_tried(state, *id)
+        };
+        let began = tokio::time::Instant::now();
+        while domains.iter().any(is_coming) && began.elapsed() < CONNECTED_WITHIN {
+            tokio::time::sleep(LOOK_EVERY / 10).await;
         }
     }
 

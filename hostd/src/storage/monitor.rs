@@ -83,7 +83,9 @@ pub(super) fn watch(storage: &Storage, id: DomainId) {
             None => {}
         }
         note(&|sight| sight.asked = None);
-        if !storage.log.pause(TICK) {
+        // Work on a guest ends with that guest waiting for a record.
+        let is_urgent = fold.state.jobs.values().any(|job| job.live && job.domains.contains(&id));
+        if !storage.log.pause(if is_urgent { TICK / 5 } else { TICK }) {
             // Guests go on using it.
             return;
         }

@@ -12,7 +12,7 @@ use storage::volumes::{Layer, Volumes};
 use tokio::sync::watch;
 use vmm_control::{DiskConfig, MediumConfig};
 
-use super::{leases, locked};
+use super::{leases, locked, write_ahead};
 use crate::agent::guest_files::{self, GuestFilesError};
 
 /// A host that is asked about a disk may be a moment behind the log, or may have just started and be mounting its domain.
@@ -40,7 +40,7 @@ impl Resolver {
         Resolver { site: Some((volumes, fold)), leased: Arc::default() }
     }
 
-    /// Once for a permit ([`leases::take`]). True: that took long, and the start is to be judged again.
+    /// Once for a permit ([`leases::take`], [`write_ahead`]). True: that took long, and the start is to be judged again.
     pub fn take_lease(&self, vm: VmId, epoch: Epoch) -> bool {
         let Some((volumes, fold)) = &self.site else { return false };
         if locked(&self.leased).remove(&vm) == Some(epoch) {
@@ -48,9 +48,20 @@ impl Resolver {
         }
         let (fold, began) = (fold.borrow().clone(), Instant::now());
         leases::take(volumes, &fold, vm);
+        let spec = fold.state.vms.get(&vm).and_then(|vm| vm.granted_spec.as_deref());
+        let disks: Vec<_> = spec.into_iter().flat_map(write_ahead::written_by).collect();
+        write_ahead::of_guest(volumes, &fold.state, &disks);
         let has_waited = began.elapsed() > PATIENCE;
         locked(&self.leased).extend(has_waited.then_some((vm, epoch)));
         has_waited
+    }
+
+    /// Before a guest that runs gets these.
+    pub fn wait_for_records<'a>(&self, disks: impl IntoIterator<Item = &'a Disk>) {
+        let Some((volumes, fold)) = &self.site else { return };
+        let disks: Vec<_> = disks.into_iter().filter_map(|disk| DiskId::of_path(&disk.path)).collect();
+        let fold = fold.borrow().clone();
+        write_ahead::of_guest(volumes, &fold.state, &disks);
     }
 
     fn layers(&self, id: DiskId, chain: Chain) -> Result<Vec<Layer>, GuestFilesError> {

@@ -15,7 +15,7 @@ use storage::work::{Permit, Work};
 use storage::{At, Error, Result};
 
 use super::guest::Guest;
-use super::{Storage, locked};
+use super::{Storage, locked, write_ahead};
 use crate::agent::guest_files;
 use crate::agent::suspended::SuspendedGuests;
 use crate::text;
@@ -30,12 +30,10 @@ const RECORDS_WAIT: Duration = Duration::from_secs(15);
 
 /// Its next step is this host's, which knows by now whether it reaches the domains.
 pub(super) fn is_due(storage: &Storage, state: &State, job: &Job) -> bool {
-    let own = storage.log.host();
-    let is_known = |id: &_| storage.volumes.store(*id).is_ok() || state.out_of_reach(*id, own).is_some();
     job.attempt.is_none()
         && !job.waits_for_client()
-        && state.worker(job) == Some(own)
-        && job.domains.iter().all(is_known)
+        && state.worker(job) == Some(storage.log.host())
+        && job.domains.iter().all(|id| storage.has_tried(state, *id))
         && !state.is_held_up(job)
 }
 
@@ -108,7 +106,7 @@ impl Permit for Run<'_> {
     fn grow(&self, volume: VolumeId, bytes: u64) -> Result {
         match self.state().volumes.get(&volume).is_some_and(|it| extents::bytes(&it.extents) >= bytes) {
             true => Ok(()),
-            false => self.storage.log.tell(StorageReport::Grow { volume, bytes }).map(drop),
+            false => self.storage.log.tell(StorageReport::Grow { volume, bytes }).and_then(|_| self.may_merge()),
         }
     }
 }
@@ -122,8 +120,8 @@ impl Run<'_> {
         }
         match attempt.tasks.last() {
             Some(Task::Delete(volume)) => self.wait_for_records(*volume)?,
-            // It can take long, so it is done before a guest is held.
-            Some(Task::Commit { child, parent }) => work.lengthen(*child, *parent)?,
+            // These can take long, so they are done before a guest is held.
+            Some(Task::Commit { child, parent }) => self.may_merge().and_then(|()| work.lengthen(*child, *parent))?,
             _ => {}
         }
         let (mut sizes, mut frozen) = (BTreeMap::new(), false);
@@ -206,6 +204,15 @@ impl Run<'_> {
         let path = self.suspended().path(self.vm.ok_or(Error::Interrupted)?, self.token.into());
         self.suspended().make().at("create", &path)?;
         work.copy_out(volume, &path)
+    }
+
+    /// Where this attempt merges, the records have to allow that, with all extents that the parent has by now.
+    fn may_merge(&self) -> Result {
+        let state = self.state();
+        if let Some(Task::Commit { child, parent }) = state.attempts.get(&self.token).and_then(|it| it.tasks.last()) {
+            write_ahead::of_merge(&self.storage.volumes, &state, *child, *parent)?;
+        }
+        check(self.storage, self.token)
     }
 
     fn wait_for_records(&self, volume: VolumeId) -> Result {

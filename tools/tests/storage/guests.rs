@@ -76,7 +76,7 @@ fn with_kvm_a_guest_notices_nothing_of_snapshots_merges_a_move_and_a_larger_disk
     assert_eq!((host.check("web-root"), host.content("web-root").len()), (1, 48 << 20));
     host.ok("vm delete web");
     host.ok("vm delete copy");
-    until("no volume is left", || folder.sh("find . -path '*/vol/*'").is_empty());
+    until("no volume is left", || folder.volumes().is_empty());
 }
 
 #[test]

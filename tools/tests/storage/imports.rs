@@ -26,9 +26,7 @@ fn with_kvm_a_new_site_has_all_that_was_on_the_domains_of_the_old() {
     };
     let before = inventory(&old);
     until("the records have it", || new.ok("--dry-run storage import one --shared ~/one").contains("thin, web"));
-    until("no job is left", || {
-        folder.sh("find . -path '*/vol/*'").lines().count() == 6 && old.json("job list")["items"][0].is_null()
-    });
+    until("no job is left", || folder.volumes().len() == 6 && old.json("job list")["items"][0].is_null());
     old.ok("storage detach two");
 
     new.refuses("storage import one --shared ~/one", "another site");

@@ -5,5 +5,6 @@ mod guests;
 mod imports;
 mod leases;
 mod measure;
+mod records;
 mod site;
 mod transfers;

@@ -52,7 +52,7 @@ fn an_upload_of_2_gib() {
     let mut times = [Vec::new(), Vec::new(), Vec::new()];
     for _ in 0..3 {
         host.ok("disk delete big");
-        until("its space is free", || folder.sh("find . -path '*/vol/*'").is_empty());
+        until("its space is free", || folder.volumes().is_empty());
         for (at, line) in ["cp --reflink=never", "qemu-img convert -t none -f raw -O qcow2"].into_iter().enumerate() {
             times[at].push(seconds(|| folder.sh(&format!("{line} big copy; sync copy"))));
             folder.sh("rm copy; sync");

@@ -60,6 +60,12 @@ impl Folder {
         run(Command::new("sh").args(["-ec", lines]).current_dir(self.0.path())).expect(lines)
     }
 
+    /// The lengths of the volumes on all domains, between files that come and go.
+    pub fn volumes(&self) -> Vec<u64> {
+        let found = self.sh("find . -path '*/vol/*' -printf '%s\\n' || true");
+        found.lines().map(|bytes| bytes.parse().unwrap()).collect()
+    }
+
     /// One that belongs to no site.
     pub fn host(&self, name: &str) -> Host {
         let (home, port) = (self.path(name), TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port());

@@ -121,7 +121,7 @@ fn bad_input_is_refused_in_words_and_leaves_nothing() {
     ];
     refusals.iter().for_each(|(line, words)| host.refuses(line, words));
     assert_eq!([host.names("disk"), host.names("vm"), host.names("storage")].concat(), ["kept", "one"]);
-    until("only its volume is left", || folder.sh("find one -path '*/vol/*'").lines().count() == 1);
+    until("only its volume is left", || folder.volumes().len() == 1);
 
     let status = || host.json("storage show one")["item"]["status"].take();
     folder.sh("mv one away; mkdir one");
@@ -135,6 +135,6 @@ fn bad_input_is_refused_in_words_and_leaves_nothing() {
     let volume = fs::File::open(host.ok("disk paths kept")).unwrap();
     host.ok("disk change kept --wipe true");
     host.ok("disk delete kept");
-    until("it is deleted", || folder.sh("find one -path '*/vol/*'").is_empty());
+    until("it is deleted", || folder.volumes().is_empty());
     assert_eq!(std::io::read_to_string(volume).unwrap().trim_matches('\0'), "");
 }

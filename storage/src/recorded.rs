@@ -1,0 +1,48 @@
+//! What an import would make of a domain's volumes now. The [records](crate::records) follow the log; whoever is about to write asks here whether
+//! they have come far enough.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use statemachine::storage::{Described, Description, DiskId, StoredVolume, VolumeId};
+
+use crate::records::Head;
+
+#[derive(Debug)]
+pub struct Recorded {
+    pub head: Head,
+    volumes: BTreeMap<VolumeId, StoredVolume>,
+    tops: BTreeMap<DiskId, VolumeId>,
+    of_snapshots: BTreeSet<VolumeId>,
+}
+
+impl Recorded {
+    pub(crate) fn of(head: Head, description: Description) -> Recorded {
+        let (mut volumes, mut tops, mut of_snapshots) = (BTreeMap::new(), BTreeMap::new(), BTreeSet::new());
+        for item in description.items {
+            match item {
+                Described::Volume(id, volume) => volumes.extend([(id, volume)]),
+                Described::Disk(id, disk) => tops.extend(disk.top.map(|top| (id, top))),
+                Described::Snapshot(_, _, snapshot) => of_snapshots.extend(snapshot.all_volumes()),
+                Described::Template(..) | Described::Vm { .. } => {}
+            }
+        }
+        Recorded { head, volumes, tops, of_snapshots }
+    }
+
+    /// With this parent, size and extents.
+    pub fn has(&self, id: VolumeId, volume: &StoredVolume) -> bool {
+        self.volumes.get(&id) == Some(volume)
+    }
+
+    pub fn top(&self, disk: DiskId) -> Option<VolumeId> {
+        self.tops.get(&disk).copied()
+    }
+
+    /// No disk or snapshot reads `parent` but through `child`, so a merge changes none of them.
+    pub fn hides(&self, child: VolumeId, parent: VolumeId) -> bool {
+        self.tops.values().chain(&self.of_snapshots).all(|named| {
+            let chain = std::iter::successors(Some(*named), |id| self.volumes.get(id)?.parent);
+            chain.take(self.volumes.len()).find(|id| [child, parent].contains(id)) != Some(parent)
+        })
+    }
+}
