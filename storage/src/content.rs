@@ -1,16 +1,20 @@
 //! A chain that nobody writes, as its guest would read it.
 
+use std::fs::File;
 use std::ops::Range;
+use std::os::unix::fs::FileExt;
+use std::path::Path;
 
-use crate::Result;
 use crate::direct::Direct;
-use crate::error::refused;
 use crate::qemu_img::{self, Node};
 use crate::volumes::Layer;
+use crate::{At, Result};
 
 /// Mapped at a time, which bounds the memory that the map of a fragmented disk takes.
 const WINDOW_BYTES: u64 = 16 << 30;
 const CHUNK_BYTES: u64 = 2 << 20;
+/// Decompressed at a time, and held in memory. A process for each extent would take longer than the work.
+const DECOMPRESSED_BYTES: u64 = 32 << 20;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Extent {
@@ -48,16 +52,38 @@ pub fn extents(chain: &[Layer], bytes: u64, newer: usize) -> Result<Vec<Extent>>
 /// Piece by piece, until `take` fails.
 pub fn read(chain: &[Layer], range: Range<u64>, take: &mut dyn FnMut(Vec<u8>) -> Result) -> Result {
     let files = chain.iter().map(|layer| Direct::open(&layer.path, false)).collect::<Result<Vec<_>>>()?;
+    let mut compressed = Compressed { node: Node::chain(chain), end: range.end, window: None };
     mapped(chain, range, |it| {
         (0..it.length).step_by(CHUNK_BYTES as usize).try_for_each(|at| {
             let len = CHUNK_BYTES.min(it.length - at) as usize;
             match files.get(it.depth).zip(it.offset) {
                 _ if it.zero => take(vec![0; len]),
                 Some((file, offset)) => take(file.read(offset + at, len)?),
-                None => refused(
-                    "the disk was adopted as a compressed image; `quorate disk copy` makes one that can be read",
-                ),
+                None => take(compressed.read(it.start + at, len)?),
             }
         })
     })
+}
+
+/// What has no place of its own in a file. An image that was adopted, or imported from oVirt, may have such clusters.
+struct Compressed {
+    node: Node,
+    /// Of all that will be read.
+    end: u64,
+    window: Option<(Range<u64>, File)>,
+}
+
+impl Compressed {
+    fn read(&mut self, at: u64, len: usize) -> Result<Vec<u8>> {
+        let (window, file) = match self.window.take().filter(|(it, _)| it.start <= at && at + len as u64 <= it.end) {
+            Some(held) => self.window.insert(held),
+            None => {
+                let start = at - at % 512;
+                let window = start..(start + DECOMPRESSED_BYTES).min(self.end.next_multiple_of(512));
+                self.window.insert((window.clone(), qemu_img::extract(&self.node, window)?))
+            }
+        };
+        let mut piece = vec![0; len];
+        file.read_exact_at(&mut piece, at - window.start).at("read", Path::new("a decompressed image")).map(|()| piece)
+    }
 }

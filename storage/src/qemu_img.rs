@@ -1,12 +1,15 @@
 //! qemu-img, told each file and its format. It follows no name in a header, and Landlock keeps it from every other file of the host: images come
 //! from strangers, and guests write them.
 
+use std::fs::File;
+use std::ops::Range;
 use std::os::unix::fs::FileTypeExt;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use landlock::{ABI, Access, AccessFs, Ruleset, RulesetAttr, RulesetCreatedAttr, path_beneath_rules};
+use rustix::fs::{MemfdFlags, memfd_create};
 use rustix::process::{Resource, Rlimit, setrlimit};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -14,10 +17,10 @@ use serde_json::{Value, json};
 use statemachine::state::DiskFormat;
 use statemachine::storage::VolumeId;
 
-use crate::Result;
 use crate::direct::Direct;
 use crate::program::Program;
 use crate::volumes::Layer;
+use crate::{At, Result};
 
 const QEMU_IMG: Program = Program { name: "qemu-img", package: "qemu-utils" };
 /// What it needs to run.
@@ -198,6 +201,18 @@ pub fn convert(from: &Node, to: &Node, is_zero: bool, watch: Watch<'_>) -> Resul
         to.options["driver"].as_str().unwrap_or("raw"),
     ]);
     watched(command.args(is_zero.then_some("--target-is-zero")).args([from.name(), to.name()]), watch).map(drop)
+}
+
+/// Whole sectors of what a guest reads, as a file in memory.
+pub fn extract(node: &Node, range: Range<u64>) -> Result<File> {
+    let (bytes, target) = (range.end - range.start, Path::new("/proc/self/fd/0"));
+    let file = memfd_create("extract", MemfdFlags::CLOEXEC).map(File::from).at("create", target)?;
+    let its_input = file.set_len(bytes).and_then(|()| file.try_clone()).at("create", target)?;
+    let options = json!({ "driver": "raw", "offset": range.start, "size": bytes, "file": node.options });
+    let part = Node { options, files: node.files.clone() };
+    let mut command = confined(&part.files, &[])?;
+    command.args(["convert", "-n", "--target-is-zero", "-T", part.cache(), "-O", "raw", &part.name()]);
+    watched(command.arg(target).stdin(its_input), &|_| Ok(())).map(|_| file)
 }
 
 /// The first layer into the second. The first stays as it is.
