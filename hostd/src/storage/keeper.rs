@@ -21,6 +21,8 @@ pub(super) struct Keeper {
     domain: DomainId,
     tenure: Option<Tenure>,
     next: Instant,
+    /// For guests that wait. That look goes through all VMs of the site, so it has its rest too.
+    next_look: Instant,
 }
 
 struct Tenure {
@@ -58,7 +60,7 @@ fn digests(state: &State) -> [Digest; 6] {
 
 impl Keeper {
     pub(super) fn of(domain: DomainId) -> Keeper {
-        Keeper { domain, tenure: None, next: Instant::now() }
+        Keeper { domain, tenure: None, next: Instant::now(), next_look: Instant::now() }
     }
 
     /// Up to which seq this host owes the domain nothing; `None`: it was not the time to look.
@@ -79,9 +81,13 @@ impl Keeper {
     }
 
     /// Not after a failure, which leaves nothing `written`.
-    fn is_awaited(&self, state: &State) -> bool {
-        let changed = self.tenure.as_ref().filter(|tenure| tenure.digests != Some(digests(state)));
-        changed.and_then(|tenure| tenure.written.as_ref()).is_some_and(|it| it.guests != guests(state, self.domain))
+    fn is_awaited(&mut self, state: &State) -> bool {
+        let began = Instant::now();
+        let changed = self.tenure.as_ref().filter(|it| began >= self.next_look && it.digests != Some(digests(state)));
+        let Some(written) = changed.and_then(|tenure| tenure.written.as_ref()) else { return false };
+        let is_awaited = written.guests != guests(state, self.domain);
+        self.next_look = Instant::now() + began.elapsed() * REST;
+        is_awaited
     }
 
     fn begin(&self, storage: &Storage) -> Result<Tenure> {
