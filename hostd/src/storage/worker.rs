@@ -59,7 +59,10 @@ pub(super) fn work(storage: &Storage, id: JobId) {
             Err(Error::Interrupted) => Outcome::Interrupted,
             Err(why) => {
                 tracing::warn!(job = %id, %token, subject = job.subject, "storage work failed: {why}");
-                Outcome::Failed(text::detail(&why.to_string()))
+                // Whoever has ordered it may be on another.
+                let host = fold.state.hosts.get(&log.host()).filter(|_| !matches!(why, Error::Refused(_)));
+                let there = host.map(|host| format!("on {}: ", host.name)).unwrap_or_default();
+                Outcome::Failed(text::detail(&format!("{there}{why}")))
             }
         };
         log.end(token, &outcome);

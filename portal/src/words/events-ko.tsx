@@ -22,7 +22,7 @@ const JOBS: Record<string, string> = {
   merge: "병합",
   template: "템플릿 생성",
   clone: "복제",
-  delete: "삭제",
+  cleanup: "정리",
 };
 
 export const job = (kind: string) => JOBS[kind] ?? kind;

@@ -36,7 +36,7 @@ fn tidying(state: &State) -> Vec<StorageCommand> {
     let usage = Usage::of(state);
     let is_active = |id: &DomainId| state.domains.get(id).is_some_and(|domain| domain.phase == DomainPhase::Active);
     let is_swept =
-        |id: &DomainId| state.jobs.values().any(|job| job.kind == JobKind::Delete && job.domains.contains(id));
+        |id: &DomainId| state.jobs.values().any(|job| job.kind == JobKind::Cleanup && job.domains.contains(id));
     let domains: BTreeSet<_> = usage.unused().map(|(_, volume)| volume.domain).collect();
     let sweeps = domains.into_iter().filter(|id| is_active(id) && !is_swept(id));
     let disks: BTreeSet<_> = usage.merges().map(|(disk, ..)| disk).collect();

@@ -56,7 +56,8 @@ pub enum JobKind {
     Merge,
     Template,
     Clone,
-    Delete,
+    /// Of a domain's volumes that nothing uses.
+    Cleanup,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

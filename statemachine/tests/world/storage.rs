@@ -136,7 +136,7 @@ pub fn events() -> Vec<Event> {
         JobOrdered { job, definition: Box::new(ordered) }.into(),
         JobProgressed { job, progress }.into(),
         JobAdvanced { job, steps: steps() }.into(),
-        JobEnded { job, kind: JobKind::Delete, subject: name(), vm: Some(vm), failure: why() }.into(),
+        JobEnded { job, kind: JobKind::Cleanup, subject: name(), vm: Some(vm), failure: why() }.into(),
         AttemptBegan { attempt: Attempt { job, host, epoch: Some(Epoch(12)), tasks: tasks(), fenced: false } }.into(),
         AttemptFenced { job, token, host }.into(),
         AttemptEnded { job, token, host, failure: why() }.into(),

@@ -38,6 +38,39 @@ fn each_format_gives_the_same_disk_through_a_host_that_does_not_have_it() {
     assert!(first.content("web-disk1") == original);
 }
 
+/// Cloud images come so, and oVirt keeps them as they came.
+#[test]
+fn a_compressed_image_that_was_never_converted_is_backed_up() {
+    let folder = Folder::new();
+    let host = folder.site("n1");
+    folder.sh("seq 500000 >text; truncate -s 80M writer.raw
+        for at in 1 30 77; do dd if=text of=writer.raw bs=1M seek=$at count=3 conv=notrunc; done
+        head -c 1M /dev/urandom | dd of=writer.raw bs=1M seek=50 conv=notrunc
+        qemu-img convert -c -f raw -O qcow2 writer.raw images/cloud");
+    host.ok("vm create web --disk id=root,path=~/images/cloud,format=qcow2");
+    host.ok("disk adopt web");
+    host.ok("snapshot create web monday");
+    let original = fs::read(folder.path("writer.raw")).unwrap();
+    assert!(host.content("web-root") == original);
+    let (first, last) = ((31 << 20) + 5, (32 << 20) + 700);
+    folder.sh(&format!(
+        "curl -sSf --unix-socket n1/run/hostd.sock -r {first}-{last} -o part http://host/v1/disks/web-root/content?snapshot=monday"
+    ));
+    assert!(fs::read(folder.path("part")).unwrap() == original[first..=last]);
+}
+
+#[test]
+fn an_installer_is_uploaded_once_and_another_of_its_name_is_not_taken_for_it() {
+    let folder = Folder::new();
+    let host = folder.site("n1");
+    folder.sh("for it in one two; do xorriso -as mkisofs -quiet -V $it -o $it/setup.iso writer.o; done");
+    host.refuses("vm create first --image one/setup.iso", "--size 20GiB");
+    host.ok("vm create first --image one/setup.iso --firmware bios");
+    host.ok("vm create second --image one/setup.iso --firmware bios");
+    host.refuses("vm create third --image two/setup.iso", "--name");
+    assert_eq!([host.names("disk"), host.names("vm")].concat(), ["setup.iso", "first", "second"]);
+}
+
 #[test]
 fn an_upload_goes_on_where_it_broke_off_and_a_wrong_byte_is_found() {
     let folder = Folder::new();
@@ -100,6 +133,8 @@ fn bad_input_is_refused_in_words_and_leaves_nothing() {
         ("disk upload secret --format qcow2", "not in qcow2 format"),
         ("disk upload empty", "it is empty"),
         ("disk upload writer.raw.gz", "unpack it"),
+        ("disk upload -", "save it as a file"),
+        ("vm create web --image https://images.example/debian.qcow2", "download it first"),
         ("vm create web --image writer.raw --size 2MiB", "does not fit"),
         ("vm create web --image writer.raw --vcpus 999", "vcpus"),
         ("vm create web --disk id=root,path=disk:../../etc/passwd", "no disk is called"),
@@ -116,6 +151,7 @@ fn bad_input_is_refused_in_words_and_leaves_nothing() {
         ("storage add again --path ~/one", "quorate storage import"),
         ("storage add file --lun ~/secret", "no block device"),
         ("storage add option --nfs=-oremount:/x", "does not begin with -"),
+        ("storage add address --nfs nfs://127.0.0.1/export", "SERVER:/PATH"),
         ("storage import nothing --path ~/two", "no storage domain"),
         ("storage remove one", "quorate storage detach one"),
     ];

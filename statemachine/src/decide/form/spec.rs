@@ -77,8 +77,8 @@ fn variables(spec: &mut VmSpec) -> Result<(), Rejection> {
         spec.uefi_variables = Some(beside_disk(spec).ok_or_else(|| {
             invalid(
                 "uefi variables",
-                "the VM has no disk of its own in a file that they could lie beside; name a file or device for them with \
-                 `--uefi-variables PATH`, or boot by `--firmware bios`",
+                "the VM has no disk of its own in a file that they could lie beside; give it one by `--size 20GiB`, name a file \
+                 or device for them with `--uefi-variables PATH`, or boot by `--firmware bios`",
             )
         })?);
     }

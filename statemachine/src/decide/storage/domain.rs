@@ -79,7 +79,8 @@ fn check_place(draft: &Draft<'_>, id: DomainId, place: &DomainPlace) -> Judged {
         }
         DomainPlace::Local { path, .. } | DomainPlace::Shared { path } => form::path("directory", path)?,
         DomainPlace::Nfs { export, version } => {
-            let at = export.find(":/").ok_or_else(|| form::invalid("nfs", "it is written as SERVER:/PATH"))?;
+            let at = export.find(":/").filter(|_| !export.starts_with("nfs://"));
+            let at = at.ok_or_else(|| form::invalid("nfs", "it is written as SERVER:/PATH"))?;
             word("nfs server", &export[..at])?;
             if &export[at..] != ":/" {
                 form::path("nfs path", &export[at + 1..])?;
@@ -214,7 +215,7 @@ pub(super) fn sweep(draft: &mut Draft<'_>, domain: DomainId) -> Judged {
     let volumes: Vec<_> = unused.map(|(id, _)| id).take(SWEPT_MAX).collect();
     match volumes.is_empty() {
         true => Ok(()),
-        false => Order::new(JobKind::Delete, &name).step(Step::Delete { volumes }).place(draft),
+        false => Order::new(JobKind::Cleanup, &name).step(Step::Delete { volumes }).place(draft),
     }
 }
 

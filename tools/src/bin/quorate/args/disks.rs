@@ -8,6 +8,19 @@ use statemachine::storage::{Allocation, ImageFormat};
 
 use super::{Follow, parse_size};
 
+/// As `qemu-img resize` and Proxmox VE read it.
+#[derive(Debug, Clone, Copy)]
+pub enum NewSize {
+    To(u64),
+    By(u64),
+}
+
+impl NewSize {
+    fn parse(text: &str) -> Result<NewSize, String> {
+        parse_size(text).map(if text.trim_start().starts_with('+') { NewSize::By } else { NewSize::To })
+    }
+}
+
 #[derive(Debug, Clone, Default, Args)]
 pub struct NewDiskArgs {
     /// As the guest sees it: 20GiB [default: that of what it is made of]
@@ -123,11 +136,12 @@ pub enum DiskCommand {
         follow: Follow,
     },
     /// Make a disk larger, also while its guest runs
-    #[command(after_help = "Example:\n  quorate disk resize data1 200GiB")]
+    #[command(after_help = "Examples:\n  quorate disk resize data1 200GiB\n  quorate disk resize data1 +50GiB")]
     Resize {
         disk: String,
-        #[arg(value_parser = parse_size)]
-        size: u64,
+        /// Its new size, or with + how much it grows
+        #[arg(value_parser = NewSize::parse)]
+        size: NewSize,
         #[command(flatten)]
         follow: Follow,
     },

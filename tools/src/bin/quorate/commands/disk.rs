@@ -11,7 +11,7 @@ use statemachine::storage::{DiskContent, size_in_words};
 use super::job::{finish, said};
 use super::upload::ImageFile;
 use super::{Context, devices, download};
-use crate::args::{DiskCommand, Wait};
+use crate::args::{DiskCommand, NewSize, Wait};
 use crate::exit::Failure;
 use crate::output;
 
@@ -46,6 +46,10 @@ pub async fn run(context: &Context, command: DiskCommand) -> Result<(), Failure>
             finish(context, &answer, follow, &format!("disk {disk} is on {domain}")).await
         }
         DiskCommand::Resize { disk, size, follow } => {
+            let size = match size {
+                NewSize::To(bytes) => bytes,
+                NewSize::By(bytes) => show(context, &disk).await?.item.bytes.saturating_add(bytes),
+            };
             let answer = client.post(&["v1", "disks", &disk, "resize"], &DiskResize { bytes: size }).await?;
             finish(context, &answer, follow, &format!("disk {disk} has {}", size_in_words(size))).await
         }

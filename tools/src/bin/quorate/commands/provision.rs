@@ -52,6 +52,7 @@ pub async fn create(context: &Context, mut body: VmCreate, origin: OriginArgs) -
 /// An ISO image is nobody's own, and stays for the next VM.
 async fn medium(context: &Context, iso: &ImageFile, storage: Option<String>) -> Result<String, Failure> {
     if let Some(known) = disk::find(context, &iso.name()).await?.filter(|disk| disk.upload.is_none()) {
+        iso.check_is(context, &known).await?;
         crate::output::advise(context.format, &format!("the site has {} already, which is taken", known.name));
         return Ok(known.id.to_string());
     }

@@ -8,12 +8,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use hostd_api::storage::DiskCreate;
+use futures::TryStreamExt;
+use hostd_api::storage::{ContentQuery, DiskCreate, DiskView};
 use hostd_api::write::WriteAnswer;
 use indicatif::ProgressBar;
 use ring::digest;
 use statemachine::Seq;
-use statemachine::storage::{Image, ImageFormat};
+use statemachine::storage::{DiskContent, Image, ImageFormat};
 
 use super::{Context, disk, job};
 use crate::exit::Failure;
@@ -64,20 +65,34 @@ fn failed(path: &Path, why: impl std::fmt::Display) -> Failure {
 
 impl ImageFile {
     pub fn open(path: &Path, format: Option<ImageFormat>) -> Result<ImageFile, Failure> {
+        let typed = path.to_string_lossy();
         let bytes =
-            File::open(path).and_then(|mut file| file.seek(io::SeekFrom::End(0))).map_err(|why| failed(path, why))?;
+            File::open(path).and_then(|mut file| file.seek(io::SeekFrom::End(0))).map_err(|why| match why.kind() {
+                io::ErrorKind::NotFound if typed.contains("://") => {
+                    failed(path, "it is an address; download it first, as with `curl -LO`")
+                }
+                kind if kind == io::ErrorKind::NotSeekable || typed == "-" => failed(
+                    path,
+                    "an image is read twice, for its checksum, and a pipe cannot be; save it as a file first",
+                ),
+                _ => failed(path, why),
+            })?;
         ImageFile::part(path, 0..bytes, format)
     }
 
     pub fn part(path: &Path, range: Range<u64>, format: Option<ImageFormat>) -> Result<ImageFile, Failure> {
         let file = Arc::new(File::open(path).map_err(|why| failed(path, why))?);
         let image = ImageFile { path: path.to_owned(), file, range, format: ImageFormat::Raw };
-        let start = image.pieces(0, ProgressBar::hidden()).next().ok_or_else(|| failed(path, "it is empty"))?;
-        let start = start.map_err(|why| failed(path, why))?;
+        let start = image.start()?;
         Ok(ImageFile {
             format: format.map_or_else(|| format_of(&start), Ok).map_err(|why| failed(path, why))?,
             ..image
         })
+    }
+
+    fn start(&self) -> Result<Vec<u8>, Failure> {
+        let first = self.pieces(0, ProgressBar::hidden()).next().ok_or_else(|| failed(&self.path, "it is empty"))?;
+        first.map_err(|why| failed(&self.path, why))
     }
 
     fn bytes(&self) -> u64 {
@@ -102,6 +117,23 @@ impl ImageFile {
             let mut piece = vec![0; PIECE_BYTES.min(end - at) as usize];
             file.read_exact_at(&mut piece, at).map(|()| piece)
         })
+    }
+
+    /// That an ISO image of the site is this one: by its size and its start, which says what it is called and when it was made.
+    pub async fn check_is(&self, context: &Context, known: &DiskView) -> Result<(), Failure> {
+        if known.content == DiskContent::Iso && known.bytes == self.bytes().next_multiple_of(512) {
+            let (id, query, start) = (known.id.to_string(), ContentQuery::default(), self.start()?);
+            let etag = context.client.extents(&id, &query).await?.etag;
+            let pieces = context.client.download(&id, &query, &etag, 0..start.len() as u64).await?;
+            if pieces.try_collect::<Vec<_>>().await?.concat() == start {
+                return Ok(());
+            }
+        }
+        let (name, path) = (&known.name, self.path.display());
+        let why = format!(
+            "the site has another disk called {name}; `quorate disk upload {path} --name NEW`, then `--image NEW`"
+        );
+        Err(failed(&self.path, why))
     }
 
     /// Has the disk made that waits for this file, unless it does so already.

@@ -245,7 +245,7 @@ async fn show(context: &Context, vm: &str) -> Result<(), Failure> {
         }
     }
     output::show(context.format, &shown)?;
-    if shown.item.spec.machine.has_firmware() {
+    if shown.item.spec.machine.has_firmware() || shown.item.spec.highly_available {
         warn_of_boot(context, vm, shown.applied_seq).await;
     }
     // Hosts are asked for this, so it is no part of what programs poll.

@@ -7,6 +7,7 @@ use hostd_api::vm::{DesiredView, DeviceView, ExitView, SetbackView, VmView};
 use ipnet::IpNet;
 use jiff::Timestamp;
 use statemachine::state::{BlockSize, Discard, Disk, DiskBus, Eviction, GuestFacts, MachineType, OsKind};
+use statemachine::storage::DISK_PREFIX;
 
 use super::fields::{clock_offset, distance};
 use super::table::{memory, or_dash, yes_no};
@@ -170,8 +171,9 @@ fn desired(vm: &VmView) -> String {
 fn disk_line(disk: &Disk) -> String {
     let read_only = if disk.read_only { ", read only" } else { "" };
     let shareable = if disk.shareable { ", shareable" } else { "" };
-    let mut line =
-        format!("{} ({}){read_only}{shareable}, on error {}", disk.path, word(&disk.format), word(&disk.on_error));
+    // Each layer of a stored disk has its own.
+    let format = if disk.path.starts_with(DISK_PREFIX) { String::new() } else { format!(" ({})", word(&disk.format)) };
+    let mut line = format!("{}{format}{read_only}{shareable}, on error {}", disk.path, word(&disk.on_error));
     for image in &disk.backing {
         line.push_str(&format!(", over {} ({})", image.path, word(&image.format)));
     }
