@@ -9,6 +9,7 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Result, ensure};
+use clap::ValueEnum;
 use futures::future::try_join_all;
 
 use super::install;
@@ -22,19 +23,50 @@ const SCRIPTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../lab/domains");
 const SERVER: HostId = HostId(1);
 const TYPIST: HostId = HostId(2);
 
-pub async fn tell(stage: &mut Stage, snapshots: u32) -> Result<()> {
+/// All of them take an hour and a half, and none needs another.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum Part {
+    /// A deleted disk that is still open, and a guest whose host is falsely declared off.
+    Leases,
+    /// From create to delete on each type of domain.
+    Types,
+    /// A guest fills a thin disk and its LUN.
+    Growth,
+    /// The SPM is paused, cut off and switched off in the middle of its jobs.
+    Spm,
+    /// Snapshots and merges under a busy guest.
+    Snapshots,
+    /// The site is destroyed; a new one takes its domains, and two of oVirt.
+    Import,
+}
+
+/// Without `parts`, all.
+pub async fn tell(stage: &mut Stage, parts: &[Part], snapshots: u32) -> Result<()> {
     prepare(stage).await?;
     script(stage, TYPIST, "add").await?;
-    script(stage, spm::holder(stage).await?.0, "held").await?;
-    lease::tell(stage).await?;
-    stage.hosts_are_up().await?;
-    for domain in ["local-host2", "nfs4", "nfs3", "san", "iscsi"] {
-        script(stage, TYPIST, &format!("life {domain}")).await?;
+    for part in Part::value_variants().iter().filter(|part| parts.is_empty() || parts.contains(part)) {
+        stage.hosts_are_up().await?;
+        match part {
+            Part::Leases => {
+                script(stage, spm::holder(stage).await?.0, "held").await?;
+                lease::tell(stage).await?;
+            }
+            Part::Types => {
+                for domain in ["local-host2", "nfs4", "nfs3", "san", "iscsi"] {
+                    script(stage, TYPIST, &format!("life {domain}")).await?;
+                }
+            }
+            Part::Growth => script(stage, TYPIST, "fill").await?,
+            Part::Spm => spm::tell(stage).await?,
+            Part::Snapshots => script(stage, TYPIST, &format!("load {snapshots}")).await?,
+            Part::Import => import(stage).await?,
+        }
     }
-    script(stage, TYPIST, "fill").await?;
-    script(stage, TYPIST, &format!("load {snapshots}")).await?;
-    spm::tell(stage).await?;
+    Ok(())
+}
 
+async fn import(stage: &Stage) -> Result<()> {
+    script(stage, TYPIST, "stock").await?;
     stage.say("the site is destroyed");
     stage.sh(SERVER, "systemctl stop hostd; cd /root/domains; ./make-ovirt-domain /srv/nas/ovirt writer.raw").await?;
     stage.power(TYPIST, PowerAction::Off).await?;

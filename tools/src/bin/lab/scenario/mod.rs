@@ -181,6 +181,9 @@ pub struct StoryOptions {
     /// Hosts are lost in this way alone (story `host-loss`).
     #[arg(long, value_enum)]
     pub blow: Option<host_loss::Blow>,
+    /// These parts alone, separated by commas (story `domains`).
+    #[arg(long, value_enum, value_delimiter = ',')]
+    pub parts: Vec<domains::Part>,
     /// Disks that lie: FLUSH is answered and nothing becomes durable by it. Stories of power must then break off.
     #[arg(long)]
     pub ignore_flush: bool,
@@ -233,7 +236,7 @@ async fn act(stage: &mut stage::Stage, story: Story, options: &StoryOptions) -> 
         Story::Plug => plug::tell(stage).await,
         Story::Suspend => suspend::tell(stage).await,
         Story::Storage => storage::tell(stage).await,
-        Story::Domains => domains::tell(stage, runs(50)).await,
+        Story::Domains => domains::tell(stage, &options.parts, runs(50)).await,
         Story::Restart => restart::tell(stage, runs(50)).await,
         Story::Failover => failover::tell(stage, runs(20), options).await,
         Story::Lease => lease::tell(stage, runs(20)).await,
