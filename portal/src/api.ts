@@ -63,6 +63,10 @@ export interface Written {
 /** The seq of the last write from this page. Not each changes a row, so the stream may say it seconds later. */
 export const written = new Signal(0);
 
+let noWrite = new AbortController();
+/** Ends with the next write from this page, and has ended while one is under way. */
+export const untilWrite = () => noWrite.signal;
+
 const JSON_BODY = { "content-type": "application/json" };
 const AGAIN_AFTER_MS = [200, 500, 1_000, 2_000, 4_000];
 
@@ -97,7 +101,12 @@ function post(path: string, body: object): Promise<Response> {
 }
 
 /** Has something changed, once: a cluster that is busy, or elects, is asked again with the same key. */
-export async function write<T = Written>({ method, path, body = {} }: Wish): Promise<T> {
+export function write<T = Written>(wish: Wish): Promise<T> {
+  noWrite.abort();
+  return send<T>(wish).finally(() => (noWrite = new AbortController()));
+}
+
+async function send<T>({ method, path, body = {} }: Wish): Promise<T> {
   const headers = { ...JSON_BODY, "idempotency-key": crypto.randomUUID() };
   for (let tries = 0; ; tries += 1) {
     try {

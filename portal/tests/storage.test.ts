@@ -85,7 +85,22 @@ test("an upload is resumed, snapshotted, restored, and becomes a template and a 
   await finish("web2");
   assert.match(first.quorate("vm", "list"), /web2/);
   await button(page, "Create a disk").click();
-  await finish("spare");
+  const sent: string[] = [];
+  await page.route("**/v1/disks", async (route) => {
+    const body = route.request().postData();
+    if (body) sent.push(body.includes("dry_run") ? "trial" : "write");
+    if (!body || body.includes("dry_run")) return route.continue();
+    const response = await route.fetch({ headers: { ...(await route.request().allHeaders()), "sec-fetch-site": "same-origin" } });
+    // The form's own timer, which is shorter, has gone off by then.
+    await page.evaluate(() => new Promise((done) => setTimeout(done, 500)));
+    return route.fulfill({ response });
+  });
+  await dialog.getByLabel("Name").fill("spare");
+  await page.keyboard.press("Enter");
+  await dialog.waitFor({ state: "detached" });
+  assert.equal(sent.at(-1), "write", "nothing is tried behind it");
+  await page.unroute("**/v1/disks");
+  await until("it is made", () => assert.match(first.quorate("disk", "show", "spare"), /status: +Ok/));
   await choose("spare", "Resize");
   await finish();
   await page

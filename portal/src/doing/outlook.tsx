@@ -1,7 +1,7 @@
 // What a write would do, or why it would be refused, while somebody still fills in a form.
 
 import { useEffect, useState } from "react";
-import { Refusal, tryOut, type Wish } from "../api.ts";
+import { Refusal, tryOut, untilWrite, type Wish } from "../api.ts";
 import type { EventView } from "../events.ts";
 import { Followed } from "../parts/log.tsx";
 import { Refused } from "../parts/refused.tsx";
@@ -24,7 +24,14 @@ export function useOutlook(wish: Wish | null): Foreseen {
   useEffect(() => {
     if (text === null) return undefined;
     const stop = new AbortController();
+    // Behind the write itself, a trial would be refused for what that has just made.
+    const overtaken = untilWrite();
+    overtaken.addEventListener("abort", () => stop.abort(), { signal: stop.signal });
     const timer = setTimeout(() => {
+      if (overtaken.aborted) {
+        setOutlook(NOTHING);
+        return;
+      }
       tryOut(JSON.parse(text) as Wish, stop.signal).then(
         ({ events = [] }) => setOutlook({ events, error: null }),
         (error: unknown) => {
