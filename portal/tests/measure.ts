@@ -5,7 +5,7 @@ import { rmSync } from "node:fs";
 import { join } from "node:path";
 import type { Page } from "playwright-core";
 import { launch, visit } from "./browser.ts";
-import { Site, until } from "./site.ts";
+import { Site } from "./site.ts";
 
 const VMS = Number(process.argv[2] ?? 20_000);
 const TABS = Number(process.argv[3] ?? 50);
@@ -69,11 +69,12 @@ try {
   await page.goBack();
 
   const alone = await commits(token);
-  const tabs = await Promise.all(Array.from({ length: TABS }, () => page.context().newPage()));
-  for (const tab of tabs) await tab.goto(`${site.first.url}/vms`, { waitUntil: "commit" });
-  await Promise.all(
-    tabs.map((tab) => until("a tab shows the site", () => tab.getByRole("link", { name: "machine-1", exact: true }).waitFor())),
-  );
+  // One after the other: the browser shares its processors with the hosts.
+  for (let open = 0; open < TABS; open += 1) {
+    const tab = await page.context().newPage();
+    await tab.goto(`${site.first.url}/vms`);
+    await tab.locator('a[href="/vms/machine-1"]').first().waitFor();
+  }
   const beside = await commits(token);
   console.log(`commits, p50 and p99: ${alone.map(ms).join(" and ")}; beside ${TABS} open pages ${beside.map(ms).join(" and ")}`);
 } finally {
