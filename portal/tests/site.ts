@@ -204,13 +204,14 @@ export async function until<T>(what: string, ask: () => T | Promise<T>, seconds 
   }
 }
 
+let lastPort = 11_000 + Math.floor(Math.random() * 20_000);
+
+/** Below those that the kernel hands out by itself, for UDP too, and never the same twice. */
 export function freePort(): Promise<number> {
-  return new Promise((done, fail) => {
+  const port = (lastPort += 1);
+  return new Promise((done) => {
     const server = createServer();
-    server.once("error", fail);
-    server.listen(0, "127.0.0.1", () => {
-      const address = server.address();
-      server.close(() => (typeof address === "object" && address ? done(address.port) : fail(new Error("no port"))));
-    });
+    server.once("error", () => done(freePort()));
+    server.listen(port, "127.0.0.1", () => server.close(() => done(port)));
   });
 }
