@@ -66,6 +66,20 @@ test("an upload is resumed, snapshotted, restored, and becomes a template and a 
   first.quorate("disk", "download", "os", site.image("back.raw"));
   assert.ok(bytes.equals(readFileSync(site.image("back.raw"))));
 
+  // Like the CLI, this announces no checksum.
+  await page.evaluate(async () => {
+    const body = JSON.stringify({ name: "begun", upload: { format: "raw", bytes: 1024 } });
+    await fetch("/v1/disks", { method: "POST", headers: { "content-type": "application/json" }, body });
+    const headers = { "content-type": "application/octet-stream" };
+    await fetch("/v1/disks/begun/content", { method: "PUT", headers, body: "a".repeat(512) });
+  });
+  await choose("begun", "Resume the upload");
+  await refuses(Buffer.alloc(1024, "b"), "waits for another file");
+  writeFileSync(site.image("begun"), "a".repeat(1024));
+  await dialog.getByLabel("File").setInputFiles(site.image("begun"));
+  await finish();
+  first.quorate("disk", "delete", "begun");
+
   first.quorate("vm", "create", "web1", "--kernel", site.image("kernel"), "--disk", "id=root,path=disk:os");
   await page.goto(`${first.url}/vms/web1`);
   await page.getByText("os, 17 MiB").waitFor();

@@ -51,16 +51,40 @@ pub fn extents(chain: &[Layer], bytes: u64, newer: usize) -> Result<Vec<Extent>>
 
 /// Piece by piece, until `take` fails.
 pub fn read(chain: &[Layer], range: Range<u64>, take: &mut dyn FnMut(Vec<u8>) -> Result) -> Result {
+    read_sparse(chain, range, CHUNK_BYTES, &mut |range, fill| match fill {
+        Some(fill) => {
+            let mut piece = vec![0; (range.end - range.start) as usize];
+            fill(&mut piece).and_then(|()| take(piece))
+        }
+        None => (range.start..range.end)
+            .step_by(CHUNK_BYTES as usize)
+            .try_for_each(|at| take(vec![0; CHUNK_BYTES.min(range.end - at) as usize])),
+    })
+}
+
+/// Reads a range into a buffer of that size.
+pub type Fill<'a> = &'a mut dyn FnMut(&mut [u8]) -> Result;
+
+/// Passes consecutive ranges to `take`, until that fails: zeros without a [`Fill`], and data in chunks of at most
+/// `chunk_bytes`, which is at most 16 MiB.
+pub fn read_sparse(
+    chain: &[Layer],
+    range: Range<u64>,
+    chunk_bytes: u64,
+    take: &mut dyn FnMut(Range<u64>, Option<Fill<'_>>) -> Result,
+) -> Result {
     let files = chain.iter().map(|layer| Direct::open(&layer.path, false)).collect::<Result<Vec<_>>>()?;
     let mut compressed = Compressed { node: Node::chain(chain), end: range.end, window: None };
     mapped(chain, range, |it| {
-        (0..it.length).step_by(CHUNK_BYTES as usize).try_for_each(|at| {
-            let len = CHUNK_BYTES.min(it.length - at) as usize;
-            match files.get(it.depth).zip(it.offset) {
-                _ if it.zero => take(vec![0; len]),
-                Some((file, offset)) => take(file.read(offset + at, len)?),
-                None => take(compressed.read(it.start + at, len)?),
-            }
+        if it.zero {
+            return take(it.start..it.start + it.length, None);
+        }
+        (0..it.length).step_by(chunk_bytes as usize).try_for_each(|at| {
+            let mut fill = |buffer: &mut [u8]| match files.get(it.depth).zip(it.offset) {
+                Some((file, offset)) => file.read_into(offset + at, buffer),
+                None => compressed.read(it.start + at, buffer),
+            };
+            take(it.start + at..it.start + it.length.min(at + chunk_bytes), Some(&mut fill))
         })
     })
 }
@@ -74,7 +98,8 @@ struct Compressed {
 }
 
 impl Compressed {
-    fn read(&mut self, at: u64, len: usize) -> Result<Vec<u8>> {
+    fn read(&mut self, at: u64, buffer: &mut [u8]) -> Result {
+        let len = buffer.len();
         let (window, file) = match self.window.take().filter(|(it, _)| it.start <= at && at + len as u64 <= it.end) {
             Some(held) => self.window.insert(held),
             None => {
@@ -83,7 +108,6 @@ impl Compressed {
                 self.window.insert((window.clone(), qemu_img::extract(&self.node, window)?))
             }
         };
-        let mut piece = vec![0; len];
-        file.read_exact_at(&mut piece, at - window.start).at("read", Path::new("a decompressed image")).map(|()| piece)
+        file.read_exact_at(buffer, at - window.start).at("read", Path::new("a decompressed image"))
     }
 }

@@ -47,6 +47,19 @@ impl Direct {
         Ok(buffer[skip..skip + len].to_vec())
     }
 
+    /// Like [`Direct::read`], but without a copy if the range and the buffer are aligned.
+    pub fn read_into(&self, offset: u64, buffer: &mut [u8]) -> Result {
+        if !is_aligned(offset, buffer) || self.file.read_exact_at(buffer, offset).is_err() {
+            buffer.copy_from_slice(&self.read(offset, buffer.len())?);
+        }
+        Ok(())
+    }
+
+    /// For data that [`is_aligned`]. The caller syncs.
+    pub fn write_aligned(&self, offset: u64, data: &[u8]) -> Result {
+        self.file.write_all_at(data, offset).at("write", &self.path)
+    }
+
     /// Whole blocks, the last filled with zeros. They are on the disk when this returns.
     pub fn write(&self, offset: u64, bytes: &[u8]) -> Result {
         let mut room = Vec::new();
@@ -56,7 +69,11 @@ impl Direct {
     }
 }
 
-fn aligned(room: &mut Vec<u8>, len: usize) -> &mut [u8] {
+pub fn is_aligned(offset: u64, data: &[u8]) -> bool {
+    (offset as usize | data.len() | data.as_ptr().addr()).is_multiple_of(BLOCK)
+}
+
+pub fn aligned(room: &mut Vec<u8>, len: usize) -> &mut [u8] {
     let len = len.next_multiple_of(BLOCK);
     *room = vec![0; len + BLOCK];
     let start = room.as_ptr().align_offset(BLOCK);

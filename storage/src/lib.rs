@@ -5,6 +5,7 @@
 //! - [`store`]: a domain on its medium. [`volumes`]: those that this host has, and their volumes as files or devices ([`mapper`]).
 //! - [`work`]: the tasks of an attempt, mostly by [`qemu_img`]. [`content`]: a disk as its guest reads it, for downloads and backups.
 //! - [`records`]: what a domain says of itself, and the token that guards that. [`leases`]: the guests that may run. [`recorded`]: what may be written.
+//! - [`staged`]: the volume that receives an upload. [`plain_qcow2`]: whether an uploaded qcow2 needs no conversion.
 //! - [`reserve`]: the space that jobs leave to running guests. [`rollback`]: detects a log that is older than a domain.
 //! - [`import`]: domains that exist, ours and those of [`ovirt`]. [`lvm`] reads volume groups, [`volume_group`] makes them.
 
@@ -20,12 +21,14 @@ mod mapper;
 pub mod medium;
 mod nfs;
 pub mod ovirt;
+mod plain_qcow2;
 mod program;
 mod qemu_img;
 pub mod recorded;
 pub mod records;
 pub mod reserve;
 pub mod rollback;
+pub mod staged;
 pub mod store;
 pub mod volume_group;
 pub mod volumes;

@@ -161,6 +161,19 @@ pub fn measure(node: &Node, watch: Watch<'_>) -> Result<u64> {
     ask::<Measured>(&["measure", "-O", "qcow2"], node, watch).map(|measured| measured.required)
 }
 
+/// Where the last used cluster of a qcow2 image ends. `None` if the image has any error or leak.
+pub fn checked_end(node: &Node, watch: Watch<'_>) -> Result<Option<u64>> {
+    #[derive(Deserialize)]
+    #[serde(rename_all = "kebab-case")]
+    struct Checked {
+        image_end_offset: u64,
+    }
+    match ask::<Checked>(&["check"], node, watch) {
+        Err(crate::Error::Program { .. }) => Ok(None),
+        checked => checked.map(|checked| Some(checked.image_end_offset)),
+    }
+}
+
 /// A range of what a guest reads.
 #[derive(Debug, Clone, Copy, Deserialize)]
 pub struct Mapped {

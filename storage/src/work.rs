@@ -1,17 +1,17 @@
 //! The tasks of an attempt that need no guest.
 
+mod upload;
+
 use std::fs::File;
 use std::ops::Range;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
 
-use ring::digest;
 use rustix::fs::{FallocateFlags, fallocate};
 use statemachine::State;
 use statemachine::state::DiskFormat;
 use statemachine::storage::{
-    Allocation, DiskId, DomainId, Image, ImageFormat, MIB, Progress, StoredDisk, StoredVolume, VolumeId, extents,
-    size_in_words,
+    Allocation, DiskId, DomainId, MIB, Progress, StoredDisk, StoredVolume, VolumeId, extents, size_in_words,
 };
 use vmm_control::image::header;
 
@@ -232,47 +232,6 @@ impl Work<'_> {
         }
     }
 
-    /// From a file that was uploaded.
-    pub fn convert(&self, from: VolumeId, image: &Image, to: VolumeId) -> Result<u64> {
-        let path = self.volumes.layer(from, &self.volume(from)?)?.path;
-        let file = Direct::open(&path, false)?;
-        image.sha256.iter().try_for_each(|sum| self.verify(&file, image.bytes, sum))?;
-        let node = Node::single(&path, checked_driver(image.format, &file.read(0, BLOCK)?)?);
-        let (info, wanted) = (qemu_img::info(&node, &self.watch(0))?, self.volume(to)?.bytes);
-        if info.backing_filename.is_some() {
-            return refused(names_other_files());
-        }
-        if (1..info.virtual_size).contains(&wanted) {
-            let (has, wanted) = (size_in_words(info.virtual_size), size_in_words(wanted));
-            return refused(format!(
-                "the image is of a disk of {has}, which does not fit into {wanted}; ask for more, or for no size"
-            ));
-        }
-        // qemu-img would read zeros past the end of the file. A raw image is padded to a whole sector.
-        let is_raw = matches!(image.format, ImageFormat::Raw | ImageFormat::Iso);
-        let is_beyond = |it: &qemu_img::Mapped| !it.zero && it.offset.is_some_and(|at| at + it.length > image.bytes);
-        let possible = info.virtual_size.min(StoredDisk::MAX_BYTES);
-        if !is_raw && qemu_img::map(&node, 0, possible, &self.watch(0))?.iter().any(is_beyond) {
-            return refused(
-                "the image is cut off: it refers to data past the end of the file; copy it again, or, if the original is \
-                 as short, run `qemu-img convert -O qcow2 IMAGE NEW`, which fills the rest with zeros",
-            );
-        }
-        self.fill(&node, to)
-    }
-
-    fn verify(&self, file: &Direct, total_bytes: u64, expected: &str) -> Result {
-        let mut sum = digest::Context::new(&digest::SHA256);
-        for done_bytes in (0..total_bytes).step_by(STRIDE as usize) {
-            self.permit.go_on(Progress { done_bytes, total_bytes })?;
-            sum.update(&file.read(done_bytes, STRIDE.min(total_bytes - done_bytes) as usize)?);
-        }
-        match crate::hex(sum.finish().as_ref()) {
-            found if found.eq_ignore_ascii_case(expected) => Ok(()),
-            found => refused(format!("what arrived has the SHA-256 {found}, and not {expected}; upload it again")),
-        }
-    }
-
     pub fn copy_layer(&self, from: VolumeId, to: VolumeId) -> Result {
         let (source, volume) = (self.volumes.layer(from, &self.volume(from)?)?, self.volume(to)?);
         let used = used_bytes(&source)?.next_multiple_of(512);
@@ -395,36 +354,12 @@ impl Work<'_> {
             self.volumes.store(volume.domain)?.file(id).map_or(!volume.extents.is_empty(), |file| file.exists());
         if volume.wipe && exists {
             let all = self.volumes.layer(id, &StoredVolume { allocation: Allocation::Thin, ..volume.clone() })?.path;
-            // A file with another name is still somebody's.
-            if all.metadata().at("find", &all)?.nlink() == 1 {
+            // A file with another name is still in use. Opening it refreshes the link count that NFS has cached.
+            if File::open(&all).and_then(|file| file.metadata()).at("find", &all)?.nlink() == 1 {
                 self.zero(&all, 0..u64::MAX, true)?;
             }
         }
         self.volumes.remove(id, volume.domain)
-    }
-}
-
-fn names_other_files() -> &'static str {
-    "the image names other files, which are never opened here; make one file of it where those are: `qemu-img convert -O qcow2 IMAGE NEW`"
-}
-
-/// Refuses the headers with which qemu-img would open other files before it says that there are any.
-fn checked_driver(format: ImageFormat, start: &[u8]) -> Result<&'static str> {
-    let is_zero = |range: Range<usize>| start[range].iter().all(|byte| *byte == 0);
-    match format {
-        // A parent, or in version 3 a file for the data.
-        ImageFormat::Qcow2
-            if start.starts_with(&header::MAGIC) && (!is_zero(8..16) || start[7] > 2 && start[79] & 4 != 0) =>
-        {
-            refused(names_other_files())
-        }
-        // A descriptor, alone or in an extent without a capacity.
-        ImageFormat::Vmdk if !start.starts_with(b"KDMV") || is_zero(12..20) => refused(names_other_files()),
-        ImageFormat::Iso | ImageFormat::Raw => Ok("raw"),
-        ImageFormat::Qcow2 => Ok("qcow2"),
-        ImageFormat::Vmdk => Ok("vmdk"),
-        ImageFormat::Vhdx => Ok("vhdx"),
-        ImageFormat::Vdi => Ok("vdi"),
     }
 }
 

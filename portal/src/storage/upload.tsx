@@ -12,6 +12,19 @@ import { DomainChoice } from "./domains.tsx";
 import { FORMATS, checksumOf, formatOf } from "./image.ts";
 
 const PIECE_BYTES = 16 << 20;
+const CHECKED_BYTES = 1 << 30;
+
+/** The CLI announces no checksum of the whole file, so what the site has received is compared instead. */
+async function startsWithReceived(path: string, file: File, signal: AbortSignal): Promise<boolean> {
+  const received = (await item<DiskView>(path, signal)).upload?.received_bytes ?? 0;
+  for (let start = 0; start < received; start += CHECKED_BYTES) {
+    const part = file.slice(start, Math.min(received, start + CHECKED_BYTES));
+    const response = await call(`${path}/upload-checksum?start=${start}&length=${part.size}`, { signal });
+    const { sha256 } = (await response.json()) as { sha256: string };
+    if (sha256 !== (await checksumOf(part, signal, () => undefined))) return false;
+  }
+  return true;
+}
 
 async function send(path: string, file: File, signal: AbortSignal, tell: (bytes: number) => void): Promise<void> {
   let at = (await item<DiskView>(path, signal)).upload?.received_bytes ?? 0;
@@ -53,6 +66,8 @@ export function UploadDialog({ disk, ...asked }: Asked & { disk?: DiskView }) {
     setProgress(undefined);
     const isOther = awaited && (awaited.bytes !== file.size || (awaited.sha256 ?? sum).toLowerCase() !== sum);
     if (isOther) throw new Error(words.storage.otherFile);
+    const isUnverified = disk && awaited && !awaited.sha256;
+    if (isUnverified && !(await startsWithReceived(`/v1/disks/${disk.id}`, file, signal))) throw new Error(words.storage.otherFile);
     setSum(sum);
   };
   const refuse = (error: unknown) => error instanceof Error && error.name !== "AbortError" && setObjection(error.message);

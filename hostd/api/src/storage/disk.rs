@@ -93,6 +93,26 @@ pub struct UploadView {
     pub received_bytes: u64,
 }
 
+/// A range of what an upload has received.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub struct UploadRange {
+    pub start: u64,
+    /// At most 1 GiB.
+    pub length: u64,
+}
+
+impl UploadRange {
+    pub const MAX_BYTES: u64 = 1 << 30;
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct UploadChecksum {
+    /// In hexadecimal.
+    pub sha256: String,
+}
+
 /// oVirt's `ImageStatus`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub enum DiskStatus {

@@ -5,6 +5,7 @@
 mod disk;
 mod domain;
 pub mod find;
+pub mod frames;
 mod job;
 mod snapshot;
 mod template;

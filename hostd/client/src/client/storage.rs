@@ -6,7 +6,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::{Stream, TryStreamExt};
 use hostd_api::DRY_RUN;
-use hostd_api::storage::{ContentQuery, DiskExtents, DomainFound, DomainImport, DomainRemove, UploadView};
+use hostd_api::storage::{
+    ContentQuery, DiskExtents, DomainFound, DomainImport, DomainRemove, UploadChecksum, UploadRange, UploadView,
+};
 use hostd_api::write::WriteAnswer;
 use reqwest::{Body, Method, header};
 
@@ -43,12 +45,39 @@ impl Client {
         range: Range<u64>,
         body: impl Fn() -> Body,
     ) -> Result<UploadView, ClientError> {
-        let range = format!("bytes {}-{}/{}", range.start, range.end - 1, range.end);
+        self.put_range(&["v1", "disks", disk, "content"], range.clone(), range.end, body).await
+    }
+
+    /// One request with a range of a file of `total_bytes`, as [`hostd_api::storage::frames`].
+    pub async fn upload_frames(
+        &self,
+        disk: &str,
+        range: Range<u64>,
+        total_bytes: u64,
+        body: impl Fn() -> Body,
+    ) -> Result<UploadView, ClientError> {
+        self.put_range(&["v1", "disks", disk, "frames"], range, total_bytes, body).await
+    }
+
+    pub async fn upload_checksum(&self, disk: &str, range: UploadRange) -> Result<UploadChecksum, ClientError> {
         let request = |it: &Endpoint| {
-            it.request(Method::PUT, &["v1", "disks", disk, "content"])
-                .header(header::CONTENT_RANGE, &range)
-                .body(body())
+            it.request(Method::GET, &["v1", "disks", disk, "upload-checksum"])
+                .query(&range)
+                .timeout(STORAGE_ANSWERS_WITHIN)
         };
+        let (endpoint, response) = self.send(request).await?;
+        body_of(endpoint, response).await
+    }
+
+    async fn put_range(
+        &self,
+        path: &[&str],
+        range: Range<u64>,
+        total_bytes: u64,
+        body: impl Fn() -> Body,
+    ) -> Result<UploadView, ClientError> {
+        let range = format!("bytes {}-{}/{total_bytes}", range.start, range.end - 1);
+        let request = |it: &Endpoint| it.request(Method::PUT, path).header(header::CONTENT_RANGE, &range).body(body());
         let (endpoint, response) = self.send(request).await?;
         body_of(endpoint, response).await
     }
@@ -69,8 +98,30 @@ impl Client {
         etag: &str,
         range: Range<u64>,
     ) -> Result<impl Stream<Item = Result<Bytes, ClientError>>, ClientError> {
+        self.get_range(disk, "content", query, etag, range).await
+    }
+
+    /// Like [`Client::download`], as [`hostd_api::storage::frames`].
+    pub async fn download_frames(
+        &self,
+        disk: &str,
+        query: &ContentQuery,
+        etag: &str,
+        range: Range<u64>,
+    ) -> Result<impl Stream<Item = Result<Bytes, ClientError>>, ClientError> {
+        self.get_range(disk, "frames", query, etag, range).await
+    }
+
+    async fn get_range(
+        &self,
+        disk: &str,
+        resource: &str,
+        query: &ContentQuery,
+        etag: &str,
+        range: Range<u64>,
+    ) -> Result<impl Stream<Item = Result<Bytes, ClientError>>, ClientError> {
         let range = format!("bytes={}-{}", range.start, range.end - 1);
-        let request = |it: &Endpoint| it.request(Method::GET, &["v1", "disks", disk, "content"]).query(query);
+        let request = |it: &Endpoint| it.request(Method::GET, &["v1", "disks", disk, resource]).query(query);
         let (endpoint, response) =
             self.send(|it| request(it).header(header::RANGE, &range).header(header::IF_MATCH, etag)).await?;
         Ok(response.bytes_stream().map_err(|error| ClientError::of_transport(endpoint, error)))

@@ -6,14 +6,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::{Stream, StreamExt};
+use futures::{Stream, StreamExt, TryStreamExt};
 use hostd_api::Problem;
 use hostd_api::problem::Code;
-use hostd_api::storage::{ContentQuery, DiskExtents, ExtentView, UploadView, find};
+use hostd_api::storage::frames::{BufferPool, DATA_MAX_BYTES, Decoder, Frame};
+use hostd_api::storage::{ContentQuery, DiskExtents, ExtentView, UploadChecksum, UploadRange, UploadView, find};
 use statemachine::rejection::Noun;
-use statemachine::storage::{DiskId, VolumeId};
+use statemachine::storage::{DiskContent, DiskId, VolumeId};
 use statemachine::{Fold, HostId, Rejection, State, codec};
-use storage::content;
+use storage::volumes::Layer;
+use storage::{content, staged};
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::Requester;
@@ -79,6 +81,24 @@ impl LocalDisk {
         offset: u64,
         body: impl Stream<Item = Bytes> + Send + Unpin,
     ) -> Result<UploadView, Problem> {
+        self.receive(offset, Decoder::plain(offset), body).await
+    }
+
+    /// Like [`LocalDisk::upload`], for a body of frames.
+    pub async fn upload_frames(
+        self,
+        offset: u64,
+        body: impl Stream<Item = Bytes> + Send + Unpin,
+    ) -> Result<UploadView, Problem> {
+        self.receive(offset, Decoder::new(offset), body).await
+    }
+
+    async fn receive(
+        self,
+        offset: u64,
+        decoder: Decoder,
+        body: impl Stream<Item = Bytes> + Send + Unpin,
+    ) -> Result<UploadView, Problem> {
         let LocalDisk { host, disk, .. } = self;
         let mut folds = host.member.node().watch_fold();
         let is_allocated = folds.wait_for(|fold| fold.state.disks.get(&disk).is_none_or(|disk| disk.top.is_some()));
@@ -90,8 +110,24 @@ impl LocalDisk {
         let waiting = waiting.and_then(|(id, job)| Some((id, job.image()?.clone())));
         let (job, image) = waiting
             .ok_or_else(|| rejection(&fold.state, disk, "it waits for no file; see `quorate job list --all`"))?;
-        let received_bytes = uploads::receive(&host.storage, job, offset, body).await.map_err(problem)?;
+        let received_bytes = uploads::receive_with(&host.storage, job, offset, decoder, body).await.map_err(problem)?;
         Ok(UploadView { image, received_bytes })
+    }
+
+    /// Reads a range of an unfinished upload back from the storage, so that a client can verify what it resumes.
+    pub async fn upload_checksum(self, range: UploadRange) -> Result<UploadChecksum, Problem> {
+        let (LocalDisk { host, fold, disk }, UploadRange { start, length }) = (self, range);
+        let staged = UploadView::of(&fold.state, disk).zip(fold.state.disks.get(&disk).and_then(|disk| disk.top));
+        let (UploadView { received_bytes, .. }, top) =
+            staged.ok_or_else(|| rejection(&fold.state, disk, "it waits for no file; see `quorate job list --all`"))?;
+        let end = start.checked_add(length).filter(|end| *end <= received_bytes && length <= UploadRange::MAX_BYTES);
+        let end = end.ok_or_else(|| {
+            let why = format!("request at most 1 GiB of the {received_bytes} bytes that the upload has received");
+            Problem::new(Code::BadRequest, why)
+        })?;
+        let read =
+            move || staged::sha256(&host.storage.volumes.chain(&fold.state, top)?[0].path, start..end, &|_| Ok(()));
+        Ok(UploadChecksum { sha256: apart(read).await.map_err(problem)? })
     }
 
     /// Selects the content to download: that of a snapshot, or of a disk that nothing writes to.
@@ -115,8 +151,11 @@ impl LocalDisk {
                 "it does not descend from that snapshot, which is newer or on another branch; make a full backup",
             )
         };
+        // Each snapshot has a full copy of the UEFI variables instead of a layer, so all of them count as changed.
+        let has_layers = fold.state.disks.get(&disk).is_some_and(|disk| disk.content != DiskContent::Variables);
         let newer = since
             .as_ref()
+            .filter(|_| has_layers)
             .map(|since| frozen.chain.iter().position(|id| *id == since.chain[0]).ok_or_else(unrelated))
             .transpose()?;
         let (volumes, top, bytes) = (host.storage.volumes.clone(), frozen.chain[0], frozen.bytes);
@@ -152,6 +191,30 @@ impl Download {
 
     /// The stream ends with an error if the backing chain changes while it is read.
     pub async fn read(self, wanted: Range<u64>) -> Result<impl Stream<Item = io::Result<Vec<u8>>> + Send, Problem> {
+        self.stream(move |chain, take| content::read(chain, wanted, take)).await
+    }
+
+    /// Like [`Download::read`], as encoded frames.
+    pub async fn read_frames(
+        self,
+        wanted: Range<u64>,
+    ) -> Result<impl Stream<Item = io::Result<Bytes>> + Send, Problem> {
+        let batches = self.stream(move |chain, take| {
+            let pool = BufferPool::default();
+            content::read_sparse(chain, wanted, DATA_MAX_BYTES as u64, &mut |range, fill| {
+                let Some(fill) = fill else { return take(Frame::Zeros(range).encode().collect::<Vec<_>>()) };
+                let mut buffer = pool.take((range.end - range.start) as usize);
+                fill(buffer.as_mut())?;
+                take(Frame::split(range.start, &buffer.freeze()).into_iter().flat_map(Frame::encode).collect())
+            })
+        });
+        Ok(batches.await?.map_ok(|batch| futures::stream::iter(batch).map(Ok)).try_flatten())
+    }
+
+    async fn stream<T: Send + 'static>(
+        self,
+        read: impl FnOnce(&[Layer], &mut dyn FnMut(T) -> storage::Result) -> storage::Result + Send + 'static,
+    ) -> Result<impl Stream<Item = io::Result<T>> + Send, Problem> {
         let Download { source: LocalDisk { host, fold, disk }, snapshot, frozen } = self;
         let (pieces, mut sent) = tokio::sync::mpsc::channel(4);
         let runtime = tokio::runtime::Handle::current();
@@ -164,11 +227,8 @@ impl Download {
                     || Frozen::of(&now.state, disk, snapshot.as_deref()).as_ref() == Ok(&frozen);
                 (is_same && pieces.blocking_send(Ok(piece)).is_ok()).then_some(()).ok_or(storage::Error::Interrupted)
             };
-            let read = host
-                .storage
-                .volumes
-                .chain(&fold.state, frozen.chain[0])
-                .and_then(|chain| content::read(&chain, wanted, &mut take));
+            let read =
+                host.storage.volumes.chain(&fold.state, frozen.chain[0]).and_then(|chain| read(&chain, &mut take));
             Ok(read.map_err(|why| pieces.blocking_send(Err(why)).is_ok()))
         }));
         // An immediate failure becomes an error response instead of a truncated body.

@@ -1,0 +1,52 @@
+//! Decides whether an uploaded qcow2 image may become a volume without conversion.
+//!
+//! The image is untrusted, and the VMM will write to it. So it must be one that a conversion could have produced: the
+//! default geometry, no optional feature, no other file, and each cluster used at most once. Any other is converted.
+
+use std::path::Path;
+
+use vmm_control::image::header;
+
+use crate::Result;
+use crate::direct::Direct;
+use crate::qemu_img::{self, Mapped, Node, Watch};
+
+const CLUSTER_BYTES: usize = 64 << 10;
+const FEATURE_NAMES: usize = 0x6803_f857;
+
+/// `map` is that of the whole image, and `bytes` the length of its file.
+pub(crate) fn is_plain(path: &Path, bytes: u64, map: &[Mapped], watch: Watch<'_>) -> Result<bool> {
+    let file = Direct::open(path, false)?;
+    let start = file.read(0, CLUSTER_BYTES)?;
+    let Ok(header) = header::parse(path, &start, bytes) else { return Ok(false) };
+    // Compressed data has no offset. Zeros that have one are preallocated, and a conversion frees them.
+    if (header.version, header.cluster_bits, header.refcount_order) != (3, 16, 4)
+        || !has_no_options(&start)
+        || map.iter().any(|extent| extent.zero == extent.offset.is_some())
+        || qemu_img::checked_end(&Node::single(path, "qcow2"), watch)?.is_none_or(|end| end < bytes)
+    {
+        return Ok(false);
+    }
+    // The check has compared the refcounts with the references, but accepts a cluster that is both data and a table.
+    let table = file.read(header.reftable_offset, header.reftable_clusters as usize * CLUSTER_BYTES)?;
+    for block in table.as_chunks::<8>().0.iter().map(|entry| u64::from_be_bytes(*entry)).filter(|block| *block != 0) {
+        watch(0.0)?;
+        if file.read(block, CLUSTER_BYTES)?.as_chunks::<2>().0.iter().any(|count| u16::from_be_bytes(*count) > 1) {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+/// `start` is the first cluster of a version 3 image.
+fn has_no_options(start: &[u8]) -> bool {
+    let number = |at: usize| start.get(at..).and_then(<[u8]>::first_chunk).map(|it| u32::from_be_bytes(*it) as usize);
+    let only_feature_names = || {
+        let first = number(100).filter(|header_bytes| *header_bytes <= 112)?;
+        let last = if number(first)? == FEATURE_NAMES { first + 8 + number(first + 4)? } else { first };
+        Some(number(last)? == 0)
+    };
+    // The backing file; encryption; snapshots and the three sets of feature bits.
+    [8..20, 32..36, 60..96].into_iter().flat_map(|fields| &start[fields]).all(|byte| *byte == 0)
+        && only_feature_names() == Some(true)
+}

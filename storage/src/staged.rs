@@ -1,0 +1,88 @@
+//! The staged volume of an upload: the image file, byte for byte, until it is converted or becomes the disk.
+
+use std::fs::File;
+use std::ops::Range;
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+
+use ring::digest;
+use rustix::fs::{FallocateFlags, fallocate};
+
+use crate::direct::{self, Direct};
+use crate::{At, Result};
+
+const CHUNK_BYTES: u64 = 4 << 20;
+
+pub struct StagedWriter {
+    /// Keeps the image out of the page cache of a host that runs guests.
+    direct: Direct,
+    /// For unaligned data, such as the end of the image.
+    buffered: File,
+    path: PathBuf,
+    is_file: bool,
+    bytes: u64,
+}
+
+fn chunks(range: Range<u64>) -> impl Iterator<Item = (u64, usize)> {
+    range.clone().step_by(CHUNK_BYTES as usize).map(move |at| (at, CHUNK_BYTES.min(range.end - at) as usize))
+}
+
+impl StagedWriter {
+    /// `bytes` is the size of the image.
+    pub fn open(path: &Path, bytes: u64) -> Result<StagedWriter> {
+        let (direct, buffered) = (Direct::open(path, true)?, File::options().write(true).open(path).at("open", path)?);
+        Ok(StagedWriter { direct, buffered, path: path.to_owned(), is_file: path.is_file(), bytes })
+    }
+
+    pub fn write(&self, offset: u64, data: &[u8]) -> Result {
+        match direct::is_aligned(offset, data) {
+            true => self.direct.write_aligned(offset, data)?,
+            false => self.buffered.write_all_at(data, offset).at("write", &self.path)?,
+        }
+        self.pad(offset + data.len() as u64)
+    }
+
+    /// Makes the range read as zeros: an earlier request, or the previous owner of a device's extents, may have written it.
+    /// `before_write` is called with the size of each write, where the storage cannot do without.
+    pub fn zero(&self, range: Range<u64>, before_write: &mut dyn FnMut(u64) -> Result) -> Result {
+        let len = range.end - range.start;
+        if !self.is_file {
+            before_write(len)?;
+        }
+        let mode = if self.is_file { FallocateFlags::PUNCH_HOLE } else { FallocateFlags::ZERO_RANGE };
+        if fallocate(&self.buffered, mode | FallocateFlags::KEEP_SIZE, range.start, len).is_err() {
+            let zeros = vec![0; CHUNK_BYTES.min(len) as usize];
+            for (at, len) in chunks(range.clone()) {
+                // NFS 3 cannot punch holes, but keeps those that are never written.
+                if !self.is_file || self.direct.read(at, len)? != zeros[..len] {
+                    before_write(len as u64)?;
+                    self.buffered.write_all_at(&zeros[..len], at).at("write", &self.path)?;
+                }
+            }
+        }
+        self.pad(range.end)
+    }
+
+    /// The last sector of a device would otherwise keep data of the previous owner.
+    fn pad(&self, end: u64) -> Result {
+        let len = if end == self.bytes { end.next_multiple_of(512) - end } else { 0 };
+        self.buffered.write_all_at(&[0; 512][..len as usize], end).at("write", &self.path)
+    }
+
+    pub fn sync(&self) -> Result {
+        self.buffered.sync_data().at("write", &self.path)
+    }
+}
+
+/// The SHA-256 of a range, in hexadecimal. `proceed` gets the offset of each read, and stops the work with an error.
+pub fn sha256(path: &Path, range: Range<u64>, proceed: &dyn Fn(u64) -> Result) -> Result<String> {
+    let (file, mut checksum) = (Direct::open(path, false)?, digest::Context::new(&digest::SHA256));
+    let mut memory = Vec::new();
+    let buffer = direct::aligned(&mut memory, CHUNK_BYTES as usize);
+    for (at, len) in chunks(range) {
+        proceed(at)?;
+        file.read_into(at, &mut buffer[..len])?;
+        checksum.update(&buffer[..len]);
+    }
+    Ok(crate::hex(checksum.finish().as_ref()))
+}

@@ -1,0 +1,124 @@
+//! The last step of an upload: the staged image is validated, and becomes the disk's volume or is converted into it.
+
+use std::fs::{self, File};
+use std::ops::Range;
+use std::path::Path;
+
+use statemachine::storage::{Allocation, Image, ImageFormat, Progress, StoredDisk, Task, VolumeId, size_in_words};
+use vmm_control::image::header;
+
+use super::Work;
+use crate::direct::{BLOCK, Direct};
+use crate::error::refused;
+use crate::qemu_img::{self, Node};
+use crate::{At, Error, Result, plain_qcow2, staged, store};
+
+impl Work<'_> {
+    /// From a file that was uploaded. Returns the size of the disk.
+    pub fn convert(&self, from: VolumeId, image: &Image, to: VolumeId) -> Result<u64> {
+        let path = self.volumes.layer(from, &self.volume(from)?)?.path;
+        image.sha256.iter().try_for_each(|expected| self.verify(&path, image.bytes, expected))?;
+        let node = Node::single(&path, checked_driver(image.format, &Direct::open(&path, false)?.read(0, BLOCK)?)?);
+        let info = qemu_img::info(&node, &self.watch(0)).map_err(|why| explain_truncation(image.format, why))?;
+        let target = self.volume(to)?;
+        if info.backing_filename.is_some() {
+            return refused(names_other_files());
+        }
+        if (1..info.virtual_size).contains(&target.bytes) {
+            let (has, wanted) = (size_in_words(info.virtual_size), size_in_words(target.bytes));
+            return refused(format!(
+                "the image is of a disk of {has}, which does not fit into {wanted}; ask for more, or for no size"
+            ));
+        }
+        // qemu-img would read zeros past the end of the file. A raw image is padded to a whole sector.
+        let is_raw = matches!(image.format, ImageFormat::Raw | ImageFormat::Iso);
+        let is_beyond = |it: &qemu_img::Mapped| !it.zero && it.offset.is_some_and(|at| at + it.length > image.bytes);
+        let possible = info.virtual_size.min(StoredDisk::MAX_BYTES);
+        let map = if is_raw { Vec::new() } else { qemu_img::map(&node, 0, possible, &self.watch(0))? };
+        if map.iter().any(is_beyond) {
+            return refused(
+                "the image is cut off: it refers to data past the end of the file; copy it again, or, if the original is \
+                 as short, run `qemu-img convert -O qcow2 IMAGE NEW`, which fills the rest with zeros",
+            );
+        }
+        let bytes = info.virtual_size.max(target.bytes).next_multiple_of(512);
+        // Deleting the staged volume of a disk with `wipe` must not depend on a link count.
+        let may_link = !target.wipe && bytes <= StoredDisk::MAX_BYTES && !self.has_other_writer(from, to);
+        if let Some(file) = self.volumes.store(target.domain)?.file(to).filter(|_| may_link) {
+            let needs_no_conversion = match (target.allocation, image.format) {
+                (Allocation::Sparse, _) => is_raw,
+                (Allocation::Thin, ImageFormat::Qcow2) if bytes == info.virtual_size => {
+                    plain_qcow2::is_plain(&path, image.bytes, &map, &self.watch(0))?
+                }
+                _ => false,
+            };
+            self.watch(0)(0.0)?;
+            if needs_no_conversion && fs::hard_link(&path, &file).is_ok() {
+                let volume = File::options().write(true).open(&file).at("open", &file)?;
+                if is_raw {
+                    volume.set_len(bytes).at("extend", &file)?;
+                }
+                return volume.sync_all().at("sync", &file).and_then(|()| store::sync_name(&file)).map(|()| bytes);
+            }
+        }
+        self.fill(&node, to).map_err(|why| explain_truncation(image.format, why))
+    }
+
+    /// A superseded attempt whose host has not reported its end may still write the staged file. That is harmless for a
+    /// copy, but would overwrite a guest's data if the file were the disk.
+    fn has_other_writer(&self, staged: VolumeId, to: VolumeId) -> bool {
+        let is_other = |task: &Task| match task {
+            Task::Convert { from, to: other, .. } => *from == staged && *other != to,
+            task => task.written().contains(&staged),
+        };
+        self.permit.state().attempts.values().flat_map(|attempt| &attempt.tasks).any(is_other)
+    }
+
+    fn verify(&self, path: &Path, total_bytes: u64, expected: &str) -> Result {
+        let proceed = |done_bytes| self.permit.go_on(Progress { done_bytes, total_bytes });
+        match staged::sha256(path, 0..total_bytes, &proceed)? {
+            found if found.eq_ignore_ascii_case(expected) => Ok(()),
+            found => refused(format!("what arrived has the SHA-256 {found}, and not {expected}; upload it again")),
+        }
+    }
+}
+
+/// Compressed grains and clusters have no offset in a map, so only reading them shows that they are missing. A
+/// stream-optimized VMDK of VMware has its tables at the end, before a footer.
+fn explain_truncation(format: ImageFormat, error: Error) -> Error {
+    let symptoms: &[&str] = match format {
+        ImageFormat::Vmdk => &["error while reading at byte", "Invalid footer", "Failed to read footer"],
+        ImageFormat::Qcow2 => &["error while reading at byte"],
+        _ => &[],
+    };
+    match &error {
+        Error::Program { words, .. } if symptoms.iter().any(|symptom| words.contains(symptom)) => Error::Refused(
+            format!("cannot read the image, which is probably truncated or damaged ({error}); copy or export it again"),
+        ),
+        _ => error,
+    }
+}
+
+fn names_other_files() -> &'static str {
+    "the image names other files, which are never opened here; make one file of it where those are: `qemu-img convert -O qcow2 IMAGE NEW`"
+}
+
+/// Refuses the headers with which qemu-img would open other files before it says that there are any.
+fn checked_driver(format: ImageFormat, start: &[u8]) -> Result<&'static str> {
+    let is_zero = |range: Range<usize>| start[range].iter().all(|byte| *byte == 0);
+    match format {
+        // A parent, or in version 3 a file for the data.
+        ImageFormat::Qcow2
+            if start.starts_with(&header::MAGIC) && (!is_zero(8..16) || start[7] > 2 && start[79] & 4 != 0) =>
+        {
+            refused(names_other_files())
+        }
+        // A descriptor, alone or in an extent without a capacity.
+        ImageFormat::Vmdk if !start.starts_with(b"KDMV") || is_zero(12..20) => refused(names_other_files()),
+        ImageFormat::Iso | ImageFormat::Raw => Ok("raw"),
+        ImageFormat::Qcow2 => Ok("qcow2"),
+        ImageFormat::Vmdk => Ok("vmdk"),
+        ImageFormat::Vhdx => Ok("vhdx"),
+        ImageFormat::Vdi => Ok("vdi"),
+    }
+}
