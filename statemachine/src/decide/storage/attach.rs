@@ -22,6 +22,7 @@ pub(super) const VARIABLES: &str = "efivars";
 pub(in crate::decide) fn settle(context: &Context<'_>, vm: VmId, name: &str, spec: &mut VmSpec) -> Judged<Vec<Event>> {
     let state = context.state;
     let known = state.vms.get(&vm);
+    let uploaded = uploaded_variables(state, spec)?;
     for (path, content) in places_of(spec) {
         let Some(typed) = path.strip_prefix(DISK_PREFIX) else { continue };
         // One that is gone with its domain does not keep the rest from changing.
@@ -30,7 +31,8 @@ pub(in crate::decide) fn settle(context: &Context<'_>, vm: VmId, name: &str, spe
         }
         form::text("disk", typed, form::NOTE_MAX)?;
         let id = found(state.find_disk(typed), Noun::Disk, typed)?;
-        check_content(found(state.disks.get(&id), Noun::Disk, typed)?, content)?;
+        let retyped = uploaded.as_ref().filter(|it| it.disk == id).map(|it| &it.definition);
+        check_content(found(retyped.or(state.disks.get(&id)), Noun::Disk, typed)?, content)?;
         *path = id.path();
     }
     for device in &mut spec.disks {
@@ -46,7 +48,8 @@ pub(in crate::decide) fn settle(context: &Context<'_>, vm: VmId, name: &str, spe
             check_usable(state, known, &new.collect::<Vec<_>>())?;
         }
     }
-    let freed = known.map(|known| disown_removed(state, &known.spec, spec)).unwrap_or_default();
+    let mut freed = known.map(|known| disown_removed(state, &known.spec, spec)).unwrap_or_default();
+    freed.extend(uploaded.map(Event::from));
     let first = spec.disks.iter().find(|disk| !disk.read_only && !disk.shareable);
     let first = first.and_then(|disk| state.disks.get(&DiskId::of_path(&disk.path)?));
     let Some(domain) =
@@ -61,6 +64,32 @@ pub(in crate::decide) fn settle(context: &Context<'_>, vm: VmId, name: &str, spe
         Order::new(JobKind::Create, &name).make(vec![no_variables(disk, domain)], Then::Nothing).place(draft)
     });
     decided.map(|decided| [freed, decided.events].concat())
+}
+
+/// An upload of saved UEFI variables gives a hard disk, which changes its type when a definition names it as variables.
+fn uploaded_variables(state: &State, spec: &VmSpec) -> Judged<Option<DiskDefined>> {
+    let named = spec.uefi_variables.as_deref().and_then(|path| state.find_disk(path.strip_prefix(DISK_PREFIX)?));
+    let Some((disk, known)) = named.and_then(|id| Some((id, state.disks.get(&id)?))) else { return Ok(None) };
+    let is_in_use = || {
+        let mut snapshots = state.snapshots.values();
+        state.vms_with(disk).next().is_some() || snapshots.any(|it| disks_of(&it.spec).any(|id| id == disk))
+    };
+    if known.content != DiskContent::Data || matches!(known.owner, DiskOwner::Template(_)) || is_in_use() {
+        return Ok(None);
+    }
+    job::check_free(state, disk)?;
+    match state.chain_of_disk(disk).as_deref() {
+        Some([(_, only)])
+            if only.allocation != Allocation::Thin && only.bytes == StoredDisk::VARIABLES_BYTES && !known.shareable =>
+        {
+            Ok(Some(DiskDefined { disk, definition: StoredDisk { content: DiskContent::Variables, ..known.clone() } }))
+        }
+        _ => {
+            let why = "it is a hard disk, and UEFI variables are a raw disk of 2 MiB; upload saved variables with \
+                       `quorate disk upload FILE --size 2MiB --preallocated`";
+            Err(refusal(Noun::Disk, &known.name, why))
+        }
+    }
 }
 
 /// Ends "delete with its VM" for disks that leave their VM. Otherwise they would be deleted with the next VM that they
