@@ -22,7 +22,7 @@ fn median(mut values: Vec<f64>) -> f64 {
 
 #[test]
 #[ignore = "a measurement: minutes, and 8 GiB of disk"]
-fn an_upload_of_2_gib() {
+fn an_upload_of_2_gib_resumes_after_kills() {
     let folder = Folder::new();
     let mut host = folder.site("n1");
     folder.sh("head -c 2G /dev/urandom >big; sync big");
@@ -47,24 +47,40 @@ fn an_upload_of_2_gib() {
         println!("{} killed, {} MiB are kept", if time % 2 == 0 { "hostd" } else { "client" }, received(&host) >> 20);
     }
     println!("{}", host.ok("disk upload big"));
-    println!("download: {:.1} s", seconds(|| host.ok("disk download big back")));
-    folder.sh("cmp big back; rm back");
-    let mut times = [Vec::new(), Vec::new(), Vec::new()];
-    for _ in 0..3 {
-        host.ok("disk delete big");
-        until("its space is free", || folder.volumes().is_empty());
-        for (at, line) in ["cp --reflink=never", "qemu-img convert -t none -f raw -O qcow2"].into_iter().enumerate() {
-            times[at].push(seconds(|| folder.sh(&format!("{line} big copy; sync copy"))));
-            folder.sh("rm copy; sync");
+    host.ok("disk download big back");
+    folder.sh("cmp big back");
+}
+
+/// Both sides read the same source, bypass the page cache for what they write, and end with an fsync.
+#[test]
+#[ignore = "a measurement: minutes, and 8 GiB of disk"]
+fn transfers_of_2_gib_beside_qemu_img() {
+    let folder = Folder::new();
+    let host = folder.site("n1");
+    folder.sh("head -c 2G /dev/urandom >full; truncate -s 2G sparse
+        for at in $(seq 0 32 2047); do dd if=full of=sparse bs=1M skip=$at seek=$at count=8 conv=notrunc; done; sync");
+    let convert = |options: String| {
+        let time = seconds(|| folder.sh(&format!("qemu-img convert -t none {options} copy; sync copy")));
+        folder.sh("rm copy; sync");
+        time
+    };
+    for file in ["full", "sparse"] {
+        let mut times = [Vec::new(), Vec::new(), Vec::new(), Vec::new()];
+        for _ in 0..5 {
+            times[0].push(convert(format!("-f raw -O qcow2 {file}")));
+            times[1].push(seconds(|| host.ok(&format!("disk upload {file}"))));
+            times[2].push(convert(format!("-T none -f raw -O raw {}", host.ok(&format!("disk paths {file}")))));
+            times[3].push(seconds(|| host.ok(&format!("disk download {file} back"))));
+            folder.sh(&format!("cmp {file} back; rm back"));
+            host.when_idle(&format!("disk delete {file}"));
+            until("its space is free", || folder.volumes().is_empty());
+            folder.sh("sync");
         }
-        times[2].push(seconds(|| host.ok("disk upload big")));
+        let [convert_in, upload, convert_out, download] = times.map(median);
+        for (what, ours, theirs) in [("upload", upload, convert_in), ("download", download, convert_out)] {
+            println!("{what}, {file}: {ours:.2} s, qemu-img convert {theirs:.2} s, ratio {:.2}", ours / theirs);
+        }
     }
-    let [cp, convert, upload] = times.map(median);
-    println!(
-        "cp {cp:.1} s, qemu-img convert {convert:.1} s, upload {upload:.1} s: {:.1} and {:.1} times as long",
-        upload / cp,
-        upload / convert
-    );
 }
 
 #[tokio::test]

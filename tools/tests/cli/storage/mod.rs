@@ -14,3 +14,5 @@ mod records;
 mod reserve;
 mod returning;
 mod transfers;
+mod uploads;
+mod urls;

@@ -133,7 +133,6 @@ fn bad_input_is_refused_in_words_and_leaves_nothing() {
         ("disk upload secret --format qcow2", "not in qcow2 format"),
         ("disk upload empty", "it is empty"),
         ("disk upload -", "save it as a file"),
-        ("vm create web --image https://images.example/debian.qcow2", "download it first"),
         ("vm create web --image writer.raw --size 2MiB", "does not fit"),
         ("vm create web --image writer.raw --vcpus 999", "vcpus"),
         ("vm create web --disk id=root,path=disk:../../etc/passwd", "no disk is called"),

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueEnum};
 use hostd_api::storage::DiskCreate;
+use ring::digest;
 use statemachine::storage::{Allocation, ImageFormat};
 
 use super::{Follow, parse_size};
@@ -18,6 +19,31 @@ pub enum NewSize {
 impl NewSize {
     fn parse(text: &str) -> Result<NewSize, String> {
         parse_size(text).map(if text.trim_start().starts_with('+') { NewSize::By } else { NewSize::To })
+    }
+}
+
+/// The published checksum of an image.
+#[derive(Debug, Clone)]
+pub struct Checksum {
+    pub name: &'static str,
+    pub algorithm: &'static digest::Algorithm,
+    /// In lower case.
+    pub hex: String,
+}
+
+impl Checksum {
+    /// Without a prefix, the length determines the algorithm.
+    pub(super) fn parse(text: &str) -> Result<Checksum, String> {
+        let text = text.trim().to_ascii_lowercase();
+        let (prefix, hex) = text.split_once(':').unwrap_or(("", &text));
+        let (name, algorithm) = match (prefix, hex.trim().len()) {
+            ("sha256" | "", 64) => Some(("sha256", &digest::SHA256)),
+            ("sha512" | "", 128) => Some(("sha512", &digest::SHA512)),
+            _ => None,
+        }
+        .filter(|_| hex.trim().bytes().all(|digit| digit.is_ascii_hexdigit()))
+        .ok_or("write sha256: and 64 hexadecimal digits, or sha512: and 128")?;
+        Ok(Checksum { name, algorithm, hex: hex.trim().to_owned() })
     }
 }
 
@@ -88,11 +114,12 @@ pub enum DiskCommand {
         #[command(flatten)]
         follow: Follow,
     },
-    /// Make a disk or an ISO image of a file on this machine; the same command goes on with one that broke off
+    /// Make a disk or an ISO image from a file on this machine or a URL; the same command resumes an interrupted upload
     #[command(
-        after_help = "Examples:\n  quorate disk upload debian-13-netinst.iso\n  quorate disk upload old.vmdk --name db1-root --size 200GiB"
+        after_help = "Examples:\n  quorate disk upload debian-13-netinst.iso\n  quorate disk upload old.vmdk --name db1-root --size 200GiB\n  quorate disk upload https://images.example/debian-13.raw.xz --checksum sha512:HEX"
     )]
     Upload {
+        /// A path, or an http(s) URL
         file: PathBuf,
         /// Its name [default: that of the file]
         #[arg(long)]
@@ -100,6 +127,12 @@ pub enum DiskCommand {
         /// What the file is [default: what its first bytes say]
         #[arg(long, value_enum)]
         format: Option<FileFormat>,
+        /// Of the file as it is published: sha256:HEX or sha512:HEX
+        #[arg(long, value_parser = Checksum::parse)]
+        checksum: Option<Checksum>,
+        /// Convert a raw image to qcow2, which stays thin if it is later moved to LUNs
+        #[arg(long, conflicts_with_all = ["preallocated", "shareable"])]
+        thin: bool,
         #[command(flatten)]
         disk: NewDiskArgs,
     },

@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand, ValueEnum};
 use hostd_api::storage::OriginalBody;
 
-use super::{Follow, parse_duration, parse_size};
+use super::{Checksum, Follow, parse_duration, parse_size};
 
 #[derive(Debug, Args)]
 pub struct RestoreArgs {
@@ -156,9 +156,12 @@ pub enum PoolCommand {
 /// Where the disks of a new VM come from.
 #[derive(Debug, Clone, Default, Args)]
 pub struct OriginArgs {
-    /// A file on this machine, or a disk of the site, that its first disk is made of; an ISO image goes into a drive
+    /// A file on this machine, a URL, or a disk of the site, that its first disk is made of; an ISO image goes into a drive
     #[arg(long, value_name = "FILE")]
     pub image: Option<PathBuf>,
+    /// Of that file or URL, as it is published: sha256:HEX or sha512:HEX
+    #[arg(long, requires = "image", value_parser = Checksum::parse)]
+    pub checksum: Option<Checksum>,
     /// Of that disk; without an image it is empty
     #[arg(long, value_parser = parse_size)]
     pub size: Option<u64>,

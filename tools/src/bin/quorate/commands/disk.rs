@@ -2,11 +2,13 @@
 
 use hostd_api::read::{Item, List};
 use hostd_api::spec::{DiskBody, VmSpecBody};
-use hostd_api::storage::{ContentQuery, DiskAdopt, DiskCreate, DiskMove, DiskPatch, DiskPaths, DiskResize, DiskView};
+use hostd_api::storage::{
+    ContentQuery, DiskAdopt, DiskCreate, DiskMove, DiskPatch, DiskPaths, DiskResize, DiskView, DomainView,
+};
 use hostd_api::vm::{NoBody, PlugBody, VmPatch};
 use hostd_api::write::WriteAnswer;
 use statemachine::names;
-use statemachine::storage::{DiskContent, size_in_words};
+use statemachine::storage::{Allocation, DiskContent, ImageFormat, StoredDisk, size_in_words};
 
 use super::job::{finish, said};
 use super::upload::ImageFile;
@@ -28,12 +30,18 @@ pub async fn run(context: &Context, command: DiskCommand) -> Result<(), Failure>
             let answer = create(context, &DiskCreate { copy_of: Some(original), ..disk.named(name.clone()) }).await?;
             finish(context, &answer, follow, &format!("disk {name} is made")).await
         }
-        DiskCommand::Upload { file, name, format, disk } => {
-            let image = ImageFile::open(context, &file, format.map(Into::into))?;
+        DiskCommand::Upload { file, name, format, checksum, thin, disk } => {
+            let image = ImageFile::open(context, &file, format.map(Into::into), checksum.as_ref()).await?;
             let name = name.unwrap_or_else(|| image.name());
-            let answer = image.announce(context, disk.named(name.clone())).await?;
+            let mut new = disk.named(name.clone());
+            if thin {
+                new.allocation = Some(Allocation::Thin);
+            } else if stays_raw(context, &image, &new).await? {
+                new.allocation = Some(Allocation::Sparse);
+            }
+            let answer = image.announce(context, new).await?;
             image.send(context, &answer).await?;
-            said(context, &answer, &format!("disk {name} is uploaded, and its checksum is right"))
+            said(context, &answer, &format!("disk {name} is uploaded"))
         }
         DiskCommand::Download { disk, file, snapshot, since } => {
             let fetched_bytes = download::into(context, &disk, &ContentQuery { snapshot, since }, &file).await?;
@@ -83,6 +91,25 @@ pub async fn run(context: &Context, command: DiskCommand) -> Result<(), Failure>
             said(context, &client.delete(&["v1", "disks", &disk]).await?, &format!("disk {disk} is deleted"))
         }
     }
+}
+
+/// On a file domain, a raw image becomes a sparse volume without being copied. On LUNs that would allocate all of it.
+async fn stays_raw(context: &Context, image: &ImageFile, new: &DiskCreate) -> Result<bool, Failure> {
+    if image.format != ImageFormat::Raw || new.allocation.is_some() || new.bytes.is_some() {
+        return Ok(false);
+    }
+    // These may be UEFI variables, which have to be raw on any domain.
+    if image.bytes() == StoredDisk::VARIABLES_BYTES {
+        return Ok(true);
+    }
+    let domains = context.client.get::<List<DomainView>>(&["v1", "storage"], &()).await?.items;
+    let is_named = |domain: &&DomainView| {
+        new.storage.as_ref().is_some_and(|name| *name == domain.name || *name == domain.id.to_string())
+    };
+    Ok(match domains.iter().find(is_named) {
+        Some(domain) => !domain.place.is_block(),
+        None => domains.iter().all(|domain| !domain.place.is_block()),
+    })
 }
 
 pub async fn show(context: &Context, disk: &str) -> Result<Item<DiskView>, Failure> {

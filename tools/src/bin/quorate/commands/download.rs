@@ -7,11 +7,13 @@ use std::path::Path;
 use std::time::Duration;
 
 use futures::TryStreamExt;
+use hostd_api::storage::frames::{Decoder, Frame};
 use hostd_api::storage::{ContentQuery, DiskExtents, DiskView, ExtentView};
+use indicatif::ProgressBar;
 
 use super::backup_file::{self, BackupFile, Part, Update, Version};
 use super::upload::{STALLED, TRIES};
-use super::{Context, disk, job};
+use super::{Context, disk, frame_io, job};
 use crate::exit::Failure;
 use crate::output;
 
@@ -58,10 +60,31 @@ impl<'a> Source<'a> {
         self.extents.iter().filter(|it| it.dirty && it.zero).map(|it| it.start..it.start + it.length)
     }
 
+    /// [`Source::data`], joined across zeros, which cost nothing as frames.
+    fn spans(&self) -> Vec<Range<u64>> {
+        let mut spans: Vec<Range<u64>> = Vec::new();
+        let mut unwanted_bytes = 0;
+        for extent in self.extents.iter().filter(|extent| !extent.zero) {
+            match spans.last_mut().filter(|_| unwanted_bytes < GAP_BYTES) {
+                _ if !extent.dirty => {
+                    unwanted_bytes += extent.length;
+                    continue;
+                }
+                Some(last) => last.end = extent.start + extent.length,
+                None => spans.push(extent.start..extent.start + extent.length),
+            }
+            unwanted_bytes = 0;
+        }
+        spans
+    }
+
+    fn bar(&self, label: &str) -> ProgressBar {
+        job::bar(self.context, label.to_owned(), self.data().iter().map(|range| range.end - range.start).sum())
+    }
+
     /// Passes each piece of [`Source::data`] to `take`, with its offset. Returns the number of bytes.
     async fn fetch(&self, label: &str, take: impl Fn(u64, &[u8]) -> Result<(), Failure>) -> Result<u64, Failure> {
-        let (ranges, disk) = (self.data(), self.version.disk.to_string());
-        let bar = job::bar(self.context, label.to_owned(), ranges.iter().map(|range| range.end - range.start).sum());
+        let (bar, disk) = (self.bar(label), self.version.disk.to_string());
         let request = async |range: &mut Range<u64>| {
             let pieces = self.context.client.download(&disk, &self.query, &self.version.etag, range.clone()).await?;
             let mut pieces = std::pin::pin!(pieces);
@@ -72,6 +95,38 @@ impl<'a> Source<'a> {
             }
             Ok(())
         };
+        self.with_retries(self.data(), request).await.map(|()| bar.position())
+    }
+
+    /// Like [`Source::fetch`], with checksums and without zeros.
+    async fn fetch_frames(&self, writer: &frame_io::Writer) -> Result<u64, Failure> {
+        let (bar, Version { disk, disk_name, etag, .. }) = (self.bar("download"), &self.version);
+        let disk = disk.to_string();
+        let request = async |range: &mut Range<u64>| {
+            let chunks = self.context.client.download_frames(&disk, &self.query, etag, range.clone()).await?;
+            let (mut chunks, mut decoder, mut frames) = (std::pin::pin!(chunks), Decoder::new(range.start), Vec::new());
+            while let Some(chunk) = tokio::time::timeout(STALLED, chunks.try_next()).await.unwrap_or(Ok(None))? {
+                let damaged = |why| Failure::Local(format!("cannot download disk {disk_name}: {why}; try again"));
+                decoder.push(&chunk, &mut frames).map_err(damaged)?;
+                for frame in frames.drain(..) {
+                    range.start = frame.range().end;
+                    if let Frame::Data { offset, data } = frame {
+                        bar.inc(data.len() as u64);
+                        writer.write(offset, data).await?;
+                    }
+                }
+            }
+            Ok(())
+        };
+        self.with_retries(self.spans(), request).await.map(|()| bar.position())
+    }
+
+    /// `request` advances the start of its range as data arrives.
+    async fn with_retries(
+        &self,
+        ranges: Vec<Range<u64>>,
+        request: impl AsyncFn(&mut Range<u64>) -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
         for mut range in ranges {
             let mut tries = 0;
             while !range.is_empty() {
@@ -89,7 +144,7 @@ impl<'a> Source<'a> {
                 tries = if range.start > before { 0 } else { tries + 1 };
             }
         }
-        Ok(bar.position())
+        Ok(())
     }
 }
 
@@ -117,7 +172,13 @@ pub async fn into(context: &Context, disk: &str, query: &ContentQuery, path: &Pa
         verify(backup, &base, path).await?;
     }
     let part = Part::create(path, source.version.bytes).map_err(failed)?;
-    let fetched_bytes = source.fetch("download", |at, piece| part.file.write_all_at(piece, at).map_err(failed)).await?;
+    let fetched_bytes = if frame_io::is_supported(context).await? {
+        let writer = frame_io::Writer::start(&part.file).map_err(failed)?;
+        let fetched = source.fetch_frames(&writer).await;
+        writer.finish().map_err(failed).and(fetched)?
+    } else {
+        source.fetch("download", |at, piece| part.file.write_all_at(piece, at).map_err(failed)).await?
+    };
     let to = source.version.clone();
     let stored = match backup {
         Some(backup) => backup.apply(part, Update { to, zeros: source.zeros().collect(), data: source.data() }),

@@ -2,6 +2,7 @@
 
 mod affinity;
 mod backup_file;
+mod checksum;
 mod cluster;
 mod console;
 mod definition;
@@ -10,6 +11,8 @@ mod disk;
 mod download;
 mod events;
 mod export;
+mod fetch;
+mod frame_io;
 mod guest;
 mod host;
 mod image_format;

@@ -129,7 +129,7 @@ fn verify(context: &Context, member: &Member, algorithm: &str, expected: &str) -
         Ok(())
     };
     read().map_err(|error: io::Error| format!("cannot be read: {error}"))?;
-    let found: String = checksum.finish().as_ref().iter().map(|byte| format!("{byte:02x}")).collect();
+    let found = super::checksum::hex(checksum);
     let damaged = || format!("has the {algorithm} {found}, but the manifest has {expected:?}; copy the package again");
     found.eq_ignore_ascii_case(expected).then_some(()).ok_or_else(damaged)
 }

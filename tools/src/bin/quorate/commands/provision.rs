@@ -9,7 +9,7 @@ use statemachine::names;
 use statemachine::storage::{DISK_PREFIX, DiskContent, ImageFormat};
 
 use super::upload::ImageFile;
-use super::{Context, disk, job};
+use super::{Context, disk, fetch, job};
 use crate::args::OriginArgs;
 use crate::exit::Failure;
 
@@ -20,7 +20,7 @@ pub struct NewDisk {
 }
 
 pub async fn create(context: &Context, mut body: VmCreate, origin: OriginArgs) -> Result<WriteAnswer, Failure> {
-    let OriginArgs { image, size, template, full, storage } = origin;
+    let OriginArgs { image, checksum, size, template, full, storage } = origin;
     if let Some(template) = template {
         let clone = VmClone { name: body.name, from: OriginalBody::Template(template), full, storage, spec: body.spec };
         let answer: WriteAnswer = context.client.post(&["v1", "clones"], &clone).await?;
@@ -31,12 +31,13 @@ pub async fn create(context: &Context, mut body: VmCreate, origin: OriginArgs) -
     let mut root =
         NewDisk { body: DiskCreate { bytes: size, storage: storage.clone(), ..DiskCreate::default() }, file: None };
     if let Some(path) = image {
-        let stored = if path.exists() { None } else { disk::find(context, &path.to_string_lossy()).await? };
+        let is_file = path.exists() || fetch::is_url(&path) || checksum.is_some();
+        let stored = if is_file { None } else { disk::find(context, &path.to_string_lossy()).await? };
         let mut insert = |id: String| body.spec.cdroms.get_or_insert_default().insert(0, format!("{DISK_PREFIX}{id}"));
         match stored {
             Some(iso) if iso.content == DiskContent::Iso => insert(iso.id.to_string()),
             Some(original) => root.body.copy_of = Some(original.id.to_string()),
-            None => match ImageFile::open(context, &path, None)? {
+            None => match ImageFile::open(context, &path, None, checksum.as_ref()).await? {
                 iso if iso.format == ImageFormat::Iso => insert(medium(context, &iso, storage).await?),
                 file => root.file = Some(file),
             },

@@ -14,13 +14,13 @@ use super::image_format::Decompressor;
 const BLOCK_BYTES: usize = 64 << 10;
 
 /// Debian keeps /tmp in memory, which is too small for a disk.
-fn directory() -> PathBuf {
+pub fn directory() -> PathBuf {
     std::env::var_os("TMPDIR").filter(|directory| !directory.is_empty()).map_or_else(|| "/var/tmp".into(), Into::into)
 }
 
-fn in_directory(why: io::Error) -> io::Error {
+pub fn in_directory(why: io::Error) -> io::Error {
     io::Error::other(format!(
-        "unpacking it in {} failed: {why}; set TMPDIR to another directory",
+        "writing a temporary file in {} failed: {why}; set TMPDIR to another directory",
         directory().display()
     ))
 }

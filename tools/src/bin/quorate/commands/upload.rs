@@ -1,4 +1,6 @@
-//! Sends an image, and goes on where the site says when that breaks off.
+//! An image to upload: opens it, detects its format and unpacks it. [`send`] transfers it.
+
+mod send;
 
 use std::fs::File;
 use std::io::{self, Seek};
@@ -9,15 +11,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::TryStreamExt;
-use hostd_api::storage::{ContentQuery, DiskCreate, DiskView};
-use hostd_api::write::WriteAnswer;
+use hostd_api::storage::{ContentQuery, DiskView};
 use indicatif::ProgressBar;
 use ring::digest;
-use statemachine::Seq;
-use statemachine::storage::{DiskContent, Image, ImageFormat};
+use statemachine::storage::{DiskContent, ImageFormat};
 
 use super::image_format::{self, Container, VHD_FOOTER_BYTES};
-use super::{Context, disk, job, unpack};
+use super::{Context, checksum, fetch, job, unpack};
+use crate::args::Checksum;
 use crate::exit::Failure;
 use crate::output;
 
@@ -42,41 +43,66 @@ fn failed(path: &Path, why: impl std::fmt::Display) -> Failure {
 }
 
 impl ImageFile {
-    pub fn open(context: &Context, path: &Path, format: Option<ImageFormat>) -> Result<ImageFile, Failure> {
-        let typed = path.to_string_lossy();
-        let bytes =
-            File::open(path).and_then(|mut file| file.seek(io::SeekFrom::End(0))).map_err(|why| match why.kind() {
-                io::ErrorKind::NotFound if typed.contains("://") => {
-                    failed(path, "it is an address; download it first, as with `curl -LO`")
-                }
-                kind if kind == io::ErrorKind::NotSeekable || typed == "-" => failed(
-                    path,
-                    "an image is read twice, for its checksum, and a pipe cannot be; save it as a file first",
-                ),
-                _ => failed(path, why),
-            })?;
-        ImageFile::part(context, path, 0..bytes, format)
+    /// `source` is a path or a URL. `expected` is the checksum of the file as it is there, before any unpacking.
+    pub async fn open(
+        context: &Context,
+        source: &Path,
+        format: Option<ImageFormat>,
+        expected: Option<&Checksum>,
+    ) -> Result<ImageFile, Failure> {
+        let is_url = fetch::is_url(source);
+        let (path, opened) = match is_url {
+            true => fetch::fetch(context, source, expected).await.map(|(url, file)| (url, Ok(file)))?,
+            false => (source.to_owned(), File::open(source)),
+        };
+        let measured = opened.and_then(|mut file| Ok((file.seek(io::SeekFrom::End(0))?, file)));
+        let (bytes, file) = measured.map_err(|why| match why.kind() {
+            kind if kind == io::ErrorKind::NotSeekable || source == Path::new("-") => {
+                failed(&path, "an upload must be able to resume, and a pipe cannot; save it as a file first")
+            }
+            _ => failed(&path, why),
+        })?;
+        let image = ImageFile::undetected(&path, file, 0..bytes);
+        if let Some(expected) = expected.filter(|_| !is_url) {
+            let found =
+                image.checksum(expected.algorithm, 0..bytes, job::bar(context, "checksum".to_owned(), bytes))?;
+            checksum::verify(expected, &found).map_err(|why| failed(&path, why))?;
+        }
+        image.with_format(context, format)
     }
 
-    /// With a `format`, the bytes are sent as they are.
     pub fn part(
         context: &Context,
         path: &Path,
         range: Range<u64>,
         format: Option<ImageFormat>,
     ) -> Result<ImageFile, Failure> {
-        let file = Arc::new(File::open(path).map_err(|why| failed(path, why))?);
-        let image = ImageFile { path: path.to_owned(), is_decompressed: false, file, range, format: ImageFormat::Raw };
+        ImageFile::undetected(path, File::open(path).map_err(|why| failed(path, why))?, range)
+            .with_format(context, format)
+    }
+
+    fn undetected(path: &Path, file: File, range: Range<u64>) -> ImageFile {
+        ImageFile {
+            path: path.to_owned(),
+            is_decompressed: false,
+            file: Arc::new(file),
+            range,
+            format: ImageFormat::Raw,
+        }
+    }
+
+    /// With a `format`, the bytes are sent as they are.
+    fn with_format(self, context: &Context, format: Option<ImageFormat>) -> Result<ImageFile, Failure> {
         let image = match format {
-            Some(format) => ImageFile { format, ..image },
-            None => image.unpacked(context)?,
+            Some(format) => ImageFile { format, ..self },
+            None => self.unpacked(context)?,
         };
         let snapshots = image_format::internal_snapshots(&image.start()?);
         if image.format == ImageFormat::Qcow2 && snapshots > 0 {
             output::warn(&format!(
                 "{} has {snapshots} internal snapshots, and only its current state is uploaded; \
                  `qemu-img convert -l SNAPSHOT` extracts another",
-                path.display()
+                image.path.display()
             ));
         }
         Ok(image)
@@ -120,7 +146,7 @@ impl ImageFile {
         first.map_err(|why| failed(&self.path, why))
     }
 
-    fn bytes(&self) -> u64 {
+    pub fn bytes(&self) -> u64 {
         self.range.end - self.range.start
     }
 
@@ -142,8 +168,25 @@ impl ImageFile {
     }
 
     fn pieces(&self, from: u64, bar: ProgressBar) -> impl Iterator<Item = io::Result<Vec<u8>>> + use<> {
-        let (file, Range { start, end }) = (self.file.clone(), self.range.clone());
-        (start + from..end).step_by(PIECE_BYTES as usize).map(move |at| {
+        self.pieces_of(from..self.bytes(), bar)
+    }
+
+    fn checksum(
+        &self,
+        algorithm: &'static digest::Algorithm,
+        range: Range<u64>,
+        bar: ProgressBar,
+    ) -> Result<String, Failure> {
+        let mut digest = digest::Context::new(algorithm);
+        for piece in self.pieces_of(range, bar) {
+            digest.update(&piece.map_err(|why| failed(&self.path, why))?);
+        }
+        Ok(checksum::hex(digest))
+    }
+
+    fn pieces_of(&self, range: Range<u64>, bar: ProgressBar) -> impl Iterator<Item = io::Result<Vec<u8>>> + use<> {
+        let (file, start, end) = (self.file.clone(), self.range.start, self.range.start + range.end);
+        (start + range.start..end).step_by(PIECE_BYTES as usize).map(move |at| {
             bar.set_position(at - start);
             let mut piece = vec![0; PIECE_BYTES.min(end - at) as usize];
             file.read_exact_at(&mut piece, at).map(|()| piece)
@@ -165,78 +208,5 @@ impl ImageFile {
             "the site has another disk called {name}; `quorate disk upload {path} --name NEW`, then `--image NEW`"
         );
         Err(failed(&self.path, why))
-    }
-
-    /// Has the disk made that waits for this file, unless it does so already.
-    pub async fn announce(&self, context: &Context, new: DiskCreate) -> Result<WriteAnswer, Failure> {
-        let mut sum = digest::Context::new(&digest::SHA256);
-        for piece in self.pieces(0, job::bar(context, "checksum".to_owned(), self.bytes())) {
-            sum.update(&piece.map_err(|why| failed(&self.path, why))?);
-        }
-        let sha256 = Some(sum.finish().as_ref().iter().map(|byte| format!("{byte:02x}")).collect());
-        let image = Image { format: self.format, bytes: self.bytes(), sha256 };
-        let begun = disk::find(context, &new.name).await?.and_then(|disk| Some((disk.id, disk.job?, disk.upload?)));
-        match begun.filter(|_| !context.client.only_tries()) {
-            Some((disk, job, upload)) if upload.image == image => {
-                output::advise(context.format, &format!("going on after {} bytes", upload.received_bytes));
-                Ok(WriteAnswer { seq: Seq(job.0), id: Some(disk.to_string()), events: None })
-            }
-            Some((_, job, _)) => Err(failed(
-                &self.path,
-                format!("disk {} waits for another file; `quorate job cancel {job}` gives that up", new.name),
-            )),
-            None => disk::create(context, &DiskCreate { upload: Some(image), ..new }).await,
-        }
-    }
-
-    /// Returns when the disk is made.
-    pub async fn send(&self, context: &Context, announced: &WriteAnswer) -> Result<(), Failure> {
-        let (id, bar) =
-            (announced.id.as_deref().unwrap_or_default(), job::bar(context, "upload".to_owned(), self.bytes()));
-        let (mut furthest, mut tries) = (0, 0);
-        let broken = loop {
-            let sent = async {
-                let received =
-                    disk::find(context, id).await?.and_then(|disk| disk.upload).map(|upload| upload.received_bytes);
-                let Some(from) = received.filter(|received| *received < self.bytes()) else { return Ok(true) };
-                (furthest, tries) = (from, if from > furthest { 0 } else { tries });
-                let body = || reqwest::Body::wrap_stream(futures::stream::iter(self.pieces(from, bar.clone())));
-                tokio::select! {
-                    sent = context.client.upload(id, from..self.bytes(), body) => Ok(sent?.received_bytes == self.bytes()),
-                    () = stalled(&bar) => Ok(false),
-                }
-            };
-            match sent.await {
-                Ok(true) => break None,
-                Err(Failure::Client(why)) if tries < TRIES && (why.is_transient() || why.is_unreachable()) => {}
-                Ok(false) if tries < TRIES => {}
-                Ok(false) => break Some(failed(&self.path, "the host takes no more")),
-                Err(why) => break Some(why),
-            }
-            tries += 1;
-            tokio::time::sleep(Duration::from_secs(1)).await;
-        };
-        bar.finish_and_clear();
-        // Of a disk that is gone, its job knows why.
-        match (broken, disk::find(context, id).await) {
-            (None, _) | (_, Ok(None)) => job::wait(context, announced.seq).await,
-            (Some(why), disk) => {
-                let name = disk.ok().flatten().map_or_else(|| id.to_owned(), |disk| disk.name);
-                Err(failed(
-                    &self.path,
-                    format!(
-                        "{why}; what has arrived stays, and `quorate disk upload FILE --name {name}` goes on; `quorate job cancel {}` deletes it",
-                        announced.seq
-                    ),
-                ))
-            }
-        }
-    }
-}
-
-async fn stalled(bar: &ProgressBar) {
-    let mut before = None;
-    while before.replace(bar.position()) != Some(bar.position()) {
-        tokio::time::sleep(STALLED).await;
     }
 }

@@ -1,0 +1,21 @@
+//! Checksums of images, as publishers and hosts write them.
+
+use ring::digest;
+
+use crate::args::Checksum;
+
+pub fn hex(context: digest::Context) -> String {
+    context.finish().as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+/// Compares the result of [`hex`] with `--checksum`.
+pub fn verify(expected: &Checksum, found: &str) -> Result<(), String> {
+    let Checksum { name, hex, .. } = expected;
+    let mismatch = || {
+        format!(
+            "its checksum is {name}:{found}, not {name}:{hex}; no disk was created. Use the checksum of exactly this \
+             file, as it is published and before it is unpacked"
+        )
+    };
+    (found == hex).then_some(()).ok_or_else(mismatch)
+}

@@ -1,0 +1,115 @@
+//! Downloads an image from an http(s) URL into a temporary file. The CLI does this, so hosts need no access to the
+//! internet, and a URL cannot reach anything that the user could not.
+
+use std::error::Error;
+use std::fs::File;
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use hostd_api::storage::frames::Frame;
+use reqwest::redirect::Policy;
+use reqwest::{Certificate, Url};
+use ring::digest;
+use statemachine::storage::StoredDisk;
+
+use super::upload::STALLED;
+use super::{Context, checksum, job, unpack};
+use crate::args::Checksum;
+use crate::exit::Failure;
+use crate::output;
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
+const REDIRECTS_MAX: usize = 10;
+
+pub fn is_url(source: &Path) -> bool {
+    source.to_string_lossy().contains("://") && !source.exists()
+}
+
+/// Returns the URL without credentials and query, for messages and the default name, and the verified file.
+pub async fn fetch(context: &Context, source: &Path, expected: Option<&Checksum>) -> Result<(PathBuf, File), Failure> {
+    // A URL that does not parse is not printed, because its password cannot be removed.
+    let invalid = |why: String| Failure::Local(format!("cannot download the image: {why}"));
+    let url = Url::parse(&source.to_string_lossy()).map_err(|why| invalid(format!("its URL is invalid: {why}")))?;
+    if !["http", "https"].contains(&url.scheme()) {
+        return Err(invalid(format!(
+            "{}:// is not supported; use http or https, or upload a local file",
+            url.scheme()
+        )));
+    }
+    let shown = format!("{}{}", url.origin().ascii_serialization(), url.path());
+    if expected.is_none() {
+        output::warn(&format!("{shown} is not verified; add --checksum sha256:HEX or sha512:HEX"));
+    }
+    let file = download(context, url, expected).await;
+    let file = file.map_err(|why| Failure::Local(format!("cannot download {shown}: {why}")))?;
+    Ok((shown.into(), file))
+}
+
+async fn download(context: &Context, url: Url, expected: Option<&Checksum>) -> Result<File, String> {
+    let client = client(url.scheme() == "https" && expected.is_none()).map_err(cause)?;
+    let mut response = client.get(url).send().await.map_err(cause)?;
+    if response.status() != reqwest::StatusCode::OK {
+        return Err(format!("the server returned {}; check the URL and its credentials", response.status()));
+    }
+    let unwritable = |why| unpack::in_directory(why).to_string();
+    let file = tempfile::tempfile_in(unpack::directory()).map_err(unwritable)?;
+    let bar = job::bar(context, "download".to_owned(), response.content_length().unwrap_or(0));
+    let (mut digest, mut offset) = (expected.map(|it| digest::Context::new(it.algorithm)), 0);
+    loop {
+        let chunk = response.chunk().await;
+        let chunk =
+            chunk.map_err(|why| format!("the transfer failed after {offset} bytes: {}; try again", cause(why)))?;
+        let Some(chunk) = chunk else { break };
+        digest.iter_mut().for_each(|digest| digest.update(&chunk));
+        for frame in Frame::split(offset, &chunk) {
+            if let Frame::Data { offset, data } = frame {
+                file.write_all_at(&data, offset).map_err(unwritable)?;
+            }
+        }
+        offset += chunk.len() as u64;
+        if offset > StoredDisk::MAX_BYTES {
+            return Err("it is larger than a disk can be".to_owned());
+        }
+        bar.set_length(bar.length().unwrap_or(0).max(offset));
+        bar.set_position(offset);
+    }
+    bar.finish_and_clear();
+    expected.zip(digest).map_or(Ok(()), |(expected, digest)| checksum::verify(expected, &checksum::hex(digest)))?;
+    file.set_len(offset).map(|()| file).map_err(unwritable)
+}
+
+/// Uses the CAs and proxy variables of this machine. reqwest drops credentials at a redirect to another origin.
+fn client(requires_tls: bool) -> reqwest::Result<reqwest::Client> {
+    // Mirrors often redirect to plain http, which is safe only with a checksum.
+    let redirects = Policy::custom(move |attempt| match attempt.previous().len() {
+        _ if requires_tls && attempt.url().scheme() != "https" => {
+            attempt.error("the server redirects to unencrypted http; add --checksum to allow that")
+        }
+        count if count > REDIRECTS_MAX => attempt.error("the server redirects more than 10 times; check the URL"),
+        _ => attempt.follow(),
+    });
+    let roots = rustls_native_certs::load_native_certs().certs;
+    let roots = roots.iter().filter_map(|root| Certificate::from_der(root).ok());
+    roots
+        .fold(reqwest::Client::builder(), reqwest::ClientBuilder::add_root_certificate)
+        .redirect(redirects)
+        // It would pass the query of a signed URL to the next server.
+        .referer(false)
+        .connect_timeout(CONNECT_TIMEOUT)
+        .read_timeout(STALLED)
+        .user_agent(concat!("quorate/", env!("CARGO_PKG_VERSION")))
+        .build()
+}
+
+/// The innermost error, without the URL.
+fn cause(error: reqwest::Error) -> String {
+    let error = error.without_url();
+    let innermost = std::iter::successors(Some(&error as &dyn Error), |error| (*error).source()).last();
+    match innermost.map(ToString::to_string).unwrap_or_default() {
+        cause if cause.contains("UnknownIssuer") => {
+            "this machine does not trust the CA of the server; install it, or name it in SSL_CERT_FILE".to_owned()
+        }
+        cause => cause,
+    }
+}

@@ -1,0 +1,197 @@
+//! Sends an image in one pass, and resumes where the site's copy ends.
+//!
+//! Each frame has a checksum. What an earlier or failed request left is read back and compared before the upload
+//! continues behind it. A site with older hosts gets the SHA-256 first, and then the plain file.
+
+use std::io;
+use std::ops::Range;
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, SystemTime};
+
+use futures::StreamExt;
+use hostd_api::storage::frames::{ALIGNMENT, Frame};
+use hostd_api::storage::{DiskCreate, UploadRange, UploadView};
+use hostd_api::write::WriteAnswer;
+use indicatif::ProgressBar;
+use reqwest::Body;
+use ring::digest;
+use statemachine::Seq;
+use statemachine::storage::Image;
+
+use super::{ImageFile, STALLED, TRIES, failed};
+use crate::commands::{Context, disk, frame_io, job};
+use crate::exit::Failure;
+use crate::output;
+
+/// Of the image in one request. This bounds the time that a host spends on zeros, and what a retry has to compare.
+const REQUEST_BYTES: u64 = 4 << 30;
+
+struct Transfer<'a> {
+    context: &'a Context,
+    image: &'a ImageFile,
+    disk: &'a str,
+    bar: ProgressBar,
+    uses_frames: bool,
+    /// The file's length and modification time when the transfer began.
+    version: Option<(u64, SystemTime)>,
+    /// The site is known to have this file up to here.
+    verified_bytes: u64,
+    /// The latest progress that the site reported.
+    received_bytes: u64,
+}
+
+fn version(file: &std::fs::File) -> Option<(u64, SystemTime)> {
+    file.metadata().ok().and_then(|metadata| Some((metadata.len(), metadata.modified().ok()?)))
+}
+
+impl ImageFile {
+    /// Creates the disk that waits for this file, unless it exists.
+    pub async fn announce(&self, context: &Context, new: DiskCreate) -> Result<WriteAnswer, Failure> {
+        let begun = disk::find(context, &new.name).await?.and_then(|disk| Some((disk.id, disk.job?, disk.upload?)));
+        let begun = begun.filter(|_| !context.client.only_tries());
+        let needs_sha256 = begun.as_ref().is_some_and(|(.., upload)| upload.image.sha256.is_some())
+            || !frame_io::is_supported(context).await?;
+        let sha256 = needs_sha256.then(|| {
+            self.checksum(&digest::SHA256, 0..self.bytes(), job::bar(context, "checksum".to_owned(), self.bytes()))
+        });
+        let image = Image { format: self.format, bytes: self.bytes(), sha256: sha256.transpose()? };
+        match begun {
+            Some((disk, job, upload)) if upload.image == image => {
+                output::advise(context.format, &format!("resuming after {} bytes", upload.received_bytes));
+                Ok(WriteAnswer { seq: Seq(job.0), id: Some(disk.to_string()), events: None })
+            }
+            Some((_, job, _)) => Err(failed(
+                &self.path,
+                format!("disk {} waits for another file; `quorate job cancel {job}` gives that up", new.name),
+            )),
+            None => disk::create(context, &DiskCreate { upload: Some(image), ..new }).await,
+        }
+    }
+
+    /// Returns when the disk is made.
+    pub async fn send(&self, context: &Context, announced: &WriteAnswer) -> Result<(), Failure> {
+        let id = announced.id.as_deref().unwrap_or_default();
+        let mut transfer = Transfer {
+            context,
+            image: self,
+            disk: id,
+            bar: job::bar(context, "upload".to_owned(), self.bytes()),
+            uses_frames: frame_io::is_supported(context).await?,
+            version: version(&self.file),
+            verified_bytes: 0,
+            received_bytes: 0,
+        };
+        let sent = transfer.run().await;
+        transfer.bar.finish_and_clear();
+        let Err(why) = sent else { return job::wait(context, announced.seq).await };
+        let name = match disk::find(context, id).await {
+            // The job of a disk that is gone has the reason.
+            Ok(None) => return job::wait(context, announced.seq).await,
+            Ok(Some(disk)) => disk.name,
+            Err(_) => id.to_owned(),
+        };
+        let (path, job) = (self.path.display(), announced.seq);
+        let why = why.to_string().replace(&format!("cannot upload {path}: "), "");
+        let advice = format!(
+            "what has arrived is kept: `quorate disk upload FILE --name {name}` resumes, and `quorate job cancel {job}` deletes it"
+        );
+        Err(failed(&self.path, format!("{why}; {advice}")))
+    }
+}
+
+impl Transfer<'_> {
+    async fn run(&mut self) -> Result<(), Failure> {
+        let mut tries = 0;
+        loop {
+            let before = self.received_bytes;
+            let sent = self.send_rest().await;
+            tries = if self.received_bytes > before { 1 } else { tries + 1 };
+            match sent {
+                Ok(true) => return Ok(()),
+                Ok(false) if tries > TRIES => return Err(failed(&self.image.path, "the host accepts no more data")),
+                Ok(false) => {}
+                Err(Failure::Client(why)) if tries <= TRIES && (why.is_transient() || why.is_unreachable()) => {}
+                Err(why) => return Err(why),
+            }
+            tokio::time::sleep(Duration::from_secs(1)).await;
+        }
+    }
+
+    /// Returns whether the site has the whole file.
+    async fn send_rest(&mut self) -> Result<bool, Failure> {
+        let upload = disk::find(self.context, self.disk).await?.and_then(|disk| disk.upload);
+        let Some(UploadView { image, received_bytes }) = upload else { return Ok(true) };
+        self.received_bytes = received_bytes;
+        // With a SHA-256, the host verifies the whole file at the end.
+        if image.sha256.is_none() {
+            self.verify_received().await?;
+        }
+        while self.received_bytes < image.bytes {
+            let start = self.received_bytes - self.received_bytes % ALIGNMENT as u64;
+            let end = if self.uses_frames { image.bytes.min(start + REQUEST_BYTES) } else { image.bytes };
+            self.verified_bytes = start;
+            let sent = tokio::select! {
+                sent = self.request(start..end) => sent?,
+                () = stalled(&self.bar) => return Ok(false),
+            };
+            self.received_bytes = sent.received_bytes;
+            if sent.received_bytes < end {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    async fn verify_received(&mut self) -> Result<(), Failure> {
+        while self.verified_bytes < self.received_bytes {
+            let start = self.verified_bytes;
+            let length = UploadRange::MAX_BYTES.min(self.received_bytes - start);
+            let stored = match self.context.client.upload_checksum(self.disk, UploadRange { start, length }).await {
+                Ok(stored) => stored,
+                // Only the response to the last request was lost, and the job has ended since.
+                Err(_) if disk::find(self.context, self.disk).await?.is_none_or(|it| it.upload.is_none()) => break,
+                Err(why) => return Err(why.into()),
+            };
+            if stored.sha256 != self.image.checksum(&digest::SHA256, start..start + length, self.bar.clone())? {
+                let why = "the disk waits for another file: the part that it has received differs from this one";
+                return Err(failed(&self.image.path, why));
+            }
+            self.verified_bytes += length;
+        }
+        Ok(())
+    }
+
+    async fn request(&self, range: Range<u64>) -> Result<UploadView, Failure> {
+        let (client, image) = (&self.context.client, self.image);
+        if !self.uses_frames {
+            let body = || Body::wrap_stream(futures::stream::iter(image.pieces(range.start, self.bar.clone())));
+            return Ok(client.upload(self.disk, range.clone(), body).await?);
+        }
+        let read_error = Arc::new(OnceLock::new());
+        let body = || self.frames(range.clone(), read_error.clone());
+        let sent = client.upload_frames(self.disk, range.clone(), image.bytes(), body).await;
+        read_error.get().map_or_else(|| Ok(sent?), |why| Err(failed(&image.path, why)))
+    }
+
+    /// The body ends early after a `read_error`, so the upload stays incomplete.
+    fn frames(&self, range: Range<u64>, read_error: Arc<OnceLock<io::Error>>) -> Body {
+        let (file, expected, bar) = (self.image.file.clone(), self.version, self.bar.clone());
+        let batches = frame_io::read(file.clone(), self.image.range.start, range).map_while(move |batch| {
+            let batch = match version(&file) == expected {
+                true => batch,
+                false => Err(io::Error::other("it was modified during the upload; stop what writes to it")),
+            };
+            let batch = batch.map_err(|why| read_error.set(why)).ok()?;
+            bar.set_position(batch.last()?.range().end);
+            Some(batch.into_iter().flat_map(Frame::encode).collect())
+        });
+        Body::wrap_stream(frame_io::prefetch(batches).map(Ok::<_, io::Error>))
+    }
+}
+
+async fn stalled(bar: &ProgressBar) {
+    let mut before = None;
+    while before.replace(bar.position()) != Some(bar.position()) {
+        tokio::time::sleep(STALLED).await;
+    }
+}
