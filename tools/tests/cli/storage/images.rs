@@ -40,6 +40,9 @@ fn damaged_and_unsupported_images_are_rejected() {
     let (host, _) = (folder.site("n1"), disk(&folder));
     folder.sh(r"for format in qcow2 vmdk vdi vpc qed parallels; do qemu-img convert -O $format disk.raw $format; done
         xz -0 <disk.raw >xz; gzip <disk.raw >gzip; gzip <gzip >twice
+        qemu-img convert -O vmdk -o subformat=streamOptimized disk.raw stream
+        cp stream short-footer; printf '\377\377\377\377\377\377\377\377' | dd of=short-footer bs=1 seek=56 conv=notrunc
+        truncate -s 600K short-footer; head -c 600K stream >short-stream
         for file in qcow2 vmdk vdi vpc xz gzip; do head -c -40000 $file >short-$file; done
         head -c -1 qcow2 >one-byte-short
         qemu-img convert -O vpc -o subformat=fixed disk.raw fixed.vhd; truncate -s 2M fixed.vhd
@@ -47,6 +50,8 @@ fn damaged_and_unsupported_images_are_rejected() {
     for (file, error) in [
         ("short-qcow2", "cut off"),
         ("short-vmdk", "cut off"),
+        ("short-stream", "truncated"),
+        ("short-footer", "truncated"),
         ("short-vdi", "cut off"),
         ("one-byte-short", "cut off"),
         ("fixed.vhd", "cut off"),
@@ -90,19 +95,9 @@ fn an_ovf_package_is_verified_against_its_manifest_and_may_be_compressed() {
     assert_eq!([host.names("vm"), host.names("disk")].concat(), ["web", "web-root"]);
 
     folder.sh(r#"tar -xf web.ova; gzip disk1.vmdk
-        sed -i 's/ovf:href="disk1.vmdk"/ovf:href="disk1.vmdk.gz" ovf:compression="gzip"/' vm.ovf
+        sed -i -e '/quorate:DefinitionSection xmlns/,/quorate:DefinitionSection>/d' -e 's/ovf:href="disk1.vmdk"/ovf:href="disk1.vmdk.gz" ovf:compression="gzip"/' vm.ovf
         printf 'SHA1(disk1.vmdk.gz)= %s\r\n' $(sha1sum disk1.vmdk.gz | cut -c -40) >vm.mf
         tar -cf compressed.ova vm.ovf vm.mf disk1.vmdk.gz"#);
     host.ok("import compressed.ova --upload --name good");
     assert!(host.content("good-disk1") == expected);
-}
-
-#[test]
-fn an_export_lists_what_the_ova_lacks() {
-    let folder = Folder::new();
-    let host = folder.site("n1");
-    host.ok("vm create win --size 8MiB --firmware uefi --tpm");
-    let output = host.command("vm export win win.ova").output().unwrap();
-    let warning = String::from_utf8(output.stderr).unwrap();
-    assert!(output.status.success() && warning.contains("UEFI variables\n  the TPM"), "{warning}");
 }

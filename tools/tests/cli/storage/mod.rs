@@ -16,3 +16,4 @@ mod returning;
 mod transfers;
 mod uploads;
 mod urls;
+mod whole_vm;

@@ -35,7 +35,7 @@ fn each_format_gives_the_same_disk_through_a_host_that_does_not_have_it() {
             && spec["nics"][0]["bridge"] == "br0",
         "{spec}"
     );
-    assert!(first.content("web-disk1") == original);
+    assert!(first.content("web-root") == original);
 }
 
 /// Cloud images come so, and oVirt keeps them as they came.

@@ -125,7 +125,7 @@ pub enum VmCommand {
     /// Make a new VM with copies of the disks of another
     #[command(after_help = "Example:\n  quorate vm clone web1 web1-test --snapshot before-upgrade")]
     Clone(DuplicateArgs),
-    /// Write a VM with its own disks into an OVA on this machine, also while it runs
+    /// Write a VM with its definition, own disks, UEFI variables and TPM state into an OVA on this machine, also while it runs
     #[command(after_help = "Example:\n  quorate vm export web1 web1.ova")]
     Export { vm: String, file: PathBuf },
     /// Delete a VM that is down, with its snapshots and the disks that were made with it; other disks, and paths, are left alone

@@ -1,21 +1,29 @@
 //! `quorate vm export`: an OVA (DMTF DSP0243) with stream-optimized VMDKs, made on this machine of a snapshot.
+//!
+//! For `quorate import --upload` it also has the whole definition, and the UEFI variables with the TPM's state.
 
 use std::fs::{self, File};
-use std::io;
+use std::io::{self, Read};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::process::Command;
 
 use hostd_api::storage::{ContentQuery, SnapshotCreate};
 use hostd_api::vm::VmView;
-use statemachine::state::{DiskBus, OsKind};
-use statemachine::storage::DiskId;
+use ring::digest;
+use statemachine::state::{Disk, DiskBus, OsKind};
+use statemachine::storage::{DiskId, StoredDisk};
 
-use super::{Context, download, job, snapshot};
+use super::{Context, checksum, download, job, snapshot};
 use crate::exit::Failure;
+use crate::import::native;
 use crate::output;
+
+const VARIABLES_FILE: &str = "efivars.raw";
 
 /// A disk in the archive.
 struct Packed {
+    device: String,
     file: String,
     file_bytes: u64,
     bytes: u64,
@@ -41,24 +49,40 @@ pub async fn run(context: &Context, name: &str, path: &Path) -> Result<(), Failu
     let own = vm.spec.disks.iter().filter(|disk| !disk.read_only && !disk.shareable);
     let (query, raw, mut disks) =
         (ContentQuery { snapshot: Some(moment.clone()), since: None }, folder.path().join("raw"), Vec::new());
+    let variables = vm.spec.uefi_variables.as_deref().and_then(DiskId::of_path);
     let fetched = async {
-        for (id, bus) in own.filter_map(|disk| Some((DiskId::of_path(&disk.path)?, disk.bus))) {
+        if let Some(id) = variables {
+            let file = folder.path().join(VARIABLES_FILE);
+            download::into(context, &id.to_string(), &query, &file).await?;
+            // Variables that were adopted from a larger device use only its start.
+            File::options()
+                .write(true)
+                .open(file)
+                .and_then(|it| it.set_len(StoredDisk::VARIABLES_BYTES))
+                .map_err(failed)?;
+        }
+        for (id, device) in own.filter_map(|disk| Some((DiskId::of_path(&disk.path)?, disk))) {
             download::into(context, &id.to_string(), &query, &raw).await?;
             output::advise(context.format, &format!("compressing disk {}", disks.len() + 1));
-            disks.push(pack(&raw, format!("disk{}.vmdk", disks.len() + 1), bus).map_err(failed)?);
+            disks.push(pack(&raw, format!("disk{}.vmdk", disks.len() + 1), device).map_err(failed)?);
         }
         Ok::<(), Failure>(())
     };
     let fetched = fetched.await;
     let deleted = snapshot::delete(context, name, &moment).await;
     fetched?;
-    archive(folder.path(), &vm, &disks).and_then(|whole| fs::rename(whole, path)).map_err(failed)?;
+    archive(folder.path(), &vm, &disks, variables.map(|_| VARIABLES_FILE))
+        .and_then(|whole| fs::rename(whole, path))
+        .map_err(failed)?;
     job::wait(context, deleted?.seq).await?;
     let omitted = [
-        (vm.spec.machine.has_variables(), "UEFI variables"),
-        (vm.spec.secure_boot, "the Secure Boot setting"),
-        (vm.spec.tpm, "the TPM and its keys, so BitLocker will need its recovery key"),
-        (vm.spec.disks.iter().any(|disk| disk.read_only || disk.shareable), "read-only and shareable disks"),
+        (
+            vm.spec.uefi_variables.is_some() && variables.is_none(),
+            "UEFI variables and TPM state, which are a file of the hosts; run `quorate disk adopt` first",
+        ),
+        (disks.len() < vm.spec.disks.len(), "read-only and shareable disks, and disks that are paths on the hosts"),
+        (vm.spec.cdroms.iter().any(|image| !image.is_empty()), "the images in its CD-ROM drives"),
+        (!vm.spec.kernel.is_empty(), "its kernel and initrd, which are files of the hosts"),
     ];
     let omitted: Vec<_> = omitted.into_iter().filter_map(|(applies, what)| applies.then_some(what)).collect();
     if !omitted.is_empty() {
@@ -81,23 +105,44 @@ fn qemu_img(command: &mut Command) -> io::Result<()> {
         .ok_or_else(|| io::Error::other(String::from_utf8_lossy(&output.stderr).trim().to_owned()))
 }
 
-fn pack(raw: &Path, file: String, bus: DiskBus) -> io::Result<Packed> {
+fn pack(raw: &Path, file: String, device: &Disk) -> io::Result<Packed> {
     let vmdk = raw.with_file_name(&file);
     qemu_img(
         Command::new("qemu-img")
             .args(["convert", "-f", "raw", "-O", "vmdk", "-o", "subformat=streamOptimized"])
             .args([raw, &vmdk]),
     )?;
-    let packed = Packed { file, file_bytes: vmdk.metadata()?.len(), bytes: raw.metadata()?.len(), bus };
+    let packed = Packed {
+        device: device.id.clone(),
+        file,
+        file_bytes: vmdk.metadata()?.len(),
+        bytes: raw.metadata()?.len(),
+        bus: device.bus,
+    };
     fs::remove_file(raw).map(|()| packed)
 }
 
-/// The envelope comes first.
-fn archive(folder: &Path, vm: &VmView, disks: &[Packed]) -> io::Result<std::path::PathBuf> {
-    fs::write(folder.join("vm.ovf"), envelope(vm, disks))?;
+fn manifest_line(folder: &Path, name: &str) -> io::Result<String> {
+    let (mut file, mut buffer) = (File::open(folder.join(name))?, vec![0; 1 << 20]);
+    let mut digest = digest::Context::new(&digest::SHA256);
+    while let len @ 1.. = file.read(&mut buffer)? {
+        digest.update(&buffer[..len]);
+    }
+    Ok(format!("SHA256({name})= {}\n", checksum::hex(digest)))
+}
+
+/// The standard requires this order: envelope, manifest, and the files as the envelope lists them.
+fn archive(folder: &Path, vm: &VmView, disks: &[Packed], variables: Option<&str>) -> io::Result<std::path::PathBuf> {
+    let devices: Vec<_> = disks.iter().map(|disk| (&*disk.device, &*disk.file)).collect();
+    let definition = serde_json::to_string(&native::definition(vm, &devices, variables)?)?;
+    fs::write(folder.join("vm.ovf"), envelope(vm, disks, variables, &definition))?;
+    let files: Vec<_> = disks.iter().map(|disk| &*disk.file).chain(variables).collect();
+    let manifest = ["vm.ovf"].iter().chain(&files).map(|name| manifest_line(folder, name));
+    fs::write(folder.join("vm.mf"), manifest.collect::<io::Result<String>>()?)?;
     let whole = folder.join("ova");
-    let mut tar = tar::Builder::new(File::create(&whole)?);
-    for name in ["vm.ovf"].into_iter().chain(disks.iter().map(|disk| &*disk.file)) {
+    // The archive has the TPM's keys and the cloud-init user data.
+    let mut tar = tar::Builder::new(File::options().write(true).create_new(true).mode(0o600).open(&whole)?);
+    for name in ["vm.ovf", "vm.mf"].into_iter().chain(files) {
         let (file, mut header) = (File::open(folder.join(name))?, tar::Header::new_ustar());
         header.set_metadata(&file.metadata()?);
         tar.append_data(&mut header, name, file)?;
@@ -106,10 +151,10 @@ fn archive(folder: &Path, vm: &VmView, disks: &[Packed]) -> io::Result<std::path
 }
 
 fn escaped(text: &str) -> String {
-    text.replace('&', "&amp;").replace('<', "&lt;").replace('"', "&quot;")
+    text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;")
 }
 
-fn envelope(vm: &VmView, disks: &[Packed]) -> String {
+fn envelope(vm: &VmView, disks: &[Packed], variables: Option<&str>, definition: &str) -> String {
     const VMDK: &str = "http://www.vmware.com/interfaces/specifications/vmdk.html#streamOptimized";
     let (spec, name) = (&vm.spec, escaped(&vm.name));
     let (mut files, mut described, mut items) = (String::new(), String::new(), Vec::new());
@@ -125,7 +170,7 @@ fn envelope(vm: &VmView, disks: &[Packed]) -> String {
     };
     item("3", "processors", &[("VirtualQuantity", &spec.vcpus.to_string())]);
     item("4", "memory", &[("AllocationUnits", "byte * 2^20"), ("VirtualQuantity", &spec.memory_mib.to_string())]);
-    for Packed { file, file_bytes, bytes, bus } in disks {
+    for Packed { file, file_bytes, bytes, bus, .. } in disks {
         files += &format!(r#"<File ovf:id="{file}" ovf:href="{file}" ovf:size="{file_bytes}"/>"#);
         described +=
             &format!(r#"<Disk ovf:diskId="{file}" ovf:fileRef="{file}" ovf:capacity="{bytes}" ovf:format="{VMDK}"/>"#);
@@ -140,6 +185,9 @@ fn envelope(vm: &VmView, disks: &[Packed]) -> String {
             &[("AddressOnParent", "0"), ("HostResource", &format!("ovf:/disk/{file}")), ("Parent", &controller)],
         );
     }
+    if let Some(file) = variables {
+        files += &format!(r#"<File ovf:id="{file}" ovf:href="{file}" ovf:size="{}"/>"#, StoredDisk::VARIABLES_BYTES);
+    }
     for nic in &spec.nics {
         item(
             "10",
@@ -151,6 +199,7 @@ fn envelope(vm: &VmView, disks: &[Packed]) -> String {
         spec.nics.iter().map(|nic| format!(r#"<Network ovf:name="{}"/>"#, escaped(&nic.bridge))).collect();
     let (networks, items) = (bridges.into_iter().collect::<String>(), items.join("\n      "));
     let system = if spec.os == OsKind::Windows { "Windows" } else { "Other" };
+    let (namespace, definition, secure_boot) = (native::NAMESPACE, escaped(definition), spec.secure_boot);
     let firmware = if spec.machine.has_variables() { "efi" } else { "bios" };
     format!(
         r#"<?xml version="1.0" encoding="UTF-8"?>
@@ -167,7 +216,12 @@ fn envelope(vm: &VmView, disks: &[Packed]) -> String {
       <Info>Hardware</Info>
       {items}
       <vmw:Config ovf:required="false" vmw:key="firmware" vmw:value="{firmware}"/>
+      <vmw:Config ovf:required="false" vmw:key="bootOptions.efiSecureBootEnabled" vmw:value="{secure_boot}"/>
     </VirtualHardwareSection>
+    <quorate:DefinitionSection xmlns:quorate="{namespace}" ovf:required="false">
+      <Info>The whole definition, for Quorate</Info>
+      <quorate:Definition>{definition}</quorate:Definition>
+    </quorate:DefinitionSection>
   </VirtualSystem>
 </Envelope>
 "#

@@ -21,6 +21,15 @@ const MOST: usize = 4 << 20;
 const COPY_DISKS: &str = "shut the old machine down and run this on the machine that has the old disks; if that is no \
     host of this site, copy the results to the same paths on the hosts:";
 
+const ONLY_WITH_UPLOAD: &str =
+    "its other settings, UEFI variables and TPM state; --upload without --bios restores them";
+
+/// The members of an OVF package to upload.
+struct Files {
+    disks: Vec<String>,
+    variables: Option<String>,
+}
+
 pub async fn run(context: &Context, args: ImportArgs) -> Result<(), Failure> {
     let path = args.file.display().to_string();
     let failed = |why: String| Failure::Local(format!("cannot import {path}: {why}"));
@@ -33,10 +42,23 @@ pub async fn run(context: &Context, args: ImportArgs) -> Result<(), Failure> {
         by_bios: args.bios,
         local_time_minutes: jiff::Zoned::now().offset().seconds() / 60,
     };
-    let found = import::read(text.as_str(), &path).map_err(failed)?;
-    let files = found.files.clone();
-    let Imported { definition, mut copy, not_taken, start } = found.into_vm(&wishes).map_err(failed)?;
-    if args.upload && files.is_empty() {
+    let (imported, files) = match import::native::read(text.as_str(), &wishes).map_err(failed)? {
+        Some(own) if args.upload && !args.bios => {
+            let spec = &own.definition.spec;
+            let disks = spec.disks.iter().flatten().map(|disk| disk.path.clone()).collect();
+            let files = Files { disks, variables: spec.uefi_variables.clone() };
+            (own, files)
+        }
+        own => {
+            let found = import::read(text.as_str(), &path).map_err(failed)?;
+            let files = Files { disks: found.files.clone(), variables: None };
+            let mut imported = found.into_vm(&wishes).map_err(failed)?;
+            imported.not_taken.extend(own.map(|_| ONLY_WITH_UPLOAD.to_owned()));
+            (imported, files)
+        }
+    };
+    let Imported { definition, mut copy, not_taken, start } = imported;
+    if args.upload && files.disks.is_empty() {
         return Err(failed(
             "only an OVF brings its disks along; import it without --upload, then `quorate disk adopt`".to_owned(),
         ));
@@ -52,7 +74,7 @@ pub async fn run(context: &Context, args: ImportArgs) -> Result<(), Failure> {
     let defined = if args.show {
         output::print(&serde_norway::to_string(&definition).map_err(|error| failed(error.to_string()))?)
     } else {
-        define(context, definition, args.upload.then_some((args.file.as_path(), files.as_slice(), args.storage))).await
+        define(context, definition, args.upload.then_some((args.file.as_path(), &files, args.storage))).await
     };
     // A dry run ends with `Tried`.
     if matches!(defined, Ok(()) | Err(Failure::Client(ClientError::Tried(_)))) {
@@ -70,15 +92,17 @@ pub async fn run(context: &Context, args: ImportArgs) -> Result<(), Failure> {
 async fn define(
     context: &Context,
     definition: VmCreate,
-    upload: Option<(&Path, &[String], Option<String>)>,
+    upload: Option<(&Path, &Files, Option<String>)>,
 ) -> Result<(), Failure> {
     let answer = match upload {
         Some((envelope, files, storage)) => {
             let body = DiskCreate { storage, ..DiskCreate::default() };
-            let disks = files
-                .iter()
-                .map(|name| Ok(NewDisk { body: body.clone(), file: Some(image(context, envelope, name)?) }));
-            provision::with_disks(context, definition.clone(), disks.collect::<Result<_, Failure>>()?).await?
+            let open = |name: &String| {
+                image(context, envelope, name).map(|file| NewDisk { body: body.clone(), file: Some(file) })
+            };
+            let disks = files.disks.iter().map(open).collect::<Result<_, _>>()?;
+            provision::with_disks(context, definition.clone(), disks, files.variables.as_ref().map(open).transpose()?)
+                .await?
         }
         None => context.client.vm_create(&definition).await?,
     };

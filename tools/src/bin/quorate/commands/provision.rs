@@ -6,7 +6,7 @@ use hostd_api::storage::{DiskCreate, OriginalBody, VmClone};
 use hostd_api::vm::{VmCreate, VmPatch};
 use hostd_api::write::WriteAnswer;
 use statemachine::names;
-use statemachine::storage::{DISK_PREFIX, DiskContent, ImageFormat};
+use statemachine::storage::{Allocation, DISK_PREFIX, DiskContent, ImageFormat};
 
 use super::upload::ImageFile;
 use super::{Context, disk, fetch, job};
@@ -47,7 +47,7 @@ pub async fn create(context: &Context, mut body: VmCreate, origin: OriginArgs) -
         return Ok(context.client.vm_create(&body).await?);
     }
     body.spec.disks.get_or_insert_default().insert(0, DiskBody { id: "root".to_owned(), ..DiskBody::default() });
-    with_disks(context, body, vec![root]).await
+    with_disks(context, body, vec![root], None).await
 }
 
 /// An ISO image is nobody's own, and stays for the next VM.
@@ -61,8 +61,13 @@ async fn medium(context: &Context, iso: &ImageFile, storage: Option<String>) -> 
     iso.send(context, &announced).await.map(|()| announced.id.unwrap_or_default())
 }
 
-/// `disks` are for the first disks of the definition.
-pub async fn with_disks(context: &Context, mut body: VmCreate, disks: Vec<NewDisk>) -> Result<WriteAnswer, Failure> {
+/// `disks` are for the first disks of the definition. `variables` are saved UEFI variables, with the TPM's state.
+pub async fn with_disks(
+    context: &Context,
+    mut body: VmCreate,
+    disks: Vec<NewDisk>,
+    variables: Option<NewDisk>,
+) -> Result<WriteAnswer, Failure> {
     let name = names::vm(&body.name).map_err(|why| Failure::Local(format!("vm name is not acceptable: {why}")))?;
     if context.client.vm(&name, None).await.is_ok() {
         return Err(Failure::Local(format!(
@@ -70,16 +75,26 @@ pub async fn with_disks(context: &Context, mut body: VmCreate, disks: Vec<NewDis
         )));
     }
     let (mut announced, mut vm) = (Vec::new(), None);
+    let disk_name =
+        |device: &str| format!("{}-{device}", name.chars().take(names::VM_MAX - 1 - device.len()).collect::<String>());
     let made = async {
         for (device, new) in body.spec.disks.iter_mut().flatten().zip(&disks) {
-            let stem: String = name.chars().take(names::VM_MAX - 1 - device.id.len()).collect();
-            let create = DiskCreate { name: format!("{stem}-{}", device.id), with_vm: true, ..new.body.clone() };
+            let create = DiskCreate { name: disk_name(&device.id), with_vm: true, ..new.body.clone() };
             let answer = match &new.file {
                 Some(file) => file.announce(context, create).await?,
                 None => disk::create(context, &create).await?,
             };
             device.path = format!("{DISK_PREFIX}{}", answer.id.as_deref().unwrap_or_default());
             announced.push(answer);
+        }
+        // A definition accepts only variables that are complete.
+        if let Some(NewDisk { body: new, file: Some(file) }) = variables {
+            let allocation = Some(Allocation::Preallocated);
+            let create = DiskCreate { name: disk_name("efivars"), with_vm: true, allocation, ..new };
+            let answer = file.announce(context, create).await?;
+            body.spec.uefi_variables = Some(format!("{DISK_PREFIX}{}", answer.id.as_deref().unwrap_or_default()));
+            announced.push(answer.clone());
+            file.send(context, &answer).await?;
         }
         let defined = vm.insert(context.client.vm_create(&body).await?);
         // For its UEFI variables.

@@ -4,6 +4,7 @@
 //! done for its disks, and says what it could not take.
 
 mod libvirt;
+pub mod native;
 mod ovf;
 mod proxmox;
 
