@@ -240,6 +240,34 @@ impl Host {
         self.process = spawn(&home);
     }
 
+    /// Copies the data directory to `name` in the folder, while hostd is down.
+    pub fn save_state(&mut self, name: &str) {
+        self.kill();
+        run(Command::new("cp").args(["-a", &format!("{}/data", self.name), name]).current_dir(&self.folder)).unwrap();
+        self.restart();
+    }
+
+    /// Puts back what [`Host::save_state`] copied, and leaves hostd down.
+    pub fn restore_state(&mut self, name: &str) {
+        self.kill();
+        let data = self.folder.join(&self.name).join("data");
+        fs::remove_dir_all(&data).and_then(|()| fs::rename(self.folder.join(name), &data)).unwrap();
+        self.ok(&format!("store adopt --data-dir {}", data.display()));
+    }
+
+    /// Runs `quorate recover` and starts hostd. Returns what the command printed.
+    pub fn recover(&mut self) -> String {
+        self.kill();
+        let line = format!("recover --data-dir ~/{}/data --all-other-hosts-are-off", self.name);
+        let mut printed = String::new();
+        // A child of the killed process may hold the lock of the store for a moment.
+        until(&line, || self.try_to(&line).map(|output| printed = output).is_ok());
+        self.restart();
+        let pending = self.folder.join(&self.name).join("data/identity/recovery");
+        until("the recovery is in the log", || !pending.exists());
+        printed
+    }
+
     pub fn restart(&mut self) {
         self.kill();
         until("hostd is back", || {
