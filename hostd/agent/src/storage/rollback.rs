@@ -3,11 +3,13 @@
 use statemachine::State;
 use statemachine::command::StorageReport;
 use statemachine::storage::DomainId;
+use storage::medium::{self, Access};
 use storage::rollback::Metadata;
 use storage::store::Store;
 use storage::{Error, Result};
 
 use super::log::Log;
+use super::{Storage, monitor};
 
 /// The check runs once for each domain, because the log of a running hostd does not go back.
 #[derive(Debug, Default)]
@@ -49,6 +51,30 @@ impl RollbackCheck {
             RollbackCheck::Failed(generation) => Err(Error::Refused(message(*generation))),
             RollbackCheck::Pending | RollbackCheck::Passed => Ok(()),
         }
+    }
+}
+
+impl Storage {
+    /// Fails if another site has imported the domain, or if its metadata is newer than the log. A domain that this host
+    /// cannot read passes, because other hosts may reach it. Blocks on the domain.
+    pub fn check_activation(&self, id: DomainId) -> Result {
+        let (fold, mounts) = (self.log.fold(), self.mounts());
+        let is_here = |only| only == self.log.host();
+        let domain = fold.state.domains.get(&id).filter(|domain| domain.place.only_host().is_none_or(is_here));
+        let (Some(domain), Some(site)) = (domain, &fold.state.site) else { return Ok(()) };
+        let Ok(medium) = medium::connect(&domain.place, &|| monitor::password(self, id), &mounts, Access::Look) else {
+            return Ok(());
+        };
+        let store = Store { id, medium, layout: domain.layout.clone() };
+        let checked = match Metadata::read(&store) {
+            Ok(Some(_)) => {
+                store.probe(site.id).and_then(|_| RollbackCheck::default().check(&self.log, &fold.state, &store))
+            }
+            Ok(None) | Err(_) => Ok(()),
+        };
+        // A mount that stays is used by the next check.
+        let _ = medium::disconnect(&domain.place, &mounts, Access::Look);
+        checked
     }
 }
 

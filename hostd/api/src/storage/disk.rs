@@ -151,6 +151,17 @@ pub struct DiskView {
     pub upload: Option<UploadView>,
 }
 
+/// The response for a single disk.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct DiskDetails {
+    #[serde(flatten)]
+    pub disk: DiskView,
+    /// Every domain with a layer of the disk or of its snapshots, during a live move and after one that did not finish.
+    /// Omitted if `storage` has them all.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub split_over: Vec<String>,
+}
+
 /// The names of the VMs of each disk that has any.
 pub fn attachments(state: &State) -> BTreeMap<DiskId, BTreeSet<String>> {
     let mut attached: BTreeMap<DiskId, BTreeSet<String>> = BTreeMap::new();

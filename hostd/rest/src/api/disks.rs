@@ -5,7 +5,7 @@ use axum::extract::Path;
 use axum::response::Response;
 use hostd_api::Problem;
 use hostd_api::read::{Item, List, ReadQuery};
-use hostd_api::storage::{DiskAdopt, DiskCreate, DiskMove, DiskPatch, DiskPaths, DiskResize, DiskView};
+use hostd_api::storage::{DiskAdopt, DiskCreate, DiskDetails, DiskMove, DiskPatch, DiskPaths, DiskResize, DiskView};
 use hostd_api::vm::NoBody;
 use hostd_api::write::WriteAnswer;
 use utoipa_axum::router::OpenApiRouter;
@@ -43,12 +43,12 @@ pub async fn create(Write { writer, body }: Write<DiskCreate>) -> Result<Json<Wr
 
 /// One disk.
 #[utoipa::path(get, path = "/v1/disks/{disk}", tag = "disks", params(("disk" = String, Path, description = "Name or id"), ReadQuery),
-    responses((status = 200, body = Item<DiskView>), (status = "default", body = Problem)))]
+    responses((status = 200, body = Item<DiskDetails>), (status = "default", body = Problem)))]
 pub async fn show(
     Path(name): Path<String>,
     reader: Reader,
     Params(query): Params<ReadQuery>,
-) -> Result<Json<Item<DiskView>>, Failure> {
+) -> Result<Json<Item<DiskDetails>>, Failure> {
     Ok(Json(disks::show(&reader, &name, &query).await?))
 }
 

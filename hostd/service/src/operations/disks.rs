@@ -4,7 +4,7 @@ use hostd_api::Problem;
 use hostd_api::problem::Code;
 use hostd_api::read::{Item, ReadQuery};
 use hostd_api::storage::{
-    DiskAdopt, DiskCreate, DiskMove, DiskPatch, DiskPaths, DiskResize, DiskView, attachments, find,
+    DiskAdopt, DiskCreate, DiskDetails, DiskMove, DiskPatch, DiskPaths, DiskResize, DiskView, attachments, find,
 };
 use hostd_api::write::WriteAnswer;
 use statemachine::Seq;
@@ -27,12 +27,17 @@ pub async fn list(
     Ok((seq, ids.into_iter().filter_map(view)))
 }
 
-pub async fn show(reader: &Reader, name: &str, query: &ReadQuery) -> Result<Item<DiskView>, Problem> {
+pub async fn show(reader: &Reader, name: &str, query: &ReadQuery) -> Result<Item<DiskDetails>, Problem> {
     reader
         .item(query, |state| {
             let id = find::disk(state, name)?;
             let vms = state.vms_with(id).map(|(_, vm)| vm.name.clone()).collect();
-            Ok(DiskView::of(state, id, vms).ok_or_else(|| find::missing(Noun::Disk, name))?)
+            let disk = DiskView::of(state, id, vms).ok_or_else(|| find::missing(Noun::Disk, name))?;
+            let domains = state.split_disks().remove(&id).unwrap_or_default();
+            let mut split_over: Vec<_> =
+                domains.iter().filter_map(|id| Some(state.domains.get(id)?.name.clone())).collect();
+            split_over.sort();
+            Ok(DiskDetails { disk, split_over })
         })
         .await
 }

@@ -16,7 +16,7 @@ use statemachine::decide::decide;
 use statemachine::evolve::{At, evolve};
 use statemachine::rejection::Noun;
 use statemachine::state::Sealed;
-use statemachine::storage::{Description, DomainId, DomainPlace};
+use statemachine::storage::{Description, DomainId, DomainPhase, DomainPlace};
 use statemachine::{State, codec};
 use storage::import::Found;
 use storage::medium::{self, Access, Medium};
@@ -30,6 +30,8 @@ use crate::storage::{READ_BY_ALL, apart};
 
 /// Of what was found, in one command.
 const STOCK_BYTES: usize = 64 << 10;
+/// A domain that does not respond in this time is activated unchecked, and its probes report it.
+const ACTIVATION_CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub fn problem(error: storage::Error) -> Problem {
     match error {
@@ -270,9 +272,22 @@ async fn rehearse(writer: &Writer, mut state: State, commands: Vec<StorageComman
     judged.await.map_err(|error| Problem::new(Code::Internal, error.to_string()))?.map_err(|why| Problem::from(&why))
 }
 
+async fn check_activation(writer: &Writer, domain: DomainId, name: &str) -> Result<(), Problem> {
+    let storage = writer.host.storage.clone();
+    match tokio::time::timeout(ACTIVATION_CHECK_TIMEOUT, apart(move || storage.check_activation(domain))).await {
+        Ok(Err(storage::Error::Refused(why))) => {
+            Err(problem(storage::Error::Refused(format!("cannot activate storage domain {name}: {why}"))))
+        }
+        Ok(_) | Err(_) => Ok(()),
+    }
+}
+
 pub async fn change(writer: &Writer, name: &str, patch: DomainPatch) -> Result<WriteAnswer, Problem> {
-    let (domain, DomainPatch { name, phase, required, warning_percent, critical_bytes, password }) =
-        (writer.domain(name).await?, patch);
+    let domain = writer.domain(name).await?;
+    if patch.phase == Some(DomainPhase::Active) {
+        check_activation(writer, domain, name).await?;
+    }
+    let DomainPatch { name, phase, required, warning_percent, critical_bytes, password } = patch;
     let secret = writer.sealed(domain, password.as_ref()).await?;
     let change = DomainChange { name, phase, required, warning_percent, critical_bytes, secret };
     writer.write(StorageCommand::DomainChange { domain, change }.into()).await

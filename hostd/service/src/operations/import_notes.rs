@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use hostd_api::storage::DomainFound;
 use statemachine::State;
 use statemachine::state::VmSpec;
-use statemachine::storage::{Described, Description};
+use statemachine::storage::{Described, Description, DiskId};
 
 /// Adds the notes, and corrects the number of snapshots.
 pub(super) fn complete(found: &mut DomainFound, before: &State, after: &State, description: &Description) {
@@ -16,6 +16,9 @@ pub(super) fn complete(found: &mut DomainFound, before: &State, after: &State, d
             Described::Vm { id, spec, .. } => {
                 let Some(vm) = after.vms.get(id) else { continue };
                 let name = &vm.name;
+                found.notes.extend(missing_disks(after, &vm.spec).map(|disk| {
+                    format!("vm {name} cannot start without its {disk}; import that domain too, or change the VM")
+                }));
                 if before.vms.contains(id) {
                     let [here, there] = [&vm.spec, spec].map(|spec| after.with_disk_names(spec));
                     found.notes.extend(differences(&here, &there).map(|difference| {
@@ -51,6 +54,15 @@ pub(super) fn complete(found: &mut DomainFound, before: &State, after: &State, d
             vm_name(vm)
         ));
     }
+}
+
+/// One phrase for each stored disk of a definition that the site does not have.
+fn missing_disks<'a>(state: &'a State, spec: &'a VmSpec) -> impl Iterator<Item = String> + 'a {
+    let disks = spec.disks.iter().map(|disk| (format!("disk {}", disk.id), &disk.path));
+    let variables = spec.uefi_variables.iter().map(|path| ("disk of UEFI variables".to_owned(), path));
+    let missing =
+        disks.chain(variables).filter(|(_, path)| DiskId::of_path(path).is_some_and(|id| !state.disks.contains(&id)));
+    missing.map(|(disk, _)| format!("{disk}, which is on another storage domain"))
 }
 
 /// One phrase for each field that differs.

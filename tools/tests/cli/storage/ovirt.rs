@@ -62,3 +62,24 @@ fn unusual_vms_are_adjusted_and_their_settings_are_imported_or_listed() {
         assert!(report.contains(note), "{note}: {report}");
     }
 }
+
+#[test]
+fn the_dry_run_warns_if_the_import_breaks_the_chains_of_ovirt() {
+    const WARNING: &str = "oVirt cannot open them afterwards";
+    let folder = Folder::new();
+    let host = folder.site("n1");
+    let first = folder.sh(&format!("{SCRIPTS}/make-ovirt-domain one writer.raw"));
+    folder.sh(&format!("{SCRIPTS}/make-ovirt-domain two writer.raw --template-of {first}"));
+    let chains_open = |domain: &str| {
+        let check =
+            format!("for meta in {domain}/*/images/*/*.meta; do qemu-img info -U --backing-chain ${{meta%.meta}}");
+        folder.sh(&format!("{check} >/dev/null 2>&1 || echo broken; done")).is_empty()
+    };
+    for (domain, is_broken) in [("one", false), ("two", true)] {
+        let import = format!("storage import {domain} --shared ~/{domain}");
+        assert_eq!(host.ok(&format!("--dry-run {import}")).contains(WARNING), is_broken, "{domain}");
+        assert!(chains_open(domain), "{domain}");
+        host.ok(&import);
+        assert_eq!(chains_open(domain), !is_broken, "{domain}");
+    }
+}

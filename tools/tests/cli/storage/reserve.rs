@@ -83,6 +83,7 @@ fn with_kvm_a_live_move_that_fails_midway_counts_on_both_domains_until_it_is_fin
 
     let disks = || ["old", "new"].map(|domain| host.json(&format!("storage show {domain}"))["item"]["disks"].take());
     assert_eq!(disks(), [1, 1]);
+    assert!(host.ok("disk show db-root").contains("new, old"));
     assert!(host.ok("status").contains("disk db-root has layers on the storage domains"));
     host.ok("vm stop db --power-off --wait");
     until("the detach is rejected for the disk", || {
@@ -90,6 +91,7 @@ fn with_kvm_a_live_move_that_fails_midway_counts_on_both_domains_until_it_is_fin
     });
     host.when_idle("disk move db-root new");
     assert_eq!(disks(), [0, 1]);
+    assert!(host.json("disk show db-root")["item"]["split_over"].is_null());
     assert!(!host.ok("status").contains("has layers on"));
     host.give_up("old");
     host.ok("vm start db --wait");

@@ -63,6 +63,22 @@ fn a_snapshot_that_was_deleted_while_one_of_its_domains_was_away_does_not_return
 }
 
 #[test]
+fn a_domain_that_another_site_has_imported_is_not_activated() {
+    let folder = Folder::new();
+    let (first, second) = (site_with_vm(&folder), folder.site("second"));
+    add_second_domain(&first);
+    first.when_idle("storage detach one");
+    let report = second.ok("storage import one --shared ~/one");
+    assert!(report.contains("vm db cannot start without its disk data"), "{report}");
+    first.refuses("storage activate one", "another site has imported it");
+    first.ok("storage remove one");
+
+    first.give_up("two");
+    let report = second.ok("storage import two --shared ~/two");
+    assert!(!report.contains("cannot start"), "{report}");
+}
+
+#[test]
 fn a_restored_state_directory_does_not_use_a_domain_that_is_ahead_of_it() {
     let folder = Folder::new();
     let mut host = site_with_vm(&folder);
@@ -85,6 +101,7 @@ fn a_restored_state_directory_does_not_use_a_domain_that_is_ahead_of_it() {
         host.restart();
         until("the alarm is raised", || host.ok("status").matches("newer than this site's log").count() == 2);
         host.refuses("vm start db", "newer than this site's log");
+        host.refuses("storage activate one", "newer than this site's log");
     }
 
     host.ok("storage remove one --force");

@@ -3,7 +3,7 @@
 use hostd_api::read::{Item, List};
 use hostd_api::spec::{DiskBody, VmSpecBody};
 use hostd_api::storage::{
-    ContentQuery, DiskAdopt, DiskCreate, DiskMove, DiskPatch, DiskPaths, DiskResize, DiskView, DomainView,
+    ContentQuery, DiskAdopt, DiskCreate, DiskDetails, DiskMove, DiskPatch, DiskPaths, DiskResize, DiskView, DomainView,
 };
 use hostd_api::vm::{NoBody, PlugBody, VmPatch};
 use hostd_api::write::WriteAnswer;
@@ -21,7 +21,9 @@ pub async fn run(context: &Context, command: DiskCommand) -> Result<(), Failure>
     let client = &context.client;
     match command {
         DiskCommand::List => output::show(context.format, &client.get::<List<DiskView>>(&["v1", "disks"], &()).await?),
-        DiskCommand::Show { disk } => output::show(context.format, &show(context, &disk).await?),
+        DiskCommand::Show { disk } => {
+            output::show(context.format, &client.get::<Item<DiskDetails>>(&["v1", "disks", &disk], &()).await?)
+        }
         DiskCommand::Create { name, disk, follow } => {
             finish(context, &create(context, &disk.named(name.clone())).await?, follow, &format!("disk {name} is made"))
                 .await

@@ -1,7 +1,9 @@
 //! Domains, disks, snapshots, templates, pools and jobs.
 
 use hostd_api::read::{Item, List};
-use hostd_api::storage::{DiskView, DomainFound, DomainView, JobView, PoolView, TemplateView, VmSnapshots};
+use hostd_api::storage::{
+    DiskDetails, DiskView, DomainFound, DomainView, JobView, PoolView, TemplateView, VmSnapshots,
+};
 use statemachine::storage::{SpaceLevel, size_in_words};
 
 use super::fields::moment;
@@ -100,15 +102,18 @@ impl Show for List<DiskView> {
     }
 }
 
-impl Show for Item<DiskView> {
+impl Show for Item<DiskDetails> {
     fn table(&self) -> String {
-        let (disk, mut table) = (&self.item, Table::bare());
+        let (DiskDetails { disk, split_over }, mut table) = (&self.item, Table::bare());
         table.field("name", &disk.name);
         table.field("id", disk.id);
         table.field("status", word(&disk.status) + &disk.job.map(|job| format!(", by job {job}")).unwrap_or_default());
         table.field("content", word(&disk.content));
         table.field("size", size_in_words(disk.bytes));
         table.field("storage", &disk.storage);
+        if !split_over.is_empty() {
+            table.field("split over", split_over.join(", "));
+        }
         table.field("attached to", owner(disk));
         table.field("deleted with its vm", yes_no(disk.with_vm));
         table.field("shareable", yes_no(disk.shareable));
