@@ -13,6 +13,7 @@
 //! Start at [`ClusterCa::create`], then [`ClusterCa::sign_request`].
 
 pub mod identity;
+pub mod sealing;
 pub mod validity;
 mod verify;
 

@@ -2,7 +2,8 @@
 //!
 //! Raft can decide nothing here, so a person does, and gives their word that every other host is off or wiped. What is made:
 //!
-//! 1. `identity.next/`: a new certificate authority, this host's certificate by it, and which generation begins;
+//! 1. `identity.next/`: a new certificate authority with the old [`sealing`] keys, this host's certificate by it, and which
+//!    generation begins;
 //! 2. `raft/`: this host is the only member ([`crate::store::alone`]);
 //! 3. `identity.next/` takes the place of `identity/`, which is kept as `identity.generation-N/`.
 //!
@@ -20,7 +21,7 @@ use statemachine::{HostId, Seq};
 use thiserror::Error;
 
 use crate::pki::identity::{CA_KEY_FILE, CERTIFICATE_FILE, KEY_FILE, write_private};
-use crate::pki::{ClusterCa, HostKey, Identity, PkiError};
+use crate::pki::{ClusterCa, HostKey, Identity, PkiError, sealing};
 use crate::platform::Platform;
 use crate::store::alone::{LastEntry, Whole};
 use crate::store::{Store, StoreError};
@@ -151,11 +152,28 @@ fn make_identity(
     let issued = ca.sign_request(&key.signing_request()?, old.host(), address.as_slice(), now_ms)?;
     let begun = Begun { generation, ca: ca.fingerprint() };
     write_private(&next.join(RECOVERY_FILE), &codec::encode(&begun))?;
-    write_private(&next.join(CA_KEY_FILE), ca.key_pem().as_bytes())?;
+    let inherited = read_ca_key(present)?.map(|old_key| sealing::inherited_from(&old_key)).unwrap_or_default();
+    write_private(&next.join(CA_KEY_FILE), format!("{}{inherited}", ca.key_pem()).as_bytes())?;
     Identity::new(ca.certificate_pem(), &issued.certificate_pem, &key.to_pem())?.save(next)?;
     // The store must never name this host alone while the new identity may still vanish.
     sync_parent(next).map_err(file("sync", next))?;
     Ok(())
+}
+
+/// `None` on a host that was not a voter.
+fn read_ca_key(identity_dir: &Path) -> Result<Option<String>, PkiError> {
+    let path = identity_dir.join(CA_KEY_FILE);
+    match std::fs::read_to_string(&path) {
+        Ok(key) => Ok(Some(key)),
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
+        Err(source) => Err(PkiError::File { operation: "read", path, source }),
+    }
+}
+
+/// The key file that this host lacks, without which a recovery loses the site's secrets.
+pub fn missing_key_file(data_dir: &Path) -> Option<PathBuf> {
+    let identity = data_dir.join(IDENTITY);
+    Some(identity.join(CA_KEY_FILE)).filter(|path| identity.exists() && !path.exists())
 }
 
 fn sync_parent(path: &Path) -> std::io::Result<()> {

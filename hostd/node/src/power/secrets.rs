@@ -1,5 +1,5 @@
-//! Passwords of fence devices, webhooks and directories. The log has them sealed with a key that follows from the authority's, which only voters have; so backups and snapshots
-//! hold them, and a recovered site, whose authority is new, asks for them again.
+//! Secrets of fence devices, iSCSI domains, webhooks and directories. The log has them encrypted with the
+//! [`sealing`] keys, which only voters have.
 //!
 //! Whoever is told a password by a user has the leader seal it; a host with an order to a device has a voter open it.
 
@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consensus::node::PeerHandler;
+use consensus::pki::sealing;
 use consensus::transport::{PeerKind, Refusal};
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -30,29 +31,35 @@ use crate::peer::kind;
 const ANSWER_WITHIN: Duration = Duration::from_secs(3);
 const ASK_AGAIN: Duration = Duration::from_millis(300);
 const ASKED_TIMES: u32 = 5;
-const KEY_FOR: &str = "quorate.example 2026-12-22 passwords of fence devices";
 
 /// What a secret is for: sealed for one thing, it opens for no other.
 fn place(host: HostId, device: &str, option: &str) -> String {
     format!("{host}/{device}/{option}")
 }
 
-/// The key of a site.
-pub struct Seal(LessSafeKey);
+/// The keys of a site.
+pub struct Seal {
+    current: LessSafeKey,
+    /// From before recoveries; only for decrypting.
+    former: Vec<LessSafeKey>,
+}
 
 impl Seal {
     pub fn of_authority(key_pem: &str) -> Seal {
-        let key = blake3::derive_key(KEY_FOR, key_pem.as_bytes());
-        match UnboundKey::new(&CHACHA20_POLY1305, &key) {
-            Ok(key) => Seal(LessSafeKey::new(key)),
+        let cipher = |key: [u8; 32]| match UnboundKey::new(&CHACHA20_POLY1305, &key) {
+            Ok(key) => LessSafeKey::new(key),
             Err(_) => unreachable!("a derived key has the length that the cipher wants"),
+        };
+        Seal {
+            current: cipher(sealing::current_key(key_pem)),
+            former: sealing::former_keys(key_pem).map(cipher).collect(),
         }
     }
 
     fn close(&self, place: &str, secret: &str) -> Sealed {
         let nonce: [u8; NONCE_LEN] = rand::random();
         let mut text = secret.as_bytes().to_vec();
-        match self.0.seal_in_place_append_tag(Nonce::assume_unique_for_key(nonce), Aad::from(place), &mut text) {
+        match self.current.seal_in_place_append_tag(Nonce::assume_unique_for_key(nonce), Aad::from(place), &mut text) {
             Ok(()) => Sealed([nonce.to_vec(), text].concat()),
             Err(_) => unreachable!("a password is shorter than the cipher's limit"),
         }
@@ -60,9 +67,11 @@ impl Seal {
 
     fn open(&self, place: &str, sealed: &Sealed) -> Option<String> {
         let (nonce, text) = sealed.0.split_first_chunk::<NONCE_LEN>()?;
-        let mut text = text.to_vec();
-        let opened = self.0.open_in_place(Nonce::assume_unique_for_key(*nonce), Aad::from(place), &mut text).ok()?;
-        String::from_utf8(opened.to_vec()).ok()
+        std::iter::once(&self.current).chain(&self.former).find_map(|key| {
+            let mut text = text.to_vec();
+            let opened = key.open_in_place(Nonce::assume_unique_for_key(*nonce), Aad::from(place), &mut text).ok()?;
+            String::from_utf8(opened.to_vec()).ok()
+        })
     }
 
     /// A host's devices, with all that their programs are told.
@@ -72,7 +81,7 @@ impl Seal {
             for (option, sealed) in &device.secrets {
                 let secret = self.open(&place(host, &device.name, option), sealed).ok_or_else(|| {
                     format!(
-                        "the {option} of fence device {} is from before the site was recovered; give it again",
+                        "the {option} of fence device {} cannot be decrypted, because a recovery lost its key; set it again",
                         device.name
                     )
                 })?;
@@ -130,7 +139,7 @@ pub async fn seal_named(member: &Member, kind: &str, name: &str, secret: String)
 pub fn open_named(member: &Member, kind: &str, name: &str, sealed: &Sealed) -> Result<String, String> {
     seal_of(member)?
         .open(&place(NO_HOST, kind, name), sealed)
-        .ok_or_else(|| "its secret is from before the site was recovered; set it again".to_owned())
+        .ok_or_else(|| "its secret cannot be decrypted, because a recovery lost its key; set it again".to_owned())
 }
 
 /// Has the leader seal the secrets of a device.

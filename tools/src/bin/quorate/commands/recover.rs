@@ -32,6 +32,16 @@ impl Show for Prospect {
 
 pub async fn run(context: &Context, data_dir: &Path, all_other_hosts_are_off: bool) -> Result<(), Failure> {
     let failed = |error: recover::RecoverError| Failure::Local(in_full(&error));
+    if let Some(path) = recover::missing_key_file(data_dir) {
+        let next_step = match all_other_hosts_are_off {
+            true => "set them again after the recovery".to_owned(),
+            false => format!("to keep them, first copy {} from a voter of this site", path.display()),
+        };
+        output::warn(&format!(
+            "this host is not a voter, so it cannot decrypt the secrets of fence devices, iSCSI domains, webhooks and \
+             directories; {next_step}"
+        ));
+    }
     if !all_other_hosts_are_off {
         output::show(context.format, &recover::look(data_dir).await.map_err(failed)?)?;
         return Err(Failure::Local(
