@@ -115,6 +115,11 @@ impl<'a> Writer<'a> {
                 let query = EventsQuery { from: Some(StartFrom::Oldest), follow, ..EventsQuery::default() };
                 Ok(self.client.events(query).await?)
             }
+            // Cursors have another id after a recovery. `follow` compares the last batch in either case.
+            Err(ClientError::Problem(problem)) if problem.is(Code::CursorForeign) => {
+                let query = EventsQuery { after_seq: Some(Seq(head.0 - 1)), follow, ..EventsQuery::default() };
+                Ok(self.client.events(query).await?)
+            }
             stream => Ok(stream?),
         }
     }

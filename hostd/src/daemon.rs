@@ -281,11 +281,19 @@ impl Daemon {
         let recovered = recover::begun(&self.config.identity_dir())?;
         let (config, platform) = (&self.config, self.platform.clone());
         let member = Member::start(config, identity, genesis, platform, Arc::new(metrics), cancel.clone()).await?;
-        let host = match Host::start(config, member.clone()).await {
+        let started = async {
+            // Before any other task can write: an earlier batch would reuse the ids and cursors of a lost one.
+            if let Some(begun) = recovered {
+                let command = Command::SiteRecover { generation: begun.generation, ca: begun.ca };
+                member.propose(Actor::Duty(member.own()), None, command).await?;
+            }
+            Ok::<_, BootstrapError>(Host::start(config, member.clone()).await?)
+        };
+        let host = match started.await {
             Ok(host) => Arc::new(host),
             Err(error) => {
                 member.stop().await;
-                return Err(error.into());
+                return Err(error);
             }
         };
         self.host.send_replace(Some(host.clone()));
@@ -305,7 +313,6 @@ impl Daemon {
                 let before = state.site.as_ref().map_or(Seq::ZERO, |site| site.recovered_at);
                 state.hosts.iter().any(|(id, _)| *id != member.own() && id.0 < before.0)
             };
-            member.propose(Actor::Duty(member.own()), None, command.clone()).await?;
             while left(&member) {
                 member.propose(Actor::Duty(member.own()), None, command.clone()).await?;
             }

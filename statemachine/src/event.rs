@@ -336,6 +336,9 @@ events! {
 
     /// A fence device reported this power status while its host was running: `on` verifies it, `off` disqualifies it.
     126 FenceDeviceChecked level 12 { host: HostId, device: String, power: PowerAction }
+
+    /// The VM's disks were rolled back or imported, so its guest gets this VM generation ID from its next start or resume.
+    150 VmGenerationChanged level 12 { vm: VmId, generation: uuid::Uuid }
 }
 
 /// What proved that an epoch runs no more (invariant R2).
@@ -485,6 +488,7 @@ impl Event {
             Event::SnapshotDefined(e) => vec![vm(&e.vm)],
             Event::SnapshotRemoved(e) => vec![vm(&e.vm)],
             Event::SnapshotRestored(e) => vec![vm(&e.vm)],
+            Event::VmGenerationChanged(e) => vec![vm(&e.vm)],
             Event::SnapshotScheduleChanged(e) => vec![vm(&e.vm)],
             Event::PoolMemberChanged(e) => vec![vm(&e.vm)],
             Event::TemplateDefined(e) => vec![format!("template/{}", e.template)],

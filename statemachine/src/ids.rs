@@ -13,6 +13,8 @@ use uuid::Uuid;
 
 pub use guest::VmId;
 
+use crate::state::Fingerprint;
+
 macro_rules! seq_id {
     ($(#[$doc:meta])* $name:ident) => {
         $(#[$doc])*
@@ -159,12 +161,17 @@ impl From<Epoch> for Seq {
 }
 
 /// The id of the VM that is defined by batch `seq` of `site`: RFC 9562 version 8 over a hash,
-/// so that `decide` stays a function and no host invents an id.
+/// so that `decide` stays a function and no host invents an id. After a recovery, `site` is the id of the current history.
 pub fn vm_id(site: SiteId, seq: Seq) -> VmId {
     VmId(derived(b"quorate vm id\0", site, seq, &[]))
 }
 
-/// Likewise for the things of storage, of which one batch makes several. A site that was recovered gives seqs again, whose volumes may exist.
+/// The id of the history that a recovery begins. Its CA is random, so two recoveries from the same log differ too.
+pub(crate) fn history_id(site: SiteId, recovered_at: Seq, ca: Fingerprint) -> SiteId {
+    SiteId(derived(b"quorate history id\0", site, recovered_at, &ca.0))
+}
+
+/// The id of a storage object, of which one batch can create several.
 pub(crate) fn storage_id(site: SiteId, seq: Seq, generation: u32, number: u32) -> Uuid {
     derived(b"quorate storage id\0", site, seq, &[generation.to_be_bytes(), number.to_be_bytes()].concat())
 }

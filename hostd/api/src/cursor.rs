@@ -17,6 +17,7 @@ const FIELDS_LEN: usize = 16 + 8 + 4;
 /// Everything up to and including event `position` of batch `seq` was delivered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Cursor {
+    /// The site's id, or after a recovery that of the history which has batch `seq` ([`statemachine::state::history`]).
     pub site: SiteId,
     pub seq: Seq,
     /// Index of the event in its batch; [`Cursor::WHOLE_BATCH`] when nothing of the batch is left.

@@ -120,6 +120,12 @@ pub struct EventView {
 }
 
 impl EventView {
+    /// `SEQ.POSITION`, followed by the id of the history once `site` was recovered, because seqs may then repeat.
+    pub fn unique_id(&self, site: SiteId) -> String {
+        let history = if self.cursor.site == site { String::new() } else { format!(".{}", self.cursor.site) };
+        format!("{}.{}{history}", self.seq, self.position)
+    }
+
     /// All events of a batch, in order.
     pub fn of_batch(site: SiteId, batch: &Batch) -> Vec<EventView> {
         let seq = batch.seq();

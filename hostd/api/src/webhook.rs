@@ -95,7 +95,7 @@ impl CloudEvent<'_> {
     pub fn of(site: SiteId, event: &EventView) -> CloudEvent<'_> {
         CloudEvent {
             specversion: "1.0",
-            id: format!("{}.{}", event.seq, event.position),
+            id: event.unique_id(site),
             source: format!("urn:quorate:site:{site}"),
             kind: format!("quorate.{}", event.kind),
             subject: event.entities.first().map(String::as_str),

@@ -137,7 +137,10 @@ impl Host {
         };
         let (latest, samples) = watch::channel(None);
         tasks::spawn("sampler", shutdown, sampler.keep(latest));
-        let events = Arc::new(Rendered::new(member.site(), LogSource(EventStore::clone(member.node().events()))));
+        let fold = member.node().watch_fold();
+        let histories = move || fold.borrow().state.histories.iter().map(|(seq, id)| (*seq, *id)).collect();
+        let log = LogSource(EventStore::clone(member.node().events()));
+        let events = Arc::new(Rendered::new(member.site(), log).with_histories(histories));
         let webhooks = Arc::new(Webhooks::default());
         let sending = webhooks.clone().serve(member.clone(), events.clone());
         tasks::spawn("webhooks", shutdown, sending);

@@ -219,6 +219,7 @@ export const eventsInEnglish = sentences({
       Snapshot {text("name")} of VM {vm} deleted
     </>
   ),
+  VmGenerationChanged: ({ vm }) => <>VM {vm} gets a new generation ID</>,
   SnapshotRestored: ({ vm, text }) => (
     <>
       VM {vm} restored to snapshot {text("name")}

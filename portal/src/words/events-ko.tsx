@@ -235,6 +235,7 @@ export const eventsInKorean = sentences({
       {vm} 가상 머신의 {text("name")} 스냅샷 삭제
     </>
   ),
+  VmGenerationChanged: ({ vm }) => <>{vm} 가상 머신에 새 세대 ID 할당</>,
   SnapshotRestored: ({ vm, text }) => (
     <>
       {vm} 가상 머신을 {text("name")} 스냅샷으로 복원

@@ -71,6 +71,7 @@ export type EventKind =
   | "VmRenamed"
   | "VmSpecChanged"
   | "VmRunStrategyChanged"
+  | "VmGenerationChanged"
   | "VmDeleted"
   | "VmDesiredChanged"
   | "VmDesiredReset"

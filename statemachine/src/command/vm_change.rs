@@ -175,6 +175,10 @@ impl VmSpecChange {
         matches!(&self.machine, Some(MachineChange::Later(later)) if later.cdroms.is_some())
     }
 
+    pub(crate) fn names_variables(&self) -> bool {
+        matches!(&self.machine, Some(MachineChange::Later(later)) if later.uefi_variables.is_some())
+    }
+
     pub fn over(&self, present: &VmSpec) -> VmSpec {
         let changed = self.clone();
         let mut spec = present.clone();

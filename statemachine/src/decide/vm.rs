@@ -11,7 +11,7 @@ use crate::event::{
     VmObservedDiskFault, VmObservedExit, VmObservedGuest, VmObservedStatus, VmObservedUnwell, VmPermitGranted,
     VmPlaced, VmRenamed, VmRunStrategyChanged, VmSpecChanged,
 };
-use crate::ids::{self, ClusterId, Epoch, HostId, SiteId, VmId};
+use crate::ids::{self, ClusterId, Epoch, HostId, VmId};
 use crate::rejection::{Noun, Rejection};
 use crate::state::{
     AbortReason, Created, Desired, DiskFault, ExitReason, GuestFacts, GuestStatus, Nic, RunStrategy, StopMode, Vm,
@@ -30,8 +30,7 @@ pub(super) fn define(
     run_strategy: RunStrategy,
 ) -> Result<Decided, Rejection> {
     let name = &*form::vm_name(context, name)?;
-    let site = context.state.site.as_ref().map_or_else(SiteId::default, |site| site.id);
-    let (vm, mut spec) = (ids::vm_id(site, context.seq), spec.clone());
+    let (vm, mut spec) = (ids::vm_id(context.state.history_id(), context.seq), spec.clone());
     let mut events = attach::settle(context, vm, name, &mut spec)?;
     let spec = form::vm_spec(context, name, &spec, None)?;
     if context.state.vm_by_name(name).is_some() {
@@ -65,6 +64,9 @@ pub(super) fn change(context: &Context<'_>, vm: VmId, change: &VmChange) -> Resu
         return Err(form::invalid("unplug", format!("{} has no disk or network card {id}", known.name)));
     }
     let mut spec = change.spec.over(&known.spec);
+    if !change.spec.names_variables() && spec.uefi_variables.is_none() {
+        spec.uefi_variables = form::retained_variables(context, &known.spec).map(str::to_owned);
+    }
     events.extend(attach::settle(context, vm, &known.name, &mut spec)?);
     // A definition that comes once more as it is: its host is to try again, or to put in again what the guest has ejected.
     let wants_media_again = change.spec.names_media() && devices::lacks_medium(context, vm, known);

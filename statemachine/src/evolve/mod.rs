@@ -110,6 +110,7 @@ pub fn evolve(state: &mut State, event: &Event, at: At) {
         Event::VmRenamed(e) => vm::renamed(state, e),
         Event::VmSpecChanged(e) => vm::spec_changed(state, e),
         Event::VmRunStrategyChanged(e) => state.vms.update(&e.vm, |vm| vm.run_strategy = e.run_strategy),
+        Event::VmGenerationChanged(e) => state.vm_generations.insert(e.vm, e.generation),
         Event::VmDeleted(e) => vm::deleted(state, e),
         Event::VmSchedulingChanged(e) if e.scheduling == VmScheduling::default() => {
             state.vm_scheduling.remove(&e.vm);

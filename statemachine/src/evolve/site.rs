@@ -32,6 +32,9 @@ pub(super) fn recovered(state: &mut State, e: &event::SiteRecovered, at: At) {
         site.ca = e.ca;
         site.recovered_at = at.seq;
     });
+    if state.feature_level() >= crate::state::history::FEATURE_LEVEL {
+        state.histories.insert(at.seq, state.history_id());
+    }
 }
 
 pub(super) fn leader_changed(state: &mut State, e: &event::LeaderChanged) {

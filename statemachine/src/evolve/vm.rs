@@ -75,6 +75,7 @@ pub(super) fn deleted(state: &mut State, e: &event::VmDeleted) {
         state.vm_scheduling.remove(&e.vm);
         state.evacuees.remove(&e.vm);
         state.begun.remove(&e.vm);
+        state.vm_generations.remove(&e.vm);
         state.snapshot_schedules.remove(&e.vm);
         state.pool_members.remove(&e.vm);
         state.roles.retain(|(_, scope), _| *scope != Scope::Vm(e.vm));

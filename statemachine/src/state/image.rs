@@ -191,4 +191,8 @@ maps! {
     EndedJob: ended_jobs as "ended_job", JobId => EndedJob;
     /// Which fence devices are verified. Level 12.
     FenceDeviceChecks: fence_device_checks as "fence_device_checks", HostId => FenceDeviceChecks;
+    /// The ids of the histories that recoveries began, by their first seq. Level 12.
+    History: histories as "history", Seq => SiteId;
+    /// VM generation IDs. A VM without an entry has its own id. Level 12.
+    VmGeneration: vm_generations as "vm_generation", VmId => uuid::Uuid;
 }

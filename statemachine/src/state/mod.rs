@@ -8,6 +8,7 @@ mod affinity;
 mod directory;
 mod former_image;
 mod guest_facts;
+pub mod history;
 mod host;
 mod host_machine;
 mod image;

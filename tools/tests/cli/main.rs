@@ -3,6 +3,7 @@
 mod compat;
 mod import;
 mod portal;
+mod recovery;
 mod site;
 mod storage;
 mod supervision;

@@ -139,6 +139,7 @@ impl Launcher {
         let places = GuestPlaces { run_dir: run_dir.of_process(), mark };
         let here = self.stored.resolve(spec, &self.allowed_paths)?;
         let mut config = guest_files::vmm_config(identity, &here.spec, &here.allowed, places)?;
+        config.generation = self.stored.generation(identity.vm);
         // A medium goes by what the definition calls it.
         for (drive, image) in config.cdroms.iter_mut().zip(&spec.cdroms) {
             drive.medium.iter_mut().for_each(|medium| medium.name.clone_from(image));

@@ -61,6 +61,12 @@ impl Resolver {
         has_waited
     }
 
+    /// The VM generation ID, if it has ever changed. The log does not change it while the VM has a permit.
+    pub(super) fn generation(&self, vm: VmId) -> Option<uuid::Uuid> {
+        let (_, fold) = self.site.as_ref()?;
+        fold.borrow().state.vm_generations.get(&vm).copied()
+    }
+
     /// Before a guest that runs gets these.
     pub fn wait_for_records<'a>(&self, disks: impl IntoIterator<Item = &'a Disk>) {
         let Some((volumes, fold)) = &self.site else { return };

@@ -51,7 +51,7 @@ pub async fn events(
     let (sender, receiver) = outlet::buffer();
     let snapshot = begin.with_state.then(|| member.fold());
     let after = match &snapshot {
-        Some(fold) => hostd_api::Cursor::after_batch(member.site(), fold.head.seq),
+        Some(fold) => source.cursor_after(fold.head.seq),
         None => begin.after,
     };
     let pump = Pump {

@@ -122,9 +122,10 @@ impl<S: Source> Pump<S> {
         match self.source.read(self.reader.read_after(), READ_BATCHES).await {
             // A cursor at the last event of the newest batch reads that batch again, and finds nothing in it.
             Ok(batches) => Ok(batches),
-            Err(SourceError::Trimmed { oldest }) => {
-                Err(Ending::Closed(start::trimmed(self.reader.cursor().site, oldest)))
-            }
+            Err(SourceError::Trimmed { oldest }) => Err(Ending::Closed(start::trimmed(
+                self.source.cursor_after(Seq(oldest.0.saturating_sub(1))).site,
+                oldest,
+            ))),
             Err(SourceError::Broken(why)) => {
                 tracing::error!(why, "the event store cannot be read");
                 Err(Ending::Closed(

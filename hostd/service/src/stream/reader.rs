@@ -42,7 +42,10 @@ impl Reader {
         let wanted = batch.events.iter().filter(|event| self.cursor.precedes(event.view.seq, event.view.position));
         let passing = wanted.filter(|event| self.filter.passes(&event.view));
         let framed = passing.map(|event| Framed { bytes: event.frame.clone(), cursor: event.view.cursor }).collect();
-        self.cursor = self.cursor.max(Cursor::after_batch(self.cursor.site, batch.seq));
+        if batch.seq >= self.cursor.seq {
+            let history = batch.events.first().map_or(self.cursor.site, |event| event.view.cursor.site);
+            self.cursor = Cursor::after_batch(history, batch.seq);
+        }
         framed
     }
 

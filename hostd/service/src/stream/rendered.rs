@@ -7,7 +7,9 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
+use hostd_api::Cursor;
 use hostd_api::event::EventView;
+use statemachine::state::history::history_at;
 use statemachine::{Batch, Seq, SiteId};
 use tokio::sync::watch;
 
@@ -45,6 +47,8 @@ impl RenderedBatch {
 /// A log, and the frames of its newest batches.
 pub struct Rendered<S> {
     site: SiteId,
+    /// The histories that recoveries began, each with its first seq.
+    histories: Box<dyn Fn() -> Vec<(Seq, SiteId)> + Send + Sync>,
     source: S,
     newest: Mutex<Newest>,
     /// One reader makes what all wait for.
@@ -60,7 +64,20 @@ struct Newest {
 
 impl<S: Source> Rendered<S> {
     pub fn new(site: SiteId, source: S) -> Rendered<S> {
-        Rendered { site, source, newest: Mutex::default(), making: tokio::sync::Mutex::default() }
+        let histories = Box::new(Vec::new);
+        Rendered { site, histories, source, newest: Mutex::default(), making: tokio::sync::Mutex::default() }
+    }
+
+    pub(crate) fn with_histories(self, histories: impl Fn() -> Vec<(Seq, SiteId)> + Send + Sync + 'static) -> Self {
+        Rendered { histories: Box::new(histories), ..self }
+    }
+
+    pub(super) fn histories(&self) -> Vec<(Seq, SiteId)> {
+        (self.histories)()
+    }
+
+    pub(crate) fn cursor_after(&self, seq: Seq) -> Cursor {
+        Cursor::after_batch(history_at(self.site, &self.histories(), seq), seq)
     }
 
     pub fn oldest(&self) -> Seq {
@@ -99,7 +116,9 @@ impl<S: Source> Rendered<S> {
 
     async fn make(&self, after: Seq, limit: usize) -> Result<Vec<Arc<RenderedBatch>>, SourceError> {
         let batches = self.source.read(after, limit).await?;
-        Ok(batches.iter().map(|batch| Arc::new(RenderedBatch::of(self.site, batch))).collect())
+        let histories = self.histories();
+        let render = |batch: &Batch| RenderedBatch::of(history_at(self.site, &histories, batch.seq()), batch);
+        Ok(batches.iter().map(render).map(Arc::new).collect())
     }
 
     fn newest(&self) -> std::sync::MutexGuard<'_, Newest> {

@@ -40,21 +40,47 @@ pub async fn resolve<S: Source>(
     };
     if let (None, Some(seq)) = (after, query.after_seq) {
         let oldest = Seq(source.oldest().0.saturating_sub(1));
-        return Ok(Begin { after: Cursor::after_batch(site, seq.max(oldest).min(source.head())), with_state: false });
+        return Ok(Begin { after: source.cursor_after(seq.max(oldest).min(source.head())), with_state: false });
     }
     let Some(after) = after else {
         let seq = match from.unwrap_or(StartFrom::Now) {
             StartFrom::Oldest => Seq(source.oldest().0.saturating_sub(1)),
             StartFrom::Now | StartFrom::State => source.head(),
         };
-        return Ok(Begin { after: Cursor::after_batch(site, seq), with_state: from == Some(StartFrom::State) });
+        return Ok(Begin { after: source.cursor_after(seq), with_state: from == Some(StartFrom::State) });
     };
     let cursor: Cursor = after
         .parse()
         .map_err(|error: hostd_api::cursor::CursorError| Problem::new(Code::BadRequest, error.to_string()))?;
     wait_until_reached(cursor, source).await;
-    check(cursor, site, source.oldest(), source.head())?;
+    // The `cursor` of a problem must be valid when the reader continues there.
+    let in_history = |problem: Problem| match problem.cursor {
+        Some(at) => problem.at(source.cursor_after(at.seq)),
+        None => problem,
+    };
+    let history = check_history(cursor, site, &source.histories()).map_err(in_history)?;
+    check(cursor, history, source.oldest(), source.head()).map_err(in_history)?;
     Ok(Begin { after: cursor, with_state: false })
+}
+
+/// Rejects a cursor of events that a recovery has lost. Returns the id that a valid cursor has.
+fn check_history(cursor: Cursor, site: SiteId, histories: &[(Seq, SiteId)]) -> Result<SiteId, Problem> {
+    let mut ids = std::iter::once(site).chain(histories.iter().map(|(_, id)| *id));
+    let Some(index) = ids.position(|id| id == cursor.site) else {
+        return Ok(site);
+    };
+    match histories.get(index).filter(|(next, _)| cursor.seq >= *next) {
+        None => Ok(cursor.site),
+        Some((next, _)) => {
+            let words = format!(
+                "the cursor is at seq {}, and the site has lost its events from seq {next} on in a recovery",
+                cursor.seq
+            );
+            Err(Problem::new(Code::CursorForeign, words)
+                .action("begin with `from=state`, or continue with the `cursor` of this response")
+                .at(Cursor::after_batch(site, Seq(next.0 - 1))))
+        }
+    }
 }
 
 async fn wait_until_reached<S: Source>(cursor: Cursor, source: &Rendered<S>) {

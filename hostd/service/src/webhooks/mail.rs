@@ -68,7 +68,7 @@ impl Mail {
     fn message(&self, told: &Told<'_>) -> Result<Message, String> {
         let (event, site) = (told.event, &told.site_name);
         let to = |message: MessageBuilder, to: &Mailbox| message.to(to.clone());
-        let id = format!("<{}.{}@{}.quorate>", event.seq, event.position, told.site);
+        let id = format!("<{}@{}.quorate>", event.unique_id(told.site), told.site);
         let mut message = self
             .to
             .iter()

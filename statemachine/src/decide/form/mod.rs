@@ -3,7 +3,7 @@
 
 mod spec;
 
-pub(in crate::decide) use spec::{migration_policy, slots, vm_spec};
+pub(in crate::decide) use spec::{migration_policy, retained_variables, slots, vm_spec};
 
 use super::Context;
 use crate::command::Actor;

@@ -32,7 +32,7 @@ pub(in crate::decide) fn vm_spec(
     }
     // First, because what follows from a wrong one is wrong too.
     disks(&spec.disks)?;
-    variables(&mut spec)?;
+    variables(&mut spec, known.and_then(|known| retained_variables(context, known)))?;
     first_boot(context, name, &mut spec, known)?;
     check(&spec)?;
     Ok(spec)
@@ -65,10 +65,18 @@ fn beside_disk(spec: &VmSpec) -> Option<String> {
     own_disk(spec).filter(|disk| is_file(&disk.path)).map(|disk| format!("{}{VARIABLES_ENDING}", disk.path))
 }
 
+/// The disk with the UEFI variables and the TPM state, which a VM keeps while it boots by other firmware. As part of the
+/// definition, the disk is used again after a switch back, and is deleted with the VM.
+pub(in crate::decide) fn retained_variables<'a>(context: &Context<'_>, known: &'a VmSpec) -> Option<&'a str> {
+    const FEATURE_LEVEL: u32 = 12;
+    let stored = known.uefi_variables.as_deref().filter(|path| crate::ids::DiskId::of_path(path).is_some());
+    stored.filter(|_| context.state.feature_level() >= FEATURE_LEVEL)
+}
+
 /// What UEFI firmware keeps of a guest belongs to the system on the first disk that is its own, and lies beside it unless another place is named.
-fn variables(spec: &mut VmSpec) -> Result<(), Rejection> {
+fn variables(spec: &mut VmSpec, retained: Option<&str>) -> Result<(), Rejection> {
     if !spec.machine.has_variables() {
-        return match spec.uefi_variables.is_some() {
+        return match spec.uefi_variables.is_some() && spec.uefi_variables.as_deref() != retained {
             true => Err(invalid("uefi variables", "only a VM that boots by UEFI has them; add `--firmware uefi`")),
             false => Ok(()),
         };

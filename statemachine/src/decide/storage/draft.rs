@@ -8,7 +8,7 @@ use crate::decide::context::found;
 use crate::decide::{Context, Decided, form};
 use crate::event::Event;
 use crate::evolve::{At, evolve};
-use crate::ids::{self, SiteId, VmId};
+use crate::ids::{self, VmId};
 use crate::names;
 use crate::rejection::{Noun, Rejection};
 use crate::state::{Created, State, Vm};
@@ -50,14 +50,10 @@ impl<'a> Draft<'a> {
         Ok(())
     }
 
-    pub(super) fn site(&self) -> SiteId {
-        self.state.site.as_ref().map_or_else(SiteId::default, |site| site.id)
-    }
-
     pub(super) fn new_id(&mut self) -> Uuid {
         self.ids_made += 1;
         let generation = self.state.site.as_ref().map_or(0, |site| site.generation);
-        ids::storage_id(self.site(), self.asked.seq, generation, self.ids_made)
+        ids::storage_id(self.state.history_id(), self.asked.seq, generation, self.ids_made)
     }
 
     pub(super) fn vm(&self, id: VmId) -> Judged<Vm> {

@@ -9,6 +9,7 @@ mod attempt;
 mod disk;
 mod domain;
 mod draft;
+mod generation;
 mod job;
 mod outcome;
 mod pool;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::draft::Draft;
-use super::{Judged, attempt, job};
+use super::{Judged, attempt, generation, job};
 use crate::decide::form;
 use crate::event::{
     AttemptEnded, DiskDefined, JobAdvanced, PoolMemberChanged, SnapshotDefined, SnapshotRemoved, SnapshotRestored,
@@ -136,6 +136,7 @@ impl Done<'_> {
             }
             Then::Adopt => draft.emit(VmSpecChanged { vm, spec: Arc::new(adopted(&known.spec, volumes)) }),
             Then::Refresh => {
+                generation::renew(draft, vm);
                 if let Some(member) = draft.state.pool_members.get(&vm).cloned() {
                     let taken = member.taken && known.desired == Desired::Running;
                     draft.emit(PoolMemberChanged {
@@ -157,6 +158,7 @@ impl Done<'_> {
         if before != spec {
             draft.emit(VmSpecChanged { vm, spec });
         }
+        generation::renew(draft, vm);
         let suspension = memory.filter(|_| with_memory).map(|_| self.token.into());
         draft.emit(SnapshotRestored { vm, snapshot, name: name.clone(), host: self.attempt.host, suspension });
         if kind == SnapshotKind::BeforePreview {

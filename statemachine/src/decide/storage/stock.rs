@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::draft::{Draft, free_name, refusal};
 use super::job::Order;
-use super::{Judged, attach, stock_snapshots};
+use super::{Judged, attach, generation, stock_snapshots};
 use crate::decide::form;
 use crate::event::{DiskDefined, DomainDefined, TemplateDefined, VmDefined, VolumeDefined};
 use crate::ids::VmId;
@@ -87,13 +87,16 @@ fn one(draft: &mut Draft<'_>, domain: DomainId, item: Described) -> Judged {
             let cluster = draft.context().cluster_or_default(None)?;
             crate::decide::vm::check_room(&draft.context(), vm, &spec)?;
             draft.emit(VmDefined { vm, name, cluster, spec, run_strategy: RunStrategy::Manual });
+            generation::renew(draft, vm);
         }
+        // The domain may be a replica or a restored copy.
+        Described::Vm { id: vm, .. } => generation::renew(draft, vm),
         Described::Snapshot(vm, snapshot, found) => {
             let spec = checked(draft, &draft.vm(vm)?.name, &found.spec)?;
             form::text("note", &found.note, form::NOTE_MAX)?;
             stock_snapshots::import(draft, domain, vm, snapshot, Snapshot { spec, ..found })?;
         }
-        Described::Disk(..) | Described::Template(..) | Described::Vm { .. } => {}
+        Described::Disk(..) | Described::Template(..) => {}
     }
     Ok(())
 }

@@ -81,7 +81,7 @@ pub(super) fn clone(
         ));
     }
     draft.follow(|context| vm::define(context, name, None, &spec, RunStrategy::Manual))?;
-    let vm = ids::vm_id(draft.site(), draft.asked.seq);
+    let vm = ids::vm_id(draft.state.history_id(), draft.asked.seq);
     draft.answer_with(Created::Vm(vm));
     copy.place(draft, name, Product::Vm(vm), Then::Nothing).map(|()| vm)
 }
@@ -180,6 +180,8 @@ fn anonymous(spec: &VmSpec) -> VmSpec {
     let mut spec = spec.clone();
     spec.disks.retain(|disk| !disk.shareable);
     spec.nics.iter_mut().for_each(|nic| nic.mac = None);
+    // Variables that are only kept for a switch back to UEFI may hold TPM keys.
+    spec.uefi_variables.take_if(|_| !spec.machine.has_variables());
     if let Some(first_boot) = &mut spec.first_boot {
         first_boot.host_name.clear();
         first_boot.interfaces.iter_mut().for_each(|card| (card.addresses, card.gateway) = (Vec::new(), None));

@@ -126,6 +126,7 @@ pub fn events() -> Vec<Event> {
         SnapshotDefined { vm, snapshot, definition: kept }.into(),
         SnapshotRemoved { vm, snapshot, name: name() }.into(),
         SnapshotRestored { vm, snapshot, name: name(), host, suspension: Some(token.into()) }.into(),
+        VmGenerationChanged { vm, generation: uuid::Uuid::from_u128(9) }.into(),
         SnapshotScheduleChanged { vm, schedule: Some(SnapshotSchedule { every_minutes: 60, keep: 2 }) }.into(),
         TemplateDefined { template, definition: Template { name: name(), version: 2, note: "why".to_owned(), spec } }
             .into(),

@@ -3,6 +3,8 @@
 
 mod backups;
 mod disks;
+mod firmware;
+mod generation_id;
 mod guests;
 mod images;
 mod imports;

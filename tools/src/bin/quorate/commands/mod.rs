@@ -12,6 +12,7 @@ mod download;
 mod events;
 mod export;
 mod fetch;
+mod firmware_change;
 mod frame_io;
 mod guest;
 mod host;

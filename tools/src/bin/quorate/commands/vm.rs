@@ -117,7 +117,12 @@ async fn change(context: &Context, args: ChangeArgs) -> Result<(), Failure> {
             args.vm
         )));
     }
+    let names_firmware = machine.firmware.is_some() || machine.tpm.is_some() || machine.uefi_variables.is_some();
+    let before = if names_firmware { Some(context.client.vm(&args.vm, None).await?.item) } else { None };
     let answer = context.client.vm_change(&args.vm, &patch).await?;
+    if let Some(before) = before.filter(|_| answer.events.is_none()) {
+        super::firmware_change::warn(context, &before).await?;
+    }
     if patch.spec.is_some() {
         warn_of_boot(context, &args.vm, answer.seq).await;
     }

@@ -80,7 +80,12 @@ impl Show for Item<VmView> {
                 table.field("cmdline", &spec.cmdline);
             }
         }
-        if let Some(variables) = &spec.uefi_variables {
+        if let Some(variables) = spec.uefi_variables.as_ref().filter(|_| !spec.machine.has_variables()) {
+            table.field(
+                "uefi variables",
+                format!("{variables}, unused; kept with any TPM state for a switch back to UEFI"),
+            );
+        } else if let Some(variables) = &spec.uefi_variables {
             table.field("uefi variables", variables);
             table.field("tpm", yes_no(spec.tpm));
             table.field("secure boot", yes_no(spec.secure_boot));

@@ -1,0 +1,38 @@
+//! Reports what a `vm change` has done with the UEFI variables and the TPM state.
+
+use hostd_api::vm::VmView;
+use statemachine::storage::DISK_PREFIX;
+
+use super::{Context, disk};
+use crate::exit::Failure;
+use crate::output;
+
+pub(super) async fn warn(context: &Context, before: &VmView) -> Result<(), Failure> {
+    let Some(path) = &before.spec.uefi_variables else { return Ok(()) };
+    let VmView { name, spec: after, .. } = context.client.vm(&before.id.to_string(), None).await?.item;
+    let mut place = path.clone();
+    if let Some(id) = path.strip_prefix(DISK_PREFIX)
+        && let Ok(shown) = disk::show(context, id).await
+    {
+        place = format!("{DISK_PREFIX}{}", shown.item.name);
+    }
+    if after.uefi_variables.as_ref() != Some(path) {
+        output::warn(&format!(
+            "{place} has the former UEFI variables and any TPM state of vm {name}, and is not deleted with the VM; \
+             delete it, or use it again with `--uefi-variables {place}`"
+        ));
+    } else if before.spec.machine.has_variables() && !after.machine.has_variables() {
+        let options = [(before.spec.tpm, " --tpm true"), (before.spec.secure_boot, " --secure-boot true")];
+        let options: String = options.into_iter().filter_map(|(was_set, option)| was_set.then_some(option)).collect();
+        output::warn(&format!(
+            "vm {name} keeps its UEFI variables and any TPM state in {place}; \
+             `quorate vm change {name} --firmware uefi{options}` uses them again"
+        ));
+    } else if before.spec.tpm && !after.tpm {
+        output::warn(&format!(
+            "the TPM state of vm {name} stays in {place}, and in clones and templates made of the VM; `--tpm true` \
+             uses it again"
+        ));
+    }
+    Ok(())
+}

@@ -1,0 +1,110 @@
+//! What `quorate recover` must not repeat, and what it must keep.
+
+use std::collections::BTreeSet;
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::TcpListener;
+
+use serde_json::Value;
+
+use crate::site::{Folder, Host, until};
+
+fn events(host: &Host, options: &str) -> Vec<Value> {
+    host.ok(&format!("-o json events {options}")).lines().map(|line| serde_json::from_str(line).unwrap()).collect()
+}
+
+fn cursors(events: &[Value]) -> Vec<String> {
+    events.iter().map(|event| event["cursor"].as_str().unwrap().to_owned()).collect()
+}
+
+/// Uses enough seqs to overlap with another call that begins a few batches earlier or later.
+fn create_vms(host: &Host) -> Vec<String> {
+    let create = |number| host.json(&format!("vm create vm{number} --kernel /boot/vmlinuz"))["id"].to_string();
+    (0..20).map(create).collect()
+}
+
+#[test]
+fn vm_ids_and_cursors_do_not_repeat_after_a_recovery_that_lost_events() {
+    let folder = Folder::new();
+    let mut host = folder.site("n1");
+    let kept = cursors(&events(&host, "--from oldest"));
+    let after_kept = format!("--after {}", kept.last().unwrap());
+    host.save_state("backup");
+    let (mut used, mut lost_cursors) = (BTreeSet::new(), Vec::new());
+    // The original history, and two recoveries from the same log.
+    for recoveries in 0..3_usize {
+        assert!(create_vms(&host).into_iter().all(|id| used.insert(id)), "a VM id is used again");
+        let defined = cursors(&events(&host, &format!("{after_kept} --kind VmDefined")));
+        assert!(defined.iter().all(|cursor| used.insert(cursor.clone())), "a cursor is used again");
+        for cursor in &lost_cursors {
+            host.refuses(&format!("events --after {cursor}"), "from=state");
+        }
+        assert_eq!(cursors(&events(&host, "--from oldest"))[..kept.len()], kept);
+        assert_eq!(events(&host, &format!("{after_kept} --kind SiteRecovered")).len(), recoveries.min(1));
+        assert_eq!(cursors(&events(&host, &format!("--after {} --kind VmDefined", defined[9]))), defined[10..]);
+
+        // A reader that has crossed the recovery continues at its bookmark.
+        let output = host.command(&format!("events {after_kept} --kind HostFenced")).output().unwrap();
+        let bookmark = String::from_utf8(output.stderr).unwrap().split_whitespace().last().unwrap().to_owned();
+        assert!(events(&host, &format!("--after {bookmark} --kind VmDefined")).is_empty());
+
+        if recoveries < 2 {
+            lost_cursors.push(defined[9].clone());
+            folder.sh("cp -a backup restored");
+            host.restore_state("restored");
+            host.recover();
+        }
+    }
+}
+
+/// Accepts webhook requests until one has a `SiteRecovered` of this generation, and returns its CloudEvents id.
+fn receive_recovery(listener: &TcpListener, generation: u32) -> String {
+    let mut body = Value::Null;
+    until("the webhook is delivered", || {
+        let Ok((stream, _)) = listener.accept() else { return false };
+        let mut reader = BufReader::new(&stream);
+        let head: Vec<_> = reader.by_ref().lines().map_while(Result::ok).take_while(|line| !line.is_empty()).collect();
+        let length = head.iter().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
+        body = serde_json::from_reader(reader.take(length.unwrap_or(0))).unwrap_or_default();
+        let _ = (&stream).write_all(b"HTTP/1.1 204 No Content\r\nconnection: close\r\n\r\n");
+        body["data"]["data"]["generation"] == generation
+    });
+    body["id"].as_str().unwrap().to_owned()
+}
+
+/// The address of a webhook is encrypted like every other secret, so a delivery proves that it was decrypted.
+#[test]
+fn secrets_survive_recoveries_also_on_a_voter_that_joined_in_between() {
+    let folder = Folder::new();
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    listener.set_nonblocking(true).unwrap();
+    let mut first = folder.site("n1");
+    let url = format!("http://{}/", listener.local_addr().unwrap());
+    first.ok(&format!("webhook set audit {url} --kind SiteRecovered --cloud-events"));
+    first.recover();
+    let id = receive_recovery(&listener, 1);
+    assert_eq!(id.split('.').count(), 3, "{id} could be the id of a lost event");
+
+    let [mut second, mut third] = ["n2", "n3"].map(|name| folder.host(name));
+    second.ok(&format!("join --wait {}", first.ok("token create")));
+    third.ok(&format!("join --wait {}", first.ok("token create")));
+    until("n2 has the key file", || folder.path("n2/data/identity/ca.key").exists());
+    first.kill();
+    third.kill();
+    second.recover();
+    receive_recovery(&listener, 2);
+
+    let visible = folder.sh("cat n?/log") + &second.ok("-o json events") + &second.ok("-o json events --from state");
+    let keys = folder.sh("sed -n 's/^Former-Sealing-Key: //p' n2/data/identity/ca.key");
+    assert_eq!(keys.lines().filter(|key| !visible.contains(key)).count(), 2);
+}
+
+#[test]
+fn recover_warns_on_a_host_without_the_key() {
+    let folder = Folder::new();
+    let mut host = folder.site("n1");
+    host.kill();
+    let look = |host: &Host| host.try_to("recover --data-dir ~/n1/data").unwrap_err();
+    assert!(!look(&host).contains("cannot decrypt"));
+    folder.sh("rm n1/data/identity/ca.key");
+    assert!(look(&host).contains("n1/data/identity/ca.key from a voter"));
+}

@@ -1,0 +1,70 @@
+//! UEFI variables and TPM state share one disk, which stays with its VM while that does not use it.
+
+use super::guests::{GUEST, goes_on};
+use crate::site::{Folder, Host, until};
+
+/// Returns the warnings.
+fn change(host: &Host, options: &str) -> String {
+    let mut output = None;
+    until(options, || {
+        output.insert(host.command(&format!("vm change db {options}")).output().unwrap()).status.success()
+    });
+    String::from_utf8(output.unwrap().stderr).unwrap()
+}
+
+fn site_with_uefi_vm(folder: &Folder) -> Host {
+    let host = folder.site("n1");
+    host.ok("vm create db --image writer.raw --firmware uefi --tpm true");
+    until("the variables are created", || host.json("disk show db-efivars")["item"]["status"] == "Ok");
+    host.qemu_io("db-efivars", "write -P 7 0 2M");
+    host
+}
+
+fn variables(host: &Host) -> serde_json::Value {
+    host.json("vm show db")["item"]["spec"]["uefi_variables"].take()
+}
+
+#[test]
+fn variables_are_used_again_after_a_switch_to_bios_and_are_deleted_with_the_vm() {
+    let folder = Folder::new();
+    let host = site_with_uefi_vm(&folder);
+    let original = variables(&host);
+    assert!(change(&host, "--firmware bios").contains("`quorate vm change db --firmware uefi --tpm true`"));
+    change(&host, "--cdrom none");
+    assert!(host.ok("vm show db").contains("disk:db-efivars"));
+    host.refuses("vm create thief --size 1MiB --uefi-variables disk:db-efivars", "vm db has it");
+    host.when_idle("vm clone db copy");
+    assert!(!host.names("disk").contains(&"copy-efivars".to_owned()), "the clone has the TPM keys");
+    host.ok("vm delete copy");
+
+    change(&host, "--firmware uefi --tpm true");
+    assert!(change(&host, "--tpm false").contains("the TPM state of vm db stays in disk:db-efivars"));
+    assert_eq!(variables(&host), original);
+    assert!(host.content("db-efivars") == vec![7; 2 << 20]);
+
+    change(&host, "--firmware bios");
+    host.when_idle("vm delete db");
+    assert_eq!(host.names("disk"), [""; 0]);
+    until("no volume is left", || folder.volumes().is_empty());
+}
+
+#[test]
+fn variables_that_are_given_up_are_reported() {
+    let folder = Folder::new();
+    let host = site_with_uefi_vm(&folder);
+    change(&host, "--firmware bios");
+    assert!(change(&host, "--uefi-variables=").contains("disk:db-efivars has the former UEFI variables"));
+    assert!(variables(&host).is_null());
+    host.ok("disk delete db-efivars");
+}
+
+#[test]
+fn with_kvm_a_bios_guest_with_unused_variables_runs_and_has_snapshots() {
+    let folder = Folder::new();
+    let host = site_with_uefi_vm(&folder);
+    change(&host, GUEST);
+    host.ok("vm start db --wait");
+    goes_on(&host, "db", "db-root");
+    host.ok("snapshot create db live");
+    assert!(host.content("db-efivars --snapshot live") == vec![7; 2 << 20]);
+}
