@@ -4,6 +4,7 @@
 //! - [`medium`]: from a domain's place to a directory or devices, by [`nfs`] and [`iscsi`].
 //! - [`store`]: a domain on its medium. [`volumes`]: those that this host has, and their volumes as files or devices ([`mapper`]).
 //! - [`work`]: the tasks of an attempt, mostly by [`qemu_img`]. [`content`]: a disk as its guest reads it, for downloads and backups.
+//! - [`merge`]: an overlay into its parent, which a guest may be reading.
 //! - [`records`]: what a domain says of itself, and the token that guards that. [`leases`]: the guests that may run. [`recorded`]: what may be written.
 //! - [`staged`]: the volume that receives an upload. [`plain_qcow2`]: whether an uploaded qcow2 needs no conversion.
 //! - [`reserve`]: the space that jobs leave to running guests. [`rollback`]: detects a log that is older than a domain.
@@ -19,6 +20,7 @@ pub mod leases;
 pub mod lvm;
 mod mapper;
 pub mod medium;
+pub mod merge;
 mod nfs;
 pub mod ovirt;
 mod plain_qcow2;

@@ -74,6 +74,11 @@ impl Node {
         node
     }
 
+    /// Sets an option of the second layer of a chain.
+    pub fn set_parent_option(&mut self, name: &str, value: Value) {
+        self.options["backing"][name] = value;
+    }
+
     pub fn files(&self) -> &[PathBuf] {
         &self.files
     }
@@ -236,6 +241,13 @@ pub fn extract(node: &Node, range: Range<u64>) -> Result<File> {
 pub fn commit(chain: &Node, watch: Watch<'_>) -> Result {
     let mut command = confined(&chain.files, chain.files.get(..2).unwrap_or_default())?;
     watched(command.args(["commit", "-p", "-d", "-t", chain.cache(), &chain.name()]), watch).map(drop)
+}
+
+/// Frees the clusters of a qcow2 image that nothing refers to.
+pub fn free_leaks(path: &Path, watch: Watch<'_>) -> Result {
+    let node = Node::single(path, "qcow2");
+    let mut command = confined(&[], &node.files)?;
+    watched(command.args(["check", "-q", "-r", "leaks", "-T", node.cache(), &node.name()]), watch).map(drop)
 }
 
 /// Changes the name in a header, and nothing else.

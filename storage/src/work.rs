@@ -17,6 +17,7 @@ use vmm_control::image::header;
 
 use crate::direct::{self, BLOCK, Direct};
 use crate::error::refused;
+use crate::merge::Merge;
 use crate::program::Program;
 use crate::qemu_img::{self, Node};
 use crate::reserve::Reserve;
@@ -265,22 +266,26 @@ impl Work<'_> {
     pub fn commit(&self, child: VolumeId, parent: VolumeId) -> Result {
         let (upper, lower) = (self.volume(child)?, self.volume(parent)?);
         let chain = self.volumes.chain(&self.permit.state(), child)?;
-        let added = used_bytes(&chain[0])?;
+        let merge = Merge::plan(&chain)?;
+        let amplified = merge.amplified_bytes();
+        let added = used_bytes(&chain[0])?.max(amplified);
         if self.is_block(&lower)? && lower.allocation == Allocation::Thin {
             let used = used_bytes(&chain[1])?;
             let full = upper.bytes + upper.bytes / 64;
-            self.permit.grow(parent, (used + added).min(used.max(full)) + upper.bytes / 4096 + MIB)?;
+            self.permit.grow(parent, (used + added).min(full.max(used + amplified)) + upper.bytes / 4096 + MIB)?;
             self.volumes.layer(parent, &self.volume(parent)?)?;
         }
-        let measure = || footprint::of_commit(&chain, [upper.bytes, lower.bytes]);
+        let measure = || Ok(footprint::of_commit(&chain, [upper.bytes, lower.bytes])?.max(amplified));
         let watch = self.watch_space(&lower, added, added, measure).map_err(|why| match why {
             Error::Refused(why) => {
                 Error::Refused(format!("only the merge of unused layers is left, and is retried later: {why}"))
             }
             other => other,
         })?;
-        qemu_img::commit(&Node::chain(&chain), &watch)?;
-        direct::sync(&chain[1].path)
+        merge.run(&watch)?;
+        // A guest has its disk closed while the top is merged, so nothing has the parent's old tables.
+        let is_top = self.permit.state().disks.get(&upper.disk).is_some_and(|disk| disk.top == Some(child));
+        if is_top { merge.release_pinned(&self.watch(added)) } else { Ok(()) }
     }
 
     /// Before a larger child is committed into a raw device: its new end is cleared under another name, so that nobody reads what was there.

@@ -1,0 +1,227 @@
+//! Merges an overlay into its parent while a guest may still read the parent through cached L2 tables.
+//!
+//! `qemu-img commit` is safe for such a reader if it rewrites only what the overlay hides. That does not hold if the
+//! parent has larger clusters: a write to a part of a compressed cluster relocates all of it and frees the old space,
+//! which the next write reuses. A reader with the old table then gets I/O errors or wrong data, and so does everybody
+//! if qemu-img is killed before it has written the new table.
+//!
+//! So the merge first *pins* that space by raising its refcounts. Pinned clusters end up as leaks, which
+//! [`Merge::release_pinned`] frees when no reader is left.
+
+use std::collections::{BTreeMap, BTreeSet, btree_map};
+use std::path::Path;
+
+use serde_json::json;
+use statemachine::state::DiskFormat;
+use vmm_control::image::header::{self, HEADER_REGION_BYTES, Header};
+
+use crate::direct::{self, BLOCK, Direct};
+use crate::error::refused;
+use crate::qemu_img::{self, Node};
+use crate::volumes::Layer;
+use crate::{Error, Result, content};
+
+/// `qemu-img commit` rounds its writes to a granularity of at most this.
+const COMMIT_GRANULARITY: u64 = 64 << 10;
+/// Refcounts of 16 bits, QEMU's default. Compressed clusters can use up narrower ones, and `qemu-img amend` takes
+/// hours to widen them if clusters are large.
+const MIN_REFCOUNT_ORDER: u32 = 4;
+/// Fields of L1 and L2 entries.
+const OFFSET_MASK: u64 = 0x00ff_ffff_ffff_fe00;
+const COMPRESSED: u64 = 1 << 62;
+const COPIED: u64 = 1 << 63;
+
+/// The merge of the first layer of a chain into the second. It may be interrupted and repeated.
+pub struct Merge<'a> {
+    chain: &'a [Layer],
+    /// `None` if the merge rewrites only what the overlay hides.
+    rewrite: Option<Rewrite>,
+}
+
+/// What a merge does to a parent whose clusters the overlay covers only in part.
+struct Rewrite {
+    parent: Header,
+    /// The host clusters, by index, with compressed data that is relocated.
+    to_pin: BTreeSet<u64>,
+    new_bytes: u64,
+}
+
+impl<'a> Merge<'a> {
+    /// Reads the metadata of both layers and writes nothing.
+    pub fn plan(chain: &'a [Layer]) -> Result<Merge<'a>> {
+        let [child, parent, ..] = chain else { return refused("cannot merge a volume that has no parent") };
+        // The vmm opens no image that has an unsupported header, so no guest reads such a chain.
+        let rewrite = match read_header(child)?.zip(read_header(parent)?) {
+            Some((upper, lower)) if upper.cluster_bytes() < lower.cluster_bytes().max(COMMIT_GRANULARITY) => {
+                Some(Rewrite::of(chain, upper.size, &lower)?)
+            }
+            _ => None,
+        };
+        Ok(Merge { chain, rewrite })
+    }
+
+    /// The space that the parent allocates, if that may exceed the size of the overlay; else 0.
+    pub(crate) fn amplified_bytes(&self) -> u64 {
+        self.rewrite.as_ref().map_or(0, |rewrite| rewrite.new_bytes)
+    }
+
+    /// `watch` is called with the progress, from 0 to 1. Its error interrupts the merge.
+    pub fn run(&self, watch: &dyn Fn(f64) -> Result) -> Result {
+        let (parent, mut node) = (&self.chain[1], Node::chain(self.chain));
+        match parent.format {
+            // An interrupted merge would leave the image dirty: the vmm rejects that, and a repair drops the pins.
+            DiskFormat::Qcow2 => node.set_parent_option("lazy-refcounts", false.into()),
+            // With O_DIRECT, qemu-img rejects a raw file that ends within a block. It assumes blocks of 4 KiB if the
+            // file starts with a hole.
+            DiskFormat::Raw if !Direct::open(&parent.path, false)?.bytes()?.is_multiple_of(BLOCK as u64) => {
+                node.set_parent_option("cache", json!({ "direct": false }))
+            }
+            DiskFormat::Raw => {}
+        }
+        if let Some(rewrite) = self.rewrite.as_ref().filter(|rewrite| !rewrite.to_pin.is_empty()) {
+            pin(&parent.path, &rewrite.parent, &rewrite.to_pin, &|| watch(0.0))?;
+        }
+        qemu_img::commit(&node, watch)?;
+        direct::sync(&parent.path)
+    }
+
+    /// Frees what this and earlier merges have pinned in the parent. No guest may have the chain open.
+    pub fn release_pinned(&self, watch: &dyn Fn(f64) -> Result) -> Result {
+        if self.rewrite.is_none() {
+            return Ok(());
+        }
+        match qemu_img::free_leaks(&self.chain[1].path, &|_| watch(1.0)) {
+            // The data is merged. Leaks only waste space, which is no reason to repeat the merge.
+            Ok(()) | Err(Error::Program { .. }) => direct::sync(&self.chain[1].path),
+            Err(interrupted) => Err(interrupted),
+        }
+    }
+}
+
+impl Rewrite {
+    fn of(chain: &[Layer], child_bytes: u64, parent: &Header) -> Result<Rewrite> {
+        let (file, cluster) = (Direct::open(&chain[1].path, false)?, parent.cluster_bytes());
+        let (unit, per_table) = (cluster.max(COMMIT_GRANULARITY), cluster / 8);
+        let l1 = read_entries(&file, parent.l1_offset, parent.l1_entries)?;
+        let (mut rewrite, mut next) = (Rewrite { parent: parent.clone(), to_pin: BTreeSet::new(), new_bytes: 0 }, 0);
+        let (mut l2_index, mut l2) = (None, Vec::new());
+        for extent in content::extents(chain, child_bytes, 1)?.iter().filter(|extent| extent.dirty) {
+            let first = (extent.start / unit * unit / cluster).max(next);
+            next = (extent.start + extent.length).next_multiple_of(unit) / cluster;
+            for index in first..next {
+                if l2_index.replace(index / per_table) != Some(index / per_table) {
+                    let entry = l1.get((index / per_table) as usize).copied().unwrap_or(0);
+                    rewrite.new_bytes += if entry & COPIED == 0 { cluster } else { 0 };
+                    l2 = match entry & OFFSET_MASK {
+                        0 => Vec::new(),
+                        offset => read_entries(&file, offset, per_table)?,
+                    };
+                }
+                let entry = l2.get((index % per_table) as usize).copied().unwrap_or(0);
+                if entry & COMPRESSED != 0 {
+                    rewrite.to_pin.extend(compressed_clusters(entry, parent.cluster_bits));
+                }
+                // A cluster that the overlay zeroes completely becomes a zero cluster, which takes no space.
+                let is_covered =
+                    extent.start <= index * cluster && (index + 1) * cluster <= extent.start + extent.length;
+                if entry & COPIED == 0 && !(extent.zero && is_covered) {
+                    rewrite.new_bytes += cluster;
+                }
+            }
+        }
+        if !rewrite.to_pin.is_empty() && parent.refcount_order < MIN_REFCOUNT_ORDER {
+            return refused(format!(
+                "cannot merge into {}: its {}-bit refcounts are too narrow to protect its compressed clusters; the disk \
+                 keeps working with this layer, and `quorate disk copy` makes one without it",
+                chain[1].path.display(),
+                1 << parent.refcount_order
+            ));
+        }
+        Ok(rewrite)
+    }
+}
+
+/// `None` for a raw layer, and for an image that the vmm does not support.
+fn read_header(layer: &Layer) -> Result<Option<Header>> {
+    if layer.format == DiskFormat::Raw {
+        return Ok(None);
+    }
+    let file = Direct::open(&layer.path, false)?;
+    Ok(header::parse(&layer.path, &file.read(0, HEADER_REGION_BYTES)?, file.bytes()?).ok())
+}
+
+fn read_entries(file: &Direct, offset: u64, count: u64) -> Result<Vec<u64>> {
+    Ok(file.read(offset, count as usize * 8)?.as_chunks::<8>().0.iter().copied().map(u64::from_be_bytes).collect())
+}
+
+/// The host clusters that hold the data of a compressed L2 entry.
+fn compressed_clusters(entry: u64, cluster_bits: u32) -> std::ops::RangeInclusive<u64> {
+    let offset_bits = 62 - (cluster_bits - 8);
+    let offset = entry & ((1 << offset_bits) - 1);
+    let sectors = ((entry & (COMPRESSED - 1)) >> offset_bits) + 1;
+    offset >> cluster_bits..=((offset / 512 + sectors) * 512 - 1) >> cluster_bits
+}
+
+/// Adds one to the refcount of each host cluster, durably.
+fn pin(path: &Path, header: &Header, clusters: &BTreeSet<u64>, check_permit: &dyn Fn() -> Result) -> Result {
+    let damaged = || {
+        let path = path.display();
+        Error::Refused(format!("cannot merge into {path}: compressed data has no refcount; run `qemu-img check` on it"))
+    };
+    let file = Direct::open(path, true)?;
+    let (width, file_bytes) = ((1usize << header.refcount_order) / 8, file.bytes()?);
+    let per_block = header.cluster_bytes() / width as u64;
+    let table = read_entries(&file, header.reftable_offset, header.reftable_clusters * header.cluster_bytes() / 8)?;
+    let mut pages = BTreeMap::new();
+    for cluster in clusters {
+        let is_valid = |block: &&u64| (1..file_bytes).contains(*block) && block.is_multiple_of(header.cluster_bytes());
+        let block = table.get((cluster / per_block) as usize).filter(is_valid);
+        let at = block.ok_or_else(damaged)? + cluster % per_block * width as u64;
+        let page = match pages.entry(at - at % BLOCK as u64) {
+            btree_map::Entry::Occupied(page) => page.into_mut(),
+            btree_map::Entry::Vacant(page) => page.insert(file.read(at - at % BLOCK as u64, BLOCK)?),
+        };
+        increment(&mut page[at as usize % BLOCK..][..width]);
+    }
+    pages.iter().try_for_each(|(offset, page)| check_permit().and_then(|()| file.write(*offset, page)))
+}
+
+/// Increments a big-endian number. The maximum stays: only the pins of earlier attempts can have led there.
+fn increment(number: &mut [u8]) {
+    if let Some(last) = number.iter().rposition(|byte| *byte != u8::MAX) {
+        number[last] += 1;
+        number[last + 1..].fill(0);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::process::Command;
+
+    use super::*;
+
+    #[test]
+    fn refcounts_carry_and_saturate() {
+        for count in [0u16, 1, 0xff, 0x1ff, 0xfffe, 0xffff] {
+            let mut bytes = count.to_be_bytes();
+            increment(&mut bytes);
+            assert_eq!(u16::from_be_bytes(bytes), count.saturating_add(1));
+        }
+    }
+
+    #[test]
+    fn the_plan_has_the_space_that_a_parent_with_large_clusters_allocates() {
+        let dir = tempfile::tempdir().unwrap();
+        let script = "qemu-img create -f qcow2 -o cluster_size=1M parent 8M
+            qemu-io -c 'write 0 1M' -c 'write -c 1M 1M' parent
+            qemu-img create -f qcow2 -b parent -F qcow2 child
+            qemu-io -c 'write 0 4k' -c 'write 1M 4k' -c 'write 2M 4k' -c 'write 2560k 4k' -c 'write -z 4M 2M' child";
+        let output = Command::new("sh").args(["-ec", script]).current_dir(dir.path()).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        let chain = ["child", "parent"].map(|name| Layer { path: dir.path().join(name), format: DiskFormat::Qcow2 });
+        let parent_bytes = || chain[1].path.metadata().unwrap().len().next_multiple_of(1 << 20);
+        let (merge, before) = (Merge::plan(&chain).unwrap(), parent_bytes());
+        merge.run(&|_| Ok(())).unwrap();
+        assert_eq!((merge.amplified_bytes(), parent_bytes() - before), (2 << 20, 2 << 20));
+    }
+}
