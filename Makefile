@@ -13,6 +13,7 @@ LAB := target/debug/lab
 STAMP := target/.setup-done
 SECONDS := 60
 SEEDS := 0..100
+MINUTES :=
 PACKAGED := -p hostd -p vmm -p watchdog -p tools -p dwh --features hostd/jemalloc
 SCENARIOS := package(lab) and test(/^scenarios::/)
 # The tests link to optimised libraries (ADR 32). The extra thread is for the simulation: see .config/nextest.toml.
@@ -22,7 +23,7 @@ NEXTEST := RUSTC_WORKSPACE_WRAPPER=$(CURDIR)/.ci/rustc-wrapper cargo nextest run
 # hostd takes the web portal in as it finds it. Without Node.js it is built without.
 PORTAL := $(if $(wildcard portal/build),portal/build --if-possible)
 
-.PHONY: help setup build package demo test test-lab test-fast lint lint-sources semver shows storage-model fuzz fuzz-planted clean-lab
+.PHONY: help setup build package demo test test-lab test-fast lint lint-sources semver shows storage-model block-model fuzz fuzz-planted clean-lab
 
 help: ## What can be made
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -82,6 +83,10 @@ shows: build ## The long runs behind docs/operations/measured.md (over three hou
 
 storage-model: setup ## Random storage commands against a content model, for SEEDS (0..100)
 	QUORATE_MODEL_SEEDS=$(SEEDS) $(NEXTEST) --profile long -E 'test(/^storage::model::/)'
+
+block-model: setup ## Random disk requests against a byte array, for SEEDS (0..100) but at most MINUTES
+	QUORATE_MODEL_SEEDS=$(SEEDS) QUORATE_MODEL_MINUTES=$(MINUTES) $(NEXTEST) --profile long --no-capture \
+		-E 'package(vmm) and test(/::block::model::random_requests/)'
 
 fuzz: setup ## Every fuzz target for SECONDS (60)
 	cargo fuzz --version >/dev/null 2>&1 || cargo install --locked cargo-fuzz

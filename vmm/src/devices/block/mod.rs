@@ -42,6 +42,8 @@ pub mod virtio_scsi;
 pub mod worker;
 
 #[cfg(test)]
+mod model;
+#[cfg(test)]
 mod tests;
 #[cfg(test)]
 mod tests_of_faults;
