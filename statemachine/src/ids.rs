@@ -161,7 +161,8 @@ impl From<Epoch> for Seq {
 }
 
 /// The id of the VM that is defined by batch `seq` of `site`: RFC 9562 version 8 over a hash,
-/// so that `decide` stays a function and no host invents an id. After a recovery, `site` is the id of the current history.
+/// so that `decide` stays a function and no host invents an id. After a recovery, or with storage domains,
+/// `site` is an id derived from the site's.
 pub fn vm_id(site: SiteId, seq: Seq) -> VmId {
     VmId(derived(b"quorate vm id\0", site, seq, &[]))
 }
@@ -169,6 +170,12 @@ pub fn vm_id(site: SiteId, seq: Seq) -> VmId {
 /// The id of the history that a recovery begins. Its CA is random, so two recoveries from the same log differ too.
 pub(crate) fn history_id(site: SiteId, recovered_at: Seq, ca: Fingerprint) -> SiteId {
     SiteId(derived(b"quorate history id\0", site, recovered_at, &ca.0))
+}
+
+/// Stands in for the site in ids that are stored on domains. A state directory that is restored from a backup uses seqs
+/// again without a recovery, but at other times.
+pub(crate) fn at_time(history: SiteId, at_ms: u64) -> SiteId {
+    SiteId(derived(b"quorate id time\0", history, Seq::ZERO, &at_ms.to_be_bytes()))
 }
 
 /// The id of a storage object, of which one batch can create several.

@@ -22,6 +22,13 @@ use crate::storage::disks_of;
 /// Definitions in a site.
 const VMS_MAX: usize = 20_000;
 
+/// The id of the VM that this batch defines. Only the import of a domain can bring back a VM whose seq was lost.
+pub(super) fn new_id(context: &Context<'_>) -> VmId {
+    let history = context.state.history_id();
+    let has_domains = !context.state.domains.is_empty();
+    ids::vm_id(if has_domains { ids::at_time(history, context.stamp.at_ms) } else { history }, context.seq)
+}
+
 pub(super) fn define(
     context: &Context<'_>,
     name: &str,
@@ -30,7 +37,7 @@ pub(super) fn define(
     run_strategy: RunStrategy,
 ) -> Result<Decided, Rejection> {
     let name = &*form::vm_name(context, name)?;
-    let (vm, mut spec) = (ids::vm_id(context.state.history_id(), context.seq), spec.clone());
+    let (vm, mut spec) = (new_id(context), spec.clone());
     let mut events = attach::settle(context, vm, name, &mut spec)?;
     let spec = form::vm_spec(context, name, &spec, None)?;
     if context.state.vm_by_name(name).is_some() {

@@ -56,6 +56,23 @@ fn vm_ids_and_cursors_do_not_repeat_after_a_recovery_that_lost_events() {
     }
 }
 
+/// Found by the storage model: a new disk replaced an imported one that had been created at the same seq.
+#[test]
+fn ids_do_not_repeat_after_the_state_directory_is_restored() {
+    let folder = Folder::new();
+    let mut host = folder.site("n1");
+    host.ok("disk create first --size 1MiB");
+    host.save_state("backup");
+    let create_all = |host: &Host| {
+        let create = |number| host.json(&format!("disk create disk{number} --size 1MiB --no-wait"))["id"].to_string();
+        BTreeSet::from_iter(create_vms(host).into_iter().chain((0..10).map(create)))
+    };
+    let lost = create_all(&host);
+    host.restore_state("backup");
+    host.restart();
+    assert!(lost.len() == 30 && lost.is_disjoint(&create_all(&host)));
+}
+
 /// Accepts webhook requests until one has a `SiteRecovered` of this generation, and returns its CloudEvents id.
 fn receive_recovery(listener: &TcpListener, generation: u32) -> String {
     let mut body = Value::Null;

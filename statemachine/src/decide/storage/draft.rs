@@ -53,7 +53,8 @@ impl<'a> Draft<'a> {
     pub(super) fn new_id(&mut self) -> Uuid {
         self.ids_made += 1;
         let generation = self.state.site.as_ref().map_or(0, |site| site.generation);
-        ids::storage_id(self.state.history_id(), self.asked.seq, generation, self.ids_made)
+        let source = ids::at_time(self.state.history_id(), self.asked.stamp.at_ms);
+        ids::storage_id(source, self.asked.seq, generation, self.ids_made)
     }
 
     pub(super) fn vm(&self, id: VmId) -> Judged<Vm> {

@@ -9,7 +9,7 @@ use super::{Judged, attach, disk, snapshot};
 use crate::command::{Original, VmSpecChange};
 use crate::decide::{form, vm};
 use crate::event::{DiskRemoved, TemplateDefined, TemplateRemoved};
-use crate::ids::{self, VmId};
+use crate::ids::VmId;
 use crate::rejection::Noun;
 use crate::state::{Created, RunStrategy, VmSpec};
 use crate::storage::{
@@ -81,7 +81,7 @@ pub(super) fn clone(
         ));
     }
     draft.follow(|context| vm::define(context, name, None, &spec, RunStrategy::Manual))?;
-    let vm = ids::vm_id(draft.state.history_id(), draft.asked.seq);
+    let vm = vm::new_id(draft.asked);
     draft.answer_with(Created::Vm(vm));
     copy.place(draft, name, Product::Vm(vm), Then::Nothing).map(|()| vm)
 }

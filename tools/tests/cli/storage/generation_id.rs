@@ -12,12 +12,12 @@ struct Report {
 }
 
 /// Waits until the guest has written its sector twice, so that the report does not predate the last command.
-fn report(host: &Host, vm: &str) -> Report {
+fn report(host: &Host) -> Report {
     let (mut counters, mut sector) = (BTreeSet::new(), Vec::new());
     until("the guest reports", || {
-        host.when_idle(&format!("snapshot create {vm} report"));
-        sector = host.content(&format!("{vm}-root --snapshot report")).split_off(512);
-        host.when_idle(&format!("snapshot delete {vm} report"));
+        host.when_idle("snapshot create db report");
+        sector = host.content("db-root --snapshot report").split_off(512);
+        host.when_idle("snapshot delete db report");
         counters.insert(sector[20..24].to_vec());
         counters.len() == 3
     });
@@ -34,48 +34,54 @@ fn site_with_guest(folder: &Folder) -> Host {
     host
 }
 
-/// Runs `command` while the VM is down.
-fn report_after(host: &Host, command: &str) -> Report {
-    host.ok("vm stop db --power-off --wait");
-    command.split(';').for_each(|line| drop(host.when_idle(line)));
+/// Runs commands that take the VM down, and starts it again.
+fn report_after(host: &Host, commands: &[&str]) -> Report {
+    commands.iter().for_each(|line| drop(host.when_idle(line)));
     host.when_idle("vm start db --wait");
-    report(host, "db")
+    report(host)
 }
 
 #[test]
-fn with_kvm_the_id_changes_at_each_rollback_and_not_at_a_restart() {
+fn with_kvm_the_id_changes_at_each_rollback_and_not_at_a_resume_or_restart() {
     let folder = Folder::new();
     let host = site_with_guest(&folder);
-    let first = report(&host, "db");
+    let first = report(&host);
     assert!(first.id != 0 && !first.is_notified, "{first:?}");
     host.when_idle("snapshot create db awake --memory");
     let mut ids = BTreeSet::from([first.id]);
-    for (command, resumes) in [
-        ("snapshot restore db awake", true),
-        ("snapshot preview db awake", true),
-        ("snapshot undo db", false),
-        ("storage detach one;storage remove one;storage import one --shared ~/one", false),
-    ] {
-        let now = report_after(&host, command);
+    for (command, resumes) in
+        [("snapshot restore db awake", true), ("snapshot preview db awake", true), ("snapshot undo db", false)]
+    {
+        let now = report_after(&host, &["vm stop db --power-off --wait", command]);
         assert!(ids.insert(now.id), "{command}: the ID was used before");
         assert_eq!(now.is_notified, resumes, "{command}");
     }
-
-    let current = report(&host, "db");
-    assert_eq!(report_after(&host, "vm show db"), current, "after a restart");
+    // A resume starts the VMM as a migration does, which two hosts on one machine cannot do: they share cgroups.
+    let current = report(&host);
+    for command in ["vm suspend db --wait", "vm stop db --power-off --wait"] {
+        assert_eq!(report_after(&host, &[command]), current, "{command}");
+    }
 }
 
 #[test]
-fn with_kvm_a_vm_of_a_stateless_pool_has_a_new_id_for_each_user() {
+fn with_kvm_the_id_changes_at_an_import_and_at_the_reset_of_a_pool_vm() {
     let folder = Folder::new();
-    let host = site_with_guest(&folder);
-    let mut ids = BTreeSet::from([report(&host, "db").id]);
+    let (host, other) = (site_with_guest(&folder), folder.site("other"));
+    let changes = |host: &Host, vm: &str| {
+        host.ok(&format!("-o json events --kind VmGenerationChanged --entity vm/{vm}")).lines().count()
+    };
+    host.ok("vm stop db --power-off --wait");
     host.when_idle("template create db base");
     host.ok("pool set lab --template base --size 1 --stateless");
-    for _ in 0..2 {
-        until("the pool has a free VM", || host.try_to("pool take lab").is_ok());
-        until("the VM is up", || host.json("vm show lab-1")["item"]["status"] == "Up");
-        assert!(ids.insert(report(&host, "lab-1").id), "the ID was used before");
-        host.ok("vm stop lab-1 --power-off --wait");
+    until("the pool has a free VM", || host.try_to("pool take lab").is_ok());
+    until("the VM is up", || host.json("vm show lab-1")["item"]["status"] == "Up");
+    host.ok("vm stop lab-1 --power-off --wait");
+    until("the VM is reset", || changes(&host, "lab-1") == 1);
+
+    assert_eq!(changes(&host, "db"), 0);
+    for (from, to) in [(&host, &other), (&other, &host)] {
+        from.give_up("one");
+        to.ok("storage import one --shared ~/one");
+        assert_eq!(changes(to, "db"), 1);
     }
 }

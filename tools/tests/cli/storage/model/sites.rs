@@ -92,7 +92,9 @@ impl World {
         // The detach brings the domains' metadata up to date.
         DOMAINS.iter().for_each(|domain| self.detach(domain));
         self.sites[0].restore_state(&copy);
+        println!("the state directory is restored");
         if self.random.random() {
+            println!("quorate recover");
             self.sites[0].recover();
         } else {
             self.sites[0].restart();
