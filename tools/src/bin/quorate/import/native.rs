@@ -15,7 +15,8 @@ pub fn definition(vm: &VmView, files: &[(&str, &str)], variables: Option<&str>) 
     spec.disks.retain_mut(|disk| {
         files.iter().find(|(id, _)| *id == disk.id).map(|(_, file)| disk.path = (*file).to_owned()).is_some()
     });
-    spec.uefi_variables = variables.map(str::to_owned);
+    // A new VM cannot have the unused variables that a BIOS VM keeps.
+    spec.uefi_variables = variables.filter(|_| spec.machine.has_variables()).map(str::to_owned);
     spec.cdroms.iter_mut().for_each(String::clear);
     // The default address depends on the VM's id, which an import does not keep.
     spec.nics.iter_mut().for_each(|nic| nic.mac = Some(nic.mac_of(vm.id)));
