@@ -14,7 +14,7 @@ fn is_busy(error: &str) -> bool {
 }
 
 fn is_out_of_space(error: &str) -> bool {
-    ["reserves", "critical", "No space left"].iter().any(|full| error.contains(full))
+    ["reserves", "keeps the last", "critical", "No space left"].iter().any(|full| error.contains(full))
 }
 
 impl World {
