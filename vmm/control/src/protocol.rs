@@ -76,8 +76,10 @@ use crate::{DeviceStatus, DiskConfig, NicConfig};
 /// `balloon_set`; `plug_disk`, `plug_nic`, `unplug`, `set_link`, `not_found`, `devices`, and the `slot` of a configuration's disks and
 /// network cards. 4: `live`, which an older one ignores: it stops the guest at once. 5: `disk_files`, `files_wanted`. 6: `set_medium`,
 /// `media`, `ejected`, `screen_attach`, `screen_goes_on`, `picture_attach`. 7: `close_disks`, `stage_disk`, `open_disks`, `switch`,
-/// `written`.
-pub const PROTOCOL_VERSION: u32 = 7;
+/// `written`. 8: `start_dirty_log`, `take_dirty_ranges`, `stop_dirty_log`.
+pub const PROTOCOL_VERSION: u32 = 8;
+/// The most ranges in a response to [`Call::TakeDirtyRanges`], so that it fits in a line.
+pub const MAX_DIRTY_RANGES: usize = 1024;
 /// The longest line in either direction, with its end.
 pub const MAX_LINE_BYTES: usize = 64 << 10;
 /// Clients that ask and are answered, at one time.
@@ -96,7 +98,10 @@ pub enum Call {
     /// What the guest does: [`Status`].
     Status,
     /// Extends the lease, and resumes a guest that was paused by its end. Only for the epoch that this process runs under.
-    Confirm { epoch: u64, deadline_ns: u64 },
+    Confirm {
+        epoch: u64,
+        deadline_ns: u64,
+    },
     /// Stops the vCPUs. Independent of the lease: both must allow the guest to run.
     Pause,
     /// Ends a pause that was asked for, one that an I/O error caused (the failed requests are tried again), and one that a save left, with
@@ -105,16 +110,22 @@ pub enum Call {
     Resume,
     /// The migration for which the guest stands came to nothing: it goes on, if nothing else holds it. For another migration, or none, nothing
     /// happens.
-    GoOn { migration: u64 },
+    GoOn {
+        migration: u64,
+    },
     /// Presses the ACPI power button.
     PowerButton,
     /// Ends the guest at once, as pulling the plug would; its disks are drained.
     PowerOff,
     /// Resets the guest. A repeated `id` is answered and does nothing, so a retry is safe.
-    Reset { id: u64 },
+    Reset {
+        id: u64,
+    },
     /// Asks the guest to make do with so much of its memory, from [`crate::balloon::MIN_BALLOON_TARGET_BYTES`] to all of it. It gives what
     /// it can when it can: `metrics.balloon` tells how far it is. Stays through a reset.
-    BalloonSet { bytes: u64 },
+    BalloonSet {
+        bytes: u64,
+    },
     /// Turns this connection into the guest's console.
     ConsoleAttach,
     /// Turns this connection into a viewer's of the guest's screen: RFB 3.8, without a password.
@@ -151,14 +162,23 @@ pub enum Call {
     Metrics,
     /// Adds a disk to the running guest: [`DeviceStatus`]; then `plugged` or `plug_failed`. With the line come the disk's files, as
     /// for `disk_files`; a process that is not in a sandbox can do without.
-    PlugDisk { config: Box<DiskConfig> },
+    PlugDisk {
+        config: Box<DiskConfig>,
+    },
     /// Brings the open files of a disk of [`Status::files_wanted`]: its own, then those under it, nearest first.
-    DiskFiles { epoch: u64, disk: String },
+    DiskFiles {
+        epoch: u64,
+        disk: String,
+    },
     /// Stops all disks at one moment and closes the files of these; the guest runs on. [`Status::switch`] says when that is done, or has failed.
     /// Either way they stand until `open_disks`.
-    CloseDisks { disks: Vec<String> },
+    CloseDisks {
+        disks: Vec<String>,
+    },
     /// Brings the files that a closed disk is to have, as for `disk_files`. They read as those before, and may be of a larger disk.
-    StageDisk { config: Box<DiskConfig> },
+    StageDisk {
+        config: Box<DiskConfig>,
+    },
     /// Opens what was staged, and lets the disks go on. [`Status::switch`] is gone then.
     OpenDisks,
     /// Puts another ISO image into a CD-ROM drive, whose open file comes with the line, or takes out what is in it. A guest that has locked the
@@ -173,7 +193,9 @@ pub enum Call {
         bytes: u64,
     },
     /// Adds a network card, whose tap comes with the line: [`DeviceStatus`]; then `plugged` or `plug_failed`.
-    PlugNic { config: Box<NicConfig> },
+    PlugNic {
+        config: Box<NicConfig>,
+    },
     /// Asks the guest to give a device up: [`DeviceStatus`]; then `unplugged` when nothing of it is open any more, or `kept` when the
     /// guest says no. A guest may never say anything: asked again it is asked again, and `force` takes the device away, as pulling
     /// a card would. A reset ends the wait too. `not_found` when no device has the id, which is what is left of an unplug that is done.
@@ -183,7 +205,26 @@ pub enum Call {
         force: bool,
     },
     /// Plugs the cable of a network card in, or pulls it. Holds over resets.
-    SetLink { nic: String, up: bool },
+    SetLink {
+        nic: String,
+        up: bool,
+    },
+    /// Starts to record which ranges of the disk's top file change. Replaces the record of any earlier session.
+    StartDirtyLog {
+        disk: String,
+        session: u64,
+    },
+    /// Returns the changed ranges at or after the file offset `from` as `[start, end]` pairs in ascending order, at most
+    /// [`MAX_DIRTY_RANGES`], and clears them. `not_found` if another session, or none, is recorded.
+    TakeDirtyRanges {
+        disk: String,
+        session: u64,
+        from: u64,
+    },
+    StopDirtyLog {
+        disk: String,
+        session: u64,
+    },
 }
 
 impl Call {

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use serde_json::{Value, json};
 use vmm_control::{Call, ErrorCode, Reply};
 
+use crate::devices::block::dirty::DirtyLog;
 use crate::machine::cdroms::Cdroms;
 use crate::machine::device_manager::DeviceManager;
 
@@ -29,6 +30,24 @@ pub(super) fn answer(devices: &Arc<DeviceManager>, id: u64, call: Call, mut desc
     match done {
         Ok(result) => Reply::ok(id, result),
         Err(refusal) => Reply { id, result: None, error: Some(refusal.fault()) },
+    }
+}
+
+/// Replies with the result of `action` on the dirty log of a disk.
+pub(super) fn with_dirty_log(
+    devices: &DeviceManager,
+    id: u64,
+    disk: &str,
+    action: impl FnOnce(&DirtyLog) -> Option<Value>,
+) -> Reply {
+    let log = devices.disks().iter().find(|it| it.name() == disk).and_then(|it| it.files().dirty_log());
+    match log.and_then(|log| action(&log)) {
+        Some(result) => Reply::ok(id, result),
+        None => Reply::error(
+            id,
+            ErrorCode::NotFound,
+            format!("the writes to disk {disk} are not recorded for this session"),
+        ),
     }
 }
 

@@ -333,6 +333,17 @@ impl Control {
                 let wrong = ConfirmError::WrongEpoch { mine: running.lease.epoch(), asked: epoch };
                 Reply::error(id, code_of(wrong), wrong.to_string())
             }
+            Call::StartDirtyLog { disk, session } => devices::with_dirty_log(&running.devices, id, &disk, |log| {
+                log.start(session);
+                Some(json!({}))
+            }),
+            Call::TakeDirtyRanges { disk, session, from } => {
+                devices::with_dirty_log(&running.devices, id, &disk, |log| Some(json!(log.take(session, from)?)))
+            }
+            Call::StopDirtyLog { disk, session } => devices::with_dirty_log(&running.devices, id, &disk, |log| {
+                log.stop(session);
+                Some(json!({}))
+            }),
             call @ (Call::DiskFiles { .. } | Call::StageDisk { .. } | Call::OpenDisks) => {
                 devices::answer(&running.devices, id, call, descriptors)
             }

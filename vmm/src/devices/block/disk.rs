@@ -5,6 +5,7 @@ use std::io::{self, Read, Seek, SeekFrom};
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::FileTypeExt;
 use std::path::Path;
+use std::sync::Arc;
 
 use rustix::fs::{OFlags, fcntl_getfl, fcntl_setfl};
 use vmm_control::DiskFormat;
@@ -12,6 +13,7 @@ use vmm_control::DiskFormat;
 use super::BlockError;
 use super::backend::{Backend, DISCARD_MODE};
 use super::config::{BlockConfig, SECTOR_BYTES};
+use super::dirty::{DirtyLog, Logged};
 use super::files::DiskFiles;
 use super::qcow2::Image;
 use super::qcow2::chain::{self, Layer};
@@ -56,7 +58,7 @@ pub struct OpenDisk {
 }
 
 enum OpenMedium {
-    Raw(File),
+    Raw(File, Option<Arc<DirtyLog>>),
     Qcow2(Box<Image>),
 }
 
@@ -66,7 +68,11 @@ impl OpenDisk {
             DiskFormat::Raw => {
                 let limit = config.block_size.bytes(ALIGNMENTS[1] as u32) as usize;
                 let opened = open_file(config, files, (0, &config.path), !config.read_only, limit)?;
-                Self { medium: OpenMedium::Raw(opened.file), facts: opened.facts, direct: opened.direct }
+                Self {
+                    medium: OpenMedium::Raw(opened.file, files.dirty_log()),
+                    facts: opened.facts,
+                    direct: opened.direct,
+                }
             }
             DiskFormat::Qcow2 => Self::open_image(config, files)?,
         };
@@ -82,6 +88,7 @@ impl OpenDisk {
         };
         let (top, facts) = layer(0, &config.path, DiskFormat::Qcow2, !config.read_only)?;
         files.written().into_iter().for_each(|end| top.file.note_writes_in(end));
+        files.dirty_log().into_iter().for_each(|log| top.file.mark_writes_in(log));
         let mut layers = vec![top];
         for (under, image) in config.backing.iter().enumerate() {
             layers.push(layer(under + 1, &image.path, image.format, false)?.0);
@@ -95,16 +102,21 @@ impl OpenDisk {
     /// The best way to do I/O on it.
     pub fn into_backend(self, disk: &str) -> Result<Box<dyn Backend>, BlockError> {
         let failed = |source| BlockError::Backend { disk: disk.to_owned(), source };
-        let file = match self.medium {
+        let (file, log) = match self.medium {
             OpenMedium::Qcow2(image) => return Ok(Box::new(Workers::new(*image).map_err(failed)?)),
-            OpenMedium::Raw(file) => file,
+            OpenMedium::Raw(file, log) => (file, log),
         };
-        let (file, refusal) = match Uring::new(file) {
-            Ok(uring) => return Ok(Box::new(uring)),
-            Err(refused) => refused,
+        let backend: Box<dyn Backend> = match Uring::new(file) {
+            Ok(uring) => Box::new(uring),
+            Err((file, refusal)) => {
+                tracing::warn!(disk, error = %refusal, "io_uring is not available: this disk uses worker threads");
+                Box::new(Workers::new(file).map_err(failed)?)
+            }
         };
-        tracing::warn!(disk, error = %refusal, "io_uring is not available: this disk uses worker threads");
-        Ok(Box::new(Workers::new(file).map_err(failed)?))
+        Ok(match log {
+            Some(log) => Box::new(Logged::new(backend, log)),
+            None => backend,
+        })
     }
 }
 

@@ -23,6 +23,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use rustix::fs::{OFlags, fcntl_getfl};
 use vmm_control::DiskConfig;
 
+use super::dirty::DirtyLog;
 use super::disk::FileFacts;
 use crate::sync::locked;
 
@@ -53,6 +54,8 @@ pub struct HandedFiles {
     writes: bool,
     held: Mutex<Held>,
     on_want: OnWant,
+    /// Outlives the open files, so that no write after a reset or a lease pause is missed.
+    dirty: Arc<DirtyLog>,
 }
 
 #[derive(Default)]
@@ -81,6 +84,7 @@ impl DiskFiles {
             writes: !config.read_only,
             held: Mutex::default(),
             on_want,
+            dirty: Arc::default(),
         };
         locked(&handed.held).files = handed.counted(files)?;
         Ok(Arc::new(Self::Handed(handed)))
@@ -165,6 +169,13 @@ impl DiskFiles {
 
     pub fn written(&self) -> Option<Arc<AtomicU64>> {
         self.held().map(|held| Arc::clone(&held.written))
+    }
+
+    pub(crate) fn dirty_log(&self) -> Option<Arc<DirtyLog>> {
+        match self {
+            Self::ByPath => None,
+            Self::Handed(handed) => Some(Arc::clone(&handed.dirty)),
+        }
     }
 
     /// What was found when they were here.

@@ -26,6 +26,7 @@ use std::path::PathBuf;
 pub mod backend;
 pub mod config;
 pub mod device;
+pub(crate) mod dirty;
 pub mod disk;
 pub mod engine;
 pub mod fault;

@@ -14,6 +14,7 @@ use imago::io_buffers::{IoVector, IoVectorMut};
 use imago::storage::drivers::CommonStorageHelper;
 
 use super::super::backend::DISCARD_MODE;
+use super::super::dirty::DirtyLog;
 use super::super::disk::AlignedBuffer;
 use super::counts::{Counts, WriteAt};
 use super::order::Order;
@@ -37,6 +38,7 @@ pub struct ImageFile {
     unsynced: AtomicBool,
     /// Gets the end of the furthest write, before that is tried.
     written: OnceLock<Arc<AtomicU64>>,
+    dirty: OnceLock<Arc<DirtyLog>>,
     #[cfg(test)]
     pub(super) journal: super::crash_tests::Journal,
     /// Stands for a file system that is full.
@@ -56,6 +58,7 @@ impl ImageFile {
             one_by_one: Mutex::default(),
             unsynced: AtomicBool::new(false),
             written: OnceLock::new(),
+            dirty: OnceLock::new(),
             #[cfg(test)]
             journal: super::crash_tests::Journal::default(),
             #[cfg(test)]
@@ -70,6 +73,16 @@ impl ImageFile {
 
     pub fn note_writes_in(&self, end: Arc<AtomicU64>) {
         let _ = self.written.set(end);
+    }
+
+    pub(crate) fn mark_writes_in(&self, log: Arc<DirtyLog>) {
+        let _ = self.dirty.set(log);
+    }
+
+    fn mark_dirty(&self, offset: u64, len: u64) {
+        if let Some(log) = self.dirty.get() {
+            log.mark(offset, len);
+        }
     }
 
     fn will_write(&self, end: u64) -> io::Result<()> {
@@ -154,10 +167,13 @@ impl ImageFile {
     fn put(&self, list: Vec<libc::iovec>, offset: u64, flags: i32) -> io::Result<u64> {
         #[cfg(test)]
         self.journal.wrote(&list, offset, flags & libc::RWF_DSYNC != 0);
-        self.transfer(list, offset, |list, at| {
+        let len = list.iter().map(|part| part.iov_len as u64).sum();
+        let done = self.transfer(list, offset, |list, at| {
             // SAFETY: the caller's buffers are valid until this returns.
             unsafe { libc::pwritev2(self.file.as_raw_fd(), list.as_ptr(), list.len() as i32, at, flags) }
-        })
+        });
+        self.mark_dirty(offset, len);
+        done
     }
 
     /// Gives a range back to the file system. It is a favour: not every one can.
@@ -210,7 +226,9 @@ impl ImageFile {
         self.will_write(end)?;
         let (offset, len) = (file_offset(offset)?, file_offset(len)?);
         // SAFETY: the descriptor is ours.
-        self.checked(i64::from(unsafe { libc::fallocate(self.file.as_raw_fd(), mode, offset, len) }))?;
+        let done = self.checked(i64::from(unsafe { libc::fallocate(self.file.as_raw_fd(), mode, offset, len) }));
+        self.mark_dirty(offset as u64, len as u64);
+        done?;
         #[cfg(test)]
         self.journal.zeroed(offset as u64, len as u64);
         self.unsynced.store(true, Ordering::SeqCst);
