@@ -22,9 +22,10 @@ pub fn departure(state: &State, id: VmId, vm: &Vm) -> Departure {
             Some(format!("it has nested virtualization and cannot move: `quorate vm stop {}`", vm.name))
         }
         _ if has_local_disk(state, vm) => {
-            return Departure::Stays(
-                "it has a disk on a local storage domain: `quorate disk move DISK DOMAIN`".to_owned(),
-            );
+            return Departure::Stays(format!(
+                "it has a disk on a local storage domain, which `quorate vm migrate {}` copies to the new host",
+                vm.name
+            ));
         }
         None | Some(GuestStatus::PoweringUp) => return Departure::Stays("it is just starting".to_owned()),
         Some(GuestStatus::Up | GuestStatus::PausedUser) => None,

@@ -323,7 +323,8 @@ events! {
     116 PoolDefined level 11 { name: String, pool: VmPool }
     117 PoolRemoved level 11 { name: String }
     118 PoolMemberChanged level 11 { vm: VmId, member: PoolMember }
-    119 JobOrdered level 11 { job: JobId, definition: Box<Job> }
+    119 JobOrdered level 11 max(|e| e.definition.feature_level())
+        { job: JobId, definition: Box<Job> }
     120 JobProgressed level 11 { job: JobId, progress: Progress }
     /// A step is done, and these are left.
     121 JobAdvanced level 11 { job: JobId, steps: Vec<Step> }

@@ -8,6 +8,7 @@
 //! - [`records`]: what a domain says of itself, and the token that guards that. [`leases`]: the guests that may run. [`recorded`]: what may be written.
 //! - [`staged`]: the volume that receives an upload. [`plain_qcow2`]: whether an uploaded qcow2 needs no conversion.
 //! - [`reserve`]: the space that jobs leave to running guests. [`rollback`]: detects a log that is older than a domain.
+//! - [`mirror`]: copies the volumes of a running guest to another host.
 //! - [`import`]: domains that exist, ours and those of [`ovirt`]. [`lvm`] reads volume groups, [`volume_group`] makes them.
 
 pub mod content;
@@ -21,6 +22,7 @@ pub mod lvm;
 mod mapper;
 pub mod medium;
 pub mod merge;
+pub mod mirror;
 mod nfs;
 pub mod ovirt;
 mod plain_qcow2;

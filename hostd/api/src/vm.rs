@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use statemachine::command::{VmChange, VmSchedulingChange, VmSpecChange};
-use statemachine::ids::MigrationId;
+use statemachine::ids::{JobId, MigrationId};
 use statemachine::scheduler::Explanation;
 use statemachine::state::{
     Desired, DeviceReport, Devices, Disk, DiskFault, Eviction, ExitReason, GuestFacts, GuestStatus, Migration,
@@ -149,7 +149,7 @@ pub struct MigrationView {
     pub to: String,
     /// The right to run is the target's already.
     pub committed: bool,
-    /// What the source said last.
+    /// The last report. Round 0 is the copy of local disks, or the memory of a paused guest.
     #[schema(inline)]
     pub progress: Option<MigrationProgress>,
 }
@@ -157,12 +157,18 @@ pub struct MigrationView {
 impl MigrationView {
     fn of(state: &State, migration: &Migration) -> MigrationView {
         let name = |id| state.hosts.get(&id).map_or_else(|| id.to_string(), |host| host.name.clone());
+        let disks = state.jobs.get(&JobId(migration.id.0)).map(|job| job.progress).filter(|it| it.total_bytes > 0);
+        let disks = disks.map(|it| MigrationProgress {
+            sent_bytes: it.done_bytes,
+            remaining_bytes: it.total_bytes.saturating_sub(it.done_bytes),
+            ..MigrationProgress::default()
+        });
         MigrationView {
             id: migration.id,
             from: name(migration.from),
             to: name(migration.to),
             committed: !migration.is_moving(),
-            progress: migration.progress,
+            progress: migration.progress.or(disks),
         }
     }
 }

@@ -91,9 +91,12 @@ pub async fn objections(
     pinned: Option<HostId>,
     silent: &mut Silent,
 ) -> Vec<Objection> {
+    // A migration copies local disks, so hosts need not have those, but must have a domain for them.
+    let mirrored = fold.state.placement_with_mirror(id, vm);
+    let (vm, known) = mirrored.as_ref().map_or((vm, &[][..]), |(vm, lacking)| (vm, &lacking[..]));
     let spec = vm.granted_spec.as_ref().unwrap_or(&vm.spec).clone();
     let question = Question { vm: id, name: vm.name.clone(), spec, incoming: vm.permit.is_some() };
-    let against = objections_to(&question, cluster, fold, vm, pinned, silent).await;
+    let against = objections_to(&question, cluster, fold, (vm, known), pinned, silent).await;
     // One that runs may have locked its drives, and is not moved away from what it uses.
     let does_without = vm.permit.is_none() && vm.starts_again();
     let nobody_can = || scheduler::rank_among(&fold.state, vm, pinned, &against, fold.head.seq).1.is_empty();
@@ -102,14 +105,14 @@ pub async fn objections(
     }
     let cdroms = vec![String::new(); question.spec.cdroms.len()];
     let spec = Arc::new(VmSpec { cdroms, ..VmSpec::clone(&question.spec) });
-    objections_to(&Question { spec, ..question }, cluster, fold, vm, pinned, silent).await
+    objections_to(&Question { spec, ..question }, cluster, fold, (vm, known), pinned, silent).await
 }
 
 async fn objections_to(
     question: &Question,
     cluster: &dyn Cluster,
     fold: &Fold,
-    vm: &Vm,
+    (vm, known): (&Vm, &[Objection]),
     pinned: Option<HostId>,
     silent: &mut Silent,
 ) -> Vec<Objection> {
@@ -117,7 +120,7 @@ async fn objections_to(
     let mut against = Vec::new();
     let mut at_once = 1;
     loop {
-        let (_, ranked) = scheduler::rank_among(&fold.state, vm, pinned, &against, fold.head.seq);
+        let (_, ranked) = scheduler::rank_among(&fold.state, vm, pinned, &[known, &against].concat(), fold.head.seq);
         let asked = ranked.iter().take(at_once).map(|ranked| ask(cluster, ranked.host, body.clone(), silent));
         let answers = join_all(asked).await;
         let all_object = answers.iter().all(|(_, answer)| *answer != Answer::Able);

@@ -126,6 +126,7 @@ impl Host {
         let (runtime, ending) = (tokio::runtime::Handle::current(), member.cancel().clone());
         let log = Log { cluster: cluster.clone(), grant: lease.grant(), runtime, ending };
         let storage = Storage::new(config, log, volumes, stored, agent.clone());
+        storage.connect_through(member.clone());
         tasks::spawn("storage", shutdown, storage.clone().keep());
         let sampler = Sampler {
             cluster: cluster.clone(),

@@ -186,6 +186,10 @@ pub enum StorageReport {
         volume: VolumeId,
         bytes: u64,
     },
+    /// The copies of its mirror attempt have caught up with the guest's writes.
+    Synchronized {
+        token: Seq,
+    },
 }
 
 /// `None` keeps.

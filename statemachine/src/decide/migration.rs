@@ -12,6 +12,7 @@
 //! is one runner, or none until evidence releases the permit (R1).
 
 use super::context::wrong_state;
+use super::storage::mirror;
 use super::{Context, Decided, form, suspension};
 use crate::command::{Actor, ReportId};
 use crate::event::{
@@ -67,11 +68,24 @@ pub(super) fn start(context: &Context<'_>, vm: VmId, pinned: Option<HostId>) -> 
         check_duty(context.state, known)?;
     }
     check_limits(context.state, permit.host, &source.name)?;
-    let (to, to_boot, explanation) = context.choose_host(known, pinned)?;
-    if let Actor::Duty(_) = context.request.actor {
+    // Copying disks takes long and needs space, so only users start that.
+    let is_automatic = matches!(context.request.actor, Actor::Duty(_));
+    let mut events = Vec::new();
+    let (to, to_boot, explanation) = match context.state.placement_with_mirror(vm, known).filter(|_| !is_automatic) {
+        Some((without_disks, lacking)) => {
+            mirror::check_only_own_disks(context.state, vm, known)?;
+            let objections = [context.objections, &lacking].concat();
+            let chosen = Context { objections: &objections, ..*context }.choose_host(&without_disks, pinned)?;
+            events = mirror::order(context, vm, chosen.0)?;
+            chosen
+        }
+        None => context.choose_host(known, pinned)?,
+    };
+    if is_automatic {
         check_reason(context.state, vm, known, permit.host, to)?;
     }
-    Ok(Decided::one(MigrationStarted { vm, epoch: permit.epoch, from: permit.host, to, to_boot, explanation }))
+    events.push(MigrationStarted { vm, epoch: permit.epoch, from: permit.host, to, to_boot, explanation }.into());
+    Ok(Decided::many(events))
 }
 
 /// By itself the cluster moves guests off hosts that are being emptied and back when they are called, those against whose place an affinity group
@@ -172,7 +186,9 @@ pub(super) fn loaded(
         return Err(Rejection::StaleMigration { name: known.name.clone(), migration });
     };
     let (from, to, boot, release) = (moving.from, moving.to, moving.to_boot, permit.release);
-    Ok(Decided::one(MigrationCommitted { vm, migration, from, to, boot, release, counter: report.counter }))
+    let mut events = mirror::switch(context, vm)?;
+    events.push(MigrationCommitted { vm, migration, from, to, boot, release, counter: report.counter }.into());
+    Ok(Decided::many(events))
 }
 
 /// Either host says that it cannot be done.

@@ -74,7 +74,8 @@ pub fn decide(state: &State, request: &Request, seq: Seq, stamp: Stamp) -> Resul
         (true, true) => return Err(Rejection::AlreadyInitialised),
         (true, false) | (false, true) => permission::check(&context)?,
     }
-    let decided = judge(&context)?;
+    let mut decided = judge(&context)?;
+    storage::mirror::end_together(&context, &mut decided.events);
     room::check(state, &decided.events)?;
     let activated = decided.events.iter().filter_map(|event| match event {
         Event::FeatureLevelActivated(activated) => Some(activated.level),

@@ -39,7 +39,7 @@ fn tidying(state: &State) -> Vec<StorageCommand> {
         |id: &DomainId| state.jobs.values().any(|job| job.kind == JobKind::Cleanup && job.domains.contains(id));
     let domains: BTreeSet<_> = usage.unused().map(|(_, volume)| volume.domain).collect();
     let sweeps = domains.into_iter().filter(|id| is_active(id) && !is_swept(id));
-    let disks: BTreeSet<_> = usage.merges().map(|(disk, ..)| disk).collect();
+    let disks: BTreeSet<_> = usage.merges().map(|(disk, ..)| disk).chain(state.unsettled_headers()).collect();
     let merges = disks.into_iter().filter(|disk| {
         state.job_of_disk(*disk).is_none() && state.disks.get(disk).is_some_and(|disk| is_active(&disk.domain))
     });

@@ -10,7 +10,8 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::{
-    Allocation, DiskId, DomainId, DomainPhase, JobId, SnapshotId, SnapshotKind, TemplateId, VolumeId, disks_of,
+    Allocation, DiskId, DomainId, DomainPhase, JobId, MIRROR_LEVEL, MirrorPhase, SnapshotId, SnapshotKind, TemplateId,
+    VolumeCopy, VolumeId, disks_of,
 };
 use crate::ids::{Epoch, HostId, Seq, VmId};
 use crate::state::{Disk, State, Vm};
@@ -106,6 +107,12 @@ pub enum Step {
     },
     Delete {
         volumes: Vec<VolumeId>,
+    },
+    /// The target of a live migration copies the guest's local volumes. It has one attempt, because the record of what
+    /// the guest wrote meanwhile does not survive it.
+    Mirror {
+        copies: Vec<VolumeCopy>,
+        phase: MirrorPhase,
     },
 }
 
@@ -271,9 +278,14 @@ impl Job {
         let of = |step: &Step| match step {
             Step::Make { volumes, .. } => volumes.iter().filter_map(|new| new.source.volume()).collect(),
             Step::Replace { by, .. } => by.iter().flat_map(|(old, new)| [*old, *new]).collect(),
+            Step::Mirror { copies, .. } => copies.iter().flat_map(|copy| [copy.from, copy.to]).collect(),
             _ => Vec::new(),
         };
         self.steps.iter().flat_map(of).collect()
+    }
+
+    pub(crate) fn feature_level(&self) -> u32 {
+        if self.mirror().is_some() { MIRROR_LEVEL } else { super::FEATURE_LEVEL }
     }
 
     pub fn waits_for_client(&self) -> bool {
@@ -346,12 +358,38 @@ impl State {
 
     /// It gets no permit before storage is done with it.
     pub fn waits_for_storage(&self, id: VmId, vm: &Vm) -> bool {
-        self.job_of_vm(id, vm).is_some() || self.is_used_up(id)
+        self.job_of_vm(id, vm).is_some()
+            || self.is_used_up(id)
+            || disks_of(&vm.spec).any(|disk| self.has_unsettled_header(disk))
+    }
+
+    /// A fenced host may still write back the qcow2 header of the disk's top as it read it. That would undo a guest's
+    /// changes to the header, so the disk gets a new top before a guest opens it.
+    pub(crate) fn has_unsettled_header(&self, disk: DiskId) -> bool {
+        self.unsettled_headers().any(|it| it == disk)
+    }
+
+    pub(crate) fn unsettled_headers(&self) -> impl Iterator<Item = DiskId> + '_ {
+        let tasks = self.attempts.values().filter(|attempt| attempt.fenced).flat_map(|attempt| &attempt.tasks);
+        tasks.filter_map(|task| {
+            let Task::Rebase { volume, .. } = task else { return None };
+            let disk = self.volumes.get(volume)?.disk;
+            (self.disks.get(&disk)?.top == Some(*volume)).then_some(disk)
+        })
+    }
+
+    /// A move waits for earlier jobs on other disks of its VM, and a complete mirror for the commit of its migration.
+    pub fn is_queued(&self, job: &Job) -> bool {
+        let is_behind = || self.jobs.values().find(|it| it.vm == job.vm).is_some_and(|first| first != job);
+        match job.mirror() {
+            Some((_, phase)) => phase != MirrorPhase::Copying,
+            None => job.kind == JobKind::Move && job.vm.is_some() && is_behind(),
+        }
     }
 
     /// Who is to take a job's next step.
     pub fn worker(&self, job: &Job) -> Option<HostId> {
-        let of_guest = job.vm.and_then(|vm| Some(self.vms.get(&vm)?.permit?.host));
+        let of_guest = job.vm.filter(|_| job.mirror().is_none()).and_then(|vm| Some(self.vms.get(&vm)?.permit?.host));
         of_guest.or(job.host).or_else(|| self.keeper(*job.domains.first()?))
     }
 

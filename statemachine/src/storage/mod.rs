@@ -9,6 +9,7 @@
 //!
 //! - [`domain`], [`disk`], [`snapshot`], [`template`]: the entities.
 //! - [`job`]: long work, and the attempts of hosts at it.
+//! - [`mirror`]: local disks that follow their guest in a live migration.
 //! - [`extents`]: who has which part of a LUN.
 //! - [`description`]: what a domain says of itself, for another site.
 //! - [`chores`]: what is due without anybody asking.
@@ -21,6 +22,7 @@ pub mod disk;
 pub mod domain;
 pub mod extents;
 pub mod job;
+pub mod mirror;
 pub mod snapshot;
 mod split;
 pub mod template;
@@ -30,6 +32,7 @@ pub use description::*;
 pub use disk::*;
 pub use domain::*;
 pub use job::*;
+pub use mirror::*;
 pub use snapshot::*;
 pub use template::*;
 

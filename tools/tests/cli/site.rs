@@ -82,6 +82,12 @@ impl Folder {
         host
     }
 
+    /// For migrations: both vmms of a VM would be in one control group of this machine, and the second would not start.
+    pub fn host_without_cgroups(&self, name: &str) -> Host {
+        self.sh(&format!("mkdir {name}; touch {name}/no-cgroups"));
+        self.host(name)
+    }
+
     pub fn site(&self, name: &str) -> Host {
         let host = self.host(name);
         host.ok("init --wait");
@@ -91,7 +97,13 @@ impl Folder {
 
 fn spawn(home: &Path) -> Child {
     let log = || File::options().create(true).append(true).open(home.join("log")).unwrap();
-    let mut hostd = Command::new(Path::new(QUORATE).with_file_name("hostd"));
+    let program = Path::new(QUORATE).with_file_name("hostd");
+    let mut hostd = Command::new(&program);
+    if home.join("no-cgroups").exists() {
+        let hide = r#"for it in /sys/fs/cgroup /run/systemd; do [ ! -d $it ] || mount -t tmpfs none $it; done; exec "$0" "$@""#;
+        hostd = Command::new("unshare");
+        hostd.args(["--mount", "sh", "-ec", hide]).arg(program);
+    }
     let faults = home.join("faults");
     if faults.exists() {
         hostd.env("QUORATE_TEST_TASK_FAULTS", faults);

@@ -87,7 +87,12 @@ impl Able {
             has_run: false,
         };
         let places = GuestPlaces { run_dir: self.vms_dir.clone(), mark: self.vms_dir.join("mark") };
-        let here = self.stored.look(&question.spec, &self.allowed_paths)?;
+        let mut here = self.stored.look(&question.spec, &self.allowed_paths)?;
+        // Variables that the migration will copy are left out of the question. Any file can stand in for them here.
+        if question.incoming && here.spec.machine.has_variables() && here.spec.uefi_variables.is_none() {
+            here.spec.uefi_variables = Some(self.vmm.display().to_string());
+            here.allowed.push(self.vmm.clone());
+        }
         guest_files::vmm_config(&identity, &here.spec, &here.allowed, places).map(drop)
     }
 }

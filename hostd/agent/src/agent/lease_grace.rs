@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use statemachine::event::ReleaseEvidence;
-use statemachine::state::{ExitReason, ReleaseClass, Vm};
+use statemachine::state::{ExitReason, Liveness, ReleaseClass, Vm};
 use statemachine::storage::{DomainId, own_disks_of};
 use statemachine::{Fold, Seq, State, VmId};
 use storage::leases::Position;
@@ -44,12 +44,20 @@ fn grace(state: &State, vm: &Vm) -> Option<Duration> {
     }
 }
 
-/// Before a start: blocks while the guest may still run on its last host.
-pub(super) fn take(volumes: &Volumes, fold: &Fold, vm: VmId) {
-    let Some(vm) = fold.state.vms.get(&vm) else { return };
+/// Only an operator's confirmation says that the guest has stopped, and no host can revoke its lease on this domain.
+/// After power fencing the guest starts anyway: that evidence is verified, and no operator may be there to act.
+fn lacks_revocation(state: &State, vm: &Vm, domain: DomainId) -> bool {
+    let evidence = vm.last_exit.as_ref().and_then(|exit| state.losses.get(&exit.host)?.evidence);
+    let owner = state.keeper(domain).and_then(|host| state.hosts.get(&host));
+    evidence != Some(ReleaseEvidence::Power) && owner.is_none_or(|host| host.liveness != Liveness::Alive)
+}
+
+/// Before a start: blocks while the guest may still run on its last host. False: it must not start yet.
+pub(super) fn take(volumes: &Volumes, fold: &Fold, vm: VmId) -> bool {
+    let Some(vm) = fold.state.vms.get(&vm) else { return true };
     let domains = domains_of(&fold.state, vm);
     let Some((exit, grace)) = vm.last_exit.as_ref().zip(grace(&fold.state, vm)).filter(|_| !domains.is_empty()) else {
-        return;
+        return true;
     };
     let (before, began) = (Position { seq: Seq(exit.at.0 - 1), ..Position::of(fold) }, Instant::now());
     let is_revoked = |domain: &DomainId| {
@@ -59,5 +67,15 @@ pub(super) fn take(volumes: &Volumes, fold: &Fold, vm: VmId) {
     while !domains.iter().all(is_revoked) && began.elapsed() < RECORD_WITHIN {
         std::thread::sleep(READ_EVERY);
     }
+    if let Some(domain) =
+        domains.iter().find(|domain| lacks_revocation(&fold.state, vm, **domain) && !is_revoked(domain))
+    {
+        tracing::warn!(
+            vm = vm.name, %domain,
+            "the guest is not started until an SPM has revoked its previous lease; bring the SPM back, or fence it"
+        );
+        return false;
+    }
     std::thread::sleep(grace);
+    true
 }

@@ -93,11 +93,15 @@ fn open(disk: &DiskConfig) -> Result<Vec<OwnedFd>, PlugError> {
 /// Gives the process of a guest the files of a disk that it wants. One that does not want them any more refuses them.
 pub fn hand_files(launcher: &Launcher, vm: VmId, epoch: Epoch, disk: &str, spec: &VmSpec) -> Result<(), PlugError> {
     let config = match spec.disks.iter().find(|known| known.id == disk) {
-        Some(known) => launcher.stored.disk_config(known, &launcher.allowed_paths)?,
+        Some(known) => {
+            launcher.stored.wait_for_local_record(&known.path);
+            launcher.stored.disk_config(known, &launcher.allowed_paths)?
+        }
         None if disk == first_boot::DISK && spec.first_boot.is_some() => {
             first_boot::disk(&RunDir::of(&launcher.vms_dir, vm))
         }
         None if disk == guest_files::VARIABLES && spec.uefi_variables.is_some() => {
+            spec.uefi_variables.iter().for_each(|path| launcher.stored.wait_for_local_record(path));
             let here = launcher.stored.resolve(spec, &launcher.allowed_paths)?;
             guest_files::variables_of(&here.spec, &here.allowed)?
         }

@@ -52,7 +52,9 @@ impl Resolver {
             return false;
         }
         let (fold, began) = (fold.borrow().clone(), Instant::now());
-        lease_grace::take(volumes, &fold, vm);
+        if !lease_grace::take(volumes, &fold, vm) {
+            return true;
+        }
         let spec = fold.state.vms.get(&vm).and_then(|vm| vm.granted_spec.as_deref());
         let disks: Vec<_> = spec.into_iter().flat_map(write_ahead::written_by).collect();
         write_ahead::of_guest(volumes, &fold.state, &disks);
@@ -75,6 +77,15 @@ impl Resolver {
         write_ahead::of_guest(volumes, &fold.state, &disks);
     }
 
+    /// Before a guest gets the files of a local disk again: they may be copies that its migration has just made current.
+    pub(crate) fn wait_for_local_record(&self, path: &str) {
+        let Some((volumes, fold)) = &self.site else { return };
+        let fold = fold.borrow().clone();
+        if let Some(disk) = DiskId::of_path(path).filter(|disk| fold.state.has_local_layer(*disk)) {
+            write_ahead::of_guest(volumes, &fold.state, &[disk]);
+        }
+    }
+
     fn layers(&self, id: DiskId, chain: Chain) -> Result<Vec<Layer>, GuestFilesError> {
         let unknown = || GuestFilesError::Stored {
             disk: id.to_string(),
@@ -85,7 +96,10 @@ impl Resolver {
             let fold = fold.borrow().clone();
             let (name, top) =
                 fold.state.disks.get(&id).and_then(|disk| Some((&disk.name, disk.top?))).ok_or_else(unknown)?;
-            chain(volumes, &fold.state, top)
+            // The target of a migration reaches the copy of a local disk, and not the original.
+            let is_reachable =
+                |top: &VolumeId| fold.state.volumes.get(top).is_some_and(|it| volumes.store(it.domain).is_ok());
+            chain(volumes, &fold.state, fold.state.mirrored_top(id).filter(is_reachable).unwrap_or(top))
                 .map_err(|why| GuestFilesError::Stored { disk: name.clone(), why: why.to_string() })
         };
         let began = Instant::now();

@@ -51,7 +51,7 @@ impl<'a> Guest<'a> {
         RunDir::of(&self.storage.config.vms_run_dir(), self.vm).control_socket()
     }
 
-    fn line(&self) -> Result<Line> {
+    pub(super) fn line(&self) -> Result<Line> {
         Line::at(self.socket(), self.vm, self.epoch).map_err(failed)
     }
 

@@ -7,6 +7,7 @@
 //! - [`worker`], for a job whose next step is this host's. [`guest`] is what that asks of a guest's process.
 //! - [`growth`], for a guest with stored disks: thin volumes grow ahead of it.
 //! - [`upload`], for a request that brings a file.
+//! - [`mirror`], for a guest that is migrated with its local disks.
 //!
 //! They speak to the cluster through [`log`], and wait for the records in [`write_ahead`].
 //! [`resolve`] gives the agent the files of stored disks; [`chores`] is the leader's.
@@ -17,6 +18,7 @@ mod guest;
 mod keeper;
 mod leases;
 mod log;
+pub mod mirror;
 mod monitor;
 mod rollback;
 pub mod upload;
@@ -24,7 +26,7 @@ mod worker;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use hostd_api::rows::Message;
@@ -40,6 +42,7 @@ pub use crate::agent::lease_grace::READ_BY_ALL;
 pub use crate::agent::resolve;
 use crate::agent::write_ahead;
 use crate::config::Config;
+use crate::member::Member;
 
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// A request waits so long for a hostd that has just started.
@@ -60,6 +63,8 @@ pub struct Storage {
     freed: tokio::sync::Notify,
     /// Held while this host makes its built-in domain.
     pub making_local: tokio::sync::Mutex<()>,
+    /// For connections to other hosts.
+    member: OnceLock<Arc<Member>>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -105,8 +110,24 @@ impl Storage {
         resolver: Resolver,
         agent: Arc<AgentHandle>,
     ) -> Arc<Storage> {
-        let (claims, sights, freed, making_local) = Default::default();
-        Arc::new(Storage { log, volumes, resolver, agent, config: config.clone(), claims, sights, freed, making_local })
+        let (claims, sights, freed, making_local, member) = Default::default();
+        Arc::new(Storage {
+            log,
+            volumes,
+            resolver,
+            agent,
+            config: config.clone(),
+            claims,
+            sights,
+            freed,
+            making_local,
+            member,
+        })
+    }
+
+    /// Lets this host fetch the disks of incoming guests.
+    pub fn connect_through(&self, member: Arc<Member>) {
+        self.member.get_or_init(|| member);
     }
 
     pub fn mounts(&self) -> PathBuf {

@@ -15,14 +15,14 @@ use storage::work::{Permit, Work};
 use storage::{At, Error, Result};
 
 use super::guest::Guest;
-use super::{Storage, locked, write_ahead};
+use super::{Storage, locked, mirror, write_ahead};
 use crate::agent::guest_files;
 use crate::agent::suspended::SuspendedGuests;
 use crate::text;
 
 const AGAIN: Duration = Duration::from_secs(2);
 const LOOK_EVERY: Duration = Duration::from_millis(20);
-const PROGRESS_EVERY: Duration = Duration::from_secs(2);
+pub(super) const PROGRESS_EVERY: Duration = Duration::from_secs(2);
 /// So much is copied while a guest's disks wait.
 const HELD_BYTES_MAX: u64 = 32 * MIB;
 /// For the records to say that a volume has no use, before it is deleted. On a full file system they cannot.
@@ -35,6 +35,7 @@ pub(super) fn is_due(storage: &Storage, state: &State, job: &Job) -> bool {
         && state.worker(job) == Some(storage.log.host())
         && job.domains.iter().all(|id| storage.has_tried(state, *id))
         && !state.is_held_up(job)
+        && !state.is_queued(job)
 }
 
 /// An attempt that no thread is at.
@@ -116,6 +117,14 @@ impl Permit for Run<'_> {
 
 impl Run<'_> {
     fn all(&self, attempt: &Attempt) -> Result<Outcome> {
+        match self.state().current_attempt(self.token).map(|(_, job)| job.mirror().is_some()) {
+            Some(true) => {
+                let done = Outcome::Done { sizes: BTreeMap::new(), frozen: false };
+                return mirror::receive(self.storage, self.token).map(|()| done);
+            }
+            Some(false) => {}
+            None => return Ok(Outcome::Interrupted),
+        }
         let work = Work { volumes: &self.storage.volumes, permit: self };
         if let Some(guest) = self.guest.as_ref().filter(|_| !attempt.tasks.is_empty()) {
             guest.check_able()?;

@@ -4,6 +4,7 @@
 use axum::extract::{Path, Request};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use hostd_agent::storage::mirror::MIRROR_PROTOCOL;
 use statemachine::ids::{MigrationId, VmId};
 
 use super::extract::Params;
@@ -20,5 +21,16 @@ pub async fn take_in(
 ) -> Result<Response, Failure> {
     migrations::accept_channel(requester, vm, migration, channel, hyper::upgrade::on(&mut request)).await?;
     let headers = [(header::CONNECTION, "upgrade"), (header::UPGRADE, MIGRATION_PROTOCOL)];
+    Ok((StatusCode::SWITCHING_PROTOCOLS, headers).into_response())
+}
+
+/// `GET /v1/vms/{vm}/migrations/{migration}/disks`, upgraded: the target host fetches the guest's local disks.
+pub(crate) async fn send_disks(
+    requester: Requester,
+    Path((vm, migration)): Path<(VmId, MigrationId)>,
+    mut request: Request,
+) -> Result<Response, Failure> {
+    migrations::accept_mirror(requester, vm, migration, hyper::upgrade::on(&mut request))?;
+    let headers = [(header::CONNECTION, "upgrade"), (header::UPGRADE, MIRROR_PROTOCOL)];
     Ok((StatusCode::SWITCHING_PROTOCOLS, headers).into_response())
 }

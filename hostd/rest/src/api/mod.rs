@@ -155,6 +155,7 @@ pub fn router(api: Api) -> Router {
         .clone()
         // Between hosts, and no client's.
         .route("/v1/vms/{vm}/migrations/{migration}", get(migrations::take_in))
+        .route("/v1/vms/{vm}/migrations/{migration}/disks", get(migrations::send_disks))
         // Before all that is above it, and nothing below.
         .route_layer(axum::middleware::from_fn(door::guard))
         .fallback(unknown_path)

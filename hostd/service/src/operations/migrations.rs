@@ -1,4 +1,4 @@
-//! The target side of a live migration.
+//! The connections between the two hosts of a live migration.
 
 use hostd_api::Problem;
 use hostd_api::problem::Code;
@@ -35,4 +35,14 @@ pub async fn accept_channel(
         return Err(not_yet("its first connection is not here"));
     }
     Ok(())
+}
+
+/// Accepts the connection over which the target of a live migration fetches the guest's local disks.
+pub fn accept_mirror(
+    Requester { host, caller }: Requester,
+    vm: VmId,
+    migration: MigrationId,
+    upgrade: hyper::upgrade::OnUpgrade,
+) -> Result<(), Problem> {
+    crate::storage::mirror::serve(&host.storage, caller, (vm, migration), upgrade)
 }

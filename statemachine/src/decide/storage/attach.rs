@@ -165,6 +165,11 @@ pub(in crate::decide) fn check_usable(state: &State, vm: &Vm, disks: &[DiskId]) 
             );
             return Err(wrong_state(vm, why));
         };
+        if state.has_unsettled_header(*id) {
+            let why =
+                "a lost host was changing its top layer, so it needs a new one first; see `quorate job list --all`";
+            return Err(refusal(Noun::Disk, &disk.name, why));
+        }
         // An imported definition may name a template's.
         check_content(disk, disk.content)?;
         // Two guests would ruin the tables of one qcow2 image.

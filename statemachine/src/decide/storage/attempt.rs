@@ -20,11 +20,14 @@ pub(super) fn take(draft: &mut Draft<'_>, host: HostId, id: JobId) -> Judged {
     // A client that comes again has given up its last request, which would only write the same bytes.
     let is_its_turn = job.waits_for_client() || job.attempt.is_none() && draft.state.worker(&job) == Some(host);
     let is_heard = draft.context().host(host)?.liveness != Liveness::Unreachable;
-    if !(is_its_turn || mutant::is_on(Mutant::TakeoverBeforeEvidence)) || !is_heard || draft.state.is_held_up(&job) {
+    let waits = draft.state.is_held_up(&job) || draft.state.is_queued(&job);
+    if !(is_its_turn || mutant::is_on(Mutant::TakeoverBeforeEvidence)) || !is_heard || waits {
         return Err(Rejection::StaleReport);
     }
     let permit = job.vm.and_then(|vm| draft.state.vms.get(&vm)?.permit);
-    if job.live && permit.is_none() && !job.must_finish() {
+    let must_finish =
+        job.must_finish() || job.steps.first().is_some_and(|step| covers_unsettled_header(&draft.state, step));
+    if job.live && permit.is_none() && !must_finish {
         // It may be waiting to start again.
         let is_done = job.steps.iter().all(|step| matches!(step, Step::Merge { .. }));
         job::end(draft, id, (!is_done).then(|| "the guest ended meanwhile".to_owned()));
@@ -32,12 +35,16 @@ pub(super) fn take(draft: &mut Draft<'_>, host: HostId, id: JobId) -> Judged {
     }
     match tasks(draft, &job) {
         Ok(tasks) => {
-            let epoch = permit.map(|permit| permit.epoch);
+            let epoch = permit.filter(|permit| permit.host == host).map(|permit| permit.epoch);
             draft.emit(AttemptBegan { attempt: Attempt { job: id, host, epoch, tasks, fenced: false } });
         }
         Err(why) => job::end(draft, id, Some(why.to_string())),
     }
     Ok(())
+}
+
+fn covers_unsettled_header(state: &State, step: &Step) -> bool {
+    matches!(step, Step::Make { volumes, .. } if volumes.iter().any(|new| state.has_unsettled_header(new.disk)))
 }
 
 fn tasks(draft: &mut Draft<'_>, job: &Job) -> Judged<Vec<Task>> {
@@ -51,6 +58,7 @@ fn tasks(draft: &mut Draft<'_>, job: &Job) -> Judged<Vec<Task>> {
             let rebases = rebases(state, *disk, by).into_iter().map(|(volume, onto)| Task::Rebase { volume, onto });
             hold(state, job, [*disk], false).into_iter().chain(rebases).collect()
         }
+        Step::Mirror { copies, .. } => copies.iter().map(|it| Task::CopyLayer { from: it.from, to: it.to }).collect(),
         Step::Delete { volumes } => {
             let usage = Usage::of(state);
             let unused = volumes.iter().filter(|id| state.volumes.contains(id) && !usage.is_needed(**id));
@@ -107,7 +115,7 @@ fn make(draft: &mut Draft<'_>, job: &Job, volumes: &[NewVolume], then: &Then) ->
     Ok(tasks)
 }
 
-fn allocate(draft: &mut Draft<'_>, mut definition: StoredVolume) -> Judged<VolumeId> {
+pub(super) fn allocate(draft: &mut Draft<'_>, mut definition: StoredVolume) -> Judged<VolumeId> {
     let wanted = definition.first_bytes();
     if !extents::allocate(&draft.state, &mut definition, wanted) {
         return Err(full(draft, definition.domain, wanted)?);
@@ -144,7 +152,7 @@ fn full(draft: &Draft<'_>, domain: DomainId, wanted: u64) -> Judged<Rejection> {
 }
 
 /// The disk's top and what its snapshots are, with all under them; each behind its parent.
-fn family(state: &State, disk: DiskId) -> Vec<(VolumeId, &StoredVolume)> {
+pub(super) fn family(state: &State, disk: DiskId) -> Vec<(VolumeId, &StoredVolume)> {
     let of_snapshots = state.snapshots.values().flat_map(|snapshot| snapshot.all_volumes());
     let named = of_snapshots.chain(state.disks.get(&disk).and_then(|disk| disk.top));
     let named = named.filter(|id| state.volumes.get(id).is_some_and(|volume| volume.disk == disk));

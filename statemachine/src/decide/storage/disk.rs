@@ -12,8 +12,8 @@ use crate::rejection::Noun;
 use crate::state::{Created, Disk, DiskFormat};
 use crate::storage::usage::Usage;
 use crate::storage::{
-    Allocation, DiskContent, DiskId, DiskOwner, DomainId, Image, ImageFormat, JobKind, MIB, NewVolume, Product, Source,
-    Step, StoredDisk, StoredVolume, Task, Then, disks_of, size_in_words,
+    Allocation, DiskContent, DiskId, DiskOwner, DomainId, Image, ImageFormat, Job, JobKind, MIB, MIRROR_LEVEL,
+    NewVolume, Product, Source, Step, StoredDisk, StoredVolume, Task, Then, disks_of, size_in_words,
 };
 
 pub(super) fn create(draft: &mut Draft<'_>, new: &NewDisk, from: &DiskOrigin) -> Judged {
@@ -142,6 +142,11 @@ pub(super) fn resize(draft: &mut Draft<'_>, disk: DiskId, bytes: u64) -> Judged 
 
 /// A guest that runs writes to the new domain from the first step on.
 pub(super) fn relocate(draft: &mut Draft<'_>, disk: DiskId, domain: DomainId) -> Judged {
+    // This move is queued behind those (`State::is_queued`), so they are not in its way.
+    if draft.state.feature_level() >= MIRROR_LEVEL {
+        let vms: Vec<_> = draft.state.vms_with(disk).map(|(vm, _)| Some(vm)).collect();
+        draft.state.jobs.retain(|_, job| !(vms.len() == 1 && vms.contains(&job.vm) && is_on_another_disk(job, disk)));
+    }
     let (known, mut order) = (draft.disk(disk)?, Order::on_disk(draft, JobKind::Move, disk)?);
     let layer = NewVolume { domain, ..job::layer_on(draft, disk)? };
     // A snapshot on another branch may be elsewhere while the disk's own chain is on the target.
@@ -166,8 +171,17 @@ pub(super) fn relocate(draft: &mut Draft<'_>, disk: DiskId, domain: DomainId) ->
     order.step(Step::Move { disk, domain }).merge([disk]).place(draft)
 }
 
+/// A move or a merge, which locks all disks of its VM but changes only the one that its last step merges.
+fn is_on_another_disk(job: &Job, disk: DiskId) -> bool {
+    matches!(job.kind, JobKind::Move | JobKind::Merge)
+        && matches!(job.steps.last(), Some(Step::Merge { disk: other, .. }) if *other != disk)
+}
+
 pub(super) fn merge(draft: &mut Draft<'_>, disk: DiskId) -> Judged {
     let order = Order::on_disk(draft, JobKind::Merge, disk)?;
+    if draft.state.has_unsettled_header(disk) {
+        return order.make(vec![job::layer_on(draft, disk)?], Then::Nothing).place(draft);
+    }
     let is_due = Usage::of(&draft.state).merges().any(|(of, ..)| of == disk);
     // A guest's start comes first, where it can.
     let waits = order.0.vm.and_then(|vm| draft.state.vms.get(&vm)).is_some_and(|vm| vm.waits());

@@ -101,7 +101,12 @@ impl Order {
         job.host =
             job.host.or_else(|| job.domains.iter().find_map(|id| draft.state.domains.get(id)?.place.only_host()));
         for id in &job.domains {
-            check_domain(draft, *id, draft.state.worker(&job), needs.get(id).copied())?;
+            let worker = match job.mirror() {
+                // The source and the target each use their own.
+                Some(_) => draft.domain(*id)?.place.only_host(),
+                None => draft.state.worker(&job),
+            };
+            check_domain(draft, *id, worker, needs.get(id).copied())?;
         }
         draft.emit(JobOrdered { job: JobId(draft.asked.seq.0), definition: Box::new(job) });
         Ok(())
@@ -122,6 +127,9 @@ fn needs(state: &State, job: &Job) -> BTreeMap<DomainId, u64> {
                 }
             }
             Step::Move { domain, .. } => drop(needs.entry(*domain).or_default()),
+            Step::Mirror { copies, .. } => {
+                needs.extend(copies.iter().filter_map(|copy| Some((state.volumes.get(&copy.to)?.domain, 0))));
+            }
             _ => {}
         }
     }

@@ -11,6 +11,7 @@ mod domain;
 mod draft;
 mod generation;
 mod job;
+pub(super) mod mirror;
 mod outcome;
 mod pool;
 mod snapshot;
@@ -76,6 +77,7 @@ fn hear(draft: &mut Draft<'_>, host: HostId, report: &StorageReport) -> Judged {
         StorageReport::Take { job } => attempt::take(draft, host, *job),
         StorageReport::Progress { token, progress } => attempt::progress(draft, host, *token, *progress),
         StorageReport::Grow { volume, bytes } => attempt::grow(draft, host, *volume, *bytes),
+        StorageReport::Synchronized { token } => mirror::synchronized(draft, host, *token),
         StorageReport::Ended { token, outcome } => outcome::ended(draft, host, *token, outcome),
     }
 }

@@ -15,8 +15,8 @@ use crate::mutant::{self, Mutant};
 use crate::rejection::Rejection;
 use crate::state::{Desired, DiskFormat, VmSpec};
 use crate::storage::{
-    Attempt, Consistency, DiskId, Job, NewVolume, Outcome, PoolMember, Snapshot, SnapshotId, SnapshotKind, Source,
-    Step, StoredDisk, StoredVolume, Task, Then, VolumeId, places_of,
+    Attempt, Consistency, DiskId, Job, MirrorPhase, NewVolume, Outcome, PoolMember, Snapshot, SnapshotId, SnapshotKind,
+    Source, Step, StoredDisk, StoredVolume, Task, Then, VolumeId, places_of,
 };
 
 /// How often a merge tries to catch up with a guest. After that its disk keeps one layer more, until a quieter moment.
@@ -42,6 +42,10 @@ pub(super) fn ended(draft: &mut Draft<'_>, host: HostId, token: Seq, outcome: &O
         (Outcome::TooLarge, Step::Merge { disk, rounds }) => catch_up(draft, *disk, *rounds),
         (Outcome::Failed(_), _) if !job.must_finish() => {
             job::end(draft, attempt.job, failure);
+            return Ok(());
+        }
+        (_, Step::Mirror { .. }) => {
+            job::end(draft, attempt.job, Some("the target host interrupted the copy of the disks".to_owned()));
             return Ok(());
         }
         _ => return Ok(()),
@@ -92,7 +96,15 @@ impl Done<'_> {
                 replace(draft, *disk, &by)?;
                 return Ok(vec![step.clone()]);
             }
-            (Step::Replace { disk, by }, _) => replace(draft, *disk, by)?,
+            (Step::Replace { disk, by }, _) => {
+                replace(draft, *disk, by)?;
+                if draft.state.has_unsettled_header(*disk) {
+                    return Ok(vec![Step::Make { volumes: vec![job::layer_on(draft, *disk)?], then: Then::Nothing }]);
+                }
+            }
+            (Step::Mirror { copies, .. }, _) => {
+                return Ok(vec![Step::Mirror { copies: copies.clone(), phase: MirrorPhase::Complete }]);
+            }
             (Step::Delete { .. }, _) => self.attempt.written().for_each(|volume| draft.emit(VolumeRemoved { volume })),
             (Step::Receive { .. } | Step::Merge { .. }, _) => {}
         }
@@ -187,7 +199,7 @@ fn adopted(spec: &VmSpec, volumes: &[NewVolume]) -> VmSpec {
 }
 
 /// Returns the top before.
-fn set_top(draft: &mut Draft<'_>, disk: DiskId, top: VolumeId) -> Judged<Option<VolumeId>> {
+pub(super) fn set_top(draft: &mut Draft<'_>, disk: DiskId, top: VolumeId) -> Judged<Option<VolumeId>> {
     let (before, domain) = (draft.disk(disk)?, draft.volume(top)?.domain);
     draft.emit(DiskDefined { disk, definition: StoredDisk { top: Some(top), domain, ..before.clone() } });
     Ok(before.top)
@@ -209,6 +221,11 @@ fn replace(draft: &mut Draft<'_>, disk: DiskId, by: &BTreeMap<VolumeId, VolumeId
     if let Some(top) = by.get(&draft.top(disk)?.0) {
         set_top(draft, disk, *top)?;
     }
+    replace_in_snapshots(draft, by);
+    Ok(())
+}
+
+pub(super) fn replace_in_snapshots(draft: &mut Draft<'_>, by: &BTreeMap<VolumeId, VolumeId>) {
     let snapshots = draft.asked.state.snapshots.iter();
     for ((vm, snapshot), known) in snapshots.filter(|(_, it)| it.all_volumes().any(|id| by.contains_key(&id))) {
         let mut definition = known.clone();
@@ -217,5 +234,4 @@ fn replace(draft: &mut Draft<'_>, disk: DiskId, by: &BTreeMap<VolumeId, VolumeId
         }
         draft.emit(SnapshotDefined { vm: *vm, snapshot: *snapshot, definition });
     }
-    Ok(())
 }

@@ -4,6 +4,7 @@
 //! at the log. After each move every disk and snapshot has to read as [`oracle`] says. `QUORATE_SEEDS` sets the number of runs.
 
 mod medium;
+mod migration;
 mod moves;
 mod oracle;
 mod rules;

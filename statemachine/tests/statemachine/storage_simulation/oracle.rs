@@ -65,8 +65,11 @@ impl Oracle {
             }
             Event::JobOrdered(e) => drop(self.jobs.insert(e.job)),
             Event::JobEnded(e) => {
-                let has_cause =
-                    |why: &String| ["cancelled", "guest ended", "an I/O error"].iter().any(|it| why.contains(it));
+                let has_cause = |why: &String| {
+                    ["cancelled", "guest ended", "an I/O error", "was aborted", "interrupted the copy"]
+                        .iter()
+                        .any(|it| why.contains(it))
+                };
                 if !self.jobs.remove(&e.job) || !e.failure.as_ref().is_none_or(has_cause) {
                     return Err(format!("a job ended twice, or failed for nothing: {e:?}"));
                 }

@@ -12,12 +12,12 @@ use super::site::{NAS, SAN, Site, add_domain, new_disk};
 use crate::cluster::Cluster;
 
 #[track_caller]
-fn refuses(site: &mut Site, command: impl Into<Command>, words: &str) {
+pub(super) fn refuses(site: &mut Site, command: impl Into<Command>, words: &str) {
     let said = site.user(command).expect_err(words);
     assert!(said.contains(words), "{said}");
 }
 
-fn snapshot(site: &Site, vm: &str) -> StorageCommand {
+pub(super) fn snapshot(site: &Site, vm: &str) -> StorageCommand {
     StorageCommand::SnapshotCreate { vm: site.cluster.vm(vm), name: None, note: String::new(), memory: false }
 }
 
@@ -232,4 +232,62 @@ fn a_job_gets_no_extents_from_the_reserve_of_a_block_domain() {
     let error = site.report(spm, StorageReport::Grow { volume, bytes: 95 * GIB }).unwrap_err();
     assert!(error.contains("reserved for running guests"), "{error}");
     site.report(spm, StorageReport::Grow { volume, bytes: 94 * GIB }).unwrap();
+}
+
+#[test]
+fn the_move_of_a_second_disk_waits_for_that_of_the_first() {
+    let mut site = Site::new();
+    let (vm, web) = (site.cluster.vm("web"), site.state().find_disk("web").unwrap());
+    site.ok(new_disk("data", NAS, MIB));
+    let mut disks = site.state().vms.get(&vm).unwrap().spec.disks.clone();
+    disks.push(Disk { id: "later".to_owned(), path: "disk:data".to_owned(), slot: None, ..disks[0].clone() });
+    let spec = VmSpecChange { disks: Some(disks), ..VmSpecChange::default() };
+    site.ok(Command::VmChange { vm, change: VmChange { spec, ..VmChange::default() } });
+    site.ok(Command::VmStart { vm, host: None });
+    let data = site.state().find_disk("data").unwrap();
+    let [_, second] =
+        [web, data].map(|disk| JobId(site.user(StorageCommand::DiskMove { disk, domain: SAN }).unwrap().0));
+    for disk in [web, data] {
+        refuses(&mut site, StorageCommand::DiskMove { disk, domain: NAS }, "is under way");
+    }
+    assert_eq!(site.take(site.cluster.permit("web").host, second), None);
+    site.settle().unwrap();
+    assert_eq!(site.state().domains_under([web, data].into_iter()), [SAN].into());
+}
+
+/// qemu-img reads the header and writes all of it back, and a host may be paused in between.
+#[test]
+fn no_guest_opens_a_top_whose_header_a_fenced_host_may_still_write() {
+    for cancel in [false, true] {
+        let mut site = Site::new();
+        let (vm, disk) = (site.cluster.vm("web"), site.state().find_disk("web").unwrap());
+        (0..2).for_each(|_| site.ok(snapshot(&site, "web")));
+        let top = |site: &Site| site.state().disks.get(&disk).unwrap().top.unwrap();
+        let (paused, exposed, oldest) =
+            (site.state().keeper(NAS).unwrap(), top(&site), site.state().snapshots_of(vm)[0].0);
+        let job = JobId(site.user(StorageCommand::SnapshotRemove { vm, snapshot: oldest }).unwrap().0);
+        let commit = site.take(paused, job).unwrap();
+        (0..2).for_each(|_| site.work(commit, false));
+        let rebase = site.take(paused, job).unwrap();
+        assert!(site.state().attempts.get(&rebase).unwrap().written().eq([exposed]));
+        site.stopped.insert(paused);
+        site.duty(Command::HostLost { host: paused });
+        site.user(Command::HostConfirmOff { host: paused }).unwrap();
+        site.user(Command::VmStart { vm, host: None }).unwrap();
+        for _ in 0..20 {
+            site.tick();
+            let state = site.state();
+            for (id, known) in state.jobs.iter() {
+                if cancel && *id == job && !known.must_finish() {
+                    site.user(StorageCommand::JobCancel { job }).unwrap();
+                } else if let Some(token) = state.worker(known).and_then(|host| site.take(host, *id)) {
+                    (0..4).for_each(|_| site.work(token, false));
+                }
+            }
+        }
+        assert!(site.guests.contains_key(&vm) && top(&site) != exposed, "cancel: {cancel}");
+        site.stopped.clear();
+        site.settle().unwrap();
+        assert_eq!(site.state().chain_of_disk(disk).unwrap().len(), 2, "the extra layer is merged afterwards");
+    }
 }

@@ -17,7 +17,7 @@ pub fn last(disk: &[u8]) -> u32 {
     last
 }
 
-fn boots(disk: &[u8]) -> u32 {
+pub fn boots(disk: &[u8]) -> u32 {
     number(disk, 512)
 }
 

@@ -10,6 +10,7 @@ mod images;
 mod imports;
 mod leases;
 mod measure;
+mod migration;
 mod model;
 mod ovirt;
 mod records;

@@ -3,12 +3,14 @@
 //! - **Receive** needs an applied `MigrationStarted` that names this host in this boot. What it starts runs nothing.
 //! - **Run** needs the applied commit of that very migration, and a grant that names the new epoch (R4).
 //! - **Carry** needs the guest of the epoch that the migration names.
+//! - With local disks, memory is sent once their copies are synchronized, and the commit is requested once those are complete.
 //! - **Go on** needs applied state that has reached the migration and shows neither it nor another permit: it was aborted. A state
 //!   from before the migration, as a restarted hostd begins with, shows the same, so the id is compared with the head.
 
 use statemachine::ids::{Epoch, MigrationId, Seq, VmId};
 use statemachine::mutant::{self, Mutant};
 use statemachine::state::{Migration, MigrationPhase, Vm};
+use statemachine::storage::MirrorPhase;
 
 use super::guest::{Guest, Order, Outgoing, Phase};
 use super::{Action, News, View, files, suspending};
@@ -17,10 +19,14 @@ use super::{Action, News, View, files, suspending};
 pub(super) fn receive(view: &View<'_>, actions: &mut Vec<Action>) {
     let caught_up = view.grant.is_some_and(|grant| view.fold.head.seq >= grant.applied);
     for (vm, moving) in view.fold.state.all_moving().filter(|(_, moving)| comes_here(view, moving)) {
-        if caught_up && !view.guests.contains_key(&vm) {
+        if caught_up && !view.guests.contains_key(&vm) && !awaits_disks(view, vm) {
             actions.push(Action::Receive { vm, migration: moving.id });
         }
     }
+}
+
+fn awaits_disks(view: &View<'_>, vm: VmId) -> bool {
+    view.fold.state.mirror_phase(vm) == Some(MirrorPhase::Copying)
 }
 
 fn comes_here(view: &View<'_>, migration: &Migration) -> bool {
@@ -46,7 +52,9 @@ pub(super) fn take_in(view: &View<'_>, vm: VmId, guest: &Guest, id: MigrationId,
                 let order = Order::Run { epoch: guest.epoch, deadline: view.now.plus_ms(12_000) };
                 actions.push(Action::Order { vm, epoch: guest.epoch, order, desired_at: Seq::from(id) });
             }
-            actions.push(report(News::MigrationLoaded(id)));
+            if view.fold.state.mirror_phase(vm).is_none_or(|phase| phase == MirrorPhase::Complete) {
+                actions.push(report(News::MigrationLoaded(id)));
+            }
             true
         }
         (Phase::Incoming { loaded: true }, MigrationPhase::Committed { epoch }) => {
@@ -79,6 +87,7 @@ pub(super) fn leave(view: &View<'_>, vm: VmId, known: &Vm, guest: &Guest, action
         return;
     };
     match guest.outgoing.as_ref().filter(|outgoing| outgoing.migration == moving.id) {
+        None if awaits_disks(view, vm) => {}
         None => actions.push(Action::Send { vm, epoch, migration: moving.id, to: moving.to }),
         Some(Outgoing { failure: Some(words), .. }) => {
             actions.push(report(News::MigrationFailed(moving.id, words.clone())));

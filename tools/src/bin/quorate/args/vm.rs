@@ -55,7 +55,7 @@ pub enum VmCommand {
     },
     #[command(flatten)]
     Action(VmAction),
-    /// Move a running VM to another host without a restart; it runs while its memory is copied
+    /// Move a running VM to another host without a restart; it runs while its memory and local disks are copied
     #[command(after_help = "Examples:\n  quorate vm migrate web1 --wait\n  quorate vm migrate web1 --to n2")]
     Migrate {
         vm: String,

@@ -331,12 +331,8 @@ fn has_moved(vm: &VmView, since: Seq) -> Look<()> {
             let far = migration.progress.map_or_else(
                 || "it sets out".to_owned(),
                 |it| {
-                    format!(
-                        "round {}, {} MiB sent, {} MiB left",
-                        it.round,
-                        it.sent_bytes >> 20,
-                        it.remaining_bytes >> 20
-                    )
+                    let round = if it.round == 0 { String::new() } else { format!("round {}, ", it.round) };
+                    format!("{round}{} MiB sent, {} MiB left", it.sent_bytes >> 20, it.remaining_bytes >> 20)
                 },
             );
             Look::NotYet(far)

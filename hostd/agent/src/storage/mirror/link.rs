@@ -1,0 +1,82 @@
+//! A connection to another host, for a thread that blocks on storage.
+
+use std::io::{self, ErrorKind, Read, Write};
+use std::os::unix::net::UnixStream;
+use std::time::{Duration, Instant};
+
+use tokio::runtime::Handle;
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+use crate::migration::Stream;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// Rounds never pause, so only a failed network or failed storage is silent for this long.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+/// For the last frames to leave after the thread is done.
+const LINGER: Duration = Duration::from_secs(10);
+const BUFFER_BYTES: usize = 256 << 10;
+
+pub(super) struct Link<F> {
+    socket: UnixStream,
+    /// Polled while the other host is awaited. False ends the wait.
+    is_wanted: F,
+    _closed: DropGuard,
+}
+
+impl<F: Fn() -> bool> Link<F> {
+    pub(super) fn new(runtime: &Handle, mut remote: impl Stream + 'static, is_wanted: F) -> io::Result<Link<F>> {
+        let (socket, bridged) = UnixStream::pair()?;
+        socket.set_read_timeout(Some(POLL_INTERVAL))?;
+        socket.set_write_timeout(Some(POLL_INTERVAL))?;
+        bridged.set_nonblocking(true)?;
+        let closed = CancellationToken::new();
+        let link = Link { socket, is_wanted, _closed: closed.clone().drop_guard() };
+        runtime.spawn(async move {
+            let mut local = tokio::net::UnixStream::from_std(bridged)?;
+            let lingered = async {
+                closed.cancelled().await;
+                tokio::time::sleep(LINGER).await;
+            };
+            tokio::select! {
+                copied = tokio::io::copy_bidirectional_with_sizes(&mut local, &mut remote, BUFFER_BYTES, BUFFER_BYTES) => copied.map(drop),
+                () = lingered => Ok(()),
+            }
+        });
+        Ok(link)
+    }
+
+    fn wait_for(&self, mut transfer: impl FnMut(&UnixStream) -> io::Result<usize>) -> io::Result<usize> {
+        let began = Instant::now();
+        loop {
+            match transfer(&self.socket) {
+                Err(error) if error.kind() == ErrorKind::WouldBlock => {}
+                done => return done,
+            }
+            if !(self.is_wanted)() {
+                return Err(io::Error::other("the migration is over"));
+            }
+            if began.elapsed() > IDLE_TIMEOUT {
+                return Err(io::Error::other(format!(
+                    "the other host did not respond for {} s",
+                    IDLE_TIMEOUT.as_secs()
+                )));
+            }
+        }
+    }
+}
+
+impl<F: Fn() -> bool> Read for Link<F> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.wait_for(|mut socket| socket.read(buffer))
+    }
+}
+
+impl<F: Fn() -> bool> Write for Link<F> {
+    fn write(&mut self, buffer: &[u8]) -> io::Result<usize> {
+        self.wait_for(|mut socket| socket.write(buffer))
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}

@@ -1,0 +1,152 @@
+//! Serves the target's connection, on the host that the guest leaves.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use hostd_api::Problem;
+use hostd_api::problem::Code;
+use hyper::upgrade::OnUpgrade;
+use hyper_util::rt::TokioIo;
+use statemachine::ids::{HostId, MigrationId, VmId};
+use statemachine::state::{Migration, VmSpec};
+use statemachine::storage::{DiskId, VolumeId};
+use statemachine::{Fold, State};
+use storage::mirror::{self, Changes, Limits, RunningGuest, SourceFile};
+use storage::{Error, Result};
+use vmm_control::protocol::MAX_DIRTY_RANGES;
+use vmm_control::{Call, Hello, SaveState, Status};
+
+use super::link::Link;
+use crate::agent::plug::Line;
+use crate::auth::Caller;
+use crate::migration::Stream;
+use crate::migration::source::limits;
+use crate::storage::guest::Guest;
+use crate::storage::{Storage, apart};
+
+/// The first with a dirty log.
+const PROTOCOL: u32 = 8;
+
+/// Accepts the connection if it comes from the target of this migration, and sends the disks in the background.
+pub fn serve(
+    storage: &Arc<Storage>,
+    caller: Caller,
+    (vm, id): (VmId, MigrationId),
+    upgrade: OnUpgrade,
+) -> std::result::Result<(), Problem> {
+    let fold = storage.log.fold();
+    let (storage, migration) = (storage.clone(), authorize(&fold, caller, storage.log.host(), vm, id)?);
+    tokio::spawn(async move {
+        let Ok(remote) = upgrade.await else { return };
+        if let Err(why) = apart(move || send(&storage, &fold.state, vm, &migration, TokioIo::new(remote))).await {
+            tracing::warn!(%vm, migration = %id, "the guest's local disks were not sent: {why}");
+        }
+    });
+    Ok(())
+}
+
+fn authorize(
+    fold: &Fold,
+    caller: Caller,
+    own: HostId,
+    vm: VmId,
+    id: MigrationId,
+) -> std::result::Result<Migration, Problem> {
+    let forbidden = || Problem::new(Code::Forbidden, "only the target host of a migration may read its disks here");
+    let Caller::Host(target) = caller else { return Err(forbidden()) };
+    match fold.state.moving(vm).filter(|it| it.id == id && it.from == own && fold.state.mirror_job(vm).is_some()) {
+        Some(migration) if migration.to == target => Ok(migration.clone()),
+        Some(_) => Err(forbidden()),
+        None if fold.head.seq < id.into() => {
+            Err(Problem::new(Code::Retry, format!("migration {id} is not known here yet")))
+        }
+        None => Err(Problem::new(Code::NotRunning, format!("migration {id} of vm {vm} is over, or copies no disks"))),
+    }
+}
+
+fn send(storage: &Storage, state: &State, vm: VmId, migration: &Migration, remote: impl Stream + 'static) -> Result {
+    let log = &storage.log;
+    let is_wanted =
+        || !log.ending.is_cancelled() && log.fold().state.moving(vm).is_some_and(|it| it.id == migration.id);
+    let mut link = Link::new(&log.runtime, remote, is_wanted).map_err(failed)?;
+    let guest = Guest::of(storage, vm, migration.epoch);
+    let (spec, policy) = (guest.spec()?, limits(state, state.vms.get(&vm).ok_or(Error::Interrupted)?));
+    let (copies, _) = state.mirror_job(vm).and_then(|(_, job)| job.mirror()).ok_or(Error::Interrupted)?;
+    let files = copies.iter().map(|copy| file(storage, state, &spec, copy.from)).collect();
+    let limits =
+        Limits { downtime: Duration::from_millis(policy.downtime_ms), bytes_per_second: policy.bytes_per_second };
+    // Random, so that a second connection invalidates the first instead of taking some of its dirty ranges.
+    let mut vmm = Vmm { guest, line: None, migration: migration.id, session: rand::random(), logged: Vec::new() };
+    mirror::send(&mut link, files, &mut vmm, limits)
+}
+
+fn file(storage: &Storage, state: &State, spec: &VmSpec, id: VolumeId) -> Result<SourceFile> {
+    let volume = state.volumes.get(&id).ok_or(Error::Interrupted)?;
+    let is_top = |path: &str| DiskId::of_path(path).and_then(|disk| state.disks.get(&disk)?.top) == Some(id);
+    let changes = match spec.disks.iter().find(|disk| is_top(&disk.path)) {
+        Some(disk) => Changes::Logged(disk.id.clone()),
+        None if spec.uefi_variables.as_deref().is_some_and(is_top) => Changes::Unlogged,
+        None => Changes::Never,
+    };
+    Ok(SourceFile { path: storage.volumes.layer(id, volume)?.path, changes })
+}
+
+fn failed(why: impl std::fmt::Display) -> Error {
+    Error::Refused(why.to_string())
+}
+
+struct Vmm<'a> {
+    guest: Guest<'a>,
+    /// Opened on first use, so that the target learns why that fails.
+    line: Option<Line>,
+    migration: MigrationId,
+    session: u64,
+    logged: Vec<String>,
+}
+
+impl Vmm<'_> {
+    fn line(&mut self) -> Result<&mut Line> {
+        let line = self.line.take().map_or_else(|| self.guest.line(), Ok)?;
+        Ok(self.line.insert(line))
+    }
+}
+
+impl RunningGuest for Vmm<'_> {
+    fn start_log(&mut self, disk: &str) -> Result {
+        if self.line()?.answer::<Hello>(Call::Hello).map_err(failed)?.protocol < PROTOCOL {
+            return Err(failed("the guest's vmm is of an earlier release; stop and start the VM once"));
+        }
+        self.logged.push(disk.to_owned());
+        let start = Call::StartDirtyLog { disk: disk.to_owned(), session: self.session };
+        self.line()?.ask(start, &[]).map_err(failed)
+    }
+
+    fn take_dirty(&mut self, disk: &str) -> Result<Vec<Range<u64>>> {
+        let mut all: Vec<Range<u64>> = Vec::new();
+        loop {
+            let from = all.last().map_or(0, |range| range.end);
+            let take = Call::TakeDirtyRanges { disk: disk.to_owned(), session: self.session, from };
+            let ranges: Vec<(u64, u64)> = self.line()?.answer(take).map_err(failed)?;
+            all.extend(ranges.iter().map(|(start, end)| *start..*end));
+            if ranges.len() < MAX_DIRTY_RANGES {
+                return Ok(all);
+            }
+        }
+    }
+
+    fn has_stopped(&mut self) -> Result<bool> {
+        let status: Status = self.line()?.answer(Call::Status).map_err(failed)?;
+        Ok(status.saving.is_some_and(|it| it.state == SaveState::Saved && it.migration == Some(self.migration.0)))
+    }
+}
+
+impl Drop for Vmm<'_> {
+    fn drop(&mut self) {
+        let Some(line) = &mut self.line else { return };
+        for disk in self.logged.drain(..) {
+            // The vmm may have ended. A log that is left on only costs memory until the next session.
+            let _ = line.ask(Call::StopDirtyLog { disk, session: self.session }, &[]);
+        }
+    }
+}

@@ -1,0 +1,105 @@
+//! The attempt of a mirror job, on the target host.
+
+use std::cell::Cell;
+use std::time::{Duration, Instant};
+
+use backon::{ConstantBuilder, Retryable};
+use hostd_api::problem::Code;
+use statemachine::command::StorageReport;
+use statemachine::storage::{Allocation, DomainId, Progress, VolumeCopy};
+use statemachine::{Seq, State};
+use storage::mirror::{self, Observer, TargetFile};
+use storage::reserve::Reserve;
+use storage::{Error, Result};
+
+use super::MIRROR_PROTOCOL;
+use super::link::Link;
+use crate::storage::Storage;
+use crate::storage::worker::PROGRESS_EVERY;
+
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+/// The source may not have applied the start of the migration yet.
+const CONNECT_RETRIES: usize = 600;
+
+struct Target<'a> {
+    storage: &'a Storage,
+    token: Seq,
+    domain: DomainId,
+    reported: Cell<Instant>,
+}
+
+impl Target<'_> {
+    /// Unlike other attempts this one needs no lease, so that a long copy survives an election. It only writes new files
+    /// on this host, and the log decides whether they are ever used.
+    fn check(&self) -> Result {
+        let log = &self.storage.log;
+        let is_current = !log.ending.is_cancelled() && log.fold().state.current_attempt(self.token).is_some();
+        is_current.then_some(()).ok_or(Error::Interrupted)
+    }
+}
+
+impl Observer for Target<'_> {
+    fn check_space(&self, bytes: u64) -> Result {
+        Reserve::of(&self.storage.volumes, &self.storage.log.fold().state, self.domain)?.check(bytes)
+    }
+
+    fn progress(&self, progress: Progress) -> Result {
+        let log = &self.storage.log;
+        if progress.total_bytes > 0 && self.reported.get().elapsed() >= PROGRESS_EVERY {
+            self.reported.set(Instant::now());
+            log.runtime.spawn(log.clone().report(StorageReport::Progress { token: self.token, progress }));
+        }
+        self.check()
+    }
+
+    fn synchronized(&self) -> Result {
+        loop {
+            match self.storage.log.tell(StorageReport::Synchronized { token: self.token }) {
+                // There is no leader at the moment.
+                Err(Error::Interrupted) if self.storage.log.pause(RETRY_INTERVAL) => self.check()?,
+                reported => return reported.map(drop),
+            }
+        }
+    }
+}
+
+/// Returns when the copies have the paused guest's last write.
+pub(in crate::storage) fn receive(storage: &Storage, token: Seq) -> Result {
+    let (log, fold) = (&storage.log, storage.log.fold());
+    let state = &fold.state;
+    let known = || {
+        let (_, job) = state.current_attempt(token)?;
+        let (copies, _) = job.mirror()?;
+        Some((job.vm?, state.moving(job.vm?)?, copies, state.volumes.get(&copies.first()?.to)?.domain))
+    };
+    let (vm, migration, copies, domain) = known().ok_or(Error::Interrupted)?;
+    let files = copies.iter().map(|copy| file(storage, state, *copy)).collect::<Result<Vec<_>>>()?;
+
+    let member = storage.member.get().ok_or(Error::Interrupted)?.clone();
+    let (source, path) = (migration.from, format!("/v1/vms/{vm}/migrations/{}/disks", migration.id));
+    let connected = log.wait(async move {
+        let connect = || async { member.peers().upgraded(&member.fold(), source, &path, MIRROR_PROTOCOL).await };
+        let retries = ConstantBuilder::default().with_delay(RETRY_INTERVAL).with_max_times(CONNECT_RETRIES);
+        connect.retry(retries).when(|problem| problem.code() == Code::Retry.as_str()).await
+    })?;
+    let failed = |why: String| Error::Refused(format!("cannot connect to the source host for the disks: {why}"));
+    let remote = connected.map_err(|problem| failed(problem.detail.clone()))?;
+    let target = Target { storage, token, domain, reported: Cell::new(Instant::now()) };
+    let is_wanted = || target.check().is_ok();
+    let mut link = Link::new(&log.runtime, remote, is_wanted).map_err(|error| failed(error.to_string()))?;
+    mirror::receive(&mut link, &files, &target)
+}
+
+fn file(storage: &Storage, state: &State, copy: VolumeCopy) -> Result<TargetFile> {
+    let (original, volume) =
+        state.volumes.get(&copy.from).zip(state.volumes.get(&copy.to)).ok_or(Error::Interrupted)?;
+    Ok(TargetFile {
+        path: storage.volumes.store(volume.domain)?.file(copy.to).ok_or(Error::Interrupted)?,
+        preallocated: volume.allocation == Allocation::Preallocated,
+        parent: original
+            .parent
+            .zip(volume.parent)
+            .filter(|(from, to)| from != to)
+            .map(|(from, to)| VolumeCopy { from, to }),
+    })
+}

@@ -1,0 +1,131 @@
+//! The rules of a live migration with local disks ([`crate::storage::mirror`]).
+
+use std::collections::BTreeMap;
+
+use super::draft::{Draft, refusal};
+use super::job::{self, Order};
+use super::{Judged, attempt, outcome};
+use crate::command::{Command, StorageCommand};
+use crate::decide::context::wrong_state;
+use crate::decide::{Context, migration};
+use crate::event::{Event, JobAdvanced, JobEnded, MigrationAborted};
+use crate::ids::{HostId, Seq, VmId};
+use crate::rejection::{Noun, Rejection};
+use crate::state::{AbortReason, State, Vm};
+use crate::storage::{DiskContent, JobId, JobKind, MirrorPhase, Step, StoredVolume, VolumeCopy, disks_of};
+
+/// Rejects the migration of a VM that also uses a local disk which is not its own, because other VMs may need that disk.
+pub(in crate::decide) fn check_only_own_disks(state: &State, id: VmId, vm: &Vm) -> Judged {
+    let own = state.local_disks(id, vm);
+    let mut others = state.specs_of(&id, vm).flat_map(disks_of).filter(|disk| !own.contains(disk));
+    let Some(disk) = others.find(|disk| state.has_local_layer(*disk)).and_then(|disk| state.disks.get(&disk)) else {
+        return Ok(());
+    };
+    let (name, vm_name) = (&disk.name, &vm.name);
+    let (what, remove) = match disk.content {
+        DiskContent::Iso => ("ISO image", format!("quorate vm change {vm_name} --cdrom none")),
+        _ => ("read-only or shareable disk", format!("quorate disk detach {name} {vm_name}")),
+    };
+    let why =
+        format!("it cannot migrate with the {what} {name}, which stays on its local storage domain; run `{remove}`");
+    Err(wrong_state(vm, why))
+}
+
+/// Allocates the copies on `target`, and orders their job.
+pub(in crate::decide) fn order(context: &Context<'_>, id: VmId, target: HostId) -> Judged<Vec<Event>> {
+    let (state, vm) = (context.state, context.vm(id)?);
+    let domain = state.mirror_target(target).ok_or(Rejection::StaleReport)?;
+    let source = vm.permit.map(|permit| permit.host);
+    let decided = Draft::decide(context, |draft| {
+        let (mut order, mut copies) = (Order::on_vm(draft, JobKind::Move, id)?, Vec::new());
+        for disk in state.local_disks(id, vm) {
+            let (name, mut copy_of) = (draft.disk(disk)?.name, BTreeMap::new());
+            for (from, volume) in attempt::family(state, disk) {
+                let parent = volume.parent.and_then(|parent| copy_of.get(&parent).copied());
+                match draft.domain(volume.domain)?.place.only_host() {
+                    None if parent.is_none() => continue,
+                    host if host == source => {}
+                    _ => {
+                        let why = format!(
+                            "it has layers on a storage domain that cannot be copied with its VM; first run `quorate disk \
+                             move {name} DOMAIN`"
+                        );
+                        return Err(refusal(Noun::Disk, &name, why));
+                    }
+                }
+                let copy = StoredVolume { domain, disk, parent: parent.or(volume.parent), ..volume.clone() };
+                let to = attempt::allocate(draft, copy)?;
+                copy_of.insert(from, to);
+                copies.push(VolumeCopy { from, to });
+            }
+            order.0.locks.insert(disk);
+        }
+        order.0.host = Some(target);
+        order.step(Step::Mirror { copies, phase: MirrorPhase::Copying }).place(draft)
+    });
+    decided.map(|decided| decided.events)
+}
+
+pub(super) fn synchronized(draft: &mut Draft<'_>, host: HostId, token: Seq) -> Judged {
+    let current = draft.asked.state.current_attempt(token).filter(|(attempt, _)| attempt.host == host);
+    let (attempt, job) = current.ok_or(Rejection::StaleReport)?;
+    if let Some((copies, MirrorPhase::Copying)) = job.mirror() {
+        let steps = vec![Step::Mirror { copies: copies.to_vec(), phase: MirrorPhase::Synchronized }];
+        draft.emit(JobAdvanced { job: attempt.job, steps });
+    }
+    Ok(())
+}
+
+/// The events that go with the commit of the VM's migration: the copies replace the originals.
+pub(in crate::decide) fn switch(context: &Context<'_>, vm: VmId) -> Judged<Vec<Event>> {
+    let Some((id, job)) = context.state.mirror_job(vm) else { return Ok(Vec::new()) };
+    let Some((copies, MirrorPhase::Complete)) = job.mirror() else {
+        return Err(wrong_state(context.vm(vm)?, "the target does not have the last writes to its local disks yet"));
+    };
+    let decided = Draft::decide(context, |draft| {
+        for disk in &job.locks {
+            if let Some(top) = context.state.mirrored_top(*disk) {
+                outcome::set_top(draft, *disk, top)?;
+            }
+        }
+        outcome::replace_in_snapshots(draft, &copies.iter().map(|copy| (copy.from, copy.to)).collect());
+        job::end(draft, id, None);
+        Ok(())
+    });
+    decided.map(|decided| decided.events)
+}
+
+/// Completes a batch that aborts a migration with the end of its mirror job, and the reverse. Many rules do one or the
+/// other.
+pub(in crate::decide) fn end_together(context: &Context<'_>, events: &mut Vec<Event>) {
+    let state = context.state;
+    for (vm, moving) in state.all_moving() {
+        let Some((id, job)) = state.mirror_job(vm) else { continue };
+        let aborted = events.iter().any(|event| matches!(event, Event::MigrationAborted(e) if e.vm == vm));
+        let ended = events.iter().find_map(|event| match event {
+            Event::JobEnded(e) if e.job == id => Some(e.failure.clone()),
+            _ => None,
+        });
+        match (aborted, ended) {
+            (true, None) => {
+                let failure =
+                    Some(format!("the migration was aborted; see `quorate events --entity vm/{}`", job.subject));
+                events.push(
+                    JobEnded { job: id, kind: job.kind, subject: job.subject.clone(), vm: job.vm, failure }.into(),
+                );
+            }
+            (false, Some(Some(_))) if is_cancel(&context.request.command, id) => {
+                events.extend(migration::abort(state, vm, AbortReason::Cancelled));
+            }
+            (false, Some(Some(detail))) => {
+                let (migration, from, to, reason) = (moving.id, moving.from, moving.to, AbortReason::Failed);
+                events.push(MigrationAborted { vm, migration, from, to, reason, detail }.into());
+            }
+            _ => {}
+        }
+    }
+}
+
+fn is_cancel(command: &Command, id: JobId) -> bool {
+    matches!(command, Command::Storage(it) if matches!(**it, StorageCommand::JobCancel { job } if job == id))
+}

@@ -1,0 +1,203 @@
+//! The source's side of a mirror.
+
+use std::fs::File;
+use std::io::{Read, Write};
+use std::ops::Range;
+use std::os::unix::fs::MetadataExt;
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use rustix::fs::{SeekFrom, seek};
+use statemachine::storage::{MIB, size_in_words};
+
+use super::wire::{DATA_MAX, Frame, unexpected};
+use crate::direct::Direct;
+use crate::error::refused;
+use crate::{At, Result};
+
+/// The unit in which holes and zeros are detected.
+const CHUNK_BYTES: u64 = 64 << 10;
+static ZEROS: [u8; CHUNK_BYTES as usize] = [0; CHUNK_BYTES as usize];
+/// A round of this size counts as short even on a busy host.
+const SHORT_ROUND_BYTES: u64 = 16 * MIB;
+/// Rounds in a row that may fail to be a tenth smaller than the smallest before them.
+const STALLED_ROUNDS_MAX: u32 = 5;
+/// Between two rounds. It is added to the downtime at most once.
+const ROUND_INTERVAL: Duration = Duration::from_millis(5);
+
+pub struct SourceFile {
+    pub path: PathBuf,
+    pub changes: Changes,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Changes {
+    /// A snapshot's layer, or a disk that the guest does not have open.
+    Never,
+    /// The top of the guest's disk with this id.
+    Logged(String),
+    /// A small file without a dirty log, which the last round sends again: the UEFI variables and the TPM state.
+    Unlogged,
+}
+
+pub trait RunningGuest {
+    /// Starts to record the writes to a disk.
+    fn start_log(&mut self, disk: &str) -> Result;
+
+    /// The ranges of the disk's top file that were written since the previous call.
+    fn take_dirty(&mut self, disk: &str) -> Result<Vec<Range<u64>>>;
+
+    /// The guest is paused and its disks are flushed, and it stays so unless the migration is aborted.
+    fn has_stopped(&mut self) -> Result<bool>;
+}
+
+#[derive(Debug, Clone, Copy)]
+pub struct Limits {
+    pub downtime: Duration,
+    /// Applies until the copies are synchronized. After that the guest may be waiting for a round.
+    pub bytes_per_second: Option<u64>,
+}
+
+/// Sends `files` until the guest has stopped. The target is sent the reason for a failure, including one in `files`.
+pub fn send(
+    stream: &mut (impl Read + Write),
+    files: Result<Vec<SourceFile>>,
+    guest: &mut dyn RunningGuest,
+    limits: Limits,
+) -> Result {
+    let sent = files.and_then(|files| send_rounds(stream, &files, guest, limits));
+    sent.inspect_err(|why| drop(Frame::Failed(why.to_string()).write(stream, &[])))
+}
+
+fn send_rounds(
+    stream: &mut (impl Read + Write),
+    files: &[SourceFile],
+    guest: &mut dyn RunningGuest,
+    limits: Limits,
+) -> Result {
+    let mut allocated_bytes = 0;
+    for file in files {
+        allocated_bytes += file.path.metadata().at("find", &file.path)?.blocks() * 512;
+        if let Changes::Logged(disk) = &file.changes {
+            guest.start_log(disk)?;
+        }
+    }
+    Frame::Begin { allocated_bytes }.write(stream, &[])?;
+    let (mut is_first, mut is_synchronized, mut convergence) = (true, false, Convergence::default());
+    loop {
+        // Before the dirty ranges are taken, so that the last round has every write.
+        let is_last = is_synchronized && guest.has_stopped()?;
+        let bytes_per_second = limits.bytes_per_second.filter(|_| !is_synchronized);
+        let mut round = Round { stream, began: Instant::now(), bytes: 0, bytes_per_second };
+        for (index, file) in files.iter().enumerate() {
+            let ranges = match &file.changes {
+                Changes::Logged(disk) if !is_first => guest.take_dirty(disk)?,
+                changes if is_first || is_last && *changes == Changes::Unlogged => {
+                    std::iter::once(0..u64::MAX).collect()
+                }
+                _ => Vec::new(),
+            };
+            if !ranges.is_empty() {
+                round.send_file(index, file, ranges)?;
+            }
+        }
+        let (bytes, duration) = round.finish()?;
+        if is_last {
+            return Frame::Complete.write(stream, &[]);
+        }
+        if !is_synchronized && (bytes <= SHORT_ROUND_BYTES || duration <= limits.downtime) {
+            is_synchronized = true;
+            Frame::Synchronized.write(stream, &[])?;
+        } else if !is_synchronized && !is_first && convergence.has_stalled(bytes) {
+            return refused(format!(
+                "the guest writes its disks faster than they can be copied: each round still has {} and takes {:.1} s; \
+                 migrate it when it writes less, or raise `--migrate-bandwidth` or `--migrate-downtime`",
+                size_in_words(bytes),
+                duration.as_secs_f64()
+            ));
+        }
+        is_first = false;
+        std::thread::sleep(ROUND_INTERVAL);
+    }
+}
+
+#[derive(Default)]
+struct Convergence {
+    smallest_round: Option<u64>,
+    stalled_rounds: u32,
+}
+
+impl Convergence {
+    fn has_stalled(&mut self, bytes: u64) -> bool {
+        match self.smallest_round {
+            Some(smallest) if bytes > smallest / 10 * 9 => self.stalled_rounds += 1,
+            _ => (self.smallest_round, self.stalled_rounds) = (Some(bytes), 0),
+        }
+        self.stalled_rounds >= STALLED_ROUNDS_MAX
+    }
+}
+
+struct Round<'a, S> {
+    stream: &'a mut S,
+    began: Instant,
+    bytes: u64,
+    bytes_per_second: Option<u64>,
+}
+
+impl<S: Read + Write> Round<'_, S> {
+    fn send_file(&mut self, file: usize, source: &SourceFile, ranges: Vec<Range<u64>>) -> Result {
+        // The vmm writes with O_DIRECT, so a cached page could be stale.
+        let (path, data) = (&source.path, Direct::open(&source.path, false)?);
+        let (holes, bytes) = (File::open(path).at("open", path)?, data.bytes()?);
+        Frame::Length { file, bytes }.write(self.stream, &[])?;
+        for range in ranges {
+            let (mut offset, end) = (range.start, range.end.min(bytes));
+            while offset < end {
+                let next_data = match seek(&holes, SeekFrom::Data(offset)) {
+                    Ok(at) => (at - at % CHUNK_BYTES).clamp(offset, end),
+                    Err(rustix::io::Errno::NXIO) => end,
+                    Err(_) => offset,
+                };
+                if next_data > offset {
+                    Frame::Zero { file, offset, len: next_data - offset }.write(self.stream, &[])?;
+                    offset = next_data;
+                    continue;
+                }
+                let piece = data.read(offset, DATA_MAX.min(end - offset) as usize)?;
+                self.send_piece(file, offset, &piece)?;
+                offset += piece.len() as u64;
+            }
+        }
+        Ok(())
+    }
+
+    fn send_piece(&mut self, file: usize, start: u64, piece: &[u8]) -> Result {
+        let chunks = piece.chunks(ZEROS.len()).map(|chunk| (chunk.len(), *chunk == ZEROS[..chunk.len()]));
+        let mut done = 0;
+        for run in chunks.collect::<Vec<_>>().chunk_by(|a, b| a.1 == b.1) {
+            let bytes = &piece[done..done + run.iter().map(|(len, _)| len).sum::<usize>()];
+            let (offset, len) = (start + done as u64, bytes.len() as u64);
+            if run[0].1 {
+                Frame::Zero { file, offset, len }.write(self.stream, &[])?;
+            } else {
+                Frame::Data { file, offset, len }.write(self.stream, bytes)?;
+                self.bytes += len;
+            }
+            done += bytes.len();
+        }
+        if let Some(limit) = self.bytes_per_second {
+            let due = Duration::from_secs_f64(self.bytes as f64 / limit.max(1) as f64);
+            std::thread::sleep(due.saturating_sub(self.began.elapsed()));
+        }
+        Ok(())
+    }
+
+    /// Waits until the target has synced the round. Returns its bytes of data and its duration.
+    fn finish(self) -> Result<(u64, Duration)> {
+        Frame::EndOfRound.write(self.stream, &[])?;
+        match Frame::read(self.stream, &mut Vec::new())? {
+            Frame::Synced => Ok((self.bytes, self.began.elapsed())),
+            _ => unexpected(),
+        }
+    }
+}

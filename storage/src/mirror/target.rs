@@ -1,0 +1,167 @@
+//! The target's side of a mirror.
+
+use std::fs::File;
+use std::io::{Read, Write};
+use std::os::unix::fs::FileExt;
+use std::path::PathBuf;
+
+use rustix::fs::{Advice, FallocateFlags, fadvise, fallocate};
+use statemachine::storage::{MIB, Progress, StoredDisk, VolumeCopy};
+
+use super::wire::{DATA_MAX, Frame, unexpected};
+use crate::error::refused;
+use crate::{At, Result, store};
+
+/// Bounds the dirty page cache, and with it the time that the source waits for a sync.
+const SYNC_INTERVAL_BYTES: u64 = 128 * MIB;
+
+pub struct TargetFile {
+    /// It is created, and must not exist.
+    pub path: PathBuf,
+    pub preallocated: bool,
+    /// The backing file of a qcow2 image, if that is copied too. The header is changed to name the copy.
+    pub parent: Option<VolumeCopy>,
+}
+
+pub trait Observer {
+    /// Fails unless `bytes` more may be written to the domain.
+    fn check_space(&self, bytes: u64) -> Result;
+
+    /// Called before each write. An error ends the copy.
+    fn progress(&self, progress: Progress) -> Result;
+
+    fn synchronized(&self) -> Result;
+}
+
+/// Returns when the files hold the stopped guest's last write, and are synced.
+pub fn receive(stream: &mut (impl Read + Write), files: &[TargetFile], observer: &dyn Observer) -> Result {
+    let mut copies = files.iter().map(Copy::create).collect::<Result<Vec<_>>>()?;
+    let (mut payload, mut progress, mut is_first_round) = (Vec::new(), Progress::default(), true);
+    loop {
+        let frame = Frame::read(stream, &mut payload)?;
+        observer.progress(progress)?;
+        match frame {
+            Frame::Begin { allocated_bytes } => {
+                observer.check_space(allocated_bytes)?;
+                progress.total_bytes = allocated_bytes;
+            }
+            Frame::Length { file, bytes } if file < copies.len() && bytes <= 2 * StoredDisk::MAX_BYTES => {
+                copies[file].set_length(bytes, observer)?;
+            }
+            Frame::Data { file, offset, len } if copies.get(file).is_some_and(|it| it.contains(offset, len)) => {
+                observer.check_space(if files[file].preallocated { 0 } else { len })?;
+                copies[file].write(offset, &mut payload)?;
+                progress.done_bytes = (progress.done_bytes + len).min(progress.total_bytes);
+            }
+            Frame::Zero { file, offset, len } if copies.get(file).is_some_and(|it| it.contains(offset, len)) => {
+                // A new file reads as zeros already.
+                if !is_first_round {
+                    copies[file].zero(offset, len)?;
+                }
+            }
+            Frame::EndOfRound => {
+                copies.iter_mut().try_for_each(Copy::sync)?;
+                (is_first_round, progress.done_bytes) = (false, progress.total_bytes);
+                Frame::Synced.write(stream, &[])?;
+            }
+            Frame::Synchronized => {
+                observer.synchronized()?;
+                progress = Progress::default();
+            }
+            Frame::Complete if !is_first_round && copies.iter().all(|copy| copy.unsynced_bytes == 0) => return Ok(()),
+            Frame::Failed(why) => return refused(format!("the source host cannot send the disks: {why}")),
+            _ => return unexpected(),
+        }
+    }
+}
+
+struct Copy<'a> {
+    target: &'a TargetFile,
+    file: File,
+    bytes: u64,
+    unsynced_bytes: u64,
+}
+
+impl<'a> Copy<'a> {
+    fn create(target: &'a TargetFile) -> Result<Copy<'a>> {
+        let file = store::make_file(&target.path)?;
+        store::sync_name(&target.path).map(|()| Copy { target, file, bytes: 0, unsynced_bytes: 0 })
+    }
+
+    fn contains(&self, offset: u64, len: u64) -> bool {
+        offset.checked_add(len).is_some_and(|end| end <= self.bytes)
+    }
+
+    fn set_length(&mut self, bytes: u64, observer: &dyn Observer) -> Result {
+        if bytes == self.bytes {
+            return Ok(());
+        }
+        self.file.set_len(bytes).at("extend", &self.target.path)?;
+        if self.target.preallocated && bytes > self.bytes {
+            observer.check_space(bytes - self.bytes)?;
+            self.allocate(self.bytes, bytes - self.bytes)?;
+        }
+        (self.bytes, self.unsynced_bytes) = (bytes, self.unsynced_bytes + 1);
+        Ok(())
+    }
+
+    /// The range reads as zeros already.
+    fn allocate(&self, offset: u64, len: u64) -> Result {
+        match fallocate(&self.file, FallocateFlags::empty(), offset, len) {
+            Err(rustix::io::Errno::OPNOTSUPP) => self.write_zeros(offset, len),
+            done => done.at("allocate", &self.target.path),
+        }
+    }
+
+    fn write(&mut self, offset: u64, data: &mut [u8]) -> Result {
+        if let Some(parent) = self.target.parent.filter(|_| offset == 0) {
+            rename_backing_file(data, parent)?;
+        }
+        self.file.write_all_at(data, offset).at("write", &self.target.path)?;
+        self.unsynced_bytes += data.len() as u64;
+        if self.unsynced_bytes >= SYNC_INTERVAL_BYTES { self.sync() } else { Ok(()) }
+    }
+
+    fn zero(&mut self, offset: u64, len: u64) -> Result {
+        self.unsynced_bytes += 1;
+        match fallocate(&self.file, FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE, offset, len) {
+            Ok(()) if self.target.preallocated => self.allocate(offset, len),
+            Ok(()) => Ok(()),
+            Err(_) => self.write_zeros(offset, len),
+        }
+    }
+
+    fn write_zeros(&self, offset: u64, len: u64) -> Result {
+        let (zeros, end) = (vec![0; DATA_MAX as usize], offset + len);
+        let write = |at: u64| self.file.write_all_at(&zeros[..DATA_MAX.min(end - at) as usize], at);
+        (offset..end).step_by(zeros.len()).try_for_each(write).at("write", &self.target.path)
+    }
+
+    fn sync(&mut self) -> Result {
+        if self.unsynced_bytes > 0 {
+            self.file.sync_data().at("sync", &self.target.path)?;
+            // The guest bypasses the page cache, so these pages would only displace others.
+            let _ = fadvise(&self.file, 0, None, Advice::DontNeed);
+            self.unsynced_bytes = 0;
+        }
+        Ok(())
+    }
+}
+
+/// A volume names its parent by the bare id, and all ids have the same length, so nothing else in the header moves.
+fn rename_backing_file(start: &mut [u8], parent: VolumeCopy) -> Result {
+    let (old, new) = (parent.from.to_string(), parent.to.to_string());
+    let place = || {
+        let offset = usize::try_from(u64::from_be_bytes(*start.get(8..)?.first_chunk()?)).ok()?;
+        Some(offset..offset.checked_add(u32::from_be_bytes(*start.get(16..)?.first_chunk()?) as usize)?)
+    };
+    match place().and_then(|place| start.get_mut(place)).filter(|name| **name == *old.as_bytes()) {
+        Some(name) => name.copy_from_slice(new.as_bytes()),
+        None => {
+            return refused(format!(
+                "a layer's qcow2 header does not name its parent {old}; run `qemu-img info` on `quorate disk paths`"
+            ));
+        }
+    }
+    Ok(())
+}

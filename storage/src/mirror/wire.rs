@@ -1,0 +1,82 @@
+//! The frames between the two hosts. Each is a length of four bytes and a [`Frame`]; the payload of `Data` follows it.
+
+use std::io::{self, Read, Write};
+
+use serde::{Deserialize, Serialize};
+use statemachine::codec;
+use statemachine::storage::MIB;
+
+use crate::error::refused;
+use crate::{Error, Result};
+
+/// The largest payload.
+pub(super) const DATA_MAX: u64 = MIB;
+const FRAME_MAX: usize = 64 << 10;
+
+/// Encoded by position, and read by hosts of later releases: only append. `file` is the index in the job's copies.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Frame {
+    /// The space that the files take on the source.
+    Begin {
+        allocated_bytes: u64,
+    },
+    Length {
+        file: usize,
+        bytes: u64,
+    },
+    Data {
+        file: usize,
+        offset: u64,
+        len: u64,
+    },
+    Zero {
+        file: usize,
+        offset: u64,
+        len: u64,
+    },
+    EndOfRound,
+    /// From the target: the round is on its disk.
+    Synced,
+    /// Rounds have become short enough for the guest's memory to follow.
+    Synchronized,
+    /// The round before this was the last.
+    Complete,
+    Failed(String),
+}
+
+fn broken(cause: io::Error) -> Error {
+    let cause = match cause.kind() {
+        io::ErrorKind::UnexpectedEof => "the other host closed it".to_owned(),
+        _ => cause.to_string(),
+    };
+    Error::Refused(format!("the connection for the copy of the disks failed: {cause}"))
+}
+
+impl Frame {
+    pub(super) fn write(&self, stream: &mut impl Write, payload: &[u8]) -> Result {
+        let frame = codec::encode(self);
+        let head = [&(frame.len() as u32).to_le_bytes()[..], &frame].concat();
+        stream.write_all(&head).and_then(|()| stream.write_all(payload)).map_err(broken)
+    }
+
+    /// Leaves the payload of `Data` in `payload`.
+    pub(super) fn read(stream: &mut impl Read, payload: &mut Vec<u8>) -> Result<Frame> {
+        let mut len = [0; 4];
+        stream.read_exact(&mut len).map_err(broken)?;
+        let mut encoded = vec![0; (u32::from_le_bytes(len) as usize).min(FRAME_MAX)];
+        stream.read_exact(&mut encoded).map_err(broken)?;
+        match codec::decode(&encoded) {
+            Ok(Frame::Data { len: too_long, .. }) if too_long > DATA_MAX => unexpected(),
+            Ok(frame @ Frame::Data { len, .. }) => {
+                payload.resize(len as usize, 0);
+                stream.read_exact(payload).map_err(broken).map(|()| frame)
+            }
+            Ok(frame) => Ok(frame),
+            Err(_) => unexpected(),
+        }
+    }
+}
+
+pub(super) fn unexpected<T>() -> Result<T> {
+    refused("the other host sent an invalid frame in the copy of the disks; check that both run the same release")
+}
