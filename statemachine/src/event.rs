@@ -293,7 +293,8 @@ events! {
     68 SuspensionDiscarded level 3 { vm: VmId, suspension: MigrationId, host: HostId }
 
     /// A storage domain is new, or changed.
-    100 DomainDefined level 11 { domain: DomainId, definition: Domain }
+    100 DomainDefined level 11 max(|e| e.definition.place.feature_level())
+        { domain: DomainId, definition: Domain }
     /// The site forgets it, with its disks and volumes.
     101 DomainRemoved level 11 { domain: DomainId, name: String }
     /// A host does not reach it, or does again.

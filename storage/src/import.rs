@@ -1,7 +1,7 @@
 //! What is on a medium that a site is to take over. Looking changes nothing.
 
 use statemachine::State;
-use statemachine::storage::{BlockLayout, Description, DomainId};
+use statemachine::storage::{BlockLayout, Description, DomainId, Lun};
 
 use crate::error::refused;
 use crate::medium::Medium;
@@ -60,7 +60,10 @@ pub fn look(medium: &Medium, state: &State) -> Result<Found> {
         return refused("all records of this domain are damaged");
     };
     if let Medium::Devices(devices) = &mut store.medium {
-        let device = |lun| Some(devices[store.layout.luns.iter().position(|it| it == lun)?].clone());
+        // A LUN is grown before its new size is recorded.
+        let is_same =
+            |found: &Lun, lun: &Lun| (&found.id, found.start) == (&lun.id, lun.start) && found.extents >= lun.extents;
+        let device = |lun| Some(devices[store.layout.luns.iter().position(|it| is_same(it, lun))?].clone());
         let Some(ordered) = description.layout.luns.iter().map(device).collect() else {
             return refused("the LUNs are not those that the domain's records name");
         };

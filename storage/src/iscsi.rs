@@ -1,99 +1,196 @@
 //! iSCSI through open-iscsi. hostd logs in when it needs a target; nothing does so at boot.
+//!
+//! Each portal has its own session. iscsid reconnects a session that broke, and [`log_in`] creates those that are missing.
 
-use std::fs;
-use std::path::{Path, PathBuf};
+mod node_record;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use statemachine::storage::Iscsi;
 
 use crate::error::refused;
 use crate::program::Program;
-use crate::{Error, Result};
+use crate::system::{BlockDevice, System, attribute, entries, file_name};
+use crate::{At, Result};
 
 const ISCSIADM: Program = Program { name: "iscsiadm", package: "open-iscsi" };
-/// The kernel looks for LUNs after the login has returned.
-const SCAN: Duration = Duration::from_secs(15);
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+/// Between two logins at a portal that fails, while the target has another session.
+const RETRY_DELAY: Duration = Duration::from_secs(20);
+/// How long the first session of a target waits for the others, so that a LUN usually starts with all its paths.
+const OTHER_PORTALS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The targets behind a portal.
-pub fn discover(portal: std::net::SocketAddr) -> Result<Vec<String>> {
-    let said =
+pub fn discover(portal: SocketAddr) -> Result<Vec<String>> {
+    let output =
         ISCSIADM.run(&["-m", "discovery", "-t", "sendtargets", "-o", "nonpersistent", "-p", &portal.to_string()])?;
-    let mut targets: Vec<_> = said.lines().filter_map(|line| Some(line.split_once(' ')?.1.to_owned())).collect();
+    let mut targets: Vec<_> = output.lines().filter_map(|line| Some(line.split_once(' ')?.1.to_owned())).collect();
     targets.sort();
     targets.dedup();
     Ok(targets)
 }
 
-/// Its directory in /sys.
-pub(crate) struct Session(PathBuf);
+enum Login {
+    Running,
+    Ended { at: Instant, error: Option<String> },
+}
 
-pub(crate) fn log_in(target: &Iscsi, password: &dyn Fn() -> Result<String>) -> Result<Session> {
-    if let Some(session) = Session::with(&target.target) {
-        return Ok(session);
+/// By target and portal. Shared by all domains, because sessions belong to the host.
+type Logins = BTreeMap<(System, String, SocketAddr), Login>;
+static LOGINS: Mutex<Logins> = Mutex::new(BTreeMap::new());
+static LOGIN_ENDED: Condvar = Condvar::new();
+
+fn logins() -> MutexGuard<'static, Logins> {
+    LOGINS.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Returns the target's sessions, at least one. Logins run in the background, and this waits for them only if there
+/// is no session yet: a portal that drops packets takes half a minute to fail.
+pub(crate) fn log_in(system: &System, target: &Iscsi, password: &dyn Fn() -> Result<String>) -> Result<Vec<Session>> {
+    let sessions = Session::all(system, &target.target);
+    let key = |portal: SocketAddr| (system.clone(), target.target.clone(), portal);
+    let portals = target.portals().filter_map(|portal| portal.parse().ok());
+    let missing: Vec<_> = portals.filter(|portal| sessions.iter().all(|it| it.portal() != Some(*portal))).collect();
+    let is_due = |portal: &SocketAddr| match logins().get(&key(*portal)) {
+        Some(Login::Running) => false,
+        Some(Login::Ended { at, error: Some(_) }) => sessions.is_empty() || at.elapsed() >= RETRY_DELAY,
+        Some(Login::Ended { error: None, .. }) | None => true,
+    };
+    let due: Vec<_> = missing.iter().copied().filter(is_due).collect();
+    if !due.is_empty() {
+        match target.user.as_ref().map(|_| password()).transpose() {
+            Ok(password) => due.iter().try_for_each(|portal| start_login(system, target, *portal, password.clone()))?,
+            Err(error) if sessions.is_empty() => return Err(error),
+            // The password comes from the leader, and existing sessions must work without one.
+            Err(error) => {
+                let failed = || Login::Ended { at: Instant::now(), error: Some(error.to_string()) };
+                logins().extend(due.iter().map(|portal| (key(*portal), failed())));
+            }
+        }
     }
-    let node =
-        |words: &[&str]| ISCSIADM.run(&[&["-m", "node", "-T", &target.target, "-p", &target.portal], words].concat());
-    let set = |name: &str, value: &str| node(&["-o", "update", "-n", name, "-v", value]);
-    node(&["-o", "new"])?;
-    set("node.startup", "manual")?;
-    // By default a request waits for two minutes, and a guest whose lease is over has to drain.
-    set("node.session.timeo.replacement_timeout", "20")?;
-    set("node.session.initial_login_retry_max", "2")?;
+    if !sessions.is_empty() {
+        return Ok(sessions);
+    }
+
+    let is_running =
+        |logins: &mut Logins| missing.iter().any(|it| matches!(logins.get(&key(*it)), Some(Login::Running)));
+    let has_no_session = |logins: &mut Logins| is_running(logins) && Session::all(system, &target.target).is_empty();
+    let logins = LOGIN_ENDED.wait_while(logins(), has_no_session).unwrap_or_else(PoisonError::into_inner);
+    let waited = LOGIN_ENDED.wait_timeout_while(logins, OTHER_PORTALS_TIMEOUT, is_running);
+    let (logins, sessions) = (waited.unwrap_or_else(PoisonError::into_inner).0, Session::all(system, &target.target));
+    if !sessions.is_empty() {
+        return Ok(sessions);
+    }
+    let cause = |portal: &SocketAddr| match logins.get(&key(*portal)) {
+        Some(Login::Ended { error: Some(error), .. }) => format!("{portal}: {error}"),
+        _ => format!("{portal}: no session was created"),
+    };
+    let causes: Vec<_> = missing.iter().map(cause).collect();
+    refused(format!("cannot log in to iSCSI target {} at {}", target.target, causes.join("; at ")))
+}
+
+/// Why the last login failed, for each portal where it did. [`log_in`] returns these only if all portals fail.
+pub fn login_errors(target: &Iscsi) -> Vec<String> {
+    let (logins, portals) = (logins(), target.portals().filter_map(|portal| portal.parse().ok()));
+    let error = |portal: SocketAddr| match logins.get(&(System::host(), target.target.clone(), portal))? {
+        Login::Ended { error, .. } => Some(format!("{portal}: {}", error.as_ref()?)),
+        Login::Running => None,
+    };
+    portals.filter_map(error).collect()
+}
+
+fn start_login(system: &System, target: &Iscsi, portal: SocketAddr, password: Option<String>) -> Result {
+    let key = (system.clone(), target.target.clone(), portal);
+    if let Some(Login::Running) = logins().insert(key.clone(), Login::Running) {
+        return Ok(());
+    }
+    let (system, target, own_key) = (system.clone(), target.clone(), key.clone());
+    let login = move || {
+        let error = log_in_at(&system, &target, portal, password.as_deref()).err().map(|error| error.to_string());
+        logins().insert(own_key, Login::Ended { at: Instant::now(), error });
+        LOGIN_ENDED.notify_all();
+    };
+    let spawned = std::thread::Builder::new().name("iscsi-login".to_owned()).spawn(login).inspect_err(|_| {
+        logins().remove(&key);
+        LOGIN_ENDED.notify_all();
+    });
+    spawned.map(drop).at("start a thread for", ISCSIADM.name.as_ref())
+}
+
+fn log_in_at(system: &System, target: &Iscsi, portal: SocketAddr, password: Option<&str>) -> Result {
+    let (portal, placeholder) = (portal.to_string(), uuid::Uuid::new_v4().simple().to_string());
+    let node = |arguments: &[&str]| {
+        system.run(ISCSIADM, &[&["-m", "node", "-T", &target.target, "-p", &portal], arguments].concat())
+    };
+    let mut settings = vec![
+        ("node.startup", "manual"),
+        // By default a request waits for two minutes, and a guest whose lease is over has to drain.
+        ("node.session.timeo.replacement_timeout", "20"),
+        ("node.session.initial_login_retry_max", "2"),
+    ];
     if let Some(user) = &target.user {
-        set("node.session.auth.authmethod", "CHAP")?;
-        set("node.session.auth.username", user)?;
-        // Its words might repeat the value.
-        set("node.session.auth.password", &password()?)
-            .map_err(|_| ISCSIADM.failed("it does not take the password"))?;
+        settings.extend([
+            ("node.session.auth.authmethod", "CHAP"),
+            ("node.session.auth.username", user),
+            (node_record::PASSWORD, &placeholder),
+        ]);
     }
-    node(&["--login"])?;
-    Session::with(&target.target).ok_or_else(|| Error::Refused(format!("no session with {} came about", target.target)))
+    let update = settings.into_iter().flat_map(|(name, value)| ["-n", name, "-v", value]);
+    node(&["-o", "new"])?;
+    node(&["-o", "update"].into_iter().chain(update).collect::<Vec<_>>())?;
+    if let Some(password) = password {
+        node_record::set_password(system, &target.target, &placeholder, password)?;
+    }
+    node(&["--login"]).map(drop)
 }
 
-fn entries(dir: &Path) -> impl Iterator<Item = PathBuf> + use<> {
-    fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path())
-}
-
-fn text(path: &Path) -> String {
-    fs::read_to_string(path).unwrap_or_default().trim().to_owned()
+pub(crate) struct Session {
+    system: System,
+    /// In /sys/class/iscsi_session.
+    dir: PathBuf,
 }
 
 impl Session {
-    fn with(target: &str) -> Option<Session> {
-        let mut sessions = entries(Path::new("/sys/class/iscsi_session"));
-        sessions.find(|session| text(&session.join("targetname")) == target).map(Session)
+    /// At any portal, also those that an administrator logged in to.
+    fn all(system: &System, target: &str) -> Vec<Session> {
+        let dirs = entries(&system.path("sys/class/iscsi_session")).into_iter();
+        let dirs = dirs.filter(|dir| attribute(&dir.join("targetname")) == target);
+        dirs.map(|dir| Session { system: system.clone(), dir }).collect()
     }
 
-    /// The disks behind it, by their numbers. Of one that multipath has taken, the device of that.
-    fn disks(&self) -> impl Iterator<Item = (u16, PathBuf)> {
-        entries(&self.0.join("device")).flat_map(|target| entries(&target)).filter_map(|unit| {
-            let number = unit.file_name()?.to_str()?.rsplit_once(':')?.1.parse().ok()?;
-            let disk = entries(&unit.join("block")).next()?;
-            let paths =
-                entries(&disk.join("holders")).find(|holder| text(&holder.join("dm/uuid")).starts_with("mpath-"));
-            Some((number, Path::new("/dev").join(paths.unwrap_or(disk).file_name()?)))
-        })
+    fn id(&self) -> String {
+        file_name(&self.dir).trim_start_matches("session").to_owned()
     }
 
-    pub(crate) fn device(&self, lun: u16) -> Result<PathBuf> {
-        let find = || self.disks().find(|(number, device)| *number == lun && fs::File::open(device).is_ok());
-        let began = Instant::now();
-        if find().is_none() {
-            let name = self.0.file_name().unwrap_or_default().to_string_lossy();
-            ISCSIADM.run(&["-m", "session", "-r", name.trim_start_matches("session"), "--rescan"])?;
-        }
-        loop {
-            match find() {
-                Some((_, device)) => return Ok(device),
-                None if began.elapsed() < SCAN => std::thread::sleep(LOOK_EVERY),
-                None => {
-                    let numbers: Vec<u16> = self.disks().map(|(number, _)| number).collect();
-                    return refused(format!(
-                        "the target shows this host no LUN {lun} that opens; its disks are {numbers:?}"
-                    ));
-                }
-            }
-        }
+    /// The portal of the login. The current address differs if the target redirected it.
+    fn portal(&self) -> Option<SocketAddr> {
+        let connection = self.system.path(&format!("sys/class/iscsi_connection/connection{}:0", self.id()));
+        let [address, port] = ["persistent_address", "persistent_port"].map(|name| attribute(&connection.join(name)));
+        Some(SocketAddr::new(address.parse().ok()?, port.parse().ok()?))
+    }
+
+    pub(crate) fn is_logged_in(&self) -> bool {
+        attribute(&self.dir.join("state")) == "LOGGED_IN"
+    }
+
+    /// With their LUN numbers.
+    pub(crate) fn disks(&self) -> Vec<(u16, BlockDevice)> {
+        let targets = entries(&self.dir.join("device"));
+        let units = targets.iter().filter(|dir| file_name(dir).starts_with("target")).flat_map(|dir| entries(dir));
+        let disk = |unit: PathBuf| {
+            let number = file_name(&unit).rsplit_once(':')?.1.parse().ok()?;
+            Some((number, self.system.devices_in(&unit.join("block")).pop()?))
+        };
+        units.filter_map(disk).collect()
+    }
+
+    /// Finds LUNs that were mapped after the login.
+    pub(crate) fn rescan(&self) -> Result {
+        self.system.run(ISCSIADM, &["-m", "session", "-r", &self.id(), "--rescan"]).map(drop)
     }
 }

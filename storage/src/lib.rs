@@ -1,7 +1,7 @@
 //! Storage domains as one host touches them (docs/design/storage.md). What is where, and who may do what, is the log's to say
 //! (`statemachine::storage`); hostd brings the two together. Every call here may block for as long as its storage does.
 //!
-//! - [`medium`]: from a domain's place to a directory or devices, by [`nfs`] and [`iscsi`].
+//! - [`medium`]: from a domain's place to a directory or devices, by [`nfs`], [`iscsi`] and [`lun`] (multipath).
 //! - [`store`]: a domain on its medium. [`volumes`]: those that this host has, and their volumes as files or devices ([`mapper`]).
 //! - [`work`]: the tasks of an attempt, mostly by [`qemu_img`]. [`content`]: a disk as its guest reads it, for downloads and backups.
 //! - [`merge`]: an overlay into its parent, which a guest may be reading.
@@ -18,6 +18,7 @@ mod footprint;
 pub mod import;
 pub mod iscsi;
 pub mod leases;
+pub mod lun;
 pub mod lvm;
 mod mapper;
 pub mod medium;
@@ -34,6 +35,7 @@ pub mod reserve;
 pub mod rollback;
 pub mod staged;
 pub mod store;
+mod system;
 pub mod volume_group;
 pub mod volumes;
 pub mod work;

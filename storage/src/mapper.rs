@@ -1,8 +1,11 @@
 //! Volumes of a block domain as devices: linear tables of the device mapper over their extents. The package's `56-quorate.rules` keeps udev out of them,
 //! for what is in them is a guest's, and may be a volume group.
 
-use std::collections::BTreeMap;
-use std::fs::{self, File};
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
 use std::io::{Seek, Write};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -12,7 +15,8 @@ use statemachine::storage::{DomainId, VolumeId};
 
 use crate::program::Program;
 use crate::store::Piece;
-use crate::{At, Result};
+use crate::system::{BlockDevice, System};
+use crate::{At, Result, lun};
 
 const DMSETUP: Program = Program { name: "dmsetup", package: "dmsetup" };
 const SECTOR: u64 = 512;
@@ -20,17 +24,10 @@ const SECTOR: u64 = 512;
 /// The devices of one domain on this host.
 #[derive(Debug)]
 pub struct Mapper {
+    system: System,
     prefix: String,
     /// When each was last asked for.
     wanted: BTreeMap<VolumeId, Instant>,
-}
-
-fn run(words: &[&str], table: &str) -> Result {
-    let written = memfd_create("table", MemfdFlags::CLOEXEC).map(File::from).map_err(Into::into);
-    let written =
-        written.and_then(|mut file| file.write_all(table.as_bytes()).and_then(|()| file.rewind()).map(|()| file));
-    let input = written.at("write", Path::new("a table"))?;
-    DMSETUP.finish(DMSETUP.command().arg("--noudevrules").args(words).stdin(input)).map(drop)
 }
 
 /// As `dmsetup create` reads it.
@@ -41,45 +38,78 @@ pub fn table(pieces: &[Piece<'_>]) -> String {
     pieces.iter().map(line).collect()
 }
 
+fn total_bytes(pieces: &[Piece<'_>]) -> u64 {
+    pieces.iter().map(|piece| piece.bytes).sum()
+}
+
 impl Mapper {
     pub fn of(domain: DomainId) -> Mapper {
-        Mapper { prefix: format!("quorate_{}_", domain.0.simple()), wanted: BTreeMap::new() }
+        Mapper { system: System::host(), prefix: format!("quorate_{}_", domain.0.simple()), wanted: BTreeMap::new() }
     }
 
-    /// Those that exist, with their nodes and bytes. The kernel is asked each time: it gives the number of a device that is gone to the next.
-    fn devices(&self) -> impl Iterator<Item = (VolumeId, PathBuf, u64)> {
-        fs::read_dir("/sys/block").into_iter().flatten().flatten().filter_map(|entry| {
-            let read = |name: &str| fs::read_to_string(entry.path().join(name)).ok();
-            let id = read("dm/name")?.trim().strip_prefix(&self.prefix)?.parse().ok()?;
-            Some((id, Path::new("/dev").join(entry.file_name()), read("size")?.trim().parse::<u64>().ok()? * SECTOR))
-        })
+    fn run(&self, words: &[&str], table: &str) -> Result {
+        let written = memfd_create("table", MemfdFlags::CLOEXEC).map(File::from).map_err(Into::into);
+        let written =
+            written.and_then(|mut file| file.write_all(table.as_bytes()).and_then(|()| file.rewind()).map(|()| file));
+        let input = written.at("write", Path::new("a table"))?;
+        DMSETUP.finish(self.system.command(DMSETUP).arg("--noudevrules").args(words).stdin(input)).map(drop)
+    }
+
+    /// The kernel holds back I/O while it swaps the tables, so the device may be in use.
+    fn reload(&self, id: VolumeId, pieces: &[Piece<'_>]) -> Result {
+        let name = format!("{}{id}", self.prefix);
+        self.run(&["load", &name], &table(pieces)).and_then(|()| self.run(&["resume", "--nolockfs", &name], ""))
+    }
+
+    /// Those that exist. The kernel is asked each time: it gives the number of a device that is gone to the next.
+    fn devices(&self) -> impl Iterator<Item = (VolumeId, BlockDevice)> {
+        let devices = self.system.devices().into_iter();
+        devices.filter_map(|it| Some((it.attribute("dm/name").strip_prefix(&self.prefix)?.parse().ok()?, it)))
     }
 
     /// Makes it, or makes it longer. Never shorter: whoever asks may know less than its guest has.
     pub fn map(&mut self, id: VolumeId, pieces: &[Piece<'_>]) -> Result<PathBuf> {
         self.wanted.insert(id, Instant::now());
         let (name, find) = (format!("{}{id}", self.prefix), || self.devices().find(|(it, ..)| *it == id));
-        match find() {
-            Some((_, node, bytes)) if bytes >= pieces.iter().map(|piece| piece.bytes).sum() => return Ok(node),
-            Some(_) => {
-                run(&["load", &name], &table(pieces)).and_then(|()| run(&["resume", "--nolockfs", &name], ""))?
-            }
-            None => run(&["create", &name], &table(pieces))?,
+        let found = find();
+        if let Some((_, device)) = found.as_ref().filter(|(_, device)| device.bytes() >= total_bytes(pieces)) {
+            return Ok(device.node());
         }
-        find().map(|(_, node, _)| node).ok_or_else(|| DMSETUP.failed(format!("{name} did not appear")))
+        // The log hands out the extents of a grown LUN at once, possibly before this host's next probe.
+        pieces.iter().try_for_each(|it| lun::require_size(&self.system, it.device, it.offset + it.bytes))?;
+        match found {
+            Some(_) => self.reload(id, pieces)?,
+            None => self.run(&["create", &name], &table(pieces))?,
+        }
+        find().map(|(_, device)| device.node()).ok_or_else(|| DMSETUP.failed(format!("{name} did not appear")))
+    }
+
+    /// Reloads the tables that point at other devices than `pieces` returns for a volume and its present size, as when
+    /// multipathd has claimed a LUN since. Returns their number.
+    pub fn retarget<'a>(&self, pieces: impl Fn(VolumeId, u64) -> Option<Vec<Piece<'a>>>) -> Result<usize> {
+        let stale = self.devices().filter_map(|(id, device)| {
+            // The caller's state may lack extents that a guest already uses.
+            let pieces = pieces(id, device.bytes()).filter(|it| !it.is_empty() && total_bytes(it) == device.bytes())?;
+            let nodes: BTreeSet<_> = pieces.iter().map(|piece| piece.device).collect();
+            let wanted: BTreeSet<_> = nodes.iter().map(|node| self.system.device_at(node)).collect::<Option<_>>()?;
+            (wanted != device.slaves().into_iter().collect()).then_some((id, pieces))
+        });
+        // One failure must not leave the other volumes on a dead path.
+        let results: Vec<_> = stale.map(|(id, pieces)| self.reload(id, &pieces)).collect();
+        results.into_iter().try_fold(0, |count, result| result.map(|()| count + 1))
     }
 
     /// Its extents are about to be another's. Whoever still has it open gets errors from here on, and it ends with them.
     pub fn cut_off(&mut self, id: VolumeId) -> Result {
         let (name, dead) = (format!("{}{id}", self.prefix), format!("quorate_deleted_{}", uuid::Uuid::new_v4()));
         let steps = [["wipe_table", "--nolockfs", &name], ["rename", &name, &dead], ["remove", "--deferred", &dead]];
-        self.unmap(id).or_else(|_| steps.iter().try_for_each(|words| run(words, "")))
+        self.unmap(id).or_else(|_| steps.iter().try_for_each(|words| self.run(words, "")))
     }
 
     /// Fails while somebody has it open.
     fn unmap(&mut self, id: VolumeId) -> Result {
         if self.devices().any(|(it, ..)| it == id) {
-            run(&["remove", &format!("{}{id}", self.prefix)], "")?;
+            self.run(&["remove", &format!("{}{id}", self.prefix)], "")?;
         }
         self.wanted.remove(&id);
         Ok(())

@@ -3,10 +3,11 @@
 use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
 
-use statemachine::storage::DomainPlace;
+use statemachine::storage::{DomainPlace, LunName};
 
 use crate::error::refused;
-use crate::{At, Result, iscsi, nfs};
+use crate::system::System;
+use crate::{At, Result, iscsi, lun, nfs};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Medium {
@@ -37,12 +38,19 @@ pub fn connect(
             nfs::mount(export, version.as_deref(), mounts, access).map(Medium::Directory)
         }
         DomainPlace::Block { luns, iscsi: target } => {
-            let session = target.as_ref().map(|target| iscsi::log_in(target, password)).transpose()?;
-            let device = |lun: &String| match (&session, lun.parse()) {
-                (Some(session), Ok(number)) => session.device(number),
-                _ => device(Path::new(lun)),
+            let system = System::host();
+            let sessions = target.as_ref().map_or(Ok(Vec::new()), |it| iscsi::log_in(&system, it, password))?;
+            let portals = target.as_ref().map_or(0, |target| target.portals().count());
+            let device = |name: &String| match LunName::parse(name) {
+                LunName::Path(path) => device(Path::new(path)).map(|path| lun::prefer_map(&system, &path)),
+                LunName::Number(_) | LunName::Wwid(_) => lun::find(&system, &sessions, portals, name),
             };
-            luns.iter().map(device).collect::<Result<_>>().map(Medium::Devices)
+            let devices: Vec<_> = luns.iter().map(device).collect::<Result<_>>()?;
+            let is_same = |one: &Path, other: &Path| one.canonicalize().ok() == other.canonicalize().ok();
+            match (1..devices.len()).find(|at| devices[..*at].iter().any(|it| is_same(it, &devices[*at]))) {
+                Some(at) => refused(format!("{} is another name of a LUN that the domain has; name it once", luns[at])),
+                None => Ok(Medium::Devices(devices)),
+            }
         }
     }
 }

@@ -6,12 +6,14 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use rustix::fs::OFlags;
+use statemachine::storage::extents::EXTENT_BYTES;
 use statemachine::storage::{BlockLayout, DomainId, GIB, size_in_words};
 
 use crate::direct::Direct;
 use crate::error::refused;
 use crate::program::Program;
-use crate::{Result, lvm};
+use crate::system::System;
+use crate::{Result, lun, lvm};
 
 const LVM: Program = Program { name: "lvm", package: "lvm2" };
 const CONFIG: &str = r#"devices{hints="none" scan_lvs=0} backup{backup=0 archive=0} local{system_id="quorate"}
@@ -96,5 +98,19 @@ pub fn extend(before: &BlockLayout, devices: &[PathBuf]) -> Result<BlockLayout> 
         new.iter().try_for_each(|device| check_empty(device))?;
         run(devices, &["vgextend", &lvm::read(old)?.name], &names(new))?;
     }
-    Ok(BlockLayout { luns: cover(devices)?.luns, reserved: before.reserved.clone() })
+    // An interrupted `grow` may have left the old LUNs larger than the log has them.
+    let added = cover(devices)?.luns.into_iter().skip(old.len());
+    Ok(BlockLayout { luns: before.luns.iter().cloned().chain(added).collect(), reserved: before.reserved.clone() })
+}
+
+/// Takes the space that LUNs have gained on the array, and returns the extents of each. Can be repeated.
+pub fn grow(devices: &[PathBuf]) -> Result<Vec<u32>> {
+    devices.iter().try_for_each(|device| lun::refresh_size(&System::host(), device))?;
+    for (device, lun) in devices.iter().zip(lvm::read(devices)?.luns) {
+        // pvresize would also shrink.
+        if Direct::open(device, false)?.bytes()?.saturating_sub(lun.start) / EXTENT_BYTES > u64::from(lun.extents) {
+            run(devices, &["pvresize"], &names(std::slice::from_ref(device)))?;
+        }
+    }
+    Ok(cover(devices)?.luns.iter().map(|lun| lun.extents).collect())
 }

@@ -96,6 +96,15 @@ impl Volumes {
         Ok(Layer { path: locked(&self.mapper(volume.domain)).map(id, &pieces)?, format })
     }
 
+    /// Moves a domain's devices to the LUN devices that it was last admitted with. Returns how many were elsewhere.
+    pub fn retarget(&self, state: &State, domain: DomainId) -> Result<usize> {
+        let store = self.store(domain)?;
+        if store.root().is_some() {
+            return Ok(0);
+        }
+        locked(&self.mapper(domain)).retarget(|id, bytes| store.pieces(&state.volumes.get(&id)?.extents, bytes).ok())
+    }
+
     /// A volume and those under it, nearest first.
     pub fn chain(&self, state: &State, top: VolumeId) -> Result<Vec<Layer>> {
         whole(state, top)?.into_iter().map(|(id, volume)| self.layer(id, volume)).collect()

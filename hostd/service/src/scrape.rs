@@ -94,6 +94,7 @@ fn set_services(metrics: &Metrics, host: &Host) {
 fn set_storage(metrics: &Metrics, host: &Host, state: &State) {
     metrics.storage_probe_seconds.reset();
     metrics.storage_bytes.reset();
+    metrics.storage_paths.reset();
     metrics.storage_stale_writes.reset();
     for (id, domain) in state.domains.iter() {
         let (name, Some(latency)) = (domain.name.as_str(), host.storage.latency(*id)) else { continue };
@@ -103,6 +104,11 @@ fn set_storage(metrics: &Metrics, host: &Host, state: &State) {
             state.domain_space(*id).into_iter().flat_map(|it| [("total", it.total_bytes), ("free", it.free_bytes)])
         {
             metrics.storage_bytes.with_label_values(&[name, kind]).set(bytes as i64);
+        }
+        for (kind, paths) in
+            host.storage.paths(*id).into_iter().flat_map(|it| [("active", it.active), ("expected", it.expected)])
+        {
+            metrics.storage_paths.with_label_values(&[name, kind]).set(paths as i64);
         }
     }
 }

@@ -64,6 +64,8 @@ export const messagesInKorean: MessageWords = {
   "storage-low": ({ storage, free, critical }) =>
     `${storage} 스토리지 도메인에 ${free} 남았습니다. ${critical} 미만이면 새로 만들 수 없습니다. 디스크나 스냅샷을 삭제하거나 공간을 늘리십시오.`,
   "storage-unrecorded": ({ storage, why }) => `${storage} 스토리지 도메인의 기록이 뒤처져, 가져올 때 최근 변경이 빠집니다${detail(why)}.`,
+  "storage-paths": ({ storage, host, active, expected }) =>
+    `${host} 호스트가 ${storage} 스토리지 도메인의 경로 ${expected}개 중 ${active}개만 사용합니다. 그 호스트에서 multipathd가 실행 중인지 확인하십시오: \`multipath -ll\``,
   "disk-split": ({ disk, domains }) =>
     `이동이 끝나지 않아 ${disk} 디스크의 레이어가 여러 스토리지 도메인(${domains})에 있습니다: \`quorate disk move ${disk} DOMAIN\``,
   "vm-waits-for-job": ({ job }) => `디스크를 쓰는 ${job}번 작업이 끝나면 시작합니다: \`quorate job wait ${job}\``,

@@ -144,6 +144,7 @@ export type MessageWords = Readonly<Record<string, ((params: Params) => string) 
 /** What a message or a refusal may name. */
 type Params = Readonly<Record<ParamName, string>>;
 type ParamName =
+  | "active"
   | "cluster"
   | "configured"
   | "count"
@@ -153,6 +154,7 @@ type ParamName =
   | "directory"
   | "disk"
   | "domains"
+  | "expected"
   | "field"
   | "free"
   | "free_mib"

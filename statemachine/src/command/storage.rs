@@ -7,7 +7,7 @@ use crate::ids::{HostId, Seq, VmId};
 use crate::state::Sealed;
 use crate::storage::{
     Allocation, BlockLayout, Described, DiskId, DomainId, DomainPhase, DomainPlace, FEATURE_LEVEL, Image, JobId,
-    Outcome, Progress, SnapshotId, SnapshotSchedule, Space, TemplateId, VmPool, VolumeId,
+    MULTIPATH_LEVEL, Outcome, Progress, SnapshotId, SnapshotSchedule, Space, TemplateId, VmPool, VolumeId,
 };
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -142,6 +142,17 @@ pub enum StorageCommand {
         host: HostId,
         report: StorageReport,
     },
+
+    /// Replaces the portals of an iSCSI domain. Level 12.
+    DomainSetPortals {
+        domain: DomainId,
+        portals: Vec<String>,
+    },
+    /// The new size of each LUN, after they were enlarged on the array. Level 12.
+    DomainGrow {
+        domain: DomainId,
+        extents: Vec<u32>,
+    },
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -240,6 +251,7 @@ impl StorageCommand {
                 items.iter().map(Described::feature_level).fold(FEATURE_LEVEL, u32::max)
             }
             StorageCommand::VmClone { change, .. } => change.feature_level().max(FEATURE_LEVEL),
+            StorageCommand::DomainSetPortals { .. } | StorageCommand::DomainGrow { .. } => MULTIPATH_LEVEL,
             StorageCommand::DomainAdd { .. }
             | StorageCommand::DomainLayOut { .. }
             | StorageCommand::DomainChange { .. }

@@ -28,6 +28,7 @@ use crate::state::{
 /// - 11: storage domains, and all that is on them.
 /// - 12: fence devices are verified before they count as evidence; VM generation IDs; cursors that differ after a
 ///   recovery; UEFI variables that a VM keeps while it boots by BIOS; migration with local disks; queued moves.
+///   Block domains have several iSCSI portals, LUNs named by WWID, and LUNs that grow.
 ///
 /// A tagged field of a VM, a disk or a NIC with a higher level raises it.
 pub const FEATURE_LEVEL: u32 =

@@ -36,14 +36,15 @@ pub enum DomainPlace {
     Shared { path: String },
     /// `server:/path`, which hosts mount. Without a version the newest that both ends know.
     Nfs { export: String, version: Option<String> },
-    /// Block devices that all hosts see under the same names, once they are logged in.
+    /// Block devices that all hosts see under the same names, once they are logged in: paths, WWIDs, or the LUN
+    /// numbers of an iSCSI target.
     Block { luns: Vec<String>, iscsi: Option<Iscsi> },
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Iscsi {
-    /// `address:port`.
+    /// `address:port`. From feature level 12 on, several of them separated by commas.
     pub portal: String,
     pub target: String,
     /// For CHAP.
@@ -122,7 +123,48 @@ pub struct DomainFacts {
     pub stale_writes: u64,
 }
 
+/// The feature level of several portals, LUNs named by WWID, and LUNs that grow.
+pub(crate) const MULTIPATH_LEVEL: u32 = 12;
+
+impl Iscsi {
+    pub fn portals(&self) -> impl Iterator<Item = &str> {
+        self.portal.split(',')
+    }
+}
+
+/// One entry of [`DomainPlace::Block`]'s `luns`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum LunName<'a> {
+    /// Behind the domain's iSCSI target.
+    Number(u16),
+    /// As `multipath -ll` and `scsi_id` print it: the designator's type, then the designator.
+    Wwid(&'a str),
+    Path(&'a str),
+}
+
+impl LunName<'_> {
+    /// A name that is neither a number nor a WWID counts as a path, which has its own validation.
+    pub fn parse(name: &str) -> LunName<'_> {
+        let is_allowed = |sign: char| sign.is_ascii_alphanumeric() || "._-:".contains(sign);
+        let is_wwid =
+            name.starts_with(['1', '2', '3']) && (9..128).contains(&name.len()) && name.chars().all(is_allowed);
+        match name.parse() {
+            Ok(number) => LunName::Number(number),
+            Err(_) if is_wwid => LunName::Wwid(name),
+            Err(_) => LunName::Path(name),
+        }
+    }
+}
+
 impl DomainPlace {
+    /// The feature level that a host needs to connect to this place.
+    pub(crate) fn feature_level(&self) -> u32 {
+        let DomainPlace::Block { luns, iscsi } = self else { return super::FEATURE_LEVEL };
+        let has_wwid = luns.iter().any(|lun| matches!(LunName::parse(lun), LunName::Wwid(_)));
+        let has_several_portals = iscsi.as_ref().is_some_and(|iscsi| iscsi.portals().count() > 1);
+        if has_wwid || has_several_portals { MULTIPATH_LEVEL } else { super::FEATURE_LEVEL }
+    }
+
     pub fn is_block(&self) -> bool {
         matches!(self, DomainPlace::Block { .. })
     }

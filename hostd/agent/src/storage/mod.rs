@@ -32,6 +32,7 @@ use std::time::Duration;
 use hostd_api::rows::Message;
 use statemachine::storage::{DomainId, DomainPhase, JobId, SpaceLevel, disks_of, size_in_words};
 use statemachine::{State, VmId};
+use storage::lun::PathCount;
 use storage::volumes::Volumes;
 
 pub use self::log::Log;
@@ -237,6 +238,11 @@ impl Storage {
         locked(&self.sights).get(&domain).map(Sight::latency)
     }
 
+    /// From this host to a block domain, as of the last probe.
+    pub fn paths(&self, domain: DomainId) -> Option<PathCount> {
+        locked(&self.sights).get(&domain)?.paths
+    }
+
     pub fn alarms(&self, state: &State) -> Vec<Message> {
         let mut alarms = Vec::new();
         for (id, domain) in state.domains.iter().filter(|(_, domain)| domain.phase == DomainPhase::Active) {
@@ -252,6 +258,16 @@ impl Storage {
                     [named(), ("count", troubles.len().to_string()), ("why", (*why).clone())],
                     text,
                 ));
+            }
+            // Without any path, the domain has the alarm above.
+            if let Some(paths) = self.paths(*id).filter(|paths| paths.is_degraded() && paths.active > 0) {
+                let host = state.hosts.get(&self.log.host()).map(|host| host.name.clone()).unwrap_or_default();
+                let (active, expected) = (paths.active.to_string(), paths.expected.to_string());
+                let text = format!(
+                    "host {host} uses {active} of {expected} paths to storage domain {name}; there, check that multipathd runs, and see `multipath -ll`"
+                );
+                let params = [named(), ("host", host), ("active", active), ("expected", expected)];
+                alarms.push(Message::new("storage-paths", params, text));
             }
             if let Some(space) = state.domain_space(*id).filter(|space| domain.level(*space) != SpaceLevel::Enough) {
                 let (free, critical) = (size_in_words(space.free_bytes), size_in_words(domain.critical(space)));

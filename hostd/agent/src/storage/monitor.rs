@@ -1,11 +1,14 @@
 //! One domain, seen from this host.
 
+use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use statemachine::command::StorageReport;
-use statemachine::storage::{Domain, DomainId, Space, disks_of};
+use statemachine::state::Sealed;
+use statemachine::storage::{Domain, DomainId, DomainPlace, Space, disks_of};
 use statemachine::{HostId, Seq, State};
+use storage::lun::{self, PathCount};
 use storage::medium::{self, Access};
 use storage::store::Store;
 use storage::{Error, Result};
@@ -36,6 +39,7 @@ pub(super) struct Sight {
     pub(super) recorded: Seq,
     /// Why they do not say more.
     pub(super) unrecorded: Option<String>,
+    pub(super) paths: Option<PathCount>,
 }
 
 impl Sight {
@@ -59,7 +63,8 @@ pub(super) fn concerns(domain: &Domain, host: HostId) -> bool {
 pub(super) fn watch(storage: &Storage, id: DomainId) {
     let note = |change: &dyn Fn(&mut Sight)| change(locked(&storage.sights).entry(id).or_default());
     let (mut keeper, mut probed, mut failures) = (Keeper::of(id), None::<(Domain, Instant)>, 0);
-    let mut rollback = RollbackCheck::default();
+    let (mut rollback, mut logged_errors) = (RollbackCheck::default(), BTreeSet::new());
+    let password = PasswordCache::default();
     loop {
         let fold = storage.log.fold();
         let Some(domain) = fold.state.domains.get(&id).filter(|domain| concerns(domain, storage.log.host())) else {
@@ -69,12 +74,14 @@ pub(super) fn watch(storage: &Storage, id: DomainId) {
         note(&|sight| sight.asked = Some(began));
         let is_due = probed.as_ref().is_none_or(|(before, next)| before != domain || began >= *next);
         if rollback.reset_if_imported(&fold.state, id) || is_due {
-            let found =
-                probe(storage, &fold.state, id, domain, &mut rollback).map_err(|why| text::detail(&why.to_string()));
+            let found = probe(storage, &fold.state, id, domain, &password, &mut rollback)
+                .map_err(|why| text::detail(&why.to_string()));
             failures = if found.is_ok() { 0 } else { failures + 1 };
             if failures != 1 {
                 note(&|sight| (sight.reach, sight.took) = (Some(found.clone().map(drop)), began.elapsed()));
             }
+            update_paths(storage, id, domain);
+            log_login_errors(storage, id, domain, &mut logged_errors);
             if let Ok(space) = found {
                 space.into_iter().for_each(|space| tell_space(storage, &fold.state, id, domain, space));
                 tidy(storage, &fold.state, id);
@@ -103,10 +110,22 @@ pub(super) fn watch(storage: &Storage, id: DomainId) {
     }
 }
 
-/// The CHAP password, from the leader.
-pub(super) fn password(storage: &Storage, id: DomainId) -> Result<String> {
-    let cluster = storage.log.cluster.clone();
-    storage.log.wait(async move { secrets::of_domain(&*cluster, id).await })?.map_err(Error::Refused)
+/// The CHAP password, with the secret that it was decrypted from. Only the leader can decrypt it, and the outage that
+/// ends a session may also have cut this host off from the leader.
+#[derive(Default)]
+struct PasswordCache(RefCell<Option<(Option<Sealed>, String)>>);
+
+impl PasswordCache {
+    fn get(&self, storage: &Storage, id: DomainId, domain: &Domain) -> Result<String> {
+        if let Some((_, password)) = self.0.borrow().as_ref().filter(|(secret, _)| *secret == domain.secret) {
+            return Ok(password.clone());
+        }
+        let cluster = storage.log.cluster.clone();
+        let request = async move { secrets::of_domain(&*cluster, id).await };
+        let password = storage.log.wait(request)?.map_err(Error::Refused)?;
+        self.0.replace(Some((domain.secret.clone(), password.clone())));
+        Ok(password)
+    }
 }
 
 fn probe(
@@ -114,20 +133,51 @@ fn probe(
     state: &State,
     id: DomainId,
     domain: &Domain,
+    password: &PasswordCache,
     rollback: &mut RollbackCheck,
 ) -> Result<Option<Space>> {
-    let medium = medium::connect(&domain.place, &|| password(storage, id), &storage.mounts(), Access::Use)?;
+    let medium = medium::connect(&domain.place, &|| password.get(storage, id, domain), &storage.mounts(), Access::Use)?;
     let store = Store { id, medium, layout: domain.layout.clone() };
     let found = store
         .probe(state.site.as_ref().map(|site| site.id).unwrap_or_default())
         .and_then(|space| rollback.check(&storage.log, state, &store).map(|()| space));
     match &found {
-        Ok(_) => storage.volumes.admit(store),
+        Ok(_) => {
+            storage.volumes.admit(store.clone());
+            let volumes = storage.volumes.retarget(state, id)?;
+            if volumes > 0 {
+                tracing::info!(domain = domain.name, volumes, devices = ?store.medium, "moved volumes to new LUN devices");
+            }
+            // After the admission: running guests keep their volumes even if this host cannot see a LUN's new end.
+            lun::require_sizes(&store)?;
+        }
         // It is not what it was: nothing more is opened there.
         Err(Error::Refused(_)) => storage.volumes.dismiss(id),
         Err(_) => {}
     }
     found
+}
+
+fn update_paths(storage: &Storage, id: DomainId, domain: &Domain) {
+    let paths = storage.volumes.store(id).ok().and_then(|store| lun::path_count(&domain.place, &store.medium));
+    let before = std::mem::replace(&mut locked(&storage.sights).entry(id).or_default().paths, paths);
+    let Some(now @ PathCount { active, expected }) = paths.filter(|_| paths != before) else { return };
+    if now.is_degraded() {
+        tracing::warn!(domain = domain.name, active, expected, "paths to a storage domain are missing");
+    } else if before.is_some_and(PathCount::is_degraded) {
+        tracing::info!(domain = domain.name, active, "all paths to a storage domain are active");
+    }
+}
+
+/// Each error once, until all paths are back.
+fn log_login_errors(storage: &Storage, id: DomainId, domain: &Domain, logged: &mut BTreeSet<String>) {
+    let DomainPlace::Block { iscsi: Some(target), .. } = &domain.place else { return };
+    if !storage.paths(id).is_some_and(PathCount::is_degraded) {
+        return logged.clear();
+    }
+    for error in storage::iscsi::login_errors(target).into_iter().filter(|error| logged.insert(error.clone())) {
+        tracing::warn!(domain = domain.name, "an iSCSI login failed, and will be retried, at {error}");
+    }
 }
 
 /// By its keeper, when a hundredth has changed or a threshold is passed.

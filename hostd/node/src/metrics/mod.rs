@@ -68,6 +68,7 @@ metrics! {
     // -- storage domains
     storage_probe_seconds: GaugeVec["domain"] = "quorate_storage_probe_seconds", "Time that this host's last read of a storage domain took.";
     storage_bytes: IntGaugeVec["domain", "kind"] = "quorate_storage_bytes", "Size and free space of a storage domain.";
+    storage_paths: IntGaugeVec["domain", "kind"] = "quorate_storage_paths", "Active and expected paths from this host to the LUN of a block domain that lacks most.";
     storage_stale_writes: IntGaugeVec["domain"] = "quorate_storage_stale_writes", "Work that came under a token that was over, and was refused.";
 
     // -- disk and peers

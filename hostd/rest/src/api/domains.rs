@@ -5,8 +5,8 @@ use axum::extract::Path;
 use hostd_api::Problem;
 use hostd_api::read::{Item, List, ReadQuery};
 use hostd_api::storage::{
-    DomainAdd, DomainExtend, DomainFound, DomainImport, DomainPatch, DomainRemove, DomainView, IscsiDiscovery,
-    IscsiTargets,
+    DomainAdd, DomainExtend, DomainFound, DomainGrow, DomainImport, DomainPatch, DomainPortals, DomainRemove,
+    DomainView, IscsiDiscovery, IscsiTargets,
 };
 use hostd_api::write::WriteAnswer;
 use utoipa_axum::router::OpenApiRouter;
@@ -23,6 +23,8 @@ pub(super) fn router() -> OpenApiRouter<Api> {
         .routes(routes!(import))
         .routes(routes!(show, change, remove))
         .routes(routes!(extend))
+        .routes(routes!(grow))
+        .routes(routes!(set_portals))
         .routes(routes!(discover))
 }
 
@@ -86,6 +88,23 @@ pub async fn extend(
     Write { writer, body }: Write<DomainExtend>,
 ) -> Result<Json<WriteAnswer>, Failure> {
     Ok(Json(domains::extend(&writer, &name, body.luns).await?))
+}
+
+/// Adds the space that the LUNs of a block domain have gained on the array. Fails if none has.
+#[utoipa::path(post, path = "/v1/storage/{domain}/grow", tag = "storage", params(("domain" = String, Path, description = "Name or id")),
+    request_body = DomainGrow, responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
+pub async fn grow(Path(name): Path<String>, write: Write<DomainGrow>) -> Result<Json<WriteAnswer>, Failure> {
+    Ok(Json(domains::grow(&write.writer, &name).await?))
+}
+
+/// Replaces the portals of an iSCSI domain. Hosts log in to new ones; existing sessions stay.
+#[utoipa::path(put, path = "/v1/storage/{domain}/portals", tag = "storage", params(("domain" = String, Path, description = "Name or id")),
+    request_body = DomainPortals, responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
+pub async fn set_portals(
+    Path(name): Path<String>,
+    Write { writer, body }: Write<DomainPortals>,
+) -> Result<Json<WriteAnswer>, Failure> {
+    Ok(Json(domains::set_portals(&writer, &name, body.portals).await?))
 }
 
 /// The targets that a portal shows to the host that is asked.

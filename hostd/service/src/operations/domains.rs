@@ -320,6 +320,38 @@ pub async fn extend(writer: &Writer, name: &str, new: Vec<String>) -> Result<Wri
     writer.step(StorageCommand::DomainLayOut { domain, luns, layout: extended.await.map_err(problem)? }).await
 }
 
+pub async fn set_portals(writer: &Writer, name: &str, portals: Vec<String>) -> Result<WriteAnswer, Problem> {
+    let domain = writer.domain(name).await?;
+    writer.write(StorageCommand::DomainSetPortals { domain, portals }.into()).await
+}
+
+/// This host resizes the volume group. The others rescan when the log has the new sizes.
+pub async fn grow(writer: &Writer, name: &str) -> Result<WriteAnswer, Problem> {
+    let (domain, fold) = (writer.domain(name).await?, writer.host.member.read_linearizable().await?);
+    let luns = fold.state.domains.get(&domain).into_iter().flat_map(|known| &known.layout.luns);
+    let before: Vec<_> = luns.map(|lun| lun.extents).collect();
+    // Checks the permission, the feature level and the type of the domain before a LUN is written.
+    let trial = StorageCommand::DomainGrow { domain, extents: before.clone() };
+    let tried = writer.host.member.rehearse(writer.actor(), trial.into()).await?;
+    if writer.dry_run {
+        return Ok(tried);
+    }
+    writer.host.storage.connected([domain].into()).await;
+    let (store, site) = (writer.host.storage.volumes.store(domain).map_err(problem)?, writer.host.member.site());
+    let grown = apart(move || match &store.medium {
+        Medium::Devices(devices) => store.probe(site).and_then(|_| volume_group::grow(devices)),
+        Medium::Directory(_) => Ok(Vec::new()),
+    });
+    let extents = grown.await.map_err(problem)?;
+    if extents == before {
+        let why = format!(
+            "cannot grow storage domain {name}: none of its LUNs has gained 128 MiB; enlarge one on the array first"
+        );
+        return Err(Problem::new(Code::StorageFailed, why));
+    }
+    writer.step(StorageCommand::DomainGrow { domain, extents }).await
+}
+
 pub async fn list(reader: &Reader, query: &ReadQuery) -> Result<List<DomainView>, Problem> {
     reader.list(query, DomainView::all).await
 }

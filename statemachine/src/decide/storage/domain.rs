@@ -18,12 +18,14 @@ use crate::rejection::{Noun, Rejection};
 use crate::state::{Created, Sealed};
 use crate::storage::usage::Usage;
 use crate::storage::{
-    BlockLayout, Domain, DomainId, DomainPhase, DomainPlace, DomainStatus, JobKind, Space, Step, disks_of, extents,
+    BlockLayout, Domain, DomainId, DomainPhase, DomainPlace, DomainStatus, Iscsi, JobKind, LunName, MULTIPATH_LEVEL,
+    Space, Step, disks_of, extents,
 };
 
 /// A local one for each host, and as many more.
 const DOMAINS_MAX: usize = 1000;
 const LUNS_MAX: usize = 64;
+const PORTALS_MAX: usize = 16;
 /// Volumes that one job deletes.
 const SWEPT_MAX: usize = 256;
 
@@ -94,16 +96,21 @@ fn check_place(draft: &Draft<'_>, id: DomainId, place: &DomainPlace) -> Judged {
                 return Err(form::invalid("lun", format!("a domain has 1 to {LUNS_MAX}")));
             }
             for (at, lun) in luns.iter().enumerate() {
-                // Behind a target, its number will do.
-                if iscsi.is_none() || lun.parse::<u16>().is_err() {
-                    form::path("lun", lun)?;
+                match LunName::parse(lun) {
+                    LunName::Wwid(_) => {}
+                    LunName::Number(_) if iscsi.is_some() => {}
+                    _ if lun.starts_with('/') => form::path("lun", lun)?,
+                    _ => {
+                        let why = "it is an absolute path, a WWID as `multipath -ll` prints it, or a LUN number of an iSCSI target";
+                        return Err(form::invalid("lun", why));
+                    }
                 }
                 if luns[..at].contains(lun) || lun.contains(',') {
                     return Err(form::invalid("lun", format!("{lun} is named twice, or has a comma")));
                 }
             }
             if let Some(iscsi) = iscsi {
-                form::address(&iscsi.portal)?;
+                check_portals(iscsi)?;
                 word("iscsi target", &iscsi.target)?;
                 iscsi.user.iter().try_for_each(|user| word("chap user", user))?;
             }
@@ -113,6 +120,62 @@ fn check_place(draft: &Draft<'_>, id: DomainId, place: &DomainPlace) -> Judged {
         Some((_, other)) => Err(refusal(Noun::Domain, &other.name, "it is in that place already")),
         None => Ok(()),
     }
+}
+
+fn check_portals(iscsi: &Iscsi) -> Judged {
+    let portals: Vec<_> = iscsi.portals().collect();
+    if iscsi.portal.is_empty() || portals.len() > PORTALS_MAX {
+        return Err(form::invalid("portal", format!("a domain has 1 to {PORTALS_MAX}")));
+    }
+    let address = |portal: &str| portal.parse::<std::net::SocketAddr>().ok();
+    for (at, portal) in portals.iter().enumerate() {
+        form::address(portal)?;
+        if portals[..at].iter().any(|earlier| address(earlier) == address(portal)) {
+            return Err(form::invalid("portal", format!("{portal} is listed twice")));
+        }
+    }
+    Ok(())
+}
+
+fn require_multipath_level(draft: &Draft<'_>) -> Judged {
+    match draft.context().level() {
+        level if level < MULTIPATH_LEVEL => Err(Rejection::FeatureLevel { needed: MULTIPATH_LEVEL, level }),
+        _ => Ok(()),
+    }
+}
+
+pub(super) fn set_portals(draft: &mut Draft<'_>, domain: DomainId, portals: &[String]) -> Judged {
+    require_multipath_level(draft)?;
+    let before = draft.domain(domain)?;
+    let mut definition = before.clone();
+    let DomainPlace::Block { iscsi: Some(iscsi), .. } = &mut definition.place else {
+        return Err(refusal(Noun::Domain, &before.name, "it is not an iSCSI domain, so it has no portals"));
+    };
+    iscsi.portal = portals.join(",");
+    check_place(draft, domain, &definition.place)?;
+    if definition != before {
+        draft.emit(DomainDefined { domain, definition });
+    }
+    Ok(())
+}
+
+/// Needs a feature level although its event is old: an older host would not rescan, and could not map the new extents.
+pub(super) fn grow(draft: &mut Draft<'_>, domain: DomainId, extents: &[u32]) -> Judged {
+    require_multipath_level(draft)?;
+    let before = draft.domain(domain)?;
+    if !before.place.is_block() {
+        return Err(refusal(Noun::Domain, &before.name, "it is on a file system, which its own tools make larger"));
+    }
+    let known = &before.layout.luns;
+    if known.len() != extents.len() || known.iter().zip(extents).any(|(lun, extents)| *extents < lun.extents) {
+        return Err(refusal(Noun::Domain, &before.name, "its LUNs are not as the site knows them"));
+    }
+    let mut definition = before.clone();
+    definition.layout.luns.iter_mut().zip(extents).for_each(|(lun, extents)| lun.extents = *extents);
+    if definition != before {
+        draft.emit(DomainDefined { domain, definition });
+    }
+    Ok(())
 }
 
 /// LUNs come, and none goes or changes.

@@ -38,6 +38,8 @@ pub(super) fn judge(context: &Context<'_>, command: &StorageCommand) -> Judged<D
         DomainStock { domain, items } => stock::take_in(draft, *domain, items),
         DomainChange { domain, change } => domain::change(draft, *domain, change),
         DomainRemove { domain, force } => domain::remove(draft, *domain, *force),
+        DomainSetPortals { domain, portals } => domain::set_portals(draft, *domain, portals),
+        DomainGrow { domain, extents } => domain::grow(draft, *domain, extents),
         DomainSweep { domain } => domain::sweep(draft, *domain),
         DiskCreate { disk, from } => disk::create(draft, disk, from),
         DiskChange { disk, name, wipe } => disk::change(draft, *disk, name.as_deref(), *wipe),

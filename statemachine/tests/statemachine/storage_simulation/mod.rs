@@ -3,6 +3,7 @@
 //! Users order work at random while guests write. Hosts stop at any moment, are fenced, and wake to finish all that they were at without looking
 //! at the log. After each move every disk and snapshot has to read as [`oracle`] says. `QUORATE_SEEDS` sets the number of runs.
 
+mod luns;
 mod medium;
 mod migration;
 mod moves;

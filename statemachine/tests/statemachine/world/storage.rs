@@ -175,5 +175,7 @@ pub fn commands(host: HostId, vm: VmId) -> Vec<StorageCommand> {
         C::PoolRefresh { vm },
         C::JobCancel { job: JobId(1) },
         C::Report { host, report: StorageReport::Keep { domain } },
+        C::DomainSetPortals { domain, portals: Vec::new() },
+        C::DomainGrow { domain, extents: Vec::new() },
     ]
 }

@@ -52,12 +52,12 @@ pub struct DomainArgs {
     /// 3, 4.0, 4.1 or 4.2 [default: the newest that both ends know]
     #[arg(long, value_name = "VERSION", requires = "nfs")]
     pub nfs_version: Option<String>,
-    /// A block device by a name that it has on all hosts, or with --iscsi its number; once for each
+    /// A LUN by its WWID, by a path that it has on all hosts, or with --iscsi by its number; once for each
     #[arg(long, value_name = "DEVICE")]
     pub lun: Vec<String>,
-    /// The portal at which all hosts log in
+    /// A portal at which all hosts log in; once for each
     #[arg(long, value_name = "ADDRESS", value_parser = parse_portal, requires_all = ["target", "lun"])]
-    pub iscsi: Option<SocketAddr>,
+    pub iscsi: Vec<SocketAddr>,
     /// The target there
     #[arg(long, value_name = "IQN", requires = "iscsi")]
     pub target: Option<String>,
@@ -80,8 +80,8 @@ pub enum StorageCommand {
     /// Make an empty domain; a place that holds one, or a LUN that holds anything, is refused
     #[command(after_help = "Examples:
   quorate storage add data --nfs nas1:/export/vms
-  quorate storage add san --lun /dev/mapper/3600a098038303053
-  quorate storage add fast --iscsi 192.0.2.7 --target iqn.2026-01.example:vms --lun 1")]
+  quorate storage add san --lun 3600a098038303053
+  quorate storage add fast --iscsi 192.0.2.7 --iscsi 198.51.100.7 --target iqn.2026-01.example:vms --lun 1")]
     Add(Box<DomainArgs>),
     /// Take over a domain of another site or of oVirt, with its disks, VMs, snapshots and templates
     #[command(after_help = "Examples:
@@ -101,12 +101,23 @@ pub enum StorageCommand {
         portal: SocketAddr,
     },
     /// Add empty LUNs to a block domain
-    #[command(after_help = "Example:\n  quorate storage extend san --lun /dev/mapper/3600a098038303054")]
+    #[command(after_help = "Example:\n  quorate storage extend san --lun 3600a098038303054")]
     Extend {
         domain: String,
         /// As for `storage add`
         #[arg(long, value_name = "DEVICE", required = true)]
         lun: Vec<String>,
+    },
+    /// Use the space that a block domain's LUNs have gained on the array; all hosts rescan them
+    #[command(after_help = "Example:\n  quorate storage grow san")]
+    Grow { domain: String },
+    /// Replace the portals of an iSCSI domain; hosts log in to new ones, and existing sessions stay
+    #[command(after_help = "Example:\n  quorate storage set-portals fast 192.0.2.7 198.51.100.7")]
+    SetPortals {
+        domain: String,
+        /// All portals, each as ADDRESS or ADDRESS:PORT
+        #[arg(value_name = "PORTAL", value_parser = parse_portal, required = true)]
+        portals: Vec<SocketAddr>,
     },
     /// Change a domain's name, thresholds or password
     #[command(after_help = "Example:\n  quorate storage change data --warning 20 --critical 50GiB")]

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use hostd_api::read::{Item, List};
 use hostd_api::storage::{
-    DomainAdd, DomainExtend, DomainImport, DomainPatch, DomainView, IscsiDiscovery, IscsiTargets,
+    DomainAdd, DomainExtend, DomainGrow, DomainImport, DomainPatch, DomainPortals, DomainView, IscsiDiscovery,
+    IscsiTargets,
 };
 use hostd_api::write::WriteAnswer;
 use statemachine::storage::{DomainPhase, DomainPlace, DomainStatus, Iscsi};
@@ -54,6 +55,15 @@ pub async fn run(context: &Context, command: StorageCommand) -> Result<(), Failu
                 client.post_once(&["v1", "storage", &domain, "luns"], &DomainExtend { luns: lun }, WITHIN).await?;
             said(context, &answer, &format!("storage domain {domain} is extended"))
         }
+        StorageCommand::Grow { domain } => {
+            let answer = client.post_once(&["v1", "storage", &domain, "grow"], &DomainGrow {}, WITHIN).await?;
+            said(context, &answer, &format!("storage domain {domain} has grown"))
+        }
+        StorageCommand::SetPortals { domain, portals } => {
+            let body = DomainPortals { portals: portals.iter().map(ToString::to_string).collect() };
+            let answer = client.put(&["v1", "storage", &domain, "portals"], &body).await?;
+            said(context, &answer, &format!("storage domain {domain} has the portals {}", body.portals.join(", ")))
+        }
         StorageCommand::Change { domain, rename, required, warning, critical, password_file } => {
             let password = password_file.as_deref().map(password::read).transpose()?;
             let patch = DomainPatch {
@@ -98,8 +108,8 @@ async fn definition(context: &Context, args: DomainArgs) -> Result<DomainAdd, Fa
         (_, Some(path), _) => DomainPlace::Shared { path },
         (.., Some(export)) => DomainPlace::Nfs { export, version: args.nfs_version },
         (None, None, None) => {
-            let iscsi = args.iscsi.zip(args.target).map(|(portal, target)| Iscsi {
-                portal: portal.to_string(),
+            let iscsi = args.target.map(|target| Iscsi {
+                portal: args.iscsi.iter().map(ToString::to_string).collect::<Vec<_>>().join(","),
                 target,
                 user: args.user,
             });

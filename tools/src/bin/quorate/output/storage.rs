@@ -4,7 +4,7 @@ use hostd_api::read::{Item, List};
 use hostd_api::storage::{
     DiskDetails, DiskView, DomainFound, DomainView, JobView, PoolView, TemplateView, VmSnapshots,
 };
-use statemachine::storage::{SpaceLevel, size_in_words};
+use statemachine::storage::{DomainPlace, SpaceLevel, size_in_words};
 
 use super::fields::moment;
 use super::table::{memory, or_dash, yes_no};
@@ -51,6 +51,9 @@ impl Show for Item<DomainView> {
         table.field("id", domain.id);
         table.field("status", word(&domain.status));
         table.field(&domain.kind, &domain.location);
+        if let DomainPlace::Block { iscsi: Some(iscsi), .. } = &domain.place {
+            table.field("portals", iscsi.portals().collect::<Vec<_>>().join(" "));
+        }
         table.field("size", or_dash(domain.space.map(|space| size_in_words(space.total_bytes))));
         table.field("free", free(domain));
         table.field("warning below", format!("{} %", domain.warning_percent));

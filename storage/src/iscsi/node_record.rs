@@ -1,0 +1,57 @@
+//! Writes the CHAP password into open-iscsi's node record. iscsiadm takes a value only as an argument, which every
+//! user of the host can read in the process list. So it gets a random placeholder, and that is replaced in the file.
+
+use std::fs::{self, File};
+use std::io::Write;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+
+use crate::error::refused;
+use crate::system::{System, entries};
+use crate::{At, Result};
+
+pub(super) const PASSWORD: &str = "node.session.auth.password";
+/// open-iscsi's build option `dbroot`. An upgraded host can have both, and the placeholder identifies the one in use.
+const DATABASES: [&str; 2] = ["/var/lib/iscsi", "/etc/iscsi"];
+/// open-iscsi copies a value into a buffer of 256 bytes.
+const PASSWORD_BYTES_MAX: usize = 255;
+
+pub(super) fn set_password(system: &System, target: &str, placeholder: &str, password: &str) -> Result {
+    // A record has one value per line, and its parser strips whitespace.
+    let is_storable = password.trim() == password && !password.contains(char::is_control);
+    if !is_storable || !(1..=PASSWORD_BYTES_MAX).contains(&password.len()) {
+        return refused(format!(
+            "open-iscsi cannot store the CHAP password; use 1 to {PASSWORD_BYTES_MAX} bytes, without control characters \
+             and without spaces at either end"
+        ));
+    }
+    let [old, new] = [placeholder, password].map(|value| format!("{PASSWORD} = {value}\n"));
+    let mut is_set = false;
+    for database in DATABASES.map(|database| system.path(database)) {
+        // A record is ADDRESS,PORT, or ADDRESS,PORT,TPGT/IFACE once a discovery has stored the portal group tag.
+        let portals = entries(&database.join("nodes").join(target));
+        for record in portals.into_iter().flat_map(|path| if path.is_dir() { entries(&path) } else { vec![path] }) {
+            if let Some(text) = fs::read_to_string(&record).ok().filter(|text| text.contains(&old)) {
+                replace(&database, &record, &text.replace(&old, &new))?;
+                is_set = true;
+            }
+        }
+    }
+    match is_set {
+        true => Ok(()),
+        false => refused(format!(
+            "cannot set the CHAP password: the node record of {target} is neither below {}; link the directory that \
+             this host's open-iscsi uses to one of them",
+            DATABASES.join(" nor below ")
+        )),
+    }
+}
+
+/// Atomically, because iscsiadm may be reading for another portal. It would take a temporary file in `nodes` for a record.
+fn replace(database: &Path, record: &Path, text: &str) -> Result {
+    let temporary = database.join(format!(".quorate-{}", uuid::Uuid::new_v4()));
+    let file = File::options().write(true).create_new(true).mode(0o600).open(&temporary);
+    let written =
+        file.and_then(|mut file| file.write_all(text.as_bytes())).and_then(|()| fs::rename(&temporary, record));
+    written.inspect_err(|_| drop(fs::remove_file(&temporary))).at("write", record)
+}

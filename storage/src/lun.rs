@@ -1,0 +1,229 @@
+//! From the name of a LUN to the device that carries its I/O: its multipath map if it has one, else one working path.
+
+#[cfg(test)]
+mod tests;
+
+use std::fs::{self, File};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use statemachine::storage::extents::EXTENT_BYTES;
+use statemachine::storage::{DomainPlace, LunName, size_in_words};
+
+use crate::error::refused;
+use crate::iscsi::Session;
+use crate::medium::Medium;
+use crate::program::Program;
+use crate::store::Store;
+use crate::system::{BlockDevice, System, entries, file_name};
+use crate::{At, Result, lvm};
+
+const MULTIPATH: Program = Program { name: "multipath", package: "multipath-tools" };
+const MULTIPATHD: Program = Program { name: "multipathd", package: "multipath-tools" };
+/// The kernel scans for LUNs after the login has returned.
+const SCAN_TIMEOUT: Duration = Duration::from_secs(if cfg!(test) { 0 } else { 15 });
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+impl BlockDevice {
+    /// A map has no size until its first table is active.
+    fn is_multipath_map(&self) -> bool {
+        self.attribute("dm/uuid").starts_with("mpath-") && self.bytes() > 0
+    }
+
+    fn multipath_map(&self) -> Option<BlockDevice> {
+        self.holders().into_iter().chain([self.clone()]).find(BlockDevice::is_multipath_map)
+    }
+
+    /// A SCSI disk without a connection is `blocked` or `transport-offline`. An NVMe controller is `live`, and virtio has no state.
+    fn is_online(&self) -> bool {
+        matches!(self.attribute("device/state").as_str(), "running" | "live" | "")
+    }
+
+    /// The paths of a multipath map, or the device itself.
+    fn paths(&self) -> Vec<BlockDevice> {
+        if self.is_multipath_map() { self.slaves() } else { vec![self.clone()] }
+    }
+
+    /// In multipath's notation, which has the designator's type where the kernel has its name.
+    fn wwid(&self) -> Option<String> {
+        let wwid = self.attribute("device/wwid");
+        let (kind, designator) = wwid.split_once('.')?;
+        let kind = ["t10", "eui", "naa"].iter().position(|name| *name == kind)? + 1;
+        Some(format!("{kind}{}", designator.split_whitespace().collect::<Vec<_>>().join("_")))
+    }
+
+    /// Prefers the link of a map: the kernel gives the number of a removed map to the next device, which may be a volume.
+    fn stable_node(&self, system: &System) -> PathBuf {
+        let link = system.path("dev/mapper").join(self.attribute("dm/name"));
+        if link.canonicalize().is_ok_and(|node| node == self.node()) { link } else { self.node() }
+    }
+}
+
+/// For a LUN that is named by a path: the multipath map that has claimed that device, else the path as it is.
+pub(crate) fn prefer_map(system: &System, path: &Path) -> PathBuf {
+    let map = system.device_at(path).filter(|device| !device.is_multipath_map()).and_then(|it| it.multipath_map());
+    map.map_or_else(|| path.to_owned(), |map| map.stable_node(system))
+}
+
+/// Finds a LUN by number or WWID, behind `sessions` or, without any, among all disks of the host. `portals` is the
+/// number of paths that are configured.
+pub(crate) fn find(system: &System, sessions: &[Session], portals: usize, name: &str) -> Result<PathBuf> {
+    let lun = LunName::parse(name);
+    // udev and the kernel prefer different designators on some arrays, so the link is a second way to the LUN.
+    let linked = system.device_at(&system.path(&format!("dev/disk/by-id/scsi-{name}")));
+    let alias = linked.and_then(|device| device.paths().first()?.wwid());
+    let has_wwid =
+        |disk: &BlockDevice| disk.wwid().is_some_and(|it| it.eq_ignore_ascii_case(name) || Some(it) == alias);
+    let disks_of = |session: &Session| -> Vec<BlockDevice> {
+        let disks = session.disks().into_iter();
+        disks.filter(|(number, disk)| lun == LunName::Number(*number) || has_wwid(disk)).map(|it| it.1).collect()
+    };
+    let paths = || -> Vec<BlockDevice> {
+        match sessions {
+            [] => system.devices().into_iter().filter(has_wwid).collect(),
+            _ => sessions.iter().flat_map(disks_of).collect(),
+        }
+    };
+
+    let lacking = sessions.iter().filter(|session| session.is_logged_in() && disks_of(session).is_empty());
+    let rescans: Vec<_> = lacking.map(Session::rescan).collect();
+    if paths().is_empty() {
+        rescans.into_iter().collect::<Result>()?;
+        if sessions.is_empty() {
+            scan_fibre_channel(system)?;
+        }
+    }
+    let began = Instant::now();
+    loop {
+        let paths = paths();
+        let map = || paths.iter().find_map(BlockDevice::multipath_map);
+        let usable = || paths.iter().filter(|path| path.is_online() && File::open(path.node()).is_ok());
+        if map().is_none() && paths.len().max(portals) > 1 {
+            // One path works without a map, and `path_count` reports the lack of redundancy.
+            let _ = create_map(system, &usable().collect::<Vec<_>>());
+        }
+        if let Some(device) = map().or_else(|| usable().next().cloned()) {
+            return Ok(device.stable_node(system));
+        }
+        let is_down = !paths.is_empty() && !paths.iter().any(BlockDevice::is_online)
+            || !sessions.is_empty() && !sessions.iter().any(Session::is_logged_in);
+        if is_down {
+            return refused(format!("all paths to LUN {name} are down; check the array and the network to it"));
+        }
+        if began.elapsed() >= SCAN_TIMEOUT {
+            return refused(not_found(sessions, name));
+        }
+        std::thread::sleep(POLL_INTERVAL);
+    }
+}
+
+fn not_found(sessions: &[Session], name: &str) -> String {
+    if sessions.is_empty() {
+        return format!(
+            "this host has no LUN with the WWID {name}; map it to this host, and compare `ls /dev/disk/by-id`"
+        );
+    }
+    let describe = |(number, disk): (u16, BlockDevice)| format!("{number} ({})", disk.wwid().unwrap_or_default());
+    let mut luns: Vec<_> = sessions.iter().flat_map(Session::disks).map(describe).collect();
+    luns.sort();
+    luns.dedup();
+    format!("the target shows this host no LUN {name} that opens; its LUNs are [{}]", luns.join(", "))
+}
+
+/// Finds LUNs that were mapped after the host booted.
+fn scan_fibre_channel(system: &System) -> Result {
+    entries(&system.path("sys/class/fc_host")).iter().try_for_each(|host| {
+        let scan = system.path("sys/class/scsi_host").join(file_name(host)).join("scan");
+        fs::write(&scan, "- - -").at("write", &scan)
+    })
+}
+
+/// With its default `find_multipaths strict`, multipathd ignores a LUN until its WWID is registered. Volumes on a single
+/// path do not get in the way: all device-mapper devices share one exclusive claim.
+fn create_map(system: &System, paths: &[&BlockDevice]) -> Result {
+    let Some(first) = paths.first() else { return Ok(()) };
+    system.run(MULTIPATHD, &["show", "daemon"])?;
+    // An unused path still has the old size if the LUN has grown.
+    paths.iter().try_for_each(|path| refresh_size(system, &path.node()))?;
+    // Some software targets give unrelated LUNs the same WWID, and multipathd would spread writes over all of them.
+    let identity = |disk: &BlockDevice| lvm::label(&disk.node()).map(|label| (disk.bytes(), label.map(|it| it.id)));
+    let own = identity(first)?;
+    let is_twin = |disk: &BlockDevice| disk.wwid().is_some() && disk.wwid() == first.wwid() && disk.is_online();
+    if system.devices().iter().filter(|disk| is_twin(disk)).any(|disk| identity(disk).is_ok_and(|it| it != own)) {
+        return refused("another LUN has the same WWID");
+    }
+    system.run(MULTIPATH, &["-a", &first.node().display().to_string()])?;
+    paths.iter().try_for_each(|path| system.run(MULTIPATHD, &["add", "path", &path.name]).map(drop))
+}
+
+/// Makes the kernel read the size of a LUN again on each path, and resizes its multipath map.
+pub(crate) fn refresh_size(system: &System, node: &Path) -> Result {
+    let Some(device) = system.device_at(node) else { return Ok(()) };
+    let paths = device.paths();
+    // Other devices than SCSI disks notice a new size by themselves. A rescan of a path that is down would block.
+    for rescan in paths.iter().filter(|path| path.is_online()).map(|path| path.sysfs("device/rescan")) {
+        if rescan.exists() {
+            fs::write(&rescan, "1").at("write", &rescan)?;
+        }
+    }
+    let bytes = paths.iter().map(BlockDevice::bytes).max().unwrap_or(0);
+    if bytes <= device.bytes() {
+        return Ok(());
+    }
+    // multipathd rejects this too, but prints only "fail".
+    if let Some(stale) = paths.iter().find(|path| (1..bytes).contains(&path.bytes())) {
+        let cause = format!("its path {} still has the old size; restore that path (see `multipath -ll`)", stale.name);
+        return Err(io::Error::other(cause)).at("resize", node);
+    }
+    system.run(MULTIPATHD, &["resize", "map", &device.attribute("dm/name")]).map(drop)
+}
+
+/// Rescans a LUN that has less than `bytes` on this host, as after another host has grown its domain.
+pub(crate) fn require_size(system: &System, node: &Path, bytes: u64) -> Result {
+    let too_small = || system.device_at(node).map(|device| device.bytes()).filter(|found| *found < bytes);
+    if too_small().is_some() {
+        refresh_size(system, node)?;
+    }
+    let Some(found) = too_small() else { return Ok(()) };
+    let [found, bytes] = [found, bytes].map(size_in_words);
+    let cause = format!("it has {found} on this host after a rescan, and its domain needs {bytes}; check the array");
+    Err(io::Error::other(cause)).at("use", node)
+}
+
+/// Makes this host see all extents of a block domain.
+pub fn require_sizes(store: &Store) -> Result {
+    let Medium::Devices(devices) = &store.medium else { return Ok(()) };
+    devices.iter().zip(&store.layout.luns).try_for_each(|(device, lun)| {
+        require_size(&System::host(), device, lun.start + u64::from(lun.extents) * EXTENT_BYTES)
+    })
+}
+
+/// The paths from this host to a LUN.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct PathCount {
+    /// Connected, and available to the device that carries the I/O.
+    pub active: usize,
+    /// The portals of an iSCSI domain, else the paths of the multipath map.
+    pub expected: usize,
+}
+
+impl PathCount {
+    pub fn is_degraded(self) -> bool {
+        self.active < self.expected
+    }
+}
+
+/// Of the domain's LUN that lacks most paths. Reads only sysfs.
+pub fn path_count(place: &DomainPlace, medium: &Medium) -> Option<PathCount> {
+    let (DomainPlace::Block { iscsi, .. }, Medium::Devices(devices)) = (place, medium) else { return None };
+    let portals = iscsi.as_ref().map(|iscsi| iscsi.portals().count());
+    let counts = devices.iter().map(|device| count_paths(&System::host(), device, portals));
+    counts.max_by_key(|count| count.expected - count.active)
+}
+
+fn count_paths(system: &System, node: &Path, portals: Option<usize>) -> PathCount {
+    let paths = system.device_at(node).map(|device| device.paths()).unwrap_or_default();
+    let active = paths.iter().filter(|path| path.is_online()).count();
+    PathCount { active, expected: portals.unwrap_or(paths.len()).max(active).max(1) }
+}

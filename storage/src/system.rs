@@ -1,0 +1,117 @@
+//! The kernel's block devices and the programs that manage them, below a root directory that tests replace.
+
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use crate::Result;
+use crate::program::Program;
+
+#[cfg(test)]
+pub(crate) mod fake;
+
+const SECTOR: u64 = 512;
+
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct System {
+    root: PathBuf,
+}
+
+/// Sorted. A missing directory has no entries.
+pub(crate) fn entries(dir: &Path) -> Vec<PathBuf> {
+    let mut entries: Vec<_> = fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path()).collect();
+    entries.sort();
+    entries
+}
+
+/// A missing attribute is empty: devices disappear at any time.
+pub(crate) fn attribute(path: &Path) -> String {
+    fs::read_to_string(path).unwrap_or_default().trim().to_owned()
+}
+
+pub(crate) fn file_name(path: &Path) -> String {
+    path.file_name().unwrap_or_default().to_string_lossy().into_owned()
+}
+
+impl System {
+    pub(crate) fn host() -> System {
+        System { root: "/".into() }
+    }
+
+    pub(crate) fn path(&self, path: &str) -> PathBuf {
+        self.root.join(path.trim_start_matches('/'))
+    }
+
+    pub(crate) fn command(&self, program: Program) -> Command {
+        let mut command = program.command();
+        if *self != System::host() {
+            command.env("PATH", self.path("bin"));
+        }
+        command
+    }
+
+    pub(crate) fn run(&self, program: Program, arguments: &[&str]) -> Result<String> {
+        program.finish(self.command(program).args(arguments))
+    }
+
+    pub(crate) fn device(&self, name: &str) -> BlockDevice {
+        BlockDevice { system: self.clone(), name: name.to_owned() }
+    }
+
+    pub(crate) fn devices_in(&self, dir: &Path) -> Vec<BlockDevice> {
+        entries(dir).iter().map(|entry| self.device(&file_name(entry))).collect()
+    }
+
+    pub(crate) fn devices(&self) -> Vec<BlockDevice> {
+        self.devices_in(&self.path("sys/class/block"))
+    }
+
+    /// The device behind a node or a link.
+    pub(crate) fn device_at(&self, path: &Path) -> Option<BlockDevice> {
+        let node = path.canonicalize().ok()?;
+        let named = self.device(&file_name(&node));
+        if named.node() == node && named.sysfs("").exists() {
+            return Some(named);
+        }
+        // Without udev, /dev/mapper has nodes of its own.
+        let number = node.metadata().ok()?.rdev();
+        let link = self.path(&format!("sys/dev/block/{}:{}", rustix::fs::major(number), rustix::fs::minor(number)));
+        Some(self.device(&file_name(&fs::read_link(link).ok()?)))
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct BlockDevice {
+    system: System,
+    /// The kernel's, such as `sdb` or `dm-3`.
+    pub(crate) name: String,
+}
+
+impl BlockDevice {
+    pub(crate) fn node(&self) -> PathBuf {
+        self.system.path("dev").join(&self.name)
+    }
+
+    pub(crate) fn sysfs(&self, path: &str) -> PathBuf {
+        self.system.path("sys/class/block").join(&self.name).join(path)
+    }
+
+    pub(crate) fn attribute(&self, path: &str) -> String {
+        attribute(&self.sysfs(path))
+    }
+
+    pub(crate) fn bytes(&self) -> u64 {
+        self.attribute("size").parse().unwrap_or(0) * SECTOR
+    }
+
+    /// The device-mapper devices that are built on this one.
+    pub(crate) fn holders(&self) -> Vec<BlockDevice> {
+        self.system.devices_in(&self.sysfs("holders"))
+    }
+
+    /// The devices in the table of a device-mapper device.
+    pub(crate) fn slaves(&self) -> Vec<BlockDevice> {
+        self.system.devices_in(&self.sysfs("slaves"))
+    }
+}
