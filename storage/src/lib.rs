@@ -9,6 +9,7 @@
 //! - [`staged`]: the volume that receives an upload. [`plain_qcow2`]: whether an uploaded qcow2 needs no conversion.
 //! - [`reserve`]: the space that jobs leave to running guests. [`rollback`]: detects a log that is older than a domain.
 //! - [`mirror`]: copies the volumes of a running guest to another host.
+//! - [`thin`]: how far ahead of its guest a thin volume is extended.
 //! - [`import`]: domains that exist, ours and those of [`ovirt`]. [`lvm`] reads volume groups, [`volume_group`] makes them.
 
 pub mod content;
@@ -36,6 +37,7 @@ pub mod rollback;
 pub mod staged;
 pub mod store;
 mod system;
+pub mod thin;
 pub mod volume_group;
 pub mod volumes;
 pub mod work;

@@ -10,9 +10,11 @@ use crate::state::State;
 pub const EXTENT_BYTES: u64 = 128 * MIB;
 /// What a thin volume begins with.
 const FIRST_BYTES: u64 = GIB;
-/// It grows by so much when less than [`HEADROOM_BYTES`] is left. With 1 GiB at 512 MiB, oVirt's guests paused from 100 MiB/s on.
+/// The free space of a top when a guest opens it, and what each extension adds to the headroom.
 const GROWTH_BYTES: u64 = 5 * GIB / 2;
-const HEADROOM_BYTES: u64 = 2 * GIB;
+/// The least headroom: an idle guest that starts to write at 1 GB/s needs 2.1 s for it. With 512 MiB, oVirt's guests
+/// paused from 100 MiB/s on.
+pub const HEADROOM_BYTES: u64 = 2 * GIB;
 
 /// Extents that follow each other.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
@@ -37,20 +39,34 @@ impl StoredVolume {
     /// What it needs before anything is written.
     pub fn first_bytes(&self) -> u64 {
         match self.allocation {
-            Allocation::Thin => FIRST_BYTES.min(self.bytes + self.bytes / 64 + MIB),
+            Allocation::Thin => FIRST_BYTES.min(self.full_image_bytes()),
             Allocation::Preallocated | Allocation::Sparse => self.bytes,
         }
     }
 
-    /// What it is to grow to when a guest has written up to `end`, if to anything.
+    /// Tables take less than a hundredth. Only clusters that a crash has leaked bring an image further.
+    fn full_image_bytes(&self) -> u64 {
+        self.bytes + self.bytes / 64 + MIB
+    }
+
+    /// The size that a thin top with `used` bytes of data needs before a guest opens it, if it is smaller now.
+    pub fn growth_before_open(&self, used: u64) -> Option<u64> {
+        let wanted = self.full_image_bytes().min(used + GROWTH_BYTES);
+        self.growth(used).is_some().then_some(wanted)
+    }
+
+    /// [`StoredVolume::growth_with_headroom`] for the least headroom.
     pub fn growth(&self, end: u64) -> Option<u64> {
-        let has = bytes(&self.extents);
-        // Tables take less than a hundredth. Only clusters that a crash has leaked bring an image further.
-        let full = self.bytes + self.bytes / 64 + MIB;
+        self.growth_with_headroom(end, HEADROOM_BYTES)
+    }
+
+    /// The size to extend it to when a guest has written up to `end`, if less than `headroom` is left.
+    pub fn growth_with_headroom(&self, end: u64, headroom: u64) -> Option<u64> {
+        let (has, full) = (bytes(&self.extents), self.full_image_bytes());
         let most = if end > has { (has + EXTENT_BYTES).clamp(full, 2 * full) } else { full };
-        let is_low = has.saturating_sub(end) < HEADROOM_BYTES.min(has / 4 * 3);
+        let is_low = has.saturating_sub(end) < headroom;
         let is_thin = self.allocation == Allocation::Thin && has > 0;
-        (is_thin && is_low && has < most).then(|| most.min(has + GROWTH_BYTES))
+        (is_thin && is_low && has < most).then(|| most.min(end.min(has) + headroom + GROWTH_BYTES))
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
 use statemachine::state::{BackingImage, Disk, VmSpec};
@@ -15,6 +15,7 @@ use vmm_control::{DiskConfig, MediumConfig};
 use super::guest_files::{self, GuestFilesError};
 use super::lease_grace;
 use super::write_ahead;
+use crate::storage::Storage;
 
 /// A host that is asked about a disk may be a moment behind the log, or may have just started and be mounting its domain.
 const PATIENCE: Duration = Duration::from_millis(1500);
@@ -28,6 +29,8 @@ pub struct Resolver {
     site: Option<(Arc<Volumes>, watch::Receiver<Arc<Fold>>)>,
     /// Between a guest's lease and its start.
     leased: Arc<Mutex<BTreeMap<VmId, Epoch>>>,
+    /// Extends thin volumes. Set later, because it is built from the agent, which has this resolver.
+    pub(crate) storage: Arc<OnceLock<Weak<Storage>>>,
 }
 
 /// A definition with paths alone, and where they may lead.
@@ -38,7 +41,19 @@ pub struct Resolved {
 
 impl Resolver {
     pub fn new(volumes: Arc<Volumes>, fold: watch::Receiver<Arc<Fold>>) -> Resolver {
-        Resolver { site: Some((volumes, fold)), leased: Arc::default() }
+        Resolver { site: Some((volumes, fold)), ..Resolver::default() }
+    }
+
+    /// After the wait for the metadata of these disks, which is also the wait for their domains to be connected.
+    fn add_headroom(&self, disks: &[DiskId]) {
+        let Some(((volumes, fold), storage)) = self.site.as_ref().zip(self.storage.get().and_then(Weak::upgrade))
+        else {
+            return;
+        };
+        if storage.add_headroom(disks) {
+            let fold = fold.borrow().clone();
+            write_ahead::of_guest(volumes, &fold.state, disks);
+        }
     }
 
     fn leased(&self) -> MutexGuard<'_, BTreeMap<VmId, Epoch>> {
@@ -58,6 +73,7 @@ impl Resolver {
         let spec = fold.state.vms.get(&vm).and_then(|vm| vm.granted_spec.as_deref());
         let disks: Vec<_> = spec.into_iter().flat_map(write_ahead::written_by).collect();
         write_ahead::of_guest(volumes, &fold.state, &disks);
+        self.add_headroom(&disks);
         let has_waited = began.elapsed() > PATIENCE;
         self.leased().extend(has_waited.then_some((vm, epoch)));
         has_waited
@@ -72,9 +88,12 @@ impl Resolver {
     /// Before a guest that runs gets these.
     pub fn wait_for_records<'a>(&self, disks: impl IntoIterator<Item = &'a Disk>) {
         let Some((volumes, fold)) = &self.site else { return };
-        let disks: Vec<_> = disks.into_iter().filter_map(|disk| DiskId::of_path(&disk.path)).collect();
+        let stored: Vec<_> =
+            disks.into_iter().filter_map(|it| Some((DiskId::of_path(&it.path)?, it.read_only))).collect();
+        let disks: Vec<_> = stored.iter().map(|(id, _)| *id).collect();
         let fold = fold.borrow().clone();
         write_ahead::of_guest(volumes, &fold.state, &disks);
+        self.add_headroom(&stored.iter().filter(|(_, read_only)| !read_only).map(|(id, _)| *id).collect::<Vec<_>>());
     }
 
     /// Before a guest gets the files of a local disk again: they may be copies that its migration has just made current.

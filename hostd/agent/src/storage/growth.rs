@@ -3,32 +3,71 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use statemachine::command::StorageReport;
-use statemachine::storage::{Allocation, DiskId, VolumeId, extents};
-use statemachine::{Epoch, VmId};
+use statemachine::storage::{Allocation, DiskId, MIB, StoredVolume, VolumeId, extents};
+use statemachine::{Epoch, State, VmId};
 use storage::Result;
+use storage::thin::{GrowthPolicy, POLL_INTERVAL};
+use storage::work::used_bytes;
 
 use super::guest::Guest;
 use super::{Storage, Subject};
 
-/// A volume has 768 MiB to spare at first and 2 GiB later, which no storage takes in this time.
-const LOOK_EVERY: Duration = Duration::from_millis(200);
-const AGAIN: Duration = Duration::from_secs(1);
+/// For a guest that has no thin top on a LUN, and after an extension failed.
+const IDLE_INTERVAL: Duration = Duration::from_millis(500);
+
+/// A thin top on a LUN that a guest has open.
+#[derive(Default)]
+struct WatchedTop {
+    /// The size that its device is known to have.
+    mapped_bytes: u64,
+    policy: Option<GrowthPolicy>,
+}
+
+fn thin_top(state: &State, disk: DiskId) -> Option<(VolumeId, &StoredVolume)> {
+    let id = state.disks.get(&disk)?.top?;
+    let top = state.volumes.get(&id).filter(|top| top.allocation == Allocation::Thin && !top.extents.is_empty())?;
+    Some((id, top))
+}
+
+impl Storage {
+    /// Gives thin tops their headroom before a guest opens them: an upload, copy, move, merge or import sizes a top to
+    /// its data. True if a volume has changed. A failure only warns, because the guest may never write that much.
+    pub(crate) fn add_headroom(&self, disks: &[DiskId]) -> bool {
+        let (fold, mut has_changed) = (self.log.fold(), false);
+        for (volume, top) in disks.iter().filter_map(|disk| thin_top(&fold.state, *disk)) {
+            let mut extend = || -> Result {
+                // Saves reading an image that already has all the space that it can use.
+                if top.growth(extents::bytes(&top.extents)).is_some()
+                    && let Some(bytes) = top.growth_before_open(used_bytes(&self.volumes.layer(volume, top)?)?)
+                {
+                    self.log.tell(StorageReport::Grow { volume, bytes })?;
+                    has_changed = true;
+                }
+                Ok(())
+            };
+            if let Err(error) = extend() {
+                tracing::warn!(%volume, "cannot extend a thin volume before its guest opens it: {error}");
+            }
+        }
+        has_changed
+    }
+}
 
 /// For as long as it has this permit.
 pub(super) fn watch(storage: &Arc<Storage>, vm: VmId, epoch: Epoch) {
     let guest = Guest::of(storage, vm, epoch);
-    let (mut mapped, mut is_released, mut complaint) = (BTreeMap::new(), false, None);
+    let (mut watched, mut is_released, mut complaint) = (BTreeMap::new(), false, None);
     while guest.spec().is_ok() {
         is_released = is_released || guest.status().is_ok() && release_if_left(storage, &guest, vm);
-        let failure = grow(storage, &guest, &mut mapped).err().map(|why| why.to_string());
+        let failure = grow(storage, &guest, &mut watched).err().map(|why| why.to_string());
         if let Some(why) = failure.as_ref().filter(|_| failure != complaint) {
             tracing::warn!(%vm, "a thin disk does not grow: {why}");
         }
         complaint = failure;
-        if !storage.log.pause(if complaint.is_some() || mapped.is_empty() { AGAIN } else { LOOK_EVERY }) {
+        if !storage.log.pause(if complaint.is_some() || watched.is_empty() { IDLE_INTERVAL } else { POLL_INTERVAL }) {
             return;
         }
     }
@@ -41,30 +80,41 @@ fn release_if_left(storage: &Arc<Storage>, guest: &Guest<'_>, vm: VmId) -> bool 
     is_idle.then(|| guest.release()).is_some()
 }
 
-/// `mapped` has the bytes that the device of each top is known to have.
-fn grow(storage: &Storage, guest: &Guest<'_>, mapped: &mut BTreeMap<VolumeId, u64>) -> Result {
+fn grow(storage: &Storage, guest: &Guest<'_>, watched: &mut BTreeMap<VolumeId, WatchedTop>) -> Result {
     let (spec, fold) = (guest.spec()?, storage.log.fold());
     let tops = spec.disks.iter().filter_map(|disk| {
-        let id = fold.state.disks.get(&DiskId::of_path(&disk.path)?)?.top?;
-        let top =
-            fold.state.volumes.get(&id).filter(|top| top.allocation == Allocation::Thin && !top.extents.is_empty())?;
+        let (id, top) = thin_top(&fold.state, DiskId::of_path(&disk.path)?)?;
         Some((id, (&disk.id, top)))
     });
     let tops: BTreeMap<_, _> = tops.collect();
-    mapped.retain(|id, _| tops.contains_key(id));
+    watched.retain(|id, _| tops.contains_key(id));
     // One that has just ended needs nothing.
     let Some(Ok(status)) = (!tops.is_empty()).then(|| guest.status()) else { return Ok(()) };
-    let mut grown = Ok(());
+    let (sampled, mut grown) = (Instant::now(), Ok(()));
     for (volume, (device, top)) in tops {
-        if let Some(bytes) = status.written.get(device).and_then(|end| top.growth(*end)) {
-            grown = storage.log.tell(StorageReport::Grow { volume, bytes }).and(grown);
+        let WatchedTop { mapped_bytes, policy } = watched.entry(volume).or_default();
+        // While a disk is switched, the figure may be that of its previous top.
+        let is_switching = status.switch.as_ref().is_some_and(|switch| switch.disks.contains(device));
+        let mut extended = None;
+        if let Some(&written) = status.written.get(device).filter(|_| !is_switching) {
+            let policy = policy.get_or_insert_with(|| {
+                let used = storage.volumes.layer(volume, top).and_then(|layer| used_bytes(&layer));
+                GrowthPolicy::new(sampled, used.unwrap_or(0).max(written))
+            });
+            if let Some(bytes) = policy.sample(sampled, written, top) {
+                let result = storage.log.tell(StorageReport::Grow { volume, bytes });
+                extended = result.is_ok().then(|| policy.headroom());
+                grown = result.and(grown);
+            }
         }
         let now = storage.log.fold();
-        if let Some(top) =
-            now.state.volumes.get(&volume).filter(|top| mapped.get(&volume) != Some(&extents::bytes(&top.extents)))
-        {
+        if let Some(top) = now.state.volumes.get(&volume).filter(|top| extents::bytes(&top.extents) != *mapped_bytes) {
             storage.volumes.layer(volume, top)?;
-            mapped.insert(volume, extents::bytes(&top.extents));
+            *mapped_bytes = extents::bytes(&top.extents);
+        }
+        if let Some(headroom) = extended {
+            let (size_mib, headroom_mib, took) = (*mapped_bytes / MIB, headroom / MIB, sampled.elapsed());
+            tracing::info!(%volume, size_mib, headroom_mib, ?took, "extended a thin volume");
         }
     }
     grown

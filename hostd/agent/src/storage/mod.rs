@@ -112,18 +112,11 @@ impl Storage {
         agent: Arc<AgentHandle>,
     ) -> Arc<Storage> {
         let (claims, sights, freed, making_local, member) = Default::default();
-        Arc::new(Storage {
-            log,
-            volumes,
-            resolver,
-            agent,
-            config: config.clone(),
-            claims,
-            sights,
-            freed,
-            making_local,
-            member,
-        })
+        let config = config.clone();
+        let storage =
+            Arc::new(Storage { log, volumes, resolver, agent, config, claims, sights, freed, making_local, member });
+        storage.resolver.storage.get_or_init(|| Arc::downgrade(&storage));
+        storage
     }
 
     /// Lets this host fetch the disks of incoming guests.

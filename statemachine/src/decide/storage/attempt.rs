@@ -96,6 +96,10 @@ fn make(draft: &mut Draft<'_>, job: &Job, volumes: &[NewVolume], then: &Then) ->
             source => Task::Fill { volume, source },
         });
     }
+    if job.live {
+        let overlays = tasks.iter().filter(|task| matches!(task, Task::Fill { source: Source::Over(_), .. }));
+        overlays.filter_map(Task::made).try_for_each(|volume| add_headroom(draft, volume))?;
+    }
     // Layers come first, and are made while the guest goes on. What is copied of it is of the moment at which its disks stand.
     let layers: Vec<_> = volumes.iter().take_while(|new| matches!(new.source, Source::Over(_))).collect();
     let freeze = match then {
@@ -123,6 +127,16 @@ pub(super) fn allocate(draft: &mut Draft<'_>, mut definition: StoredVolume) -> J
     let volume = VolumeId(draft.new_id());
     draft.emit(VolumeDefined { volume, definition });
     Ok(volume)
+}
+
+/// For the next top of a running guest. Its host would extend it too, but only while the guest's disks are paused.
+/// Comes after all volumes of the step have their minimum, so it never makes the step fail.
+fn add_headroom(draft: &mut Draft<'_>, volume: VolumeId) -> Judged {
+    let mut definition = draft.volume(volume)?;
+    if definition.growth_before_open(0).is_some_and(|bytes| extents::allocate(&draft.state, &mut definition, bytes)) {
+        draft.emit(VolumeDefined { volume, definition });
+    }
+    Ok(())
 }
 
 /// After extents were allocated for a job. On a file domain the host checks the reserve (`storage::reserve`).

@@ -1,9 +1,10 @@
 //! Rules for block domains: portals, WWIDs, LUNs that grow, and the headroom of thin tops.
 
-use statemachine::command::StorageCommand;
-use statemachine::storage::{DomainId, DomainPlace, GIB, Iscsi};
+use statemachine::command::{Command, DomainChange, StorageCommand, StorageReport};
+use statemachine::storage::{DomainId, DomainPlace, GIB, Iscsi, extents};
 
-use super::site::{NAS, SAN, Site};
+use super::site::{NAS, SAN, Site, new_disk};
+use crate::cluster::Cluster;
 
 const ARRAY: DomainId = DomainId(uuid::Uuid::from_u128(3));
 const WWID: &str = "36001405a1b2c3d4e5f60718293a4b5c6";
@@ -70,4 +71,28 @@ fn a_lun_grows_and_never_shrinks() {
     site.ok(grow(SAN, &[880]));
     let after = site.state().domain_space(SAN).unwrap();
     assert_eq!((after.total_bytes, after.free_bytes), (110 * GIB, before.free_bytes + 10 * GIB));
+}
+
+#[test]
+fn the_overlay_of_a_running_guest_has_its_headroom_unless_the_domain_is_too_full() {
+    let mut site = Site::new();
+    site.ok(new_disk("large", SAN, 200 * GIB));
+    site.ok(Cluster::define_on_disk("large", "disk:large", false));
+    let (vm, disk) = (site.cluster.vm("large"), site.state().find_disk("large").unwrap());
+    let snapshot = |site: &mut Site| {
+        site.ok(StorageCommand::SnapshotCreate { vm, name: None, note: String::new(), memory: false });
+        let state = site.state();
+        let (top, volume) = state.chain_of_disk(disk).unwrap()[0];
+        (top, extents::bytes(&volume.extents))
+    };
+    assert_eq!(snapshot(&mut site).1, GIB);
+    site.ok(Command::VmStart { vm, host: None });
+    let (volume, bytes) = snapshot(&mut site);
+    assert_eq!(bytes, 5 * GIB / 2);
+
+    let change = DomainChange { critical_bytes: Some(GIB), ..DomainChange::default() };
+    site.ok(StorageCommand::DomainChange { domain: SAN, change });
+    let all_but_2_gib = bytes + site.state().domain_space(SAN).unwrap().free_bytes - 2 * GIB;
+    site.report(site.cluster.permit("large").host, StorageReport::Grow { volume, bytes: all_but_2_gib }).unwrap();
+    assert_eq!(snapshot(&mut site).1, GIB);
 }
