@@ -137,3 +137,57 @@ test("an upload is resumed, snapshotted, restored, and becomes a template and a 
   assert.equal(await isSidewaysScrolled(page), false);
   assert.deepEqual(await cutWords(page), []);
 });
+
+// A login needs a kernel with iSCSI, so only the dry run of the form reaches hostd.
+test("an iSCSI domain is added with several portals, which can be changed", async (t) => {
+  const [site, browser, sheet] = [await Site.make(), await launch(), new Sheet()];
+  t.after(async () => {
+    await sheet.print(browser, "../target/portal-iscsi-sheet.png");
+    await browser.close();
+    await site.close();
+  });
+  const { page } = await visit(browser, { as: await rootOn(browser, site.first) });
+  page.setDefaultTimeout(20_000);
+  const dialog = page.getByRole("dialog");
+  const writes: { method: string; path: string; body: { place?: object } }[] = [];
+  await page.route("**/v1/storage{,/**,?*}", (route) => {
+    const [request, path] = [route.request(), new URL(route.request().url()).pathname];
+    if (request.method() === "GET") {
+      const domain = { id: "1", name: "fast", kind: "iscsi", location: "iqn.a LUN 1", status: "Active", keeper: null, space: null };
+      return route.fulfill({ json: { applied_seq: 1, items: [{ ...domain, place }] } });
+    }
+    const body = request.postDataJSON() as { dry_run?: boolean; place?: object };
+    if (body.dry_run && path === "/v1/storage") return route.continue();
+    if (!body.dry_run) writes.push({ method: request.method(), path, body });
+    return route.fulfill({ json: { seq: 1, events: [] } });
+  });
+  const submit = async () => {
+    await dialog.locator("[type=submit]").click();
+    await dialog.waitFor({ state: "detached" });
+    return writes.pop();
+  };
+  const place = {
+    block: { luns: ["1", "36001405aabbccdd"], iscsi: { portal: "127.0.0.1:3260,[::1]:3260", target: "iqn.a", user: "lab" } },
+  };
+
+  await page.goto(`${site.first.url}/storage`);
+  await button(page, "Add a domain").click();
+  await dialog.getByLabel("Kind").selectOption("iscsi");
+  const fields = { Name: "fast", Target: "iqn.a", "CHAP user": "lab", "CHAP password": "secret", LUNs: "1, 36001405aabbccdd" };
+  for (const [label, value] of Object.entries(fields)) await dialog.getByLabel(label).fill(value);
+  await dialog.getByLabel("Portals").fill("127.0.0.1, 127.0.0.1:3260");
+  await dialog.getByText("is listed twice").waitFor();
+  await dialog.getByLabel("Portals").fill("127.0.0.1, ::1");
+  await dialog.getByText("is listed twice").waitFor({ state: "detached" });
+  await sheet.take(page, "iSCSI");
+  assert.deepEqual(await submit(), { method: "POST", path: "/v1/storage", body: { name: "fast", place, password: "secret" } });
+
+  await button(page, "More for fast").click();
+  await page.getByRole("menuitem", { name: "Change portals" }).click();
+  await sheet.take(page, "portals");
+  await dialog.getByLabel("Portals").fill("[::1]:3261");
+  assert.deepEqual(await submit(), { method: "PUT", path: "/v1/storage/1/portals", body: { portals: ["[::1]:3261"] } });
+  await button(page, "More for fast").click();
+  await page.getByRole("menuitem", { name: "Grow" }).click();
+  assert.deepEqual(await submit(), { method: "POST", path: "/v1/storage/1/grow", body: {} });
+});

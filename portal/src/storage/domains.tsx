@@ -18,6 +18,7 @@ interface DomainView {
   name: string;
   kind: string;
   location: string;
+  place: { block?: { iscsi: { portal: string } | null } };
   status: string;
   keeper: string | null;
   space: { total_bytes: number; free_bytes: number } | null;
@@ -27,10 +28,23 @@ export function Domains() {
   const words = useWords();
   const format = useFormat();
   const phase = (id: string, phase: string): Wish => ({ method: "PATCH", path: `/v1/storage/${id}`, body: { phase } });
+  const blockActions = (id: string, portals: string | undefined) => [
+    {
+      text: words.storage.grow,
+      dialog: (asked: Asked) => (
+        <WishDialog {...asked} wish={{ method: "POST", path: `/v1/storage/${id}/grow`, body: {} }}>
+          {words.storage.growMeans}
+        </WishDialog>
+      ),
+    },
+    ...(portals === undefined
+      ? []
+      : [{ text: words.storage.setPortals, dialog: (asked: Asked) => <SetPortals {...asked} id={id} current={portals} /> }]),
+  ];
   return (
     <Section title={words.storage.domains} beside={<Opener text={words.storage.addDomain} dialog={(asked) => <AddDomain {...asked} />} />}>
       <Entries of={useItem<DomainView[]>("/v1/storage")} none={words.storage.noDomains} text={(it) => it.name}>
-        {({ id, name, kind, location, status, keeper, space }) => (
+        {({ id, name, kind, location, place, status, keeper, space }) => (
           <li key={id}>
             <strong>{name}</strong>
             <span>
@@ -57,6 +71,7 @@ export function Domains() {
                   ),
                 },
                 { text: words.doing.host.activate, dialog: (asked) => <WishDialog {...asked} wish={phase(id, "active")} /> },
+                ...(place.block ? blockActions(id, place.block.iscsi?.portal) : []),
               ]}
             />
             <code>{location}</code>
@@ -67,16 +82,57 @@ export function Domains() {
   );
 }
 
+const ISCSI_PORT = 3260;
+
+function splitList(text: string): string[] {
+  return text.split(/[\s,]+/).filter(Boolean);
+}
+
+/** The API wants `address:port`, with an IPv6 address in brackets. */
+function parsePortals(text: string): string[] {
+  return splitList(text).map((portal) => {
+    if (/^(\[.*\]|[^:]*):\d+$/.test(portal)) return portal;
+    return portal.includes(":") && !portal.startsWith("[") ? `[${portal}]:${ISCSI_PORT}` : `${portal}:${ISCSI_PORT}`;
+  });
+}
+
+function PortalsField(props: { value: string; change: (value: string) => void }) {
+  const words = useWords();
+  return <Field label={words.storage.portals} means={words.storage.portalsMean} placeholder="192.0.2.7, 198.51.100.7" {...props} />;
+}
+
+function SetPortals({ id, current, ...asked }: Asked & { id: string; current: string }) {
+  const [text, setText] = useState(splitList(current).join(", "));
+  const portals = parsePortals(text);
+  return (
+    <WishDialog {...asked} wish={portals.length > 0 ? { method: "PUT", path: `/v1/storage/${id}/portals`, body: { portals } } : null}>
+      <PortalsField value={text} change={setText} />
+    </WishDialog>
+  );
+}
+
 function AddDomain(asked: Asked) {
   const words = useWords();
   const [name, setName] = useState("");
-  const [kind, setKind] = useState<"local" | "shared" | "nfs">("local");
+  const [kind, setKind] = useState<"local" | "shared" | "nfs" | "block" | "iscsi">("local");
   const [path, setPath] = useState("");
+  const [luns, setLuns] = useState("");
+  const [portals, setPortals] = useState("");
+  const [target, setTarget] = useState("");
+  const [user, setUser] = useState("");
+  const [password, setPassword] = useState("");
   const here = useSignal(link, (it) => it.host);
   const host = useSignal(site, ({ hosts }) => [...hosts.values()].find((it) => it.name === here)?.id);
-  const place = { [kind]: { local: { host, path }, shared: { path }, nfs: { export: path } }[kind] };
+  const isIscsi = kind === "iscsi";
+  const isBlock = isIscsi || kind === "block";
+  const iscsi = isIscsi ? { portal: parsePortals(portals).join(","), target, user: user || null } : null;
+  const place = isBlock
+    ? { block: { luns: splitList(luns), iscsi } }
+    : { [kind]: { local: { host, path }, shared: { path }, nfs: { export: path } }[kind] };
+  const isComplete = name && (isBlock ? luns : path) && (!isIscsi || (portals && target && !user === !password));
+  const body = { name, place, ...(isIscsi && user && { password }) };
   return (
-    <WishDialog {...asked} wish={name && path ? { method: "POST", path: "/v1/storage", body: { name, place } } : null}>
+    <WishDialog {...asked} wish={isComplete ? { method: "POST", path: "/v1/storage", body } : null}>
       <Field label={words.columns.name} value={name} change={setName} autoFocus />
       <Choice
         label={words.storage.kind}
@@ -86,9 +142,28 @@ function AddDomain(asked: Asked) {
           ["local", `${words.storage.local} (${here})`],
           ["shared", words.storage.shared],
           ["nfs", "NFS"],
+          ["iscsi", "iSCSI"],
+          ["block", words.storage.block],
         ]}
       />
-      <Field label={words.storage.path} value={path} change={setPath} placeholder={kind === "nfs" ? "server:/export" : "/srv/vms"} />
+      {isIscsi && (
+        <>
+          <PortalsField value={portals} change={setPortals} />
+          <Field label={words.storage.target} value={target} change={setTarget} placeholder="iqn.2026-01.example:vms" />
+          <Field label={words.storage.chapUser} value={user} change={setUser} />
+          <Field label={words.storage.chapPassword} value={password} change={setPassword} type="password" autoComplete="new-password" />
+        </>
+      )}
+      {isBlock ? (
+        <Field
+          label={words.storage.luns}
+          value={luns}
+          change={setLuns}
+          means={isIscsi ? words.storage.iscsiLunsMean : words.storage.lunsMean}
+        />
+      ) : (
+        <Field label={words.storage.path} value={path} change={setPath} placeholder={kind === "nfs" ? "server:/export" : "/srv/vms"} />
+      )}
     </WishDialog>
   );
 }
