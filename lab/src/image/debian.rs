@@ -23,7 +23,8 @@ const PACKAGES: &str =
     "systemd-sysv,udev,dbus,linux-image-cloud-amd64,initramfs-tools,iproute2,qemu-guest-agent,seabios,ovmf,swtpm";
 
 /// What apt takes along for storage, the other ends of that, and what the scripts of `lab/domains` need.
-const STORAGE: &str = ",qemu-utils,nfs-common,lvm2,open-iscsi,nfs-kernel-server,tgt,e2fsprogs,python3,jq,curl";
+const STORAGE: &str =
+    ",qemu-utils,nfs-common,lvm2,open-iscsi,multipath-tools,nfs-kernel-server,tgt,e2fsprogs,python3,jq,curl";
 
 const SETTLE: &str = include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/host/settle"));
 

@@ -3,6 +3,7 @@
 //! [`lease`] the host of a guest.
 
 mod lease;
+mod multipath;
 mod spm;
 
 use std::path::Path;
@@ -40,6 +41,8 @@ pub enum Part {
     Spm,
     /// Snapshots and merges under a busy guest.
     Snapshots,
+    /// An iSCSI domain with two portals loses a path under a guest, gets it back, and its LUN grows.
+    Multipath,
     /// The site is destroyed; a new one takes its domains, and two of oVirt.
     Import,
 }
@@ -47,7 +50,9 @@ pub enum Part {
 /// Without `parts`, all.
 pub async fn tell(stage: &mut Stage, parts: &[Part], snapshots: u32) -> Result<()> {
     prepare(stage).await?;
-    script(stage, TYPIST, "add").await?;
+    if parts != [Part::Multipath] {
+        script(stage, TYPIST, "add").await?;
+    }
     for part in Part::value_variants().iter().filter(|part| parts.is_empty() || parts.contains(part)) {
         stage.hosts_are_up().await?;
         match part {
@@ -63,6 +68,7 @@ pub async fn tell(stage: &mut Stage, parts: &[Part], snapshots: u32) -> Result<(
             Part::Growth => script(stage, TYPIST, "fill").await?,
             Part::Spm => spm::tell(stage).await?,
             Part::Snapshots => script(stage, TYPIST, &format!("load {snapshots}")).await?,
+            Part::Multipath => multipath::run(stage).await?,
             Part::Import => import(stage).await?,
         }
     }

@@ -205,7 +205,10 @@ pub async fn tell(dir: &LabDir, stories: &[Story], options: &StoryOptions) -> Re
     let first = stories.first().context("no story")?;
     let (system, cpus) = needs(first);
     ensure!(stories.iter().all(|story| needs(story) == (system, cpus)), "these stories need labs of their own");
-    let hosts = stories.iter().map(|story| story.hosts()).max().unwrap_or_default();
+    let hosts = match (stories, &options.parts[..]) {
+        ([Story::Domains], [domains::Part::Multipath]) => 2,
+        _ => stories.iter().map(|story| story.hosts()).max().unwrap_or_default(),
+    };
     let mut stage = stage::Stage::set(dir, hosts, cpus, system, options).await?;
     let mut told = Ok(());
     for story in stories {
