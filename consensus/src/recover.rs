@@ -144,6 +144,7 @@ fn make_identity(
         let path = path.to_owned();
         move |source| PkiError::File { operation, path, source }
     };
+    let inherited = read_ca_key(present, old)?.map(|old_key| sealing::inherited_from(&old_key)).unwrap_or_default();
     std::fs::create_dir_all(next).map_err(file("create", next))?;
     let key_file = present.join(KEY_FILE);
     let key = HostKey::from_pem(&std::fs::read_to_string(&key_file).map_err(file("read", &key_file))?)?;
@@ -152,7 +153,6 @@ fn make_identity(
     let issued = ca.sign_request(&key.signing_request()?, old.host(), address.as_slice(), now_ms)?;
     let begun = Begun { generation, ca: ca.fingerprint() };
     write_private(&next.join(RECOVERY_FILE), &codec::encode(&begun))?;
-    let inherited = read_ca_key(present)?.map(|old_key| sealing::inherited_from(&old_key)).unwrap_or_default();
     write_private(&next.join(CA_KEY_FILE), format!("{}{inherited}", ca.key_pem()).as_bytes())?;
     Identity::new(ca.certificate_pem(), &issued.certificate_pem, &key.to_pem())?.save(next)?;
     // The store must never name this host alone while the new identity may still vanish.
@@ -161,10 +161,19 @@ fn make_identity(
 }
 
 /// `None` on a host that was not a voter.
-fn read_ca_key(identity_dir: &Path) -> Result<Option<String>, PkiError> {
+fn read_ca_key(identity_dir: &Path, identity: &Identity) -> Result<Option<String>, PkiError> {
     let path = identity_dir.join(CA_KEY_FILE);
     match std::fs::read_to_string(&path) {
-        Ok(key) => Ok(Some(key)),
+        Ok(text) => {
+            let ca = crate::pki::certificate_key_fingerprint(identity.ca_pem())?;
+            let Some(key) = HostKey::from_pem(&text).ok().filter(|key| key.fingerprint() == ca) else {
+                let why =
+                    "it is not the key of this site's CA; copy it from a voter, or delete it and lose the secrets";
+                return Err(PkiError::File { operation: "use", path, source: std::io::Error::other(why) });
+            };
+            // The sealing key depends on the exact text, and a file that was pasted may have other whitespace.
+            Ok(Some(key.to_pem() + &sealing::lines(sealing::former_keys(&text))))
+        }
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
         Err(source) => Err(PkiError::File { operation: "read", path, source }),
     }

@@ -49,6 +49,8 @@ pub async fn follow(
     followed.map(|()| writer.history.head())
 }
 
+const RECOVERED: &str = "the site went on from an older state than this warehouse has (`quorate recover`); name a new database, and keep this one";
+
 struct Writer<'a> {
     database: &'a Database,
     client: &'a Client,
@@ -76,7 +78,7 @@ impl<'a> Writer<'a> {
             if is_whole && batch[0].seq == self.history.head() {
                 ensure!(
                     batch.iter().map(|view| EventRow::of(view).identity()).eq(last.iter().map(EventRow::identity)),
-                    "the site went on from an older state than this warehouse has (`quorate recover`); name a new database, and keep this one"
+                    RECOVERED
                 );
                 batch.clear();
             } else if is_whole {
@@ -117,6 +119,8 @@ impl<'a> Writer<'a> {
             }
             // Cursors have another id after a recovery. `follow` compares the last batch in either case.
             Err(ClientError::Problem(problem)) if problem.is(Code::CursorForeign) => {
+                // A later `after_seq` would be clamped, and that comparison skipped.
+                ensure!(self.client.status().await?.member.is_some_and(|it| it.applied_seq >= head), RECOVERED);
                 let query = EventsQuery { after_seq: Some(Seq(head.0 - 1)), follow, ..EventsQuery::default() };
                 Ok(self.client.events(query).await?)
             }

@@ -16,13 +16,17 @@ pub fn current_key(ca_key_file: &str) -> [u8; 32] {
 
 /// The keys from before recoveries, newest first.
 pub fn former_keys(ca_key_file: &str) -> impl Iterator<Item = [u8; 32]> {
-    let keys = ca_key_file.lines().filter_map(|line| blake3::Hash::from_hex(line.strip_prefix(FORMER_KEY)?).ok());
+    let keys =
+        ca_key_file.lines().filter_map(|line| blake3::Hash::from_hex(line.trim().strip_prefix(FORMER_KEY)?).ok());
     keys.map(Into::into)
 }
 
 /// What a new CA's key file must end with to decrypt everything that `old_key_file` does.
 pub(crate) fn inherited_from(old_key_file: &str) -> String {
-    let keys = std::iter::once(current_key(old_key_file)).chain(former_keys(old_key_file));
+    lines(std::iter::once(current_key(old_key_file)).chain(former_keys(old_key_file)))
+}
+
+pub(crate) fn lines(keys: impl Iterator<Item = [u8; 32]>) -> String {
     keys.map(|key| format!("{FORMER_KEY}{}\n", blake3::Hash::from(key).to_hex())).collect()
 }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpListener;
 
+use consensus::pki::sealing;
 use serde_json::Value;
 
 use crate::site::{Folder, Host, until};
@@ -124,4 +125,19 @@ fn recover_warns_on_a_host_without_the_key() {
     assert!(!look(&host).contains("cannot decrypt"));
     folder.sh("rm n1/data/identity/ca.key");
     assert!(look(&host).contains("n1/data/identity/ca.key from a voter"));
+}
+
+#[test]
+fn recover_rejects_a_key_file_of_another_site_and_accepts_a_pasted_one() {
+    let folder = Folder::new();
+    let (mut host, _other) = (folder.site("n1"), folder.site("other"));
+    host.kill();
+    folder.sh("cp n1/data/identity/ca.key own.key; cp other/data/identity/ca.key n1/data/identity/");
+    let recover = "recover --data-dir ~/n1/data --all-other-hosts-are-off";
+    until("it is rejected", || host.try_to(recover).unwrap_err().contains("not the key of this site's CA"));
+    folder.sh("(cat own.key; echo) >n1/data/identity/ca.key");
+    host.ok(recover);
+    let read = |path| std::fs::read_to_string(folder.path(path)).unwrap();
+    let inherited: Vec<_> = sealing::former_keys(&read("n1/data/identity/ca.key")).collect();
+    assert_eq!(inherited, [sealing::current_key(&read("own.key"))]);
 }
