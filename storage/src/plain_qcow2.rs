@@ -21,6 +21,8 @@ pub(crate) fn is_plain(path: &Path, bytes: u64, map: &[Mapped], watch: Watch<'_>
     let Ok(header) = header::parse(path, &start, bytes) else { return Ok(false) };
     // Compressed data has no offset. Zeros that have one are preallocated, and a conversion frees them.
     if (header.version, header.cluster_bits, header.refcount_order) != (3, 16, 4)
+        // The check accepts a last table that is cut short, and the VMM does not.
+        || !bytes.is_multiple_of(CLUSTER_BYTES as u64)
         || !has_no_options(&start)
         || map.iter().any(|extent| extent.zero == extent.offset.is_some())
         || qemu_img::checked_end(&Node::single(path, "qcow2"), watch)?.is_none_or(|end| end < bytes)

@@ -21,6 +21,10 @@ fn serve(root: PathBuf) -> String {
             let is_authorized = head.iter().any(|line| line.ends_with("Basic dXNlcjpzZWNyZXQ="));
             let (status, body) = match (directory, fs::read(root.join(name))) {
                 ("/latest", _) => (format!("302 Found\r\nLocation: /{name}"), Vec::new()),
+                (to, _) if to.starts_with("/to/") => {
+                    (format!("302 Found\r\nLocation: http://{}/{name}", &to[4..]), Vec::new())
+                }
+                ("/inner", _) => (format!("302 Found\r\nLocation: /private/{name}"), Vec::new()),
                 ("/loop", _) => (format!("302 Found\r\nLocation: {path}"), Vec::new()),
                 ("/private", _) if !is_authorized => ("401 Unauthorized".to_owned(), Vec::new()),
                 (_, Ok(body)) => ("200 OK".to_owned(), body),
@@ -94,4 +98,14 @@ fn a_failed_download_or_a_wrong_checksum_leaves_no_disk() {
         assert!(!ok && printed.contains(error), "{line}: {printed}");
     }
     assert_eq!([host.names("disk"), host.names("vm")].concat(), [""; 0]);
+}
+
+#[test]
+fn credentials_follow_redirects_only_within_their_server() {
+    let folder = Folder::new();
+    let (host, [own, other]) = (folder.site("n1"), [(); 2].map(|()| serve(folder.path(""))));
+    let upload = |to: &str| run(&host, &format!("disk upload http://user:secret@{own}/to/{to}/inner/writer.raw"));
+    let (ok, printed) = upload(&other);
+    assert!(!ok && printed.contains("401"), "{printed}");
+    assert!(upload(&own).0);
 }

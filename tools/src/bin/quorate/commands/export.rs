@@ -4,7 +4,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, Read};
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::Path;
 use std::process::Command;
 
@@ -36,7 +36,8 @@ pub async fn run(context: &Context, name: &str, path: &Path) -> Result<(), Failu
         return Err(failed(io::ErrorKind::AlreadyExists.into()));
     }
     qemu_img(Command::new("qemu-img").arg("--version")).map_err(failed)?;
-    let folder = tempfile::tempdir_in(path.parent().unwrap_or(Path::new("."))).map_err(failed)?;
+    let (private, beside) = (fs::Permissions::from_mode(0o700), path.parent().unwrap_or(Path::new(".")));
+    let folder = tempfile::Builder::new().permissions(private).tempdir_in(beside).map_err(failed)?;
     let (vm, moment) =
         (context.client.vm(name, None).await?.item, format!("export-{}", jiff::Timestamp::now().as_second()));
     job::wait(
@@ -145,6 +146,7 @@ fn archive(folder: &Path, vm: &VmView, disks: &[Packed], variables: Option<&str>
     for name in ["vm.ovf", "vm.mf"].into_iter().chain(files) {
         let (file, mut header) = (File::open(folder.join(name))?, tar::Header::new_ustar());
         header.set_metadata(&file.metadata()?);
+        header.set_mode(0o600);
         tar.append_data(&mut header, name, file)?;
     }
     tar.into_inner()?.sync_all().map(|()| whole)

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use hostd_api::storage::frames::Frame;
+use reqwest::header::LOCATION;
 use reqwest::redirect::Policy;
 use reqwest::{Certificate, Url};
 use ring::digest;
@@ -47,8 +48,7 @@ pub async fn fetch(context: &Context, source: &Path, expected: Option<&Checksum>
 }
 
 async fn download(context: &Context, url: Url, expected: Option<&Checksum>) -> Result<File, String> {
-    let client = client(url.scheme() == "https" && expected.is_none()).map_err(cause)?;
-    let mut response = client.get(url).send().await.map_err(cause)?;
+    let mut response = get(&url, url.scheme() == "https" && expected.is_none()).await?;
     if response.status() != reqwest::StatusCode::OK {
         return Err(format!("the server returned {}; check the URL and its credentials", response.status()));
     }
@@ -79,23 +79,34 @@ async fn download(context: &Context, url: Url, expected: Option<&Checksum>) -> R
     file.set_len(offset).map(|()| file).map_err(unwritable)
 }
 
-/// Uses the CAs and proxy variables of this machine. reqwest drops credentials at a redirect to another origin.
-fn client(requires_tls: bool) -> reqwest::Result<reqwest::Client> {
-    // Mirrors often redirect to plain http, which is safe only with a checksum.
-    let redirects = Policy::custom(move |attempt| match attempt.previous().len() {
-        _ if requires_tls && attempt.url().scheme() != "https" => {
-            attempt.error("the server redirects to unencrypted http; add --checksum to allow that")
+/// Follows redirects itself: reqwest sends the credentials again if the second server redirects to itself.
+async fn get(first: &Url, requires_tls: bool) -> Result<reqwest::Response, String> {
+    let (client, mut url) = (client().map_err(cause)?, first.clone());
+    for _ in 0..=REDIRECTS_MAX {
+        let response = client.get(url.clone()).send().await.map_err(cause)?;
+        let location = response.headers().get(LOCATION).filter(|_| response.status().is_redirection());
+        let Some(location) = location else { return Ok(response) };
+        let next = url.join(&String::from_utf8_lossy(location.as_bytes()));
+        url = next.map_err(|why| format!("the server redirects to an invalid URL: {why}"))?;
+        // Mirrors often redirect to plain http, which is safe only with a checksum.
+        if requires_tls && url.scheme() != "https" {
+            return Err("the server redirects to unencrypted http; add --checksum to allow that".to_owned());
         }
-        count if count > REDIRECTS_MAX => attempt.error("the server redirects more than 10 times; check the URL"),
-        _ => attempt.follow(),
-    });
+        if url.origin() == first.origin() {
+            // Neither fails for a URL with a host.
+            let _ = (url.set_username(first.username()), url.set_password(first.password()));
+        }
+    }
+    Err(format!("the server redirects more than {REDIRECTS_MAX} times; check the URL"))
+}
+
+/// Uses the CAs and proxy variables of this machine.
+fn client() -> reqwest::Result<reqwest::Client> {
     let roots = rustls_native_certs::load_native_certs().certs;
     let roots = roots.iter().filter_map(|root| Certificate::from_der(root).ok());
     roots
         .fold(reqwest::Client::builder(), reqwest::ClientBuilder::add_root_certificate)
-        .redirect(redirects)
-        // It would pass the query of a signed URL to the next server.
-        .referer(false)
+        .redirect(Policy::none())
         .connect_timeout(CONNECT_TIMEOUT)
         .read_timeout(STALLED)
         .user_agent(concat!("quorate/", env!("CARGO_PKG_VERSION")))

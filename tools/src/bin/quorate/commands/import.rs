@@ -9,7 +9,7 @@ use textfile::decode;
 use tools::client::ClientError;
 
 use super::Context;
-use super::ovf_package::{image, is_ova};
+use super::ovf_package::{image, is_ova, verify_envelope};
 use super::provision::{self, NewDisk};
 use crate::args::{ImportArgs, unique_pairs};
 use crate::exit::Failure;
@@ -44,7 +44,14 @@ pub async fn run(context: &Context, args: ImportArgs) -> Result<(), Failure> {
     };
     let (imported, files) = match import::native::read(text.as_str(), &wishes).map_err(failed)? {
         Some(own) if args.upload && !args.bios => {
+            verify_envelope(context, &args.file).map_err(failed)?;
             let spec = &own.definition.spec;
+            if let Some(file) = spec.kernel.iter().chain(&spec.initrd).next() {
+                return Err(failed(format!(
+                    "it boots {file:?}, and a package may not choose files of the hosts; import it with --bios, then set \
+                     the kernel with `quorate vm change`"
+                )));
+            }
             let disks = spec.disks.iter().flatten().map(|disk| disk.path.clone()).collect();
             let files = Files { disks, variables: spec.uefi_variables.clone() };
             (own, files)

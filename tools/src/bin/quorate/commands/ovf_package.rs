@@ -59,6 +59,19 @@ pub fn image(context: &Context, envelope: &Path, name: &str) -> Result<ImageFile
     ImageFile::part(context, &path, range, None)
 }
 
+/// For a package of `vm export`, whose envelope holds the VM's whole definition.
+pub fn verify_envelope(context: &Context, package: &Path) -> Result<(), String> {
+    const NAME: &str = "vm.ovf";
+    let member = match is_ova(package) {
+        true => in_archive(package, |path| path.ends_with(NAME)),
+        false => Member::whole(package.to_owned()).map(Some),
+    };
+    let found = member.and_then(|member| Ok((member, manifest(package)?))).map_err(|why| why.to_string())?;
+    let (Some(member), manifest) = found else { return Ok(()) };
+    let verified = checksums(&manifest, NAME).try_for_each(|(algorithm, sum)| verify(context, &member, algorithm, sum));
+    verified.map_err(|why| format!("its {NAME} {why}, or unpack it and delete the .mf if you have edited it"))
+}
+
 fn disk(envelope: &Path, name: &str) -> Result<Member, String> {
     let unreadable = |error: io::Error| format!("cannot be read: {error}");
     if is_ova(envelope) {

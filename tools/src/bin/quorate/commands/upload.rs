@@ -8,7 +8,7 @@ use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use futures::TryStreamExt;
 use hostd_api::storage::{ContentQuery, DiskView};
@@ -33,9 +33,19 @@ pub struct ImageFile {
     path: PathBuf,
     /// `file` is a temporary copy of the compressed file at `path`.
     is_decompressed: bool,
+    /// It was given with `--checksum`.
+    is_verified: bool,
     file: Arc<File>,
+    /// Of `file` when it was opened.
+    version: Option<(u64, SystemTime)>,
     range: Range<u64>,
     pub format: ImageFormat,
+}
+
+/// The length and modification time. `None` for a device, which has neither.
+fn version(file: &File) -> Option<(u64, SystemTime)> {
+    let metadata = file.metadata().ok().filter(std::fs::Metadata::is_file)?;
+    Some((metadata.len(), metadata.modified().ok()?))
 }
 
 fn failed(path: &Path, why: impl std::fmt::Display) -> Failure {
@@ -62,7 +72,7 @@ impl ImageFile {
             }
             _ => failed(&path, why),
         })?;
-        let image = ImageFile::undetected(&path, file, 0..bytes);
+        let image = ImageFile { is_verified: expected.is_some(), ..ImageFile::undetected(&path, file, 0..bytes) };
         if let Some(expected) = expected.filter(|_| !is_url) {
             let found =
                 image.checksum(expected.algorithm, 0..bytes, job::bar(context, "checksum".to_owned(), bytes))?;
@@ -85,6 +95,8 @@ impl ImageFile {
         ImageFile {
             path: path.to_owned(),
             is_decompressed: false,
+            is_verified: false,
+            version: version(&file),
             file: Arc::new(file),
             range,
             format: ImageFormat::Raw,
@@ -113,7 +125,13 @@ impl ImageFile {
         let unreadable = |why: io::Error| failed(&self.path, why);
         let whole = |file: File| {
             let range = 0..file.metadata().map_err(unreadable)?.len();
-            Ok::<_, Failure>(ImageFile { file: Arc::new(file), range, path: self.path.clone(), ..self })
+            Ok::<_, Failure>(ImageFile {
+                version: version(&file),
+                file: Arc::new(file),
+                range,
+                path: self.path.clone(),
+                ..self
+            })
         };
         let (start, footer_at) = (self.start()?, self.bytes().saturating_sub(VHD_FOOTER_BYTES));
         let end = self.pieces(footer_at, ProgressBar::hidden()).next().transpose().map_err(unreadable)?;
@@ -194,12 +212,18 @@ impl ImageFile {
     }
 
     /// That an ISO image of the site is this one: by its size and its start, which says what it is called and when it was made.
+    /// With `--checksum`, all of it is compared.
     pub async fn check_is(&self, context: &Context, known: &DiskView) -> Result<(), Failure> {
         if known.content == DiskContent::Iso && known.bytes == self.bytes().next_multiple_of(512) {
-            let (id, query, start) = (known.id.to_string(), ContentQuery::default(), self.start()?);
+            let (id, query) = (known.id.to_string(), ContentQuery::default());
+            let range = 0..if self.is_verified { self.bytes() } else { self.bytes().min(PIECE_BYTES) };
             let etag = context.client.extents(&id, &query).await?.etag;
-            let pieces = context.client.download(&id, &query, &etag, 0..start.len() as u64).await?;
-            if pieces.try_collect::<Vec<_>>().await?.concat() == start {
+            let pieces = context.client.download(&id, &query, &etag, range.clone()).await?;
+            let (mut pieces, mut stored) = (std::pin::pin!(pieces), digest::Context::new(&digest::SHA256));
+            while let Some(piece) = pieces.try_next().await? {
+                stored.update(&piece);
+            }
+            if checksum::hex(stored) == self.checksum(&digest::SHA256, range, ProgressBar::hidden())? {
                 return Ok(());
             }
         }

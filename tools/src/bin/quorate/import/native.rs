@@ -40,20 +40,13 @@ pub fn read(envelope: &str, wishes: &Wishes) -> Result<Option<Imported>, String>
     let start = start_steps(&name, saved.run_strategy == RunStrategy::Always);
     let mut spec = saved.spec;
     // A package may come from anywhere, so it must not give its guest a file of the hosts or a disk of the site.
-    // The caller replaces the paths of disks and variables.
+    // The caller replaces the paths of disks and variables, and rejects a kernel or an initrd.
     spec.disks.iter_mut().flatten().for_each(|disk| disk.backing.clear());
     spec.cdroms.iter_mut().flatten().for_each(String::clear);
-    let boot_files: Vec<_> = spec.kernel.iter().chain(&spec.initrd).map(|path| format!("{path:?}")).collect();
-    let not_taken = (!boot_files.is_empty()).then(|| {
-        format!(
-            "the kernel and initrd, which the VM reads from the hosts; check before you start it: {}",
-            boot_files.join(", ")
-        )
-    });
     for nic in spec.nics.iter_mut().flatten() {
         nic.bridge = wishes.bridges.get(&nic.bridge).unwrap_or(&nic.bridge).clone();
     }
     let definition =
         VmCreate { name, cluster: None, run_strategy: RunStrategy::Manual, spec, scheduling: saved.scheduling };
-    Ok(Some(Imported { definition, copy: Vec::new(), not_taken: not_taken.into_iter().collect(), start }))
+    Ok(Some(Imported { definition, copy: Vec::new(), not_taken: Vec::new(), start }))
 }

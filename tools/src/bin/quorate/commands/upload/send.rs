@@ -6,7 +6,7 @@
 use std::io;
 use std::ops::Range;
 use std::sync::{Arc, OnceLock};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use futures::StreamExt;
 use hostd_api::storage::frames::{ALIGNMENT, Frame};
@@ -18,7 +18,7 @@ use ring::digest;
 use statemachine::Seq;
 use statemachine::storage::Image;
 
-use super::{ImageFile, STALLED, TRIES, failed};
+use super::{ImageFile, STALLED, TRIES, failed, version};
 use crate::commands::{Context, disk, frame_io, job};
 use crate::exit::Failure;
 use crate::output;
@@ -32,16 +32,12 @@ struct Transfer<'a> {
     disk: &'a str,
     bar: ProgressBar,
     uses_frames: bool,
-    /// The file's length and modification time when the transfer began.
-    version: Option<(u64, SystemTime)>,
+    /// The host verifies the whole file at the end.
+    has_sha256: bool,
     /// The site is known to have this file up to here.
     verified_bytes: u64,
     /// The latest progress that the site reported.
     received_bytes: u64,
-}
-
-fn version(file: &std::fs::File) -> Option<(u64, SystemTime)> {
-    file.metadata().ok().and_then(|metadata| Some((metadata.len(), metadata.modified().ok()?)))
 }
 
 impl ImageFile {
@@ -49,7 +45,9 @@ impl ImageFile {
     pub async fn announce(&self, context: &Context, new: DiskCreate) -> Result<WriteAnswer, Failure> {
         let begun = disk::find(context, &new.name).await?.and_then(|disk| Some((disk.id, disk.job?, disk.upload?)));
         let begun = begun.filter(|_| !context.client.only_tries());
-        let needs_sha256 = begun.as_ref().is_some_and(|(.., upload)| upload.image.sha256.is_some())
+        // Only a checksum shows that a device was written during the upload.
+        let needs_sha256 = self.version.is_none()
+            || begun.as_ref().is_some_and(|(.., upload)| upload.image.sha256.is_some())
             || !frame_io::is_supported(context).await?;
         let sha256 = needs_sha256.then(|| {
             self.checksum(&digest::SHA256, 0..self.bytes(), job::bar(context, "checksum".to_owned(), self.bytes()))
@@ -77,7 +75,7 @@ impl ImageFile {
             disk: id,
             bar: job::bar(context, "upload".to_owned(), self.bytes()),
             uses_frames: frame_io::is_supported(context).await?,
-            version: version(&self.file),
+            has_sha256: false,
             verified_bytes: 0,
             received_bytes: 0,
         };
@@ -87,6 +85,7 @@ impl ImageFile {
         let name = match disk::find(context, id).await {
             // The job of a disk that is gone has the reason.
             Ok(None) => return job::wait(context, announced.seq).await,
+            Ok(Some(disk)) if disk.upload.is_none() => return Err(why),
             Ok(Some(disk)) => disk.name,
             Err(_) => id.to_owned(),
         };
@@ -120,10 +119,9 @@ impl Transfer<'_> {
     /// Returns whether the site has the whole file.
     async fn send_rest(&mut self) -> Result<bool, Failure> {
         let upload = disk::find(self.context, self.disk).await?.and_then(|disk| disk.upload);
-        let Some(UploadView { image, received_bytes }) = upload else { return Ok(true) };
-        self.received_bytes = received_bytes;
-        // With a SHA-256, the host verifies the whole file at the end.
-        if image.sha256.is_none() {
+        let Some(UploadView { image, received_bytes }) = upload else { return self.check_own_upload().map(|()| true) };
+        (self.received_bytes, self.has_sha256) = (received_bytes, image.sha256.is_some());
+        if !self.has_sha256 {
             self.verify_received().await?;
         }
         while self.received_bytes < image.bytes {
@@ -142,6 +140,14 @@ impl Transfer<'_> {
         Ok(true)
     }
 
+    /// After the job has ended: another client may have finished it, with another file of the same size.
+    fn check_own_upload(&self) -> Result<(), Failure> {
+        let is_own = self.has_sha256 || !self.uses_frames || self.bar.position() == self.image.bytes();
+        let why =
+            "another command finished this upload, possibly with another file; delete the disk, and upload it again";
+        if is_own { Ok(()) } else { Err(failed(&self.image.path, why)) }
+    }
+
     async fn verify_received(&mut self) -> Result<(), Failure> {
         while self.verified_bytes < self.received_bytes {
             let start = self.verified_bytes;
@@ -149,7 +155,9 @@ impl Transfer<'_> {
             let stored = match self.context.client.upload_checksum(self.disk, UploadRange { start, length }).await {
                 Ok(stored) => stored,
                 // Only the response to the last request was lost, and the job has ended since.
-                Err(_) if disk::find(self.context, self.disk).await?.is_none_or(|it| it.upload.is_none()) => break,
+                Err(_) if disk::find(self.context, self.disk).await?.is_none_or(|it| it.upload.is_none()) => {
+                    return self.check_own_upload();
+                }
                 Err(why) => return Err(why.into()),
             };
             if stored.sha256 != self.image.checksum(&digest::SHA256, start..start + length, self.bar.clone())? {
@@ -175,7 +183,7 @@ impl Transfer<'_> {
 
     /// The body ends early after a `read_error`, so the upload stays incomplete.
     fn frames(&self, range: Range<u64>, read_error: Arc<OnceLock<io::Error>>) -> Body {
-        let (file, expected, bar) = (self.image.file.clone(), self.version, self.bar.clone());
+        let (file, expected, bar) = (self.image.file.clone(), self.image.version, self.bar.clone());
         let batches = frame_io::read(file.clone(), self.image.range.start, range).map_while(move |batch| {
             let batch = match version(&file) == expected {
                 true => batch,
