@@ -17,7 +17,7 @@ use statemachine::storage::Iscsi;
 use crate::error::refused;
 use crate::program::Program;
 use crate::system::{BlockDevice, System, attribute, entries, file_name};
-use crate::{At, Result};
+use crate::{At, Error, Result};
 
 const ISCSIADM: Program = Program { name: "iscsiadm", package: "open-iscsi" };
 /// Between two logins at a portal that fails, while the target has another session.
@@ -66,6 +66,8 @@ pub(crate) fn log_in(system: &System, target: &Iscsi, password: &dyn Fn() -> Res
         match target.user.as_ref().map(|_| password()).transpose() {
             Ok(password) => due.iter().try_for_each(|portal| start_login(system, target, *portal, password.clone()))?,
             Err(error) if sessions.is_empty() => return Err(error),
+            // A caller without access to the password must not delay the logins of one that has it.
+            Err(Error::Interrupted) => {}
             // The password comes from the leader, and existing sessions must work without one.
             Err(error) => {
                 let failed = || Login::Ended { at: Instant::now(), error: Some(error.to_string()) };

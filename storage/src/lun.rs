@@ -3,6 +3,7 @@
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -98,7 +99,12 @@ pub(crate) fn find(system: &System, sessions: &[Session], portals: usize, name: 
     loop {
         let paths = paths();
         let map = || paths.iter().find_map(BlockDevice::multipath_map);
-        let usable = || paths.iter().filter(|path| path.is_online() && File::open(path.node()).is_ok());
+        let usable = || {
+            let mut open: Vec<_> = paths.iter().filter(|it| it.is_online() && File::open(it.node()).is_ok()).collect();
+            // An ALUA standby path opens, and rejects reads.
+            open.sort_by_cached_key(|path| lvm::label(&path.node()).is_err());
+            open.into_iter()
+        };
         if map().is_none() && paths.len().max(portals) > 1 {
             // One path works without a map, and `path_count` reports the lack of redundancy.
             let _ = create_map(system, &usable().collect::<Vec<_>>());
@@ -197,6 +203,48 @@ pub fn require_sizes(store: &Store) -> Result {
     devices.iter().zip(&store.layout.luns).try_for_each(|(device, lun)| {
         require_size(&System::host(), device, lun.start + u64::from(lun.extents) * EXTENT_BYTES)
     })
+}
+
+/// Detects a path that leads to another LUN with the same WWID. multipathd adds such a path to a map that exists, and
+/// would send writes there.
+#[derive(Debug, Default)]
+pub struct PathCheck {
+    /// By the LUN's id. Paths are read again only when this list changes.
+    verified: BTreeMap<String, Vec<String>>,
+}
+
+impl PathCheck {
+    /// Removes such a path from its map, and fails.
+    pub fn run(&mut self, store: &Store) -> Result {
+        let Medium::Devices(devices) = &store.medium else { return Ok(()) };
+        let mut luns = devices.iter().zip(&store.layout.luns);
+        luns.try_for_each(|(device, lun)| self.verify(&System::host(), device, &lun.id))
+    }
+
+    fn verify(&mut self, system: &System, node: &Path, id: &str) -> Result {
+        let Some(map) = system.device_at(node).filter(BlockDevice::is_multipath_map) else { return Ok(()) };
+        let paths: Vec<_> = map.slaves().into_iter().filter(BlockDevice::is_online).collect();
+        let names: Vec<_> = paths.iter().map(|path| path.name.clone()).collect();
+        if self.verified.get(id) == Some(&names) {
+            return Ok(());
+        }
+        // `None`: the path cannot be read now.
+        let is_own = |path: &BlockDevice| Some(lvm::label(&path.node()).ok()?.is_some_and(|label| label.id == id));
+        let found: Vec<_> = paths.iter().map(is_own).collect();
+        // If no path has the label, the name leads to another LUN altogether, which `Store::probe` reports.
+        if let Some(at) = found.iter().position(|it| *it == Some(false)).filter(|_| found.contains(&Some(true))) {
+            system.run(MULTIPATHD, &["del", "path", &names[at]])?;
+            return refused(format!(
+                "{} is another LUN with the same WWID as {}, and was removed from that map; give each LUN its own WWID",
+                names[at],
+                node.display()
+            ));
+        }
+        if found.iter().all(|it| *it == Some(true)) {
+            self.verified.insert(id.to_owned(), names);
+        }
+        Ok(())
+    }
 }
 
 /// The paths from this host to a LUN.

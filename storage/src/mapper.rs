@@ -58,7 +58,16 @@ impl Mapper {
     /// The kernel holds back I/O while it swaps the tables, so the device may be in use.
     fn reload(&self, id: VolumeId, pieces: &[Piece<'_>]) -> Result {
         let name = format!("{}{id}", self.prefix);
-        self.run(&["load", &name], &table(pieces)).and_then(|()| self.run(&["resume", "--nolockfs", &name], ""))
+        let resume = || self.run(&["resume", "--nolockfs", &name], "");
+        self.require_sizes(pieces)?;
+        self.run(&["load", &name], &table(pieces))?;
+        // The kernel leaves the device suspended if it rejects the new table. The second resume continues with the old one.
+        resume().inspect_err(|_| drop(self.run(&["clear", &name], "").and_then(|()| resume())))
+    }
+
+    /// The log hands out the extents of a grown LUN at once, and a path that was not in use may have the old size.
+    fn require_sizes(&self, pieces: &[Piece<'_>]) -> Result {
+        pieces.iter().try_for_each(|it| lun::require_size(&self.system, it.device, it.offset + it.bytes))
     }
 
     /// Those that exist. The kernel is asked each time: it gives the number of a device that is gone to the next.
@@ -75,11 +84,9 @@ impl Mapper {
         if let Some((_, device)) = found.as_ref().filter(|(_, device)| device.bytes() >= total_bytes(pieces)) {
             return Ok(device.node());
         }
-        // The log hands out the extents of a grown LUN at once, possibly before this host's next probe.
-        pieces.iter().try_for_each(|it| lun::require_size(&self.system, it.device, it.offset + it.bytes))?;
         match found {
             Some(_) => self.reload(id, pieces)?,
-            None => self.run(&["create", &name], &table(pieces))?,
+            None => self.require_sizes(pieces).and_then(|()| self.run(&["create", &name], &table(pieces)))?,
         }
         find().map(|(_, device)| device.node()).ok_or_else(|| DMSETUP.failed(format!("{name} did not appear")))
     }

@@ -124,7 +124,7 @@ impl Rewrite {
                 // A cluster that the overlay zeroes completely becomes a zero cluster, which takes no space.
                 let is_covered =
                     extent.start <= index * cluster && (index + 1) * cluster <= extent.start + extent.length;
-                if entry & COPIED == 0 && !(extent.zero && is_covered) {
+                if entry & COPIED == 0 && !(extent.zero && is_covered && parent.version >= 3) {
                     rewrite.new_bytes += cluster;
                 }
             }

@@ -129,3 +129,22 @@ fn a_map_is_resized_once_all_its_paths_have_the_new_size() {
     assert_eq!((require(8 * GIB), rescanned()), (Ok(()), [true, true]));
     assert_eq!(host.calls(), ["multipathd resize map mpatha"]);
 }
+
+#[test]
+fn a_path_to_another_lun_is_removed_from_a_map_that_exists() {
+    let (host, mut check) = (two_paths(), PathCheck::default());
+    host.program("multipathd", "");
+    host.sh(MAP);
+    let label = |disk: &str, id: &str| {
+        // LVM's label: its signature, the offset of the PV header, and that header's id.
+        let sector = [&b"LABELONE"[..], &[0; 12], &32u32.to_le_bytes(), b"LVM2 001", id.as_bytes()].concat();
+        fs::write(host.path(&format!("dev/{disk}")), sector).unwrap();
+    };
+    let (own, map) = ("a".repeat(32), host.path("dev/mapper/mpatha"));
+    ["sda", "sdb"].into_iter().for_each(|disk| label(disk, &own));
+    check.verify(&host.system, &map, &own).unwrap();
+    host.sh(&format!("disk sdc naa.6001405aabbccdd; {MAP} sdc"));
+    label("sdc", &"b".repeat(32));
+    assert!(check.verify(&host.system, &map, &own).unwrap_err().to_string().contains("sdc is another LUN"));
+    assert_eq!(host.calls(), ["multipathd del path sdc"]);
+}

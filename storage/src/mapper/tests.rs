@@ -49,3 +49,18 @@ fn extents_beyond_the_known_end_of_a_lun_cause_a_rescan() {
     mapper.map(VOLUME, &pieces(&host.path("dev/mapper/mpatha"), 4096 * MIB)).unwrap();
     assert_eq!(host.calls()[..2], ["multipathd resize map mpatha", &format!("dmsetup --noudevrules load q_{VOLUME}")]);
 }
+
+#[test]
+fn a_volume_is_never_left_suspended_or_moved_to_a_path_that_is_too_small() {
+    let (host, mapper) = volume_on("dm-0");
+    let path = host.path("dev/sda");
+    host.sh("put sys/class/block/sda/size 8");
+    assert!(mapper.retarget(|_, bytes| Some(pieces(&path, bytes))).unwrap_err().to_string().contains("after a rescan"));
+    assert_eq!(host.calls(), [""; 0]);
+
+    host.sh("put sys/class/block/sda/size 8388608");
+    host.program("dmsetup", "case $2 in clear) touch cleared;; resume) test -e cleared;; esac");
+    assert!(mapper.retarget(|_, bytes| Some(pieces(&path, bytes))).is_err());
+    let verbs = ["load", "resume --nolockfs", "clear", "resume --nolockfs"];
+    assert_eq!(host.calls(), verbs.map(|verb| format!("dmsetup --noudevrules {verb} q_{VOLUME}")));
+}

@@ -48,7 +48,11 @@ fn enforce(storage: &Storage, fold: &Fold, id: DomainId, guests: &[GuestView]) -
     let (domain, applied) = (fold.state.domains.get(&id).ok_or(Error::Interrupted)?, Position::of(fold));
     let known = if storage.log.has_lease() { Position { seq: Seq(u64::MAX), ..applied } } else { applied };
     // The monitor has no store for a domain that is not this site's, and none before the first grant.
-    let medium = medium::connect(&domain.place, &|| Err(Error::Interrupted), &storage.mounts(), Access::Use)?;
+    let medium = match storage.volumes.store(id) {
+        // Connecting may rescan and create maps, which takes longer than the guest's grace period.
+        Ok(store) if domain.place.is_block() => store.medium.clone(),
+        _ => medium::connect(&domain.place, &|| Err(Error::Interrupted), &storage.mounts(), Access::Use)?,
+    };
     let store = Store { id, medium, layout: domain.layout.clone() };
     let Some((site, leases)) = records::leases_after(&store, known)? else { return Ok(()) };
     let is_foreign = fold.state.site.as_ref().is_some_and(|own| own.id != site);

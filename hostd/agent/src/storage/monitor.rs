@@ -63,7 +63,8 @@ pub(super) fn concerns(domain: &Domain, host: HostId) -> bool {
 pub(super) fn watch(storage: &Storage, id: DomainId) {
     let note = |change: &dyn Fn(&mut Sight)| change(locked(&storage.sights).entry(id).or_default());
     let (mut keeper, mut probed, mut failures) = (Keeper::of(id), None::<(Domain, Instant)>, 0);
-    let (mut rollback, mut logged_errors) = (RollbackCheck::default(), BTreeSet::new());
+    let (mut rollback, mut paths) = (RollbackCheck::default(), lun::PathCheck::default());
+    let mut logged_errors = BTreeSet::new();
     let password = PasswordCache::default();
     loop {
         let fold = storage.log.fold();
@@ -74,7 +75,7 @@ pub(super) fn watch(storage: &Storage, id: DomainId) {
         note(&|sight| sight.asked = Some(began));
         let is_due = probed.as_ref().is_none_or(|(before, next)| before != domain || began >= *next);
         if rollback.reset_if_imported(&fold.state, id) || is_due {
-            let found = probe(storage, &fold.state, id, domain, &password, &mut rollback)
+            let found = probe(storage, &fold.state, id, domain, &password, &mut rollback, &mut paths)
                 .map_err(|why| text::detail(&why.to_string()));
             failures = if found.is_ok() { 0 } else { failures + 1 };
             if failures != 1 {
@@ -135,9 +136,11 @@ fn probe(
     domain: &Domain,
     password: &PasswordCache,
     rollback: &mut RollbackCheck,
+    paths: &mut lun::PathCheck,
 ) -> Result<Option<Space>> {
     let medium = medium::connect(&domain.place, &|| password.get(storage, id, domain), &storage.mounts(), Access::Use)?;
     let store = Store { id, medium, layout: domain.layout.clone() };
+    paths.run(&store)?;
     let found = store
         .probe(state.site.as_ref().map(|site| site.id).unwrap_or_default())
         .and_then(|space| rollback.check(&storage.log, state, &store).map(|()| space));
