@@ -44,7 +44,7 @@ fn check_storage(state: &State, found: &mut Vec<Violation>) {
         }
     }
     let mut locked = BTreeSet::new();
-    for (id, job) in state.jobs.iter() {
+    for (id, job) in state.jobs.iter().filter(|(_, job)| job.mirror().is_some() || !state.is_queued(job)) {
         if !job.locks.iter().all(|disk| locked.insert(*disk)) {
             found.push(violation("S1", format!("job {id} has a disk that another has too")));
         }

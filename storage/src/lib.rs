@@ -25,8 +25,6 @@ mod mapper;
 pub mod medium;
 pub mod merge;
 pub mod mirror;
-pub mod merge;
-pub mod mirror;
 mod nfs;
 pub mod ovirt;
 mod plain_qcow2;

@@ -3,6 +3,7 @@
 //! The previous host polls the leases on the domain and kills revoked guests (`crate::storage::leases`).
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use statemachine::event::ReleaseEvidence;
@@ -12,6 +13,7 @@ use statemachine::{Fold, Seq, State, VmId};
 use storage::leases::Position;
 use storage::records;
 use storage::volumes::Volumes;
+use tokio::sync::watch;
 
 use super::write_ahead::RECORD_WITHIN;
 
@@ -53,7 +55,8 @@ fn lacks_revocation(state: &State, vm: &Vm, domain: DomainId) -> bool {
 }
 
 /// Before a start: blocks while the guest may still run on its last host. False: it must not start yet.
-pub(super) fn take(volumes: &Volumes, fold: &Fold, vm: VmId) -> bool {
+pub(super) fn take(volumes: &Volumes, folds: &watch::Receiver<Arc<Fold>>, vm: VmId) -> bool {
+    let fold = &*folds.borrow().clone();
     let Some(vm) = fold.state.vms.get(&vm) else { return true };
     let domains = domains_of(&fold.state, vm);
     let Some((exit, grace)) = vm.last_exit.as_ref().zip(grace(&fold.state, vm)).filter(|_| !domains.is_empty()) else {
@@ -67,8 +70,10 @@ pub(super) fn take(volumes: &Volumes, fold: &Fold, vm: VmId) -> bool {
     while !domains.iter().all(is_revoked) && began.elapsed() < RECORD_WITHIN {
         std::thread::sleep(READ_EVERY);
     }
+    // An SPM that was lost together with the guest's host is suspected by now.
+    let now = folds.borrow().clone();
     if let Some(domain) =
-        domains.iter().find(|domain| lacks_revocation(&fold.state, vm, **domain) && !is_revoked(domain))
+        domains.iter().find(|domain| lacks_revocation(&now.state, vm, **domain) && !is_revoked(domain))
     {
         tracing::warn!(
             vm = vm.name, %domain,

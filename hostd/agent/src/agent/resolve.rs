@@ -66,8 +66,8 @@ impl Resolver {
         if self.leased().remove(&vm) == Some(epoch) {
             return false;
         }
-        let (fold, began) = (fold.borrow().clone(), Instant::now());
-        if !lease_grace::take(volumes, &fold, vm) {
+        let (folds, fold, began) = (fold, fold.borrow().clone(), Instant::now());
+        if !lease_grace::take(volumes, folds, vm) {
             return true;
         }
         let spec = fold.state.vms.get(&vm).and_then(|vm| vm.granted_spec.as_deref());

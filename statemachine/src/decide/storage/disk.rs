@@ -154,6 +154,9 @@ pub(super) fn relocate(draft: &mut Draft<'_>, disk: DiskId, domain: DomainId) ->
     if order.0.domains.is_empty() && draft.state.domains_under([disk].into_iter()).into_iter().eq([domain]) {
         return Ok(());
     }
+    // The disks that are queued ahead will be on their new domains, which the same host has to reach.
+    let ahead = draft.asked.state.jobs.values().filter(|job| job.vm.is_some() && job.vm == order.0.vm);
+    order.0.domains.extend(ahead.flat_map(|job| job.domains.iter().copied()).collect::<Vec<_>>());
     if order.0.live && known.content != DiskContent::Data {
         return Err(refusal(Noun::Disk, &known.name, "UEFI variables move while their VM is down"));
     }

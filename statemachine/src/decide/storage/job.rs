@@ -102,8 +102,8 @@ impl Order {
             job.host.or_else(|| job.domains.iter().find_map(|id| draft.state.domains.get(id)?.place.only_host()));
         for id in &job.domains {
             let worker = match job.mirror() {
-                // The source and the target each use their own.
-                Some(_) => draft.domain(*id)?.place.only_host(),
+                // Each host uses its own local domains, and the target has to reach the shared ones.
+                Some(_) => draft.domain(*id)?.place.only_host().or(job.host),
                 None => draft.state.worker(&job),
             };
             check_domain(draft, *id, worker, needs.get(id).copied())?;

@@ -2,13 +2,13 @@
 
 use statemachine::command::{Actor, Command, Original, StorageCommand, StorageReport, VmChange};
 use statemachine::ids::{HostId, MigrationId, Seq, VmId};
-use statemachine::state::ExitReason;
+use statemachine::state::{Disk, ExitReason};
 use statemachine::storage::{DomainId, DomainPlace, JobId, MIB, MirrorPhase, Outcome, VolumeId};
 use uuid::Uuid;
 
 use super::Checked;
 use super::rules::{refuses, snapshot};
-use super::site::{Site, new_disk};
+use super::site::{NAS, Site, new_disk};
 use crate::cluster::Cluster;
 
 const OLD: DomainId = DomainId(Uuid::from_u128(11));
@@ -143,4 +143,18 @@ fn disks_are_copied_only_at_a_users_request_and_only_to_a_host_with_a_local_doma
     assert!(site.state().moving(vm).is_none());
     site.user(Command::VmMigrate { vm, host: None }).unwrap();
     assert_eq!(site.state().mirror_phase(vm), Some(MirrorPhase::Copying));
+}
+
+#[test]
+fn queued_moves_cannot_leave_the_disks_of_one_vm_on_two_hosts() {
+    let Scenario { mut site, .. } = Scenario::new();
+    let disks = ["a", "b"].map(|name| {
+        site.ok(new_disk(name, NAS, MIB));
+        Disk::raw(name, &format!("disk:{name}"))
+    });
+    site.ok(Cluster::define_with_disks("two", disks.to_vec()));
+    let [a, b] = ["a", "b"].map(|name| site.state().find_disk(name).unwrap());
+    site.user(StorageCommand::DiskMove { disk: a, domain: OLD }).unwrap();
+    refuses(&mut site, StorageCommand::DiskMove { disk: b, domain: NEW }, "local to another host");
+    site.ok(StorageCommand::DiskMove { disk: b, domain: OLD });
 }
