@@ -3,10 +3,11 @@
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use statemachine::storage::extents::EXTENT_BYTES;
@@ -24,7 +25,11 @@ const MULTIPATH: Program = Program { name: "multipath", package: "multipath-tool
 const MULTIPATHD: Program = Program { name: "multipathd", package: "multipath-tools" };
 /// The kernel scans for LUNs after the login has returned.
 const SCAN_TIMEOUT: Duration = Duration::from_secs(if cfg!(test) { 0 } else { 15 });
+const MAP_TIMEOUT: Duration = Duration::from_secs(15);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The WWIDs whose map was waited for. A LUN that multipathd never claims must not delay every probe.
+static AWAITED_MAPS: Mutex<BTreeSet<(System, Option<String>)>> = Mutex::new(BTreeSet::new());
 
 impl BlockDevice {
     /// A map has no size until its first table is active.
@@ -99,17 +104,17 @@ pub(crate) fn find(system: &System, sessions: &[Session], portals: usize, name: 
     loop {
         let paths = paths();
         let map = || paths.iter().find_map(BlockDevice::multipath_map);
-        let usable = || {
-            let mut open: Vec<_> = paths.iter().filter(|it| it.is_online() && File::open(it.node()).is_ok()).collect();
+        let is_open = |path: &&BlockDevice| path.is_online() && File::open(path.node()).is_ok();
+        let mut usable: Vec<_> = paths.iter().filter(is_open).collect();
+        if map().is_none() {
             // An ALUA standby path opens, and rejects reads.
-            open.sort_by_cached_key(|path| lvm::label(&path.node()).is_err());
-            open.into_iter()
-        };
+            usable.sort_by_cached_key(|path| lvm::label(&path.node()).is_err());
+        }
         if map().is_none() && paths.len().max(portals) > 1 {
             // One path works without a map, and `path_count` reports the lack of redundancy.
-            let _ = create_map(system, &usable().collect::<Vec<_>>());
+            let _ = create_map(system, &usable);
         }
-        if let Some(device) = map().or_else(|| usable().next().cloned()) {
+        if let Some(device) = map().or_else(|| usable.first().copied().cloned()) {
             return Ok(device.stable_node(system));
         }
         let is_down = !paths.is_empty() && !paths.iter().any(BlockDevice::is_online)
@@ -160,7 +165,14 @@ fn create_map(system: &System, paths: &[&BlockDevice]) -> Result {
         return refused("another LUN has the same WWID");
     }
     system.run(MULTIPATH, &["-a", &first.node().display().to_string()])?;
-    paths.iter().try_for_each(|path| system.run(MULTIPATHD, &["add", "path", &path.name]).map(drop))
+    let added = paths.iter().try_for_each(|path| system.run(MULTIPATHD, &["add", "path", &path.name]).map(drop));
+    // The map of a new LUN can appear after that command has returned, and LVM rejects a path that is in a map.
+    let is_first = AWAITED_MAPS.lock().unwrap_or_else(PoisonError::into_inner).insert((system.clone(), first.wwid()));
+    let began = Instant::now();
+    while is_first && paths.iter().all(|path| path.multipath_map().is_none()) && began.elapsed() < MAP_TIMEOUT {
+        std::thread::sleep(POLL_INTERVAL);
+    }
+    added
 }
 
 /// Makes the kernel read the size of a LUN again on each path, and resizes its multipath map.

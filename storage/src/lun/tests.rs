@@ -67,6 +67,14 @@ fn multipathd_is_made_to_claim_a_lun_once() {
 }
 
 #[test]
+fn a_map_that_multipathd_creates_later_is_awaited() {
+    let host = two_paths();
+    host.program("multipath", "");
+    host.program("multipathd", &format!("if [ $1 = add ]; then (sleep 0.3; {MAP}) >/dev/null 2>&1 & exit 1; fi"));
+    assert_eq!(find_iscsi(&host, "1").unwrap().canonicalize().unwrap(), host.path("dev/dm-0"));
+}
+
+#[test]
 fn different_luns_with_one_wwid_are_not_joined() {
     let host = two_paths();
     install_multipathd(&host);
