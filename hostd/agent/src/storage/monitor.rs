@@ -114,10 +114,10 @@ pub(super) fn watch(storage: &Storage, id: DomainId) {
 /// The CHAP password, with the secret that it was decrypted from. Only the leader can decrypt it, and the outage that
 /// ends a session may also have cut this host off from the leader.
 #[derive(Default)]
-struct PasswordCache(RefCell<Option<(Option<Sealed>, String)>>);
+pub(super) struct PasswordCache(RefCell<Option<(Option<Sealed>, String)>>);
 
 impl PasswordCache {
-    fn get(&self, storage: &Storage, id: DomainId, domain: &Domain) -> Result<String> {
+    pub(super) fn get(&self, storage: &Storage, id: DomainId, domain: &Domain) -> Result<String> {
         if let Some((_, password)) = self.0.borrow().as_ref().filter(|(secret, _)| *secret == domain.secret) {
             return Ok(password.clone());
         }

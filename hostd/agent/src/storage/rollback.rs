@@ -62,7 +62,8 @@ impl Storage {
         let is_here = |only| only == self.log.host();
         let domain = fold.state.domains.get(&id).filter(|domain| domain.place.only_host().is_none_or(is_here));
         let (Some(domain), Some(site)) = (domain, &fold.state.site) else { return Ok(()) };
-        let Ok(medium) = medium::connect(&domain.place, &|| monitor::password(self, id), &mounts, Access::Look) else {
+        let password = || monitor::PasswordCache::default().get(self, id, domain);
+        let Ok(medium) = medium::connect(&domain.place, &password, &mounts, Access::Look) else {
             return Ok(());
         };
         let store = Store { id, medium, layout: domain.layout.clone() };
