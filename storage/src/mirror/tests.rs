@@ -158,7 +158,7 @@ fn the_copy_fails_with_its_cause() {
     };
 
     fails(mirror(sources("top"), idle(), &[target(path("a"))], 16 * MIB), "no space");
-    assert_eq!(fs::read(path("a")).unwrap(), [], "nothing is written to a domain that is too small");
+    assert!(fs::read(path("a")).unwrap().is_empty(), "nothing is written to a domain that is too small");
     fails(mirror(sources("gone"), idle(), &[target(path("b"))], u64::MAX), "cannot find");
     let busy = Guest { always_dirty: Some(0..17 * MIB), ..idle() };
     fails(mirror(sources("top"), busy, &[target(path("c"))], u64::MAX), "faster than they can be copied");

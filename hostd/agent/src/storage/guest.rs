@@ -23,6 +23,7 @@ use crate::migration::source::sent_whole;
 /// The first that closes disks.
 const PROTOCOL: u32 = 7;
 const LOOK_EVERY: Duration = Duration::from_millis(2);
+const RESUME_TIMEOUT: Duration = Duration::from_secs(30);
 /// Windows thaws by itself after so long.
 const FROZEN_FOR: Duration = Duration::from_secs(10);
 
@@ -70,6 +71,15 @@ impl<'a> Guest<'a> {
                 "the guest's process is of an earlier release; `quorate vm migrate`, or a stop and a start, gives it a new one",
             )),
         }
+    }
+
+    /// A job may be ordered as soon as the log has aborted a migration, before the agent has resumed the vmm.
+    pub(super) fn wait_for_resume(&self) -> Result {
+        let began = Instant::now();
+        while self.status()?.saving.is_some_and(|it| it.migration.is_some()) && began.elapsed() < RESUME_TIMEOUT {
+            self.storage.log.pause(10 * LOOK_EVERY).then_some(()).ok_or(Error::Interrupted)?;
+        }
+        Ok(())
     }
 
     /// What the guest calls it.

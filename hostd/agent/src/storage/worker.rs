@@ -128,6 +128,7 @@ impl Run<'_> {
         let work = Work { volumes: &self.storage.volumes, permit: self };
         if let Some(guest) = self.guest.as_ref().filter(|_| !attempt.tasks.is_empty()) {
             guest.check_able()?;
+            guest.wait_for_resume()?;
             guest.release();
         }
         match attempt.tasks.last() {

@@ -1,6 +1,6 @@
 //! Live migration of a VM whose disk is on local storage.
 
-use statemachine::command::{Actor, Command, Original, StorageCommand, StorageReport, VmChange};
+use statemachine::command::{Actor, Command, Original, StorageCommand, StorageReport};
 use statemachine::ids::{HostId, MigrationId, Seq, VmId};
 use statemachine::state::{Disk, ExitReason};
 use statemachine::storage::{DomainId, DomainPlace, JobId, MIB, MirrorPhase, Outcome, VolumeId};
@@ -37,7 +37,7 @@ impl Scenario {
         let (name, note, from) = ("base".to_owned(), String::new(), Original::Vm(site.cluster.vm("golden")));
         site.ok(StorageCommand::TemplateCreate { name, note, from, domain: Some(OLD), seal: false });
         let from = Original::Template(*site.state().templates.iter().next().unwrap().0);
-        let change = VmChange::default().into();
+        let change = Box::default();
         site.ok(StorageCommand::VmClone { name: "app".to_owned(), from, full: false, domain: Some(OLD), change });
         let vm = site.cluster.vm("app");
         site.ok(Command::VmStart { vm, host: None });
@@ -101,8 +101,8 @@ fn the_disk_and_its_snapshots_change_domain_with_the_commit_and_not_before() {
 fn whatever_ends_the_job_or_the_migration_ends_both_and_leaves_no_copy() {
     type Ending = fn(&mut Scenario, JobId, Seq);
     let endings: [Ending; 6] = [
-        |it, job, _| drop(it.site.user(StorageCommand::JobCancel { job }).unwrap()),
-        |it, _, _| drop(it.site.user(Command::VmCancelMigration { vm: it.vm }).unwrap()),
+        |it, job, _| _ = it.site.user(StorageCommand::JobCancel { job }).unwrap(),
+        |it, _, _| _ = it.site.user(Command::VmCancelMigration { vm: it.vm }).unwrap(),
         |it, _, token| it.site.end(token, Outcome::Interrupted),
         |it, _, token| it.site.end(token, Outcome::Failed("an I/O error".to_owned())),
         |it, _, token| {
