@@ -52,7 +52,9 @@ fn with_kvm_with_tmpfs_no_block_is_wrong_after_migrations_with_local_disks_and_k
     let folder = Folder::new();
     let (leader, mut hosts) = three_hosts(&folder);
     let original = std::fs::read(folder.path("writer.raw")).unwrap();
-    hosts[0].ok(&format!("vm create web --image writer.raw --storage one {GUEST} --start --wait"));
+    // The limit makes the copy last long enough for kills to hit it.
+    hosts[0]
+        .ok(&format!("vm create web --image writer.raw --storage one {GUEST} --migrate-bandwidth 12 --start --wait"));
     let mut written = last(&goes_on(&leader, "web", "web-root"));
     leader.ok("snapshot create web kept");
     let kept = leader.content("web-root --snapshot kept");
