@@ -153,8 +153,8 @@ impl State {
     /// How this VM may be moved: as it says itself, or its cluster, or as everybody's guests.
     pub fn migration_policy(&self, vm: &Vm) -> MigrationPolicy {
         let cluster = self.migration_policies.get(&vm.cluster).copied().unwrap_or_default();
-        let own = vm.granted_spec.as_ref().unwrap_or(&vm.spec).migration;
-        own.or(cluster).or(MigrationPolicy::DEFAULT)
+        // Not the spec that the guest started with: limits are changed in order to migrate a guest that runs.
+        vm.spec.migration.or(cluster).or(MigrationPolicy::DEFAULT)
     }
 
     /// The processor that a guest of this model gets where it starts now. Of a cluster none of whose hosts has said what it can run,

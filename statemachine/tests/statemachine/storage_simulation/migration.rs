@@ -1,8 +1,8 @@
 //! Live migration of a VM whose disk is on local storage.
 
-use statemachine::command::{Actor, Command, Original, StorageCommand, StorageReport};
+use statemachine::command::{Actor, Command, Original, StorageCommand, StorageReport, VmChange, VmSpecChange};
 use statemachine::ids::{HostId, MigrationId, Seq, VmId};
-use statemachine::state::{Disk, ExitReason};
+use statemachine::state::{Disk, ExitReason, MigrationPolicy};
 use statemachine::storage::{DomainId, DomainPlace, JobId, MIB, MirrorPhase, Outcome, VolumeId};
 use uuid::Uuid;
 
@@ -157,4 +157,14 @@ fn queued_moves_cannot_leave_the_disks_of_one_vm_on_two_hosts() {
     site.user(StorageCommand::DiskMove { disk: a, domain: OLD }).unwrap();
     refuses(&mut site, StorageCommand::DiskMove { disk: b, domain: NEW }, "local to another host");
     site.ok(StorageCommand::DiskMove { disk: b, domain: OLD });
+}
+
+#[test]
+fn a_changed_bandwidth_applies_to_a_guest_that_runs() {
+    let Scenario { mut site, vm, .. } = Scenario::new();
+    let migration = Some(MigrationPolicy { mib_per_second: Some(7), ..MigrationPolicy::default() });
+    let spec = VmSpecChange { migration, ..VmSpecChange::default() };
+    site.ok(Command::VmChange { vm, change: VmChange { spec, ..VmChange::default() } });
+    let state = site.state();
+    assert_eq!(state.migration_policy(state.vms.get(&vm).unwrap()).mib_per_second, Some(7));
 }

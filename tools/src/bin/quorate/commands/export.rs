@@ -33,7 +33,7 @@ struct Packed {
 pub async fn run(context: &Context, name: &str, path: &Path) -> Result<(), Failure> {
     let failed = |why: io::Error| Failure::Local(format!("cannot export to {}: {why}", path.display()));
     if path.exists() {
-        return Err(failed(io::ErrorKind::AlreadyExists.into()));
+        return Err(failed(io::Error::other("the file exists already; delete it, or name another")));
     }
     qemu_img(Command::new("qemu-img").arg("--version")).map_err(failed)?;
     let (private, beside) = (fs::Permissions::from_mode(0o700), path.parent().unwrap_or(Path::new(".")));

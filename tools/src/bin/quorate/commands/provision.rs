@@ -71,7 +71,7 @@ pub async fn with_disks(
     let name = names::vm(&body.name).map_err(|why| Failure::Local(format!("vm name is not acceptable: {why}")))?;
     if context.client.vm(&name, None).await.is_ok() {
         return Err(Failure::Local(format!(
-            "a vm called {name} exists already; if its upload broke off, `quorate job list` says how to go on"
+            "a vm called {name} exists already; choose another name, or see `quorate job list` if its upload was interrupted"
         )));
     }
     let (mut announced, mut vm) = (Vec::new(), None);
