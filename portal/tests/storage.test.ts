@@ -185,7 +185,7 @@ test("an iSCSI domain is added with several portals, which can be changed", asyn
   await button(page, "More for fast").click();
   await page.getByRole("menuitem", { name: "Change portals" }).click();
   await sheet.take(page, "portals");
-  await dialog.getByLabel("Portals").fill("[::1]:3261");
+  await dialog.getByRole("textbox").fill("[::1]:3261");
   assert.deepEqual(await submit(), { method: "PUT", path: "/v1/storage/1/portals", body: { portals: ["[::1]:3261"] } });
   await button(page, "More for fast").click();
   await page.getByRole("menuitem", { name: "Grow" }).click();

@@ -15,13 +15,18 @@ use vmm_control::{DiskConfig, MediumConfig};
 use super::guest_files::{self, GuestFilesError};
 use super::lease_grace;
 use super::write_ahead;
-use crate::storage::Storage;
 
 /// A host that is asked about a disk may be a moment behind the log, or may have just started and be mounting its domain.
 const PATIENCE: Duration = Duration::from_millis(1500);
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 type Chain = fn(&Volumes, &State, VolumeId) -> storage::Result<Vec<Layer>>;
+
+/// Extends thin volumes before a guest opens them.
+pub(crate) trait Headroom: Send + Sync {
+    /// Returns whether a volume was extended.
+    fn extend(&self, disks: &[DiskId]) -> bool;
+}
 
 /// The default knows no stored disk.
 #[derive(Debug, Clone, Default)]
@@ -30,7 +35,7 @@ pub struct Resolver {
     /// Between a guest's lease and its start.
     leased: Arc<Mutex<BTreeMap<VmId, Epoch>>>,
     /// Extends thin volumes. Set later, because it is built from the agent, which has this resolver.
-    pub(crate) storage: Arc<OnceLock<Weak<Storage>>>,
+    pub(crate) storage: Arc<OnceLock<Weak<dyn Headroom>>>,
 }
 
 /// A definition with paths alone, and where they may lead.
@@ -50,7 +55,7 @@ impl Resolver {
         else {
             return;
         };
-        if storage.add_headroom(disks) {
+        if storage.extend(disks) {
             let fold = fold.borrow().clone();
             write_ahead::of_guest(volumes, &fold.state, disks);
         }

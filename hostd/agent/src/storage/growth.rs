@@ -119,3 +119,9 @@ fn grow(storage: &Storage, guest: &Guest<'_>, watched: &mut BTreeMap<VolumeId, W
     }
     grown
 }
+
+impl crate::agent::resolve::Headroom for Storage {
+    fn extend(&self, disks: &[DiskId]) -> bool {
+        self.add_headroom(disks)
+    }
+}

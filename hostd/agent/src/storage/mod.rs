@@ -115,7 +115,7 @@ impl Storage {
         let config = config.clone();
         let storage =
             Arc::new(Storage { log, volumes, resolver, agent, config, claims, sights, freed, making_local, member });
-        storage.resolver.storage.get_or_init(|| Arc::downgrade(&storage));
+        storage.resolver.storage.get_or_init(|| Arc::<Storage>::downgrade(&storage));
         storage
     }
 

@@ -70,11 +70,12 @@ pub async fn upload_frames(
 pub async fn upload_checksum(
     requester: Requester,
     Path(name): Path<String>,
-    Params(range): Params<UploadRange>,
+    // Checked after the caller's right.
+    range: Result<Params<UploadRange>, Failure>,
     request: Request,
 ) -> Result<Response, Failure> {
     match content::locate(&requester, &name).await? {
-        DiskLocation::Local(disk) => Ok(Json(disk.upload_checksum(range).await?).into_response()),
+        DiskLocation::Local(disk) => Ok(Json(disk.upload_checksum(range?.0).await?).into_response()),
         DiskLocation::Remote(remote) => forward(remote, request).await,
     }
 }

@@ -43,7 +43,9 @@ pub async fn create(Write { writer, body }: Write<DiskCreate>) -> Result<Json<Wr
 
 /// One disk.
 #[utoipa::path(get, path = "/v1/disks/{disk}", tag = "disks", params(("disk" = String, Path, description = "Name or id"), ReadQuery),
-    responses((status = 200, body = Item<DiskDetails>), (status = "default", body = Problem)))]
+    responses((status = 200, body = Item<DiskView>,
+        description = "A disk with layers on several domains also has `split_over`, the names of those domains."),
+        (status = "default", body = Problem)))]
 pub async fn show(
     Path(name): Path<String>,
     reader: Reader,
