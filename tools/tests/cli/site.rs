@@ -1,8 +1,10 @@
 //! Hosts in a folder of their own.
 
 use std::fs::{self, File, Permissions};
-use std::net::TcpListener;
+use std::net::{TcpListener, UdpSocket};
+use std::os::linux::net::SocketAddrExt;
 use std::os::unix::fs::PermissionsExt;
+use std::os::unix::net::{SocketAddr, UnixListener};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
 use std::time::{Duration, Instant};
@@ -68,7 +70,7 @@ impl Folder {
 
     /// One that belongs to no site.
     pub fn host(&self, name: &str) -> Host {
-        let (home, port) = (self.path(name), TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port());
+        let (home, port) = (self.path(name), reserve_port());
         let (data, run, images, vmm) =
             (home.join("data"), home.join("run"), self.path("images"), Path::new(QUORATE).with_file_name("vmm"));
         fs::create_dir_all(&run).unwrap();
@@ -93,6 +95,18 @@ impl Folder {
         host.ok("init --wait");
         host
     }
+}
+
+/// A port for TCP and UDP that stays free while its hostd is down. The kernel hands out no port of this range by itself,
+/// and an abstract socket keeps other tests away from it until this process ends.
+fn reserve_port() -> u16 {
+    let reserve = |port: u16| {
+        let lock = UnixListener::bind_addr(&SocketAddr::from_abstract_name(format!("quorate-test-port-{port}"))?)?;
+        drop((TcpListener::bind(("127.0.0.1", port))?, UdpSocket::bind(("127.0.0.1", port))?));
+        std::mem::forget(lock);
+        std::io::Result::Ok(port)
+    };
+    (0..1000).find_map(|_| reserve(rand::random_range(20_000..30_000)).ok()).expect("a free port")
 }
 
 fn spawn(home: &Path) -> Child {
