@@ -448,7 +448,9 @@ impl Loop {
         match found {
             Found::Alive { release, incoming: Some(migration), .. } => {
                 tracing::info!(%vm, %migration, "a guest on its way here is adopted");
-                let guest = Guest::coming(migration, release);
+                let mut guest = Guest::coming(migration, release);
+                // Unknown until its vmm reports. A vmm that counts as not loaded is ended if the migration is committed.
+                guest.phase = Phase::Launching;
                 let epoch = guest.epoch;
                 self.guests.insert(vm, guest);
                 self.attend(vm, epoch);
