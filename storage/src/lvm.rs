@@ -12,6 +12,7 @@ use crate::error::refused;
 use crate::{Error, Result};
 
 const SECTOR: u64 = 512;
+const AREA_MAGIC: &[u8] = b" LVM2 x[5A%r0N*>";
 const TEXT_MAX: u64 = 64 << 20;
 /// Sections lie four deep.
 const DEPTH_MAX: usize = 8;
@@ -60,7 +61,7 @@ fn text(device: &Path, area: u64) -> Result<Option<String>> {
     let header = device.read(area, SECTOR as usize)?;
     let [ring, offset, len] = [32, 40, 48].map(|at| number(&header, at).unwrap_or(0));
     let is_ignored = header[60] & 1 == 1;
-    if &header[4..20] != b" LVM2 x[5A%r0N*>" || is_ignored || !(1..=TEXT_MAX).contains(&len) || offset >= ring {
+    if &header[4..20] != AREA_MAGIC || is_ignored || !(1..=TEXT_MAX).contains(&len) || offset >= ring {
         return Ok(None);
     }
     let first = len.min(ring - offset);
@@ -71,8 +72,28 @@ fn text(device: &Path, area: u64) -> Result<Option<String>> {
     Ok(Some(String::from_utf8_lossy(&parts.concat()).into_owned()))
 }
 
+/// Whether the metadata area of this physical volume is intact, and no metadata was ever committed to it.
+pub(crate) fn is_unused(device: &Path, label: &Label) -> Result<bool> {
+    let Some(area) = label.metadata else { return Ok(false) };
+    let header = Direct::open(device, false)?.read(area, SECTOR as usize)?;
+    Ok(&header[4..20] == AREA_MAGIC && header[40..56].iter().all(|byte| *byte == 0))
+}
+
+/// The name of the group that these devices belong to, and the ids of all its physical volumes.
+pub(crate) fn members(devices: &[PathBuf]) -> Result<(String, Vec<String>)> {
+    let (name, section, _) = newest_metadata(devices)?;
+    let physical = section.sections.get("physical_volumes").into_iter().flat_map(|all| all.sections.values());
+    Ok((name, physical.map(|it| it.list("id").concat().replace('-', "")).collect()))
+}
+
 /// Of all its devices, and no others.
 pub fn read(devices: &[PathBuf]) -> Result<Group> {
+    let (name, section, ids) = newest_metadata(devices)?;
+    group(name, &section, &ids)
+}
+
+/// The group's name and section, and the id of each device.
+fn newest_metadata(devices: &[PathBuf]) -> Result<(String, Section, Vec<String>)> {
     let (mut ids, mut copies) = (Vec::new(), Vec::new());
     for device in devices {
         let none =
@@ -83,7 +104,7 @@ pub fn read(devices: &[PathBuf]) -> Result<Group> {
         ids.push(label.id);
     }
     match copies.into_iter().max_by_key(|(_, group)| group.number("seqno")) {
-        Some((name, section)) => group(name, &section, &ids),
+        Some((name, section)) => Ok((name, section, ids)),
         None => refused("these LUNs hold no metadata of a volume group; name all LUNs of the domain"),
     }
 }

@@ -47,10 +47,14 @@ impl Program {
     }
 
     pub fn finish(self, command: &mut Command) -> Result<String> {
+        self.finish_within(command, PATIENCE)
+    }
+
+    pub fn finish_within(self, command: &mut Command, timeout: Duration) -> Result<String> {
         let began = Instant::now();
-        self.watch(command, &|_| match began.elapsed() < PATIENCE {
+        self.watch(command, &|_| match began.elapsed() < timeout {
             true => Ok(()),
-            false => Err(self.failed(format!("no answer in {} s", PATIENCE.as_secs()))),
+            false => Err(self.failed(format!("no answer in {} s", timeout.as_secs()))),
         })
     }
 
@@ -66,6 +70,10 @@ impl Program {
         let [out, err] = heard?.map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
         match err.split_whitespace().collect::<Vec<_>>().join(" ") {
             _ if status.success() => Ok(out),
+            // multipathd prints its errors to stdout.
+            words if words.is_empty() && status.code().is_some() && out.trim().lines().count() == 1 => {
+                Err(self.failed(format!("{} ({status})", out.trim())))
+            }
             words if words.is_empty() => Err(self.failed(status)),
             words => Err(self.failed(words.replace(&format!("{}: ", self.name), ""))),
         }

@@ -4,6 +4,8 @@
 use std::fs::File;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use rustix::fs::OFlags;
 use statemachine::storage::extents::EXTENT_BYTES;
@@ -12,11 +14,14 @@ use statemachine::storage::{BlockLayout, DomainId, GIB, size_in_words};
 use crate::direct::Direct;
 use crate::error::refused;
 use crate::program::Program;
-use crate::system::System;
+use crate::system::{System, attribute};
 use crate::{Result, lun, lvm};
 
 const LVM: Program = Program { name: "lvm", package: "lvm2" };
-const CONFIG: &str = r#"devices{hints="none" scan_lvs=0} backup{backup=0 archive=0} local{system_id="quorate"}
+/// Killing LVM leaves its work half done, so a slow array gets much time.
+const LVM_TIMEOUT: Duration = Duration::from_secs(600);
+/// Without `multipath_wwids_file=""`, LVM ignores a path of a registered WWID even if that has no map.
+const CONFIG: &str = r#"devices{hints="none" scan_lvs=0 multipath_wwids_file=""} backup{backup=0 archive=0} local{system_id="quorate"}
 global{system_id_source="lvmlocal" use_lvmlockd=0 activation=0}"#;
 /// The logical volume of the records, and that of everything else.
 pub const RECORDS: &str = "qmeta";
@@ -31,31 +36,72 @@ fn names(devices: &[PathBuf]) -> Vec<String> {
 /// It sees these devices and no others.
 pub(crate) fn run(devices: &[PathBuf], words: &[&str], more: &[String]) -> Result {
     let seen = ["--devices", &names(devices).join(","), "--config", CONFIG];
-    LVM.finish(LVM.command().env("LVM_SUPPRESS_FD_WARNINGS", "1").args(words).args(more).args(seen)).map(drop)
+    let mut command = LVM.command();
+    LVM.finish_within(command.env("LVM_SUPPRESS_FD_WARNINGS", "1").args(words).args(more).args(seen), LVM_TIMEOUT)
+        .map(drop)
 }
 
-fn check_empty(path: &Path) -> Result {
+/// Serializes this host's changes, so that a repeated request does not take a running one for interrupted.
+fn lock() -> MutexGuard<'static, ()> {
+    static CHANGING: Mutex<()> = Mutex::new(());
+    CHANGING.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// The start of the id of each physical volume that this host creates. A label without metadata may also belong to
+/// oVirt's domains or to another host's running request, so a host reuses only its own.
+fn own_id_prefix() -> String {
+    let machine = attribute(Path::new("/etc/machine-id"));
+    format!("Quorate{}", &blake3::hash(format!("quorate pv {machine}").as_bytes()).to_hex()[..9])
+}
+
+/// Makes physical volumes of empty devices, and of those that an interrupted request of this host left unused.
+fn initialize(devices: &[PathBuf]) -> Result {
+    let has_labels: Vec<bool> = devices.iter().map(|device| check_empty(device)).collect::<Result<_>>()?;
+    for (device, has_label) in devices.iter().zip(has_labels) {
+        if has_label {
+            Direct::open(device, true)?.write(0, &vec![0; EMPTY_BYTES])?;
+        }
+        let (id, device) =
+            (own_id_prefix() + &uuid::Uuid::new_v4().simple().to_string()[16..], std::slice::from_ref(device));
+        run(device, &["pvcreate", "--norestorefile", "--uuid", &id], &names(device))?;
+    }
+    Ok(())
+}
+
+/// Returns whether the device has an unused label of this host, which counts as empty.
+fn check_empty(path: &Path) -> Result<bool> {
     let (device, name) = (Direct::open(path, false)?, path.display());
     if device.bytes()? < GIB {
         return refused(format!("{name} has {}, and a LUN needs 1 GiB at least", size_in_words(device.bytes()?)));
     }
     let advice = format!("if nobody needs that, `dd if=/dev/zero of={name} bs=1M count=4 conv=fsync` destroys it");
-    if lvm::label(path)?.is_some() {
-        return refused(format!(
-            "{name} belongs to a volume group; a storage domain is taken over by `quorate storage import`; {advice}"
-        ));
+    let label = lvm::label(path)?;
+    match &label {
+        Some(label) if !lvm::is_unused(path, label)? => {
+            return refused(format!(
+                "{name} belongs to a volume group; a storage domain is taken over by `quorate storage import`; {advice}"
+            ));
+        }
+        Some(label) if !label.id.starts_with(&own_id_prefix()) => {
+            return refused(format!(
+                "{name} is an LVM physical volume; if a `quorate storage add` or `extend` left it, repeat that on the \
+                 same host; {advice}"
+            ));
+        }
+        _ => {}
     }
     if File::options().read(true).custom_flags(OFlags::EXCL.bits() as i32).open(path).is_err() {
         return refused(format!("{name} is in use on this host; `lsblk {name}` says by what"));
     }
-    match device.read(0, EMPTY_BYTES)?.iter().all(|byte| *byte == 0) {
-        true => Ok(()),
+    match label.is_some() || device.read(0, EMPTY_BYTES)?.iter().all(|byte| *byte == 0) {
+        true => Ok(label.is_some()),
         false => refused(format!("{name} holds something (`wipefs {name}` may say what); {advice}")),
     }
 }
 
 pub fn create(id: DomainId, devices: &[PathBuf]) -> Result<BlockLayout> {
-    devices.iter().try_for_each(|device| check_empty(device))?;
+    let _alone = lock();
+    initialize(devices)?;
     let name = format!("quorate-{id}");
     run(devices, &["vgcreate", "--physicalextentsize", "128m", "--setautoactivation", "n", &name], &names(devices))?;
     cover(devices)
@@ -93,18 +139,41 @@ pub(crate) fn layout(group: &lvm::Group) -> BlockLayout {
 /// `devices` are those of `before`, and new ones behind them.
 pub fn extend(before: &BlockLayout, devices: &[PathBuf]) -> Result<BlockLayout> {
     let (old, new) = devices.split_at(before.luns.len().min(devices.len()));
-    // Unless a try before this one came that far.
-    if lvm::read(devices).is_err() {
-        new.iter().try_for_each(|device| check_empty(device))?;
-        run(devices, &["vgextend", &lvm::read(old)?.name], &names(new))?;
+    let _alone = lock();
+    let (name, outside) = non_members(old, new)?;
+    if !outside.is_empty() {
+        initialize(&outside)?;
+        run(devices, &["vgextend", &name], &names(&outside))?;
     }
     // An interrupted `grow` may have left the old LUNs larger than the log has them.
     let added = cover(devices)?.luns.into_iter().skip(old.len());
     Ok(BlockLayout { luns: before.luns.iter().cloned().chain(added).collect(), reserved: before.reserved.clone() })
 }
 
+/// The name of the group of `old`, and those of `new` that are not in it. An interrupted `extend` may have added LUNs
+/// that the log lacks; LVM changes nothing without them, so they must be among `new`.
+fn non_members(old: &[PathBuf], new: &[PathBuf]) -> Result<(String, Vec<PathBuf>)> {
+    let ((name, mut unnamed), mut outside) = (lvm::members(old)?, Vec::new());
+    for device in old.iter().chain(new) {
+        let id = lvm::label(device)?.map(|label| label.id);
+        match unnamed.iter().position(|member| Some(member) == id.as_ref()) {
+            Some(at) => drop(unnamed.remove(at)),
+            None => outside.push(device.clone()),
+        }
+    }
+    match unnamed.first() {
+        Some(id) => refused(format!(
+            "an interrupted `quorate storage extend` has added a LUN to the domain's volume group (physical volume \
+             {id}); repeat that command with the same LUNs"
+        )),
+        None => Ok((name, outside)),
+    }
+}
+
 /// Takes the space that LUNs have gained on the array, and returns the extents of each. Can be repeated.
 pub fn grow(devices: &[PathBuf]) -> Result<Vec<u32>> {
+    let _alone = lock();
+    non_members(devices, &[])?;
     devices.iter().try_for_each(|device| lun::refresh_size(&System::host(), device))?;
     for (device, lun) in devices.iter().zip(lvm::read(devices)?.luns) {
         // pvresize would also shrink.
