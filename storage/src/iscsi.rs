@@ -52,6 +52,7 @@ fn logins() -> MutexGuard<'static, Logins> {
 /// Returns the target's sessions, at least one. Logins run in the background, and this waits for them only if there
 /// is no session yet: a portal that drops packets takes half a minute to fail.
 pub(crate) fn log_in(system: &System, target: &Iscsi, password: &dyn Fn() -> Result<String>) -> Result<Vec<Session>> {
+    end_sessions_with_old_password(system, target, password);
     let sessions = Session::all(system, &target.target);
     let key = |portal: SocketAddr| (system.clone(), target.target.clone(), portal);
     let portals = target.portals().filter_map(|portal| portal.parse().ok());
@@ -94,6 +95,24 @@ pub(crate) fn log_in(system: &System, target: &Iscsi, password: &dyn Fn() -> Res
     };
     let causes: Vec<_> = missing.iter().map(cause).collect();
     refused(format!("cannot log in to iSCSI target {} at {}", target.target, causes.join("; at ")))
+}
+
+/// iscsid reconnects a broken session with the password of its first login, forever. Only a new session uses a changed
+/// one. Errors are ignored: the session stays broken, which is reported as a missing path, and the next probe retries.
+fn end_sessions_with_old_password(system: &System, target: &Iscsi, password: &dyn Fn() -> Result<String>) {
+    let is_own = |session: &Session| {
+        target.user.as_ref() == Some(&session.attribute("username"))
+            && target.portals().any(|portal| portal.parse().is_ok_and(|portal| session.portal() == Some(portal)))
+    };
+    let mut broken = Session::all(system, &target.target);
+    broken.retain(|session| !session.is_logged_in() && is_own(session));
+    let Some(Ok(password)) = (!broken.is_empty()).then(password) else { return };
+    for session in broken {
+        let old = session.attribute("password");
+        if !old.is_empty() && old != password {
+            let _ = system.run(ISCSIADM, &["-m", "session", "-r", &session.id(), "--logout"]);
+        }
+    }
 }
 
 /// Why the last login failed, for each portal where it did. [`log_in`] returns these only if all portals fail.
@@ -176,8 +195,12 @@ impl Session {
         Some(SocketAddr::new(address.parse().ok()?, port.parse().ok()?))
     }
 
+    fn attribute(&self, name: &str) -> String {
+        attribute(&self.dir.join(name))
+    }
+
     pub(crate) fn is_logged_in(&self) -> bool {
-        attribute(&self.dir.join("state")) == "LOGGED_IN"
+        self.attribute("state") == "LOGGED_IN"
     }
 
     /// With their LUN numbers.

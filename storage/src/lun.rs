@@ -114,6 +114,10 @@ pub(crate) fn find(system: &System, sessions: &[Session], portals: usize, name: 
             // One path works without a map, and `path_count` reports the lack of redundancy.
             let _ = create_map(system, &usable);
         }
+        if let Some(map) = map() {
+            // As above, a path that stays outside is reported by `path_count`.
+            let _ = add_larger_paths(system, &map, &usable);
+        }
         if let Some(device) = map().or_else(|| usable.first().copied().cloned()) {
             return Ok(device.stable_node(system));
         }
@@ -165,7 +169,7 @@ fn create_map(system: &System, paths: &[&BlockDevice]) -> Result {
         return refused("another LUN has the same WWID");
     }
     system.run(MULTIPATH, &["-a", &first.node().display().to_string()])?;
-    let added = paths.iter().try_for_each(|path| system.run(MULTIPATHD, &["add", "path", &path.name]).map(drop));
+    let added = paths.iter().try_for_each(|path| multipathd(system, &["add", "path", &path.name]));
     // The map of a new LUN can appear after that command has returned, and LVM rejects a path that is in a map.
     let is_first = AWAITED_MAPS.lock().unwrap_or_else(PoisonError::into_inner).insert((system.clone(), first.wwid()));
     let began = Instant::now();
@@ -173,6 +177,46 @@ fn create_map(system: &System, paths: &[&BlockDevice]) -> Result {
         std::thread::sleep(POLL_INTERVAL);
     }
     added
+}
+
+/// A busy daemon responds with `timeout`, and its client exits with 0 all the same.
+fn multipathd(system: &System, arguments: &[&str]) -> Result {
+    match system.run(MULTIPATHD, arguments)?.trim() {
+        "ok" => Ok(()),
+        response => Err(MULTIPATHD.failed(format!("`{}` returned {response:?}", arguments.join(" ")))),
+    }
+}
+
+/// multipathd drops a path that appears after its LUN was enlarged, and does not add it once the map is resized.
+fn add_larger_paths(system: &System, map: &BlockDevice, paths: &[&BlockDevice]) -> Result {
+    let members = map.slaves();
+    let larger: Vec<_> = paths.iter().filter(|path| !members.contains(path) && path.bytes() > map.bytes()).collect();
+    for path in larger {
+        let [own, found] = [map, path].map(|device| Ok::<_, crate::Error>(lvm::label(&device.node())?.map(|it| it.id)));
+        if own?.zip(found?).is_some_and(|(own, found)| own == found) {
+            refresh_size(system, &map.node())?;
+            multipathd(system, &["add", "path", &path.name])?;
+        }
+    }
+    Ok(())
+}
+
+/// The multipath maps of a domain that queue I/O without limit while all paths are down. Such writes can reach the LUN
+/// after their VM was restarted on another host.
+pub fn maps_that_queue_forever(medium: &Medium) -> Result<Vec<String>> {
+    let Medium::Devices(devices) = medium else { return Ok(Vec::new()) };
+    queueing_forever(&System::host(), devices)
+}
+
+fn queueing_forever(system: &System, devices: &[PathBuf]) -> Result<Vec<String>> {
+    let maps = devices.iter().filter_map(|node| system.device_at(node)).filter(BlockDevice::is_multipath_map);
+    let mut names: Vec<_> = maps.map(|map| map.attribute("dm/name")).collect();
+    if !names.is_empty() {
+        // The other values are `off`, `-`, and a number of checks or seconds.
+        let listed = system.run(MULTIPATHD, &["show", "maps", "raw", "format", "%n %Q"])?;
+        names.retain(|name| listed.lines().any(|line| line.split_whitespace().eq([name.as_str(), "on"])));
+    }
+    Ok(names)
 }
 
 /// Makes the kernel read the size of a LUN again on each path, and resizes its multipath map.
@@ -189,12 +233,12 @@ pub(crate) fn refresh_size(system: &System, node: &Path) -> Result {
     if bytes <= device.bytes() {
         return Ok(());
     }
-    // multipathd rejects this too, but prints only "fail".
+    // multipathd 0.9.4 checks only the first path.
     if let Some(stale) = paths.iter().find(|path| (1..bytes).contains(&path.bytes())) {
         let cause = format!("its path {} still has the old size; restore that path (see `multipath -ll`)", stale.name);
         return Err(io::Error::other(cause)).at("resize", node);
     }
-    system.run(MULTIPATHD, &["resize", "map", &device.attribute("dm/name")]).map(drop)
+    multipathd(system, &["resize", "map", &device.attribute("dm/name")])
 }
 
 /// Rescans a LUN that has less than `bytes` on this host, as after another host has grown its domain.
@@ -245,9 +289,12 @@ impl PathCheck {
         let found: Vec<_> = paths.iter().map(is_own).collect();
         // If no path has the label, the name leads to another LUN altogether, which `Store::probe` reports.
         if let Some(at) = found.iter().position(|it| *it == Some(false)).filter(|_| found.contains(&Some(true))) {
-            system.run(MULTIPATHD, &["del", "path", &names[at]])?;
+            let outcome = match multipathd(system, &["del", "path", &names[at]]) {
+                Ok(()) => "was removed from that map".to_owned(),
+                Err(error) => format!("is still in that map ({error})"),
+            };
             return refused(format!(
-                "{} is another LUN with the same WWID as {}, and was removed from that map; give each LUN its own WWID",
+                "{} is another LUN with the same WWID as {}, and {outcome}; give each LUN its own WWID",
                 names[at],
                 node.display()
             ));

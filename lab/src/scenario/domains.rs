@@ -31,6 +31,8 @@ pub const UNPACK_BUNDLE: &str = "tar -xf /dev/disk/by-id/virtio-bundle -C /root"
 /// All of them take an hour and a half, and none needs another.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Part {
+    /// An iSCSI domain with two portals loses a path under a guest, gets it back, and its LUN grows.
+    Multipath,
     /// A deleted disk that is still open, and a guest whose host is falsely declared off.
     Leases,
     /// From create to delete on each type of domain.
@@ -41,8 +43,6 @@ pub enum Part {
     Spm,
     /// Snapshots and merges under a busy guest.
     Snapshots,
-    /// An iSCSI domain with two portals loses a path under a guest, gets it back, and its LUN grows.
-    Multipath,
     /// The site is destroyed; a new one takes its domains, and two of oVirt.
     Import,
 }

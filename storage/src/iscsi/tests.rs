@@ -10,6 +10,7 @@ const PASSWORD: &str = "s3cret = #with $igns";
 fn host_with_iscsiadm(record: &str) -> FakeHost {
     let host = FakeHost::new(&format!("echo '{PASSWORD}' >password"));
     let script = r#"
+        if [ $2 = session ]; then rm -r sys/class/iscsi_session/session$4; exit; fi
         address=${6%:*} port=${6#*:}; n=${address##*.} record=RECORD
         shift 6
         case "$*" in
@@ -123,4 +124,21 @@ fn an_existing_session_needs_no_password() {
     let target = Iscsi { portal, target: "iqn.a".to_owned(), user: Some("lab".to_owned()) };
     let sessions = log_in(&host.system, &target, &|| refused("no leader")).unwrap();
     assert_eq!(sessions.iter().map(Session::portal).collect::<Vec<_>>(), ["[2001:db8::1]:3260".parse().ok()]);
+}
+
+#[test]
+fn only_a_broken_session_with_an_old_password_is_replaced() {
+    let host = default_host();
+    host.sh(&format!(
+        "session 1 192.0.2.1 3260; cd sys/class/iscsi_session/session1; put username lab; put password '{PASSWORD}'"
+    ));
+    let set_state = |state: &str| host.sh(&format!("put sys/class/iscsi_session/session1/state {state}"));
+    for (state, password) in [("FAILED", PASSWORD), ("LOGGED_IN", "changed")] {
+        set_state(state);
+        assert_eq!((connect(&host, "192.0.2.1:3260", password).unwrap().len(), host.calls().len()), (1, 0));
+    }
+    set_state("FAILED");
+    host.sh("put password changed");
+    connect(&host, "192.0.2.1:3260", "changed").unwrap();
+    assert!(Session::all(&host.system, "iqn.a")[0].is_logged_in(), "{:?}", host.calls());
 }

@@ -20,10 +20,16 @@ fn find_iscsi(host: &FakeHost, name: &str) -> Result<PathBuf> {
     find(&host.system, &iscsi::log_in(&host.system, &target, &|| unreachable!())?, 2, name)
 }
 
+/// LVM's label: its signature, the offset of the PV header, and that header's id.
+fn write_label(host: &FakeHost, disk: &str, id: &str) {
+    let sector = [&b"LABELONE"[..], &[0; 12], &32u32.to_le_bytes(), b"LVM2 001", id.as_bytes()].concat();
+    fs::write(host.path(&format!("dev/{disk}")), sector).unwrap();
+}
+
 /// With `find_multipaths strict`.
 fn install_multipathd(host: &FakeHost) {
     host.program("multipath", "touch wwids");
-    host.program("multipathd", &format!("if [ $1 = add ] && [ -e wwids ]; then {MAP}; fi"));
+    host.program("multipathd", &format!("if [ $1 = add ] && [ -e wwids ]; then {MAP}; fi; echo ok"));
 }
 
 #[test]
@@ -121,7 +127,7 @@ fn paths_are_counted_against_the_portals_or_the_map() {
 fn a_map_is_resized_once_all_its_paths_have_the_new_size() {
     let host = two_paths();
     host.sh(MAP);
-    host.program("multipathd", "cp sys/class/block/sda/size sys/class/block/dm-0/size");
+    host.program("multipathd", "cp sys/class/block/sda/size sys/class/block/dm-0/size; echo ok");
     let require =
         |bytes| require_size(&host.system, &host.path("dev/mapper/mpatha"), bytes).map_err(|it| it.to_string());
     let rescanned = || ["sda", "sdb"].map(|disk| host.read(&format!("sys/class/block/{disk}/device/rescan")) == "1");
@@ -141,18 +147,46 @@ fn a_map_is_resized_once_all_its_paths_have_the_new_size() {
 #[test]
 fn a_path_to_another_lun_is_removed_from_a_map_that_exists() {
     let (host, mut check) = (two_paths(), PathCheck::default());
-    host.program("multipathd", "");
     host.sh(MAP);
-    let label = |disk: &str, id: &str| {
-        // LVM's label: its signature, the offset of the PV header, and that header's id.
-        let sector = [&b"LABELONE"[..], &[0; 12], &32u32.to_le_bytes(), b"LVM2 001", id.as_bytes()].concat();
-        fs::write(host.path(&format!("dev/{disk}")), sector).unwrap();
-    };
+    let label = |disk: &str, id: &str| write_label(&host, disk, id);
     let (own, map) = ("a".repeat(32), host.path("dev/mapper/mpatha"));
     ["sda", "sdb"].into_iter().for_each(|disk| label(disk, &own));
     check.verify(&host.system, &map, &own).unwrap();
     host.sh(&format!("disk sdc naa.6001405aabbccdd; {MAP} sdc"));
     label("sdc", &"b".repeat(32));
-    assert!(check.verify(&host.system, &map, &own).unwrap_err().to_string().contains("sdc is another LUN"));
-    assert_eq!(host.calls(), ["multipathd del path sdc"]);
+    for (response, outcome) in
+        [("echo timeout", "still in that map"), ("echo fail; exit 1", "fail (exit"), ("echo ok", "was removed")]
+    {
+        host.program("multipathd", response);
+        let error = check.verify(&host.system, &map, &own).unwrap_err().to_string();
+        assert!(error.contains("sdc is another LUN") && error.contains(outcome), "{error}");
+    }
+    assert_eq!(host.calls(), ["multipathd del path sdc"; 3]);
+}
+
+#[test]
+fn a_path_that_appears_after_its_lun_was_enlarged_joins_the_map() {
+    let host = two_paths();
+    host.sh(&format!("{}; put sys/class/block/sdb/size 16777216", MAP.trim_end_matches(" sdb")));
+    host.program("multipathd", "cp sys/class/block/sda/size sys/class/block/dm-0/size; echo ok");
+    write_label(&host, "dm-0", &"a".repeat(32));
+    write_label(&host, "sdb", &"b".repeat(32));
+    find_iscsi(&host, "1").unwrap();
+    assert_eq!(host.calls(), [""; 0], "it is another LUN");
+
+    write_label(&host, "sdb", &"a".repeat(32));
+    // What the rescan of the old path finds.
+    host.sh("put sys/class/block/sda/size 16777216");
+    find_iscsi(&host, "1").unwrap();
+    assert_eq!(host.calls(), ["multipathd resize map mpatha", "multipathd add path sdb"]);
+}
+
+#[test]
+fn only_a_map_that_queues_without_limit_is_reported() {
+    let host = two_paths();
+    host.sh(MAP);
+    for (queueing, expected) in [("on", &["mpatha"][..]), ("4 chk", &[]), ("17 sec", &[]), ("off", &[]), ("-", &[])] {
+        host.program("multipathd", &format!("echo 'mpathb on'; echo 'mpatha {queueing}'"));
+        assert_eq!(queueing_forever(&host.system, &[host.path("dev/mapper/mpatha")]).unwrap(), expected);
+    }
 }

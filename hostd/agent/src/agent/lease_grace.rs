@@ -54,6 +54,15 @@ fn lacks_revocation(state: &State, vm: &Vm, domain: DomainId) -> bool {
     evidence != Some(ReleaseEvidence::Power) && owner.is_none_or(|host| host.liveness != Liveness::Alive)
 }
 
+/// The VMs whose start waits in [`take`] until their site has a live SPM.
+pub(crate) fn waiting_for_spm(state: &State) -> impl Iterator<Item = &Vm> {
+    state.vms.values().filter(|vm| {
+        vm.permit.is_some_and(|permit| vm.observed.is_none_or(|observed| observed.epoch != permit.epoch))
+            && grace(state, vm).is_some()
+            && domains_of(state, vm).into_iter().any(|domain| lacks_revocation(state, vm, domain))
+    })
+}
+
 /// Before a start: blocks while the guest may still run on its last host. False: it must not start yet.
 pub(super) fn take(volumes: &Volumes, folds: &watch::Receiver<Arc<Fold>>, vm: VmId) -> bool {
     let fold = &*folds.borrow().clone();

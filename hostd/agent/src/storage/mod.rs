@@ -41,7 +41,7 @@ use self::resolve::Resolver;
 use crate::agent::AgentHandle;
 pub use crate::agent::lease_grace::READ_BY_ALL;
 pub use crate::agent::resolve;
-use crate::agent::write_ahead;
+use crate::agent::{lease_grace, write_ahead};
 use crate::config::Config;
 use crate::member::Member;
 
@@ -262,6 +262,12 @@ impl Storage {
                 let params = [named(), ("host", host), ("active", active), ("expected", expected)];
                 alarms.push(Message::new("storage-paths", params, text));
             }
+            if let Some(map) = locked(&self.sights).get(id).and_then(|sight| sight.unlimited_queue.clone()) {
+                let text = format!(
+                    "multipath map {map} of storage domain {name} queues I/O forever on this host, which can corrupt a disk after a failover; set `no_path_retry 4` in /etc/multipath/conf.d"
+                );
+                alarms.push(Message::new("storage-queueing", [named(), ("map", map)], text));
+            }
             if let Some(space) = state.domain_space(*id).filter(|space| domain.level(*space) != SpaceLevel::Enough) {
                 let (free, critical) = (size_in_words(space.free_bytes), size_in_words(domain.critical(space)));
                 let text = format!(
@@ -275,6 +281,12 @@ impl Storage {
                 );
                 alarms.push(Message::new("storage-unrecorded", [named(), ("why", why)], text));
             }
+        }
+        for vm in lease_grace::waiting_for_spm(state).map(|vm| vm.name.clone()) {
+            let text = format!(
+                "vm {vm} starts once an SPM has revoked the lease of its previous host; bring the SPM back or fence it, see `quorate spm`"
+            );
+            alarms.push(Message::new("vm-waits-for-spm", [("vm", vm)], text));
         }
         for (id, domains) in state.split_disks().into_iter().filter(|(disk, _)| state.job_of_disk(*disk).is_none()) {
             let Some(disk) = state.disks.get(&id).map(|disk| disk.name.clone()) else { continue };

@@ -23,6 +23,8 @@ const TICK: Duration = Duration::from_millis(100);
 /// As oVirt.
 const PROBE_EVERY: Duration = Duration::from_secs(10);
 const PROBE_AGAIN: Duration = Duration::from_secs(2);
+/// Between two queries of multipathd's settings.
+const QUEUEING_CHECK_INTERVAL: Duration = Duration::from_secs(60);
 /// Storage that takes longer counts as gone.
 const SILENCE: Duration = Duration::from_secs(30);
 /// A device that nobody has asked for in this time is given up.
@@ -40,6 +42,8 @@ pub(super) struct Sight {
     /// Why they do not say more.
     pub(super) unrecorded: Option<String>,
     pub(super) paths: Option<PathCount>,
+    /// A multipath map of the domain that queues I/O forever.
+    pub(super) unlimited_queue: Option<String>,
 }
 
 impl Sight {
@@ -64,7 +68,7 @@ pub(super) fn watch(storage: &Storage, id: DomainId) {
     let note = |change: &dyn Fn(&mut Sight)| change(locked(&storage.sights).entry(id).or_default());
     let (mut keeper, mut probed, mut failures) = (Keeper::of(id), None::<(Domain, Instant)>, 0);
     let (mut rollback, mut paths) = (RollbackCheck::default(), lun::PathCheck::default());
-    let mut logged_errors = BTreeSet::new();
+    let (mut logged_errors, mut queueing_due) = (BTreeSet::new(), Instant::now());
     let password = PasswordCache::default();
     loop {
         let fold = storage.log.fold();
@@ -86,6 +90,12 @@ pub(super) fn watch(storage: &Storage, id: DomainId) {
             if let Ok(space) = found {
                 space.into_iter().for_each(|space| tell_space(storage, &fold.state, id, domain, space));
                 tidy(storage, &fold.state, id);
+                if began >= queueing_due {
+                    // A multipathd that does not respond leaves the alarm as it is.
+                    let maps = storage.volumes.store(id).and_then(|store| lun::maps_that_queue_forever(&store.medium));
+                    maps.iter().for_each(|maps| note(&|sight| sight.unlimited_queue = maps.first().cloned()));
+                    queueing_due = began + QUEUEING_CHECK_INTERVAL;
+                }
             }
             probed = Some((domain.clone(), Instant::now() + if failures == 1 { PROBE_AGAIN } else { PROBE_EVERY }));
         }

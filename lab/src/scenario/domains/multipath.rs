@@ -21,6 +21,7 @@ pub async fn run(stage: &Stage) -> Result<()> {
         (TYPIST, "recover"),
         (SERVER, "cut 10.77.0.102"),
         (TYPIST, "survive"),
+        (SERVER, "change-password"),
         (SERVER, "restore 10.77.0.102"),
         (TYPIST, "recover"),
         (TYPIST, "log-out"),
@@ -29,6 +30,7 @@ pub async fn run(stage: &Stage) -> Result<()> {
         // On another host than the guest's, which has to notice the new size by itself.
         (SERVER, "grow"),
         (TYPIST, "use-new-space"),
+        (SERVER, "find-new-lun"),
     ];
     for (host, step) in steps {
         script(stage, host, &format!("multipath {step}")).await?;

@@ -1,5 +1,9 @@
 //! Work on the disk of a guest that writes and checks it all the time (`lab/domains/writer.s`).
 
+use std::os::unix::net::UnixStream;
+
+use rustix::process::{Signal, kill_process};
+
 use crate::site::{Folder, Host, until};
 
 pub const GUEST: &str = "--firmware bios --memory 64MiB";
@@ -35,6 +39,13 @@ pub fn goes_on(host: &Host, vm: &str, disk: &str) -> Vec<u8> {
         last(&now) > before + 64
     });
     now
+}
+
+/// Kills the vmm of the only guest on `host`. False if there is none.
+pub fn kill_vmm(folder: &Folder, host: &str) -> bool {
+    let socket = folder.sh(&format!("find {host}/run/vm -name control.sock || true"));
+    let Ok(connection) = UnixStream::connect(folder.path(&socket)) else { return false };
+    kill_process(rustix::net::sockopt::socket_peercred(connection).unwrap().pid, Signal::KILL).is_ok()
 }
 
 fn running(folder: &Folder) -> Host {

@@ -1,6 +1,6 @@
 //! Guests that run on after a person has said that they do not.
 
-use super::guests::{GUEST, goes_on};
+use super::guests::{GUEST, boots, goes_on, kill_vmm};
 use crate::site::{Folder, Host, until};
 
 /// A vmm has the lock of its VM for as long as it lives.
@@ -43,4 +43,28 @@ fn with_kvm_a_guest_ends_when_another_site_takes_its_domain() {
     assert!(!runs(&folder, "old"), "the import waits for that");
     new.ok("vm start web --wait");
     goes_on(&new, "web", "web-root");
+}
+
+#[test]
+fn with_kvm_a_guest_whose_host_is_declared_off_does_not_start_before_an_spm_revokes_its_lease() {
+    let folder = Folder::new();
+    let (leader, mut lost) = (folder.site("n1"), folder.host_without_cgroups("n2"));
+    lost.ok(&format!("join --wait {}", leader.ok("token create")));
+    leader.ok("host set n1 --spm-priority=-1");
+    leader.ok("host maintenance n1");
+    until("n2 is the SPM", || leader.ok("spm").contains("n2"));
+    leader.ok("host activate n1");
+    start_on(&leader, "n2");
+    lost.kill();
+    assert!(kill_vmm(&folder, "n2"));
+    until("it is fenced", || leader.try_to("host fence n2 --is-off").is_ok());
+
+    leader.ok("vm start web");
+    until("the start is put off", || folder.sh("cat n1/log").contains("not started until an SPM has revoked"));
+    let status = leader.try_to("status").unwrap_or_else(|output| output);
+    assert!(status.contains("vm web starts once an SPM has revoked"), "{status}");
+    assert_eq!(folder.sh("find n1/run -name control.sock"), "");
+    leader.ok("host set n1 --spm-priority=5");
+    until("the guest is up", || leader.json("vm show web")["item"]["status"] == "Up");
+    assert_eq!(boots(&goes_on(&leader, "web", "web-root")), 2);
 }

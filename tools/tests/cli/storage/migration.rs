@@ -5,13 +5,13 @@ use std::time::Instant;
 
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
-use rustix::process::{Signal, kill_process};
 
-use super::guests::{GUEST, boots, goes_on, last};
+use super::guests::{GUEST, boots, goes_on, kill_vmm, last};
 use crate::site::{Folder, Host, until};
 
 /// The part of the disk that the guest does not write.
 const STATIC_FROM: usize = 6 << 20;
+const NAMES: [&str; 2] = ["n1", "n2"];
 
 /// The leader, which nothing happens to, and the hosts of the local domains `one` and `two`.
 fn three_hosts(folder: &Folder) -> (Host, [Host; 2]) {
@@ -24,12 +24,6 @@ fn three_hosts(folder: &Folder) -> (Host, [Host; 2]) {
     });
     folder.sh("head -c 8M /dev/urandom | dd of=writer.raw bs=1M seek=7 conv=notrunc");
     (leader, hosts)
-}
-
-fn kill_vmm(folder: &Folder, host: usize) -> bool {
-    let socket = folder.sh(&format!("find n{}/run/vm -name control.sock || true", host + 1));
-    let Ok(connection) = UnixStream::connect(folder.path(&socket)) else { return false };
-    kill_process(rustix::net::sockopt::socket_peercred(connection).unwrap().pid, Signal::KILL).is_ok()
 }
 
 /// Waits until no migration or job is left and the guest is up. Returns the index of its host.
@@ -74,8 +68,8 @@ fn with_kvm_with_tmpfs_no_block_is_wrong_after_migrations_with_local_disks_and_k
             match victim {
                 "source hostd" => hosts[source].restart(),
                 "target hostd" => hosts[target].restart(),
-                "source vmm" => drop(kill_vmm(&folder, source)),
-                _ => until("the target has a vmm", || kill_vmm(&folder, target)),
+                "source vmm" => drop(kill_vmm(&folder, NAMES[source])),
+                _ => until("the target has a vmm", || kill_vmm(&folder, NAMES[target])),
             }
             // A guest that is killed is reported a moment later.
             until("the guest runs", || {
@@ -117,9 +111,7 @@ fn with_kvm_with_tmpfs_a_raw_disk_migrates_and_a_rejected_or_cancelled_migration
     leader.ok(&format!("vm create web --disk id=root,path=disk:web-root --cdrom disk:setup {GUEST} --start --wait"));
     leader.refuses("vm migrate web", "ISO image setup");
     leader.ok("vm change web --cdrom none");
-    until("the drive is empty", || {
-        leader.try_to("vm migrate web --to n0").is_err_and(|why| why.contains("quorate storage add"))
-    });
+    until("the drive is empty", || leader.try_to("--dry-run vm migrate web").is_ok());
 
     leader.ok("vm change web --migrate-bandwidth 1");
     let job = leader.json("vm migrate web")["seq"].clone();
@@ -133,4 +125,26 @@ fn with_kvm_with_tmpfs_a_raw_disk_migrates_and_a_rejected_or_cancelled_migration
     assert_eq!(settle(&leader), 1);
     assert_eq!(folder.sh("du -m two/quorate/*/vol/* | cut -f1 | grep -c '^1[67]$'"), "1", "it is still preallocated");
     assert_eq!(boots(&goes_on(&leader, "web", "web-root")), 1);
+}
+
+#[test]
+fn with_kvm_with_tmpfs_a_guest_migrates_on_a_site_without_any_storage_setup() {
+    let folder = Folder::new();
+    let [source, target] = NAMES.map(|name| folder.host_without_cgroups(name));
+    source.ok("init --wait");
+    target.ok(&format!("join --wait {}", source.ok("token create")));
+    source.ok(&format!("vm create web --image writer.raw {GUEST} --start --wait"));
+    goes_on(&source, "web", "web-root");
+
+    let actions = folder.sh("curl -sSf --unix-socket n1/run/hostd.sock http://host/v1/vms/web/actions");
+    let actions: serde_json::Value = serde_json::from_str(&actions).unwrap();
+    assert_eq!(actions["item"]["migrate"], actions["item"]["power_off"], "the portal offers it");
+    let events = source.when_idle("--dry-run vm migrate web");
+    assert!(events.contains("local-n2") && events.contains("MigrationStarted"), "{events}");
+    assert_eq!(source.names("storage"), ["local-n1"]);
+
+    source.when_idle("vm migrate web --wait");
+    assert_eq!(source.json("disk show web-root")["item"]["storage"], "local-n2");
+    assert_eq!(settle(&source), 1);
+    assert_eq!(boots(&goes_on(&source, "web", "web-root")), 1);
 }
