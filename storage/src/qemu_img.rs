@@ -148,6 +148,16 @@ fn ask<T: DeserializeOwned>(words: &[&str], node: &Node, watch: Watch<'_>) -> Re
 pub struct Info {
     pub virtual_size: u64,
     pub backing_filename: Option<String>,
+    #[serde(default)]
+    format_specific: Value,
+}
+
+impl Info {
+    /// A delta VMDK need not name the file of its parent, but has that parent's content id.
+    pub fn has_parent(&self) -> bool {
+        let parent_id = self.format_specific["data"]["parent-cid"].as_u64();
+        self.backing_filename.is_some() || parent_id.is_some_and(|id| id != 0 && id != u64::from(u32::MAX))
+    }
 }
 
 pub fn info(node: &Node, watch: Watch<'_>) -> Result<Info> {
@@ -189,6 +199,8 @@ pub struct Mapped {
     /// Any does.
     pub present: bool,
     pub zero: bool,
+    /// It is read from the file. Also `zero` if the file has a hole there, or ends before it.
+    pub data: bool,
     /// In that layer; not of compressed data.
     pub offset: Option<u64>,
 }

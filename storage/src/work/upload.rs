@@ -21,7 +21,7 @@ impl Work<'_> {
         let node = Node::single(&path, checked_driver(image.format, &Direct::open(&path, false)?.read(0, BLOCK)?)?);
         let info = qemu_img::info(&node, &self.watch(0)).map_err(|why| explain_truncation(image.format, why))?;
         let target = self.volume(to)?;
-        if info.backing_filename.is_some() {
+        if info.has_parent() {
             return refused(names_other_files());
         }
         if (1..info.virtual_size).contains(&target.bytes) {
@@ -32,10 +32,10 @@ impl Work<'_> {
         }
         // qemu-img would read zeros past the end of the file. A raw image is padded to a whole sector.
         let is_raw = matches!(image.format, ImageFormat::Raw | ImageFormat::Iso);
-        let is_beyond = |it: &qemu_img::Mapped| !it.zero && it.offset.is_some_and(|at| at + it.length > image.bytes);
+        let is_beyond = |it: &qemu_img::Mapped| it.data && it.offset.is_some_and(|at| at + it.length > image.bytes);
         let possible = info.virtual_size.min(StoredDisk::MAX_BYTES);
         let map = if is_raw { Vec::new() } else { qemu_img::map(&node, 0, possible, &self.watch(0))? };
-        if map.iter().any(is_beyond) {
+        if map.iter().any(is_beyond) || image.format == ImageFormat::Qcow2 && lacks_tables(&path, image.bytes)? {
             return refused(
                 "the image is cut off: it refers to data past the end of the file; copy it again, or, if the original is \
                  as short, run `qemu-img convert -O qcow2 IMAGE NEW`, which fills the rest with zeros",
@@ -81,6 +81,21 @@ impl Work<'_> {
             found => refused(format!("what arrived has the SHA-256 {found}, and not {expected}; upload it again")),
         }
     }
+}
+
+/// Whether an L1 or L2 table of a qcow2 image lies beyond `bytes`. qemu-img reads such a table as empty, and `qemu-img
+/// resize` moves the L1 table to the end of the file. `qemu-img info` has validated the sizes in the header.
+fn lacks_tables(path: &Path, bytes: u64) -> Result<bool> {
+    const OFFSET_BITS: u64 = 0x00ff_ffff_ffff_fe00;
+    let number = |field: &[u8]| field.iter().fold(0, |high, byte| high << 8 | u64::from(*byte));
+    let file = Direct::open(path, false)?;
+    let header = file.read(0, BLOCK)?;
+    let [cluster_bits, entries, offset] = [20..24, 36..40, 40..48].map(|field| number(&header[field]));
+    if offset.saturating_add(8 * entries) > bytes {
+        return Ok(true);
+    }
+    let l1 = file.read(offset, 8 * entries as usize)?;
+    Ok(l1.chunks(8).map(|entry| number(entry) & OFFSET_BITS).any(|l2| l2 != 0 && l2 + (1 << cluster_bits) > bytes))
 }
 
 /// Compressed grains and clusters have no offset in a map, so only reading them shows that they are missing. A

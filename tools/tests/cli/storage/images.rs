@@ -17,7 +17,7 @@ fn compressed_images_and_vhds_give_their_disk() {
     folder.sh("qemu-img convert -O qcow2 disk.raw disk.qcow2
         qemu-img convert -O vpc -o force_size=on disk.raw dynamic.vhd
         qemu-img convert -O vpc -o force_size=on,subformat=fixed disk.raw fixed.vhd
-        xz -0 <disk.qcow2 >xz.qcow2.xz; (gzip <disk.raw; echo signature) >gzip.img.gz; zstd <disk.raw >zstd.raw.zst
+        xz -0 <disk.qcow2 >xz.qcow2.xz; gzip <disk.raw >gzip.img.gz; zstd <disk.raw >zstd.raw.zst
         bzip2 -1 <disk.raw >bzip2.img.bz2; lz4 <disk.raw >lz4.img.lz4; gzip <dynamic.vhd >both.vhd.gz");
     for file in [
         "bzip2.img.bz2",
@@ -32,6 +32,9 @@ fn compressed_images_and_vhds_give_their_disk() {
         host.ok(&format!("disk upload {file}"));
         assert!(host.content(file.split('.').next().unwrap()) == expected, "{file}");
     }
+    let checksum = folder.sh("(gzip <disk.raw; echo signature) | tee signed.img.gz | sha256sum | cut -c -64");
+    host.ok(&format!("disk upload signed.img.gz --checksum sha256:{checksum}"));
+    assert!(host.content("signed") == expected);
 }
 
 #[test]
@@ -46,6 +49,11 @@ fn damaged_and_unsupported_images_are_rejected() {
         for file in qcow2 vmdk vdi vpc xz gzip; do head -c -40000 $file >short-$file; done
         head -c -1 qcow2 >one-byte-short
         qemu-img convert -O vpc -o subformat=fixed disk.raw fixed.vhd; truncate -s 2M fixed.vhd
+        cp qcow2 short-l1; qemu-img resize -q short-l1 20G; truncate -s 1M short-l1
+        qemu-img convert -O qcow2 -o cluster_size=4k disk.raw short-l2; truncate -s 16K short-l2
+        qemu-img convert -O vdi -o static=on disk.raw short-static; truncate -s 2M short-static
+        for it in gzip bzip2; do ($it <disk.raw; $it <disk.raw | tail -c +3) >second-$it; done
+        qemu-img create -q -f vmdk -b vmdk -F vmdk delta; sed -i 's/parentFileNameHint/#arentFileNameHint/' delta
         cp vpc differencing; printf '\4' | dd of=differencing bs=1 seek=63 conv=notrunc");
     for (file, error) in [
         ("short-qcow2", "cut off"),
@@ -53,6 +61,12 @@ fn damaged_and_unsupported_images_are_rejected() {
         ("short-stream", "truncated"),
         ("short-footer", "truncated"),
         ("short-vdi", "cut off"),
+        ("short-l1", "cut off"),
+        ("short-l2", "cut off"),
+        ("short-static", "cut off"),
+        ("second-gzip", "other data after"),
+        ("second-bzip2", "other data after"),
+        ("delta", "names other files"),
         ("one-byte-short", "cut off"),
         ("fixed.vhd", "cut off"),
         ("short-vpc", "cannot unpack it: block-vpc"),

@@ -31,15 +31,28 @@ fn not_started(program: &str, package: &str, why: &io::Error) -> io::Error {
 
 fn check(program: &str, output: &Output) -> io::Result<()> {
     let message = String::from_utf8_lossy(&output.stderr);
-    // gzip exits with 2 after a warning, such as for a signature that follows the compressed data.
-    if program == "gzip" && output.status.code() == Some(2) {
-        crate::output::warn(message.trim());
-        return Ok(());
-    }
     // qemu-img quotes all its options before the cause.
     let cause = message.rsplit("}': ").next().unwrap_or_default().trim();
     let failed = || io::Error::other(format!("{program} cannot unpack it: {cause}; copy it again"));
     output.status.success().then_some(()).ok_or_else(failed)
+}
+
+/// gzip and bzip2 stop with only a warning at data that starts no stream. That is an appended signature, or a damaged
+/// stream header, after which the rest of the disk is missing.
+fn check_decompression(program: &str, output: &Output, is_verified: bool) -> io::Result<()> {
+    let ignored_the_rest = match program {
+        "gzip" => output.status.code() == Some(2),
+        "bzip2" => output.status.success() && !output.stderr.is_empty(),
+        _ => false,
+    };
+    match (ignored_the_rest, is_verified) {
+        (false, _) => check(program, output),
+        (true, true) => Ok(()),
+        (true, false) => Err(io::Error::other(format!(
+            "{program} found other data after a compressed stream, so the file is damaged or has a signature appended; \
+             add its published --checksum, or unpack it first"
+        ))),
+    }
 }
 
 /// Copies `reader` into a file that has no name. Zeros become holes.
@@ -59,9 +72,11 @@ fn spool(mut reader: impl Read) -> io::Result<File> {
     file.set_len(at).map(|()| file)
 }
 
+/// `is_verified`: the compressed file matches its published checksum.
 pub fn decompress(
     Decompressor { program, package }: Decompressor,
     mut pieces: impl Iterator<Item = io::Result<Vec<u8>>> + Send,
+    is_verified: bool,
 ) -> io::Result<File> {
     let mut command = Command::new(program);
     command.arg("-dc").stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
@@ -76,7 +91,7 @@ pub fn decompress(
         let file = spooled?;
         match fed {
             Err(why) if why.kind() != io::ErrorKind::BrokenPipe => Err(why),
-            _ => check(program, &output?).map(|()| file),
+            _ => check_decompression(program, &output?, is_verified).map(|()| file),
         }
     })
 }

@@ -153,7 +153,7 @@ impl ImageFile {
             }
             Container::Compressed(decompressor) => {
                 let pieces = self.pieces(0, job::bar(context, "unpack".to_owned(), self.bytes()));
-                let file = unpack::decompress(decompressor, pieces).map_err(unreadable)?;
+                let file = unpack::decompress(decompressor, pieces, self.is_verified).map_err(unreadable)?;
                 ImageFile { is_decompressed: true, ..whole(file)? }.unpacked(context)
             }
         }
@@ -211,21 +211,27 @@ impl ImageFile {
         })
     }
 
+    /// Whether a disk has the size of this raw image, and its first `compared_bytes`.
+    pub async fn matches(&self, context: &Context, disk: &DiskView, compared_bytes: u64) -> Result<bool, Failure> {
+        if disk.bytes != self.bytes().next_multiple_of(512) {
+            return Ok(false);
+        }
+        let (id, query) = (disk.id.to_string(), ContentQuery::default());
+        let etag = context.client.extents(&id, &query).await?.etag;
+        let pieces = context.client.download(&id, &query, &etag, 0..compared_bytes).await?;
+        let (mut pieces, mut stored) = (std::pin::pin!(pieces), digest::Context::new(&digest::SHA256));
+        while let Some(piece) = pieces.try_next().await? {
+            stored.update(&piece);
+        }
+        Ok(checksum::hex(stored) == self.checksum(&digest::SHA256, 0..compared_bytes, ProgressBar::hidden())?)
+    }
+
     /// That an ISO image of the site is this one: by its size and its start, which says what it is called and when it was made.
     /// With `--checksum`, all of it is compared.
     pub async fn check_is(&self, context: &Context, known: &DiskView) -> Result<(), Failure> {
-        if known.content == DiskContent::Iso && known.bytes == self.bytes().next_multiple_of(512) {
-            let (id, query) = (known.id.to_string(), ContentQuery::default());
-            let range = 0..if self.is_verified { self.bytes() } else { self.bytes().min(PIECE_BYTES) };
-            let etag = context.client.extents(&id, &query).await?.etag;
-            let pieces = context.client.download(&id, &query, &etag, range.clone()).await?;
-            let (mut pieces, mut stored) = (std::pin::pin!(pieces), digest::Context::new(&digest::SHA256));
-            while let Some(piece) = pieces.try_next().await? {
-                stored.update(&piece);
-            }
-            if checksum::hex(stored) == self.checksum(&digest::SHA256, range, ProgressBar::hidden())? {
-                return Ok(());
-            }
+        let compared_bytes = if self.is_verified { self.bytes() } else { self.bytes().min(PIECE_BYTES) };
+        if known.content == DiskContent::Iso && self.matches(context, known, compared_bytes).await? {
+            return Ok(());
         }
         let (name, path) = (&known.name, self.path.display());
         let why = format!(
