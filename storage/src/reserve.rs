@@ -1,12 +1,12 @@
 //! The space below a domain's critical threshold is reserved for running guests, which are paused when they get none.
-//! A job is rejected if its measured size does not fit above the reserve, and stopped if free space falls into it.
+//! A job is rejected if its measured size does not fit above the reserve, and stopped when the rest no longer does.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::os::unix::fs::MetadataExt;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use statemachine::State;
-use statemachine::storage::{DomainId, size_in_words};
+use statemachine::storage::{DomainId, MIB, VolumeId, size_in_words};
 
 use crate::error::refused;
 use crate::store::Store;
@@ -14,12 +14,15 @@ use crate::volumes::Volumes;
 use crate::{At, Error, Result};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
+const LOW_SPACE_POLL_INTERVAL: Duration = Duration::from_millis(5);
+/// How far above the reserve a job stops that cannot finish: more than it writes until its qemu-img is killed.
+const MARGIN_BYTES: u64 = 256 * MIB;
 
 pub struct Reserve {
     store: Arc<Store>,
     name: String,
     reserved_bytes: u64,
-    free_bytes: Arc<AtomicU64>,
+    free_bytes: u64,
 }
 
 impl Reserve {
@@ -27,40 +30,72 @@ impl Reserve {
     pub fn of(volumes: &Volumes, state: &State, id: DomainId) -> Result<Reserve> {
         let (store, domain) = (volumes.store(id)?, state.domains.get(&id).ok_or(Error::Interrupted)?);
         let space = store.space()?.or_else(|| state.domain_space(id)).ok_or(Error::Interrupted)?;
-        let free_bytes = Arc::new(AtomicU64::new(space.free_bytes));
-        Ok(Reserve { store, name: domain.name.clone(), reserved_bytes: domain.critical(space), free_bytes })
+        Ok(Reserve {
+            store,
+            name: domain.name.clone(),
+            reserved_bytes: domain.critical(space),
+            free_bytes: space.free_bytes,
+        })
     }
 
-    /// Keeps measuring until the result is dropped. A thread does that, because `statfs` hangs with its file server
-    /// and the caller must remain able to kill qemu-img.
-    pub(crate) fn monitored(self) -> Result<Reserve> {
-        let Some(root) = self.store.root() else { return Ok(self) };
-        let (store, free_bytes) = (self.store.clone(), Arc::downgrade(&self.free_bytes));
+    /// Keeps measuring while a job adds `needed` bytes to `volume`, until the result is dropped. A thread does that,
+    /// because `statfs` hangs with its file server and the caller must remain able to kill qemu-img.
+    pub(crate) fn monitor(self, volume: VolumeId, needed: u64) -> Result<Monitor> {
+        let file = self.store.file(volume).ok_or(Error::Interrupted)?;
+        let (store, reserved_bytes, path) = (self.store.clone(), self.reserved_bytes, file.clone());
+        let allocated = move || path.metadata().map_or(0, |it| it.blocks() * 512);
+        let (before, latest) = (allocated(), Arc::new(Mutex::new((self.free_bytes, needed))));
+        let shared = Arc::downgrade(&latest);
         let poll = move || {
-            while let Some(free_bytes) = free_bytes.upgrade() {
+            while let Some(latest) = shared.upgrade() {
+                let mut interval = POLL_INTERVAL;
                 // A domain that fails here also fails the job's own I/O.
                 if let Ok(Some(space)) = store.space() {
-                    free_bytes.store(space.free_bytes, Ordering::Relaxed);
+                    let remaining = needed.saturating_sub(allocated().saturating_sub(before));
+                    *latest.lock().unwrap_or_else(PoisonError::into_inner) = (space.free_bytes, remaining);
+                    if space.free_bytes < reserved_bytes.saturating_add(4 * MARGIN_BYTES) {
+                        interval = LOW_SPACE_POLL_INTERVAL;
+                    }
                 }
-                std::thread::sleep(POLL_INTERVAL);
+                std::thread::sleep(interval);
             }
         };
-        std::thread::Builder::new().name("free-space".to_owned()).spawn(poll).at("monitor", &root)?;
-        Ok(self)
+        std::thread::Builder::new().name("free-space".to_owned()).spawn(poll).at("monitor", &file)?;
+        Ok(Monitor { reserve: self, latest })
     }
 
     /// Fails unless `bytes` more fit above the reserve.
     pub fn check(&self, bytes: u64) -> Result {
-        let (name, free_bytes) = (&self.name, self.free_bytes.load(Ordering::Relaxed));
-        if free_bytes >= self.reserved_bytes.saturating_add(bytes) {
-            return Ok(());
+        match self.free_bytes >= self.reserved_bytes.saturating_add(bytes) {
+            true => Ok(()),
+            false => self.reject(self.free_bytes, bytes),
         }
-        let needed = if bytes == 0 { "more space".to_owned() } else { size_in_words(bytes) };
+    }
+
+    fn reject(&self, free_bytes: u64, bytes: u64) -> Result {
+        let (name, needed) = (&self.name, if bytes == 0 { "more space".to_owned() } else { size_in_words(bytes) });
         refused(format!(
             "the job needs {needed}, but storage domain {name} has {} free and reserves {} for running guests; delete \
              disks, add space, or run `quorate storage change {name} --critical SIZE`",
             size_in_words(free_bytes),
             size_in_words(self.reserved_bytes),
         ))
+    }
+}
+
+pub(crate) struct Monitor {
+    reserve: Reserve,
+    /// The domain's free bytes, and the bytes that the job has yet to write.
+    latest: Arc<Mutex<(u64, u64)>>,
+}
+
+impl Monitor {
+    /// Counts only half of the remaining bytes, because some file systems update a file's block count late.
+    pub(crate) fn check(&self) -> Result {
+        let (free_bytes, remaining) = *self.latest.lock().unwrap_or_else(PoisonError::into_inner);
+        match free_bytes >= self.reserve.reserved_bytes.saturating_add(MARGIN_BYTES.min(remaining / 2)) {
+            true => Ok(()),
+            false => self.reserve.reject(free_bytes, 0),
+        }
     }
 }

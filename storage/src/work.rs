@@ -20,7 +20,7 @@ use crate::error::refused;
 use crate::merge::Merge;
 use crate::program::Program;
 use crate::qemu_img::{self, Node};
-use crate::reserve::Reserve;
+use crate::reserve::{Monitor, Reserve};
 use crate::volumes::{Layer, Volumes, whole};
 use crate::{At, Error, Result, footprint, store};
 
@@ -60,28 +60,28 @@ impl Work<'_> {
         Reserve::of(self.volumes, &self.permit.state(), domain)
     }
 
-    /// Like [`Work::watch`], for work that adds data to `target`: it stops before a file domain's reserve is used up.
+    /// Like [`Work::watch`], for work that adds data to the volume `id`: it stops before a file domain's reserve is used up.
     ///
     /// The work needs at most `bound` bytes. `measure` is slower and more exact, and runs only if `bound` does not fit.
     fn watch_space(
         &self,
-        target: &StoredVolume,
+        id: VolumeId,
         total_bytes: u64,
         bound: u64,
         measure: impl FnOnce() -> Result<u64>,
     ) -> Result<impl Fn(f64) -> Result> {
-        let mut monitored = None;
+        let (target, mut monitored) = (self.volume(id)?, None);
         // Extents and preallocated files are checked when they are allocated.
-        if !self.is_block(target)? && target.allocation != Allocation::Preallocated {
+        if !self.is_block(&target)? && target.allocation != Allocation::Preallocated {
             let reserve = self.reserve(target.domain)?;
             let needed = if reserve.check(bound).is_ok() { bound } else { measure()? };
             if needed > 0 {
                 reserve.check(needed)?;
-                monitored = Some(reserve.monitored()?);
+                monitored = Some(reserve.monitor(id, needed)?);
             }
         }
         let watch = self.watch(total_bytes);
-        Ok(move |part| monitored.iter().try_for_each(|reserve| reserve.check(0)).and_then(|()| watch(part)))
+        Ok(move |part| monitored.iter().try_for_each(Monitor::check).and_then(|()| watch(part)))
     }
 
     /// Fails if the layers that a move has to copy do not fit on `domain`.
@@ -201,8 +201,7 @@ impl Work<'_> {
         // Zeros on a device cannot be told from data without reading them, so such a source is only monitored.
         let files = from.files().iter().filter_map(|file| file.metadata().ok());
         let bound = files.map(|file| file.blocks() * 512).sum::<u64>().max(1);
-        let watch =
-            self.watch_space(&volume, size, bound, || Ok(qemu_img::measure(from, &self.watch(0))?.min(bound)))?;
+        let watch = self.watch_space(id, size, bound, || Ok(qemu_img::measure(from, &self.watch(0))?.min(bound)))?;
         let layer = self.create(id, bytes, written)?;
         qemu_img::convert(from, &Node::chain(std::slice::from_ref(&layer)), is_thin || !is_block, &watch)?;
         direct::sync(&layer.path).map(|()| bytes)
@@ -237,7 +236,7 @@ impl Work<'_> {
         let (source, volume) = (self.volumes.layer(from, &self.volume(from)?)?, self.volume(to)?);
         let used = used_bytes(&source)?.next_multiple_of(512);
         let allocated = footprint::allocated(&source)?;
-        let watch = self.watch_space(&volume, used, allocated, || Ok(allocated))?;
+        let watch = self.watch_space(to, used, allocated, || Ok(allocated))?;
         let target = match volume.allocation {
             Allocation::Thin => self.place(to, volume.bytes, used)?,
             Allocation::Preallocated | Allocation::Sparse => self.create(to, used.max(volume.bytes), used)?,
@@ -276,10 +275,10 @@ impl Work<'_> {
             self.volumes.layer(parent, &self.volume(parent)?)?;
         }
         let measure = || Ok(footprint::of_commit(&chain, [upper.bytes, lower.bytes])?.max(amplified));
-        let watch = self.watch_space(&lower, added, added, measure).map_err(|why| match why {
-            Error::Refused(why) => {
-                Error::Refused(format!("only the merge of unused layers is left, and is retried later: {why}"))
-            }
+        let watch = self.watch_space(parent, added, added, measure).map_err(|why| match why {
+            Error::Refused(why) => Error::Refused(format!(
+                "the change is made, but the merge that frees its space is retried later: {why}"
+            )),
             other => other,
         })?;
         merge.run(&watch)?;
