@@ -290,7 +290,7 @@ impl Daemon {
             Ok::<_, BootstrapError>(Host::start(config, member.clone()).await?)
         };
         let host = match started.await {
-            Ok(host) => Arc::new(host),
+            Ok(host) => host.into_shared(),
             Err(error) => {
                 member.stop().await;
                 return Err(error);

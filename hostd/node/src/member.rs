@@ -200,10 +200,15 @@ impl Member {
 
     /// The same of several, each on what those before it would leave.
     pub async fn rehearse_all(&self, actor: Actor, commands: Vec<Command>) -> Result<WriteAnswer, Problem> {
+        let request = |command| Request { actor: actor.clone(), origin: self.own(), idempotency: None, command };
+        self.dry_run(commands.into_iter().map(request).collect()).await
+    }
+
+    /// [`Member::rehearse_all`] for requests of different actors and hosts.
+    pub async fn dry_run(&self, requests: Vec<Request>) -> Result<WriteAnswer, Problem> {
         let mut fold = Fold::clone(&*self.read_linearizable().await?);
         let (seq, mut events) = (fold.head.seq, Vec::new());
-        for command in commands {
-            let request = Request { actor: actor.clone(), origin: self.own(), idempotency: None, command };
+        for request in requests {
             match fold.decide(&request, self.now_ms()) {
                 Decision::Batch { batch, sealed, .. } => {
                     fold.apply_sealed(&sealed).map_err(|why| Problem::new(Code::Internal, why.to_string()))?;

@@ -40,6 +40,8 @@ pub mod kind {
     pub const DIRECTORY: PeerKind = PeerKind(0x0206);
     /// A chart from the warehouse, if that is on your host.
     pub const HISTORY: PeerKind = PeerKind(0x0207);
+    /// The host is to create its built-in storage domain, because a guest is about to migrate to it with local disks.
+    pub const BUILT_IN_DOMAIN: PeerKind = PeerKind(0x0208);
 }
 
 /// One handler a kind; the node knows only this router.

@@ -29,6 +29,7 @@ use crate::lease::{self, LeaseConfig, LeaseHandle};
 use crate::member::Member;
 use crate::migration::https::HttpsDialer;
 use crate::migration::target::Incoming;
+use crate::operations::built_in_domain::BuiltInDomainHandler;
 use crate::peer::{Router, kind};
 use crate::people::DirectoryHandler;
 use crate::power;
@@ -165,6 +166,15 @@ impl Host {
             watchdog,
             member,
         })
+    }
+
+    /// Also starts to serve those requests of other hosts that need the whole host.
+    pub fn into_shared(self) -> Arc<Host> {
+        let host = Arc::new(self);
+        let router = router(&host.storage.config, &host.member, &host.grants, &host.able)
+            .route(kind::BUILT_IN_DOMAIN, Arc::new(BuiltInDomainHandler(Arc::downgrade(&host))));
+        host.member.node().set_peer_handler(Arc::new(router));
+        host
     }
 
     /// Stops everything but the guests.

@@ -8,6 +8,8 @@ use statemachine::fold::Decision;
 use statemachine::state::StopMode;
 use statemachine::{Fold, HostId, VmId};
 
+use super::built_in_domain::missing_target;
+
 /// Somebody who wonders, at a moment.
 pub struct Possibilities<'a> {
     pub fold: &'a Fold,
@@ -27,7 +29,12 @@ impl Possibilities<'_> {
             pause: self.of(Command::VmPause { vm, paused: true }),
             resume: self.of(Command::VmPause { vm, paused: false }),
             suspend: self.of(Command::VmSuspend { vm }),
-            migrate: self.of(Command::VmMigrate { vm, host: None }),
+            migrate: match self.of(Command::VmMigrate { vm, host: None }) {
+                Possibility::Refused(why) if missing_target(self.fold, vm, None, &why).is_some() => {
+                    Possibility::Possible
+                }
+                other => other,
+            },
             cancel_migration: self.of(Command::VmCancelMigration { vm }),
             delete: self.of(Command::VmDelete { vm }),
             // Whoever may press its reset button may sit at it.

@@ -266,7 +266,9 @@ impl Frozen {
                     rejection(
                         state,
                         disk,
-                        &format!("it is not in snapshot {name}; make a full backup of another snapshot"),
+                        &format!(
+                            "it is not in snapshot {name}; make a full backup of a later snapshot, without --since"
+                        ),
                     )
                 };
                 let top =

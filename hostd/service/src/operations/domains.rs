@@ -30,6 +30,7 @@ use crate::storage::{READ_BY_ALL, apart};
 
 /// Of what was found, in one command.
 const STOCK_BYTES: usize = 64 << 10;
+const REMOVAL_TRIES: u32 = 6;
 /// A domain that does not respond in this time is activated unchecked, and its probes report it.
 const ACTIVATION_CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -47,36 +48,6 @@ impl Writer {
 
     pub async fn domain_if_named(&self, name: Option<&str>) -> Result<Option<DomainId>, Problem> {
         self.named(|state| name.map(|name| find::domain(state, name)).transpose()).await
-    }
-
-    /// A command that makes disks, on the domain of this name or on any. A host that has none at all gets its built-in one first.
-    pub async fn write_on_domain(
-        &self,
-        name: Option<&str>,
-        command: impl FnOnce(Option<DomainId>) -> StorageCommand,
-    ) -> Result<WriteAnswer, Problem> {
-        let command = command(self.domain_if_named(name).await?).into();
-        let (storage, host) = (&self.host.storage, self.host.member.own());
-        let alone = storage.making_local.lock().await;
-        let state = self.host.member.fold().state.clone();
-        let has_one = state.domains.values().any(|domain| domain.place.only_host().is_none_or(|only| only == host));
-        if name.is_none() && !has_one {
-            let path = storage.config.data_dir.join("storage");
-            let own: String =
-                state.hosts.get(&host).map(|host| host.name.chars().take(58).collect()).unwrap_or_default();
-            let place = DomainPlace::Local { host, path: path.display().to_string() };
-            let body = DomainAdd { name: format!("local-{own}"), place, password: None };
-            if self.dry_run {
-                let domain = DomainId::default();
-                let stock = StorageCommand::DomainStock { domain, items: Vec::new() };
-                let commands = vec![adding(domain, &body, None, 1).into(), stock.into(), command];
-                return self.host.member.rehearse_all(self.actor(), commands).await;
-            }
-            storage::At::at(tokio::fs::create_dir_all(&path).await, "create", &path).map_err(problem)?;
-            add(self.clone(), body).await?;
-        }
-        drop(alone);
-        self.write(command).await
     }
 
     /// One of the commands of such a request. They follow from what is on the storage, so none is the same when the request comes again.
@@ -112,7 +83,7 @@ impl Writer {
     }
 }
 
-fn adding(domain: DomainId, body: &DomainAdd, secret: Option<Sealed>, generation: u64) -> StorageCommand {
+pub(super) fn adding(domain: DomainId, body: &DomainAdd, secret: Option<Sealed>, generation: u64) -> StorageCommand {
     StorageCommand::DomainAdd { domain, name: body.name.clone(), place: body.place.clone(), secret, generation }
 }
 
@@ -168,13 +139,24 @@ async fn establish(
             Ok::<(), Problem>(())
         };
         let stocked = stocked.await;
-        if stocked.is_err() && writer.step(StorageCommand::DomainRemove { domain, force: false }).await.is_ok() {
+        if stocked.is_err() && remove_unfinished(&writer, domain).await {
             writer.host.storage.volumes.dismiss(domain);
             writer.disconnect(&body.place, Access::Use).await;
         }
         stocked.map(|()| answer)
     };
     tokio::spawn(all).await.map_err(|error| Problem::new(Code::Internal, error.to_string()))?
+}
+
+/// Storage that has just failed often delays the leader too, so this outlasts an election.
+async fn remove_unfinished(writer: &Writer, domain: DomainId) -> bool {
+    for _ in 0..REMOVAL_TRIES {
+        match writer.step(StorageCommand::DomainRemove { domain, force: false }).await {
+            Err(problem) if problem.is_transient() => {}
+            result => return result.is_ok(),
+        }
+    }
+    false
 }
 
 pub async fn add(writer: Writer, body: DomainAdd) -> Result<WriteAnswer, Problem> {
@@ -286,6 +268,14 @@ pub async fn change(writer: &Writer, name: &str, patch: DomainPatch) -> Result<W
     let domain = writer.domain(name).await?;
     if patch.phase == Some(DomainPhase::Active) {
         check_activation(writer, domain, name).await?;
+    }
+    let has_no_chap_user = writer.host.member.fold().state.domains.get(&domain).is_some_and(
+        |domain| !matches!(&domain.place, DomainPlace::Block { iscsi: Some(iscsi), .. } if iscsi.user.is_some()),
+    );
+    if patch.password.is_some() && has_no_chap_user {
+        let why =
+            format!("cannot set a password for storage domain {name}: it is not an iSCSI domain with a CHAP user");
+        return Err(Problem::new(Code::BadRequest, why));
     }
     let DomainPatch { name, phase, required, warning_percent, critical_bytes, password } = patch;
     let secret = writer.sealed(domain, password.as_ref()).await?;

@@ -8,7 +8,7 @@ use hostd_api::write::WriteAnswer;
 use statemachine::command::{Command, VmSubject};
 use statemachine::{HostId, Seq, VmId};
 
-use super::{FilteredReader, Reader, Writer, image_check};
+use super::{FilteredReader, Reader, Writer, built_in_domain, image_check};
 use crate::cluster::Cluster;
 use crate::placing;
 
@@ -43,7 +43,7 @@ pub async fn start(writer: &Writer, name: &str, host: Option<&str>) -> Result<Wr
 /// Moves it while it runs, to this host if one is named.
 pub async fn migrate(writer: &Writer, name: &str, host: Option<&str>) -> Result<WriteAnswer, Problem> {
     let (vm, host) = (writer.vm(name).await?, chosen(writer, host).await?);
-    writer.write(Command::VmMigrate { vm, host }).await
+    built_in_domain::migrate(writer, vm, host).await
 }
 
 async fn chosen(writer: &Writer, host: Option<&str>) -> Result<Option<HostId>, Problem> {

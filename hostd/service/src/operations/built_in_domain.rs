@@ -1,0 +1,139 @@
+//! The local domain in a host's data directory. It is created on demand: for the host's first disk, or for the first
+//! guest that migrates to it with local disks.
+
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use bytes::Bytes;
+use consensus::node::PeerHandler;
+use consensus::transport::{PeerKind, Refusal};
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use hostd_api::Problem;
+use hostd_api::problem::Code;
+use hostd_api::storage::DomainAdd;
+use hostd_api::write::WriteAnswer;
+use statemachine::command::{Actor, Command, Objection, Request, StorageCommand};
+use statemachine::storage::{DomainId, DomainPlace};
+use statemachine::{Fold, HostId, State, VmId, scheduler};
+
+use super::{Writer, domains};
+use crate::auth::Caller;
+use crate::host::Host;
+use crate::peer::kind;
+
+const CREATE_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// `own` supplies the data directory, which only a dry run takes from another host than `host`.
+fn definition(own: &Host, host: HostId) -> DomainAdd {
+    let fold = own.member.fold();
+    let name: String = fold.state.hosts.get(&host).map(|host| host.name.chars().take(58).collect()).unwrap_or_default();
+    let path = own.storage.config.data_dir.join("storage").display().to_string();
+    DomainAdd { name: format!("local-{name}"), place: DomainPlace::Local { host, path }, password: None }
+}
+
+fn has_local_domain(state: &State, host: HostId) -> bool {
+    state.domains.values().any(|domain| domain.place.only_host() == Some(host))
+}
+
+impl Writer {
+    /// Writes a command that creates disks, on the domain of this name or on any. A host that can use no domain gets
+    /// its built-in one first.
+    pub async fn write_on_domain(
+        &self,
+        name: Option<&str>,
+        command: impl FnOnce(Option<DomainId>) -> StorageCommand,
+    ) -> Result<WriteAnswer, Problem> {
+        let (command, host) = (command(self.domain_if_named(name).await?).into(), self.host.member.own());
+        let has_shared =
+            self.host.member.fold().state.domains.values().any(|domain| domain.place.only_host().is_none());
+        if name.is_none() && !has_shared {
+            if self.dry_run && !has_local_domain(&self.host.member.fold().state, host) {
+                return self.dry_run_with_built_in_domain(host, self.actor(), command).await;
+            }
+            self.create_built_in_domain().await?;
+        }
+        self.write(command).await
+    }
+
+    /// Unless this host has a local domain.
+    async fn create_built_in_domain(&self) -> Result<(), Problem> {
+        let (_alone, host) = (self.host.storage.making_local.lock().await, self.host.member.own());
+        if has_local_domain(&self.host.member.fold().state, host) {
+            return Ok(());
+        }
+        let path = self.host.storage.config.data_dir.join("storage");
+        storage::At::at(tokio::fs::create_dir_all(&path).await, "create", &path).map_err(domains::problem)?;
+        domains::add(self.clone(), definition(&self.host, host)).await.map(drop)
+    }
+
+    /// `creator` adds the domain of `host`, and the caller then sends `command`.
+    async fn dry_run_with_built_in_domain(
+        &self,
+        host: HostId,
+        creator: Actor,
+        command: Command,
+    ) -> Result<WriteAnswer, Problem> {
+        let request = |actor, origin, command| Request { actor, origin, idempotency: None, command };
+        let domain = DomainId::default();
+        let requests = vec![
+            request(creator.clone(), host, domains::adding(domain, &definition(&self.host, host), None, 1).into()),
+            request(creator, host, StorageCommand::DomainStock { domain, items: Vec::new() }.into()),
+            request(self.actor(), self.host.member.own(), command),
+        ];
+        self.host.member.dry_run(requests).await
+    }
+}
+
+/// If `rejection` of a migration is only due to the lack of a local domain: the host that would take the VM with one.
+pub(super) fn missing_target(fold: &Fold, vm: VmId, pinned: Option<HostId>, rejection: &Problem) -> Option<HostId> {
+    let (state, known) = (&fold.state, fold.state.vms.get(&vm).filter(|_| rejection.code() == "no-host-fits")?);
+    let (without_disks, mut lacking) = state.placement_with_mirror(vm, known)?;
+    // A host whose local domain is inactive gets no second one.
+    lacking.retain(|Objection { host, .. }| has_local_domain(state, *host));
+    let (_, ranked) = scheduler::rank_among(state, &without_disks, pinned, &lacking, fold.head.seq);
+    ranked.into_iter().map(|ranked| ranked.host).find(|host| !has_local_domain(state, *host))
+}
+
+/// Migrates a VM, and gives the target its built-in domain if no host could take the VM's local disks otherwise.
+pub(super) async fn migrate(writer: &Writer, vm: VmId, pinned: Option<HostId>) -> Result<WriteAnswer, Problem> {
+    let command = || Command::VmMigrate { vm, host: pinned };
+    // The first try also checks the caller's permission.
+    let rejection = match writer.write(command()).await {
+        Err(rejection) => rejection,
+        started => return started,
+    };
+    let member = &writer.host.member;
+    let fold = member.fold();
+    let Some(target) = missing_target(&fold, vm, pinned, &rejection) else { return Err(rejection) };
+    if writer.dry_run {
+        return writer.dry_run_with_built_in_domain(target, Actor::Root(target), command()).await;
+    }
+    if let Err(error) = member.node().peer_call(target, kind::BUILT_IN_DOMAIN, Bytes::new(), CREATE_TIMEOUT).await {
+        let host = fold.state.hosts.get(&target).map(|host| host.name.as_str()).unwrap_or_default();
+        let why = format!(
+            "cannot create a local storage domain for the VM's disks on host {host}: {error}; there, run `quorate storage \
+             add NAME --path DIRECTORY`"
+        );
+        return Err(Problem::new(Code::StorageFailed, crate::text::one_line(&why, 2048)));
+    }
+    // The preflight checks of the second try run on this host's state.
+    member.read_linearizable().await?;
+    writer.write(command()).await
+}
+
+/// Serves [`kind::BUILT_IN_DOMAIN`].
+pub(crate) struct BuiltInDomainHandler(pub(crate) Weak<Host>);
+
+impl PeerHandler for BuiltInDomainHandler {
+    fn call(&self, _: HostId, _: PeerKind, _: Bytes) -> BoxFuture<'static, Result<Bytes, Refusal>> {
+        let host: Option<Arc<Host>> = self.0.upgrade();
+        async move {
+            let host = host.ok_or_else(|| Refusal::new("this hostd is stopping"))?;
+            let writer =
+                Writer { host, caller: Caller::Root, address: None, key: None, body_hash: [0; 32], dry_run: false };
+            writer.create_built_in_domain().await.map(|()| Bytes::new()).map_err(|problem| Refusal::new(problem.detail))
+        }
+        .boxed()
+    }
+}
