@@ -81,8 +81,8 @@ semver: ## Compare the public Rust API with each release
 shows: build ## The long runs behind docs/operations/measured.md (over three hours)
 	for story in demo join guest first-boot uefi screen import netboot agent storage domains migrate host-loss plug suspend restart failover lease minority recover clocks poweroff; do $(SUDO) $(LAB) show $$story; done
 
-storage-model: setup ## Random storage commands against a content model, for SEEDS (0..100)
-	QUORATE_MODEL_SEEDS=$(SEEDS) $(NEXTEST) --profile long -E 'test(/^storage::model::/)'
+storage-model: setup ## Random storage commands against a content model, for SEEDS (0..100) but at most MINUTES
+	QUORATE_MODEL_SEEDS=$(SEEDS) QUORATE_MODEL_MINUTES=$(MINUTES) $(NEXTEST) --profile long -E 'test(/^storage::model::/)'
 
 block-model: setup ## Random disk requests against a byte array, for SEEDS (0..100) but at most MINUTES
 	QUORATE_MODEL_SEEDS=$(SEEDS) QUORATE_MODEL_MINUTES=$(MINUTES) $(NEXTEST) --profile long --no-capture \

@@ -85,3 +85,33 @@ fn uefi_variables_are_backed_up_incrementally_and_accepted_after_an_upload() {
     host.ok("snapshot create new restored");
     assert!(host.content("saved --snapshot restored") == expected);
 }
+
+#[test]
+fn an_interrupted_import_is_finished_by_the_same_command() {
+    let folder = Folder::new();
+    let host = folder.site("n1");
+    host.ok("vm create win --image writer.raw --firmware uefi --tpm");
+    let (variables, root) = (write_variables(&folder, &host, "win-efivars"), host.content("win-root"));
+    host.ok("snapshot create win export-1");
+    let warning = String::from_utf8(host.command("vm export win win.ova").output().unwrap().stderr).unwrap();
+    assert!(warning.contains("quorate snapshot delete win export-1`"), "{warning}");
+
+    // The requests that the CLI has sent when it is interrupted before, and after, it defines the VM.
+    let vmdk_bytes: u64 = folder.sh("tar -xf win.ova; stat -c %s disk1.vmdk").parse().unwrap();
+    let announce = |name: &str, format: &str, bytes: u64, allocation: &str| {
+        let upload = serde_json::json!({ "format": format, "bytes": bytes });
+        let body = serde_json::json!({ "name": name, "with_vm": true, "allocation": allocation, "upload": upload });
+        folder.sh(&format!("curl -sSf --unix-socket n1/run/hostd.sock --json '{body}' http://host/v1/disks"));
+    };
+    for vm in ["early", "late"] {
+        announce(&format!("{vm}-root"), "vmdk", vmdk_bytes, "thin");
+        announce(&format!("{vm}-efivars"), "raw", 2 << 20, "preallocated");
+        host.ok(&format!("disk upload efivars.raw --name {vm}-efivars"));
+    }
+    host.ok("vm create late --disk id=root,path=disk:late-root --uefi-variables disk:late-efivars --tpm");
+    for vm in ["early", "late"] {
+        host.ok(&format!("import win.ova --upload --name {vm}"));
+        assert!(host.content(&format!("{vm}-root")) == root && host.content(&format!("{vm}-efivars")) == variables);
+        host.refuses(&format!("import win.ova --upload --name {vm}"), "exists already");
+    }
+}

@@ -163,7 +163,16 @@ pub async fn into(context: &Context, disk: &str, query: &ContentQuery, path: &Pa
         None => backup_file::check_absent(path).map(|()| None).map_err(failed)?,
     };
     let disk = disk::show(context, disk).await?.item;
-    let source = Source::of(context, &disk, query.clone()).await?;
+    let source = Source::of(context, &disk, query.clone()).await.inspect_err(|why| {
+        if let (Failure::Client(why), Some(since)) = (why, &query.since)
+            && why.is_not_found()
+        {
+            output::advise(
+                context.format,
+                &format!("if snapshot {since} was deleted, make a full backup without --since"),
+            );
+        }
+    })?;
     if let Some(backup) = &backup {
         if query.snapshot.is_some() && backup.holds().is_some_and(|holds| holds.is(&source.version)) {
             return Ok(0);

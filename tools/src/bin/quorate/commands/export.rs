@@ -19,6 +19,7 @@ use crate::exit::Failure;
 use crate::import::native;
 use crate::output;
 
+const SNAPSHOT_PREFIX: &str = "export-";
 const VARIABLES_FILE: &str = "efivars.raw";
 
 /// A disk in the archive.
@@ -39,7 +40,13 @@ pub async fn run(context: &Context, name: &str, path: &Path) -> Result<(), Failu
     let (private, beside) = (fs::Permissions::from_mode(0o700), path.parent().unwrap_or(Path::new(".")));
     let folder = tempfile::Builder::new().permissions(private).tempdir_in(beside).map_err(failed)?;
     let (vm, moment) =
-        (context.client.vm(name, None).await?.item, format!("export-{}", jiff::Timestamp::now().as_second()));
+        (context.client.vm(name, None).await?.item, format!("{SNAPSHOT_PREFIX}{}", jiff::Timestamp::now().as_second()));
+    let is_of_export = |name: &&str| name.strip_prefix(SNAPSHOT_PREFIX).is_some_and(|time| time.parse::<u64>().is_ok());
+    for other in snapshot::list(context, name).await?.item.snapshots.iter().map(|it| &*it.name).filter(is_of_export) {
+        output::warn(&format!(
+            "snapshot {other} belongs to another export; if that was interrupted, run `quorate snapshot delete {name} {other}`"
+        ));
+    }
     job::wait(
         context,
         snapshot::create(context, name, &SnapshotCreate { name: Some(moment.clone()), ..SnapshotCreate::default() })

@@ -122,7 +122,13 @@ fn definition(path: &Path) -> Result<Vec<u8>, String> {
     let whole = |file: &mut dyn Read| {
         let mut bytes = Vec::new();
         file.take(MOST as u64 + 1).read_to_end(&mut bytes).map_err(say)?;
-        if bytes.len() > MOST { Err(format!("it has more than {MOST} bytes")) } else { Ok(bytes) }
+        match bytes.len() > MOST {
+            true => Err(format!(
+                "it has more than {MOST} bytes, too many for a VM's definition; for a disk image, use `quorate vm create \
+                 NAME --image FILE`"
+            )),
+            false => Ok(bytes),
+        }
     };
     let mut file = std::fs::File::open(path).map_err(say)?;
     if !is_ova(path) {

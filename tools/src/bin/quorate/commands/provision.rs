@@ -2,11 +2,11 @@
 //! before an upload of an hour, and leaves nothing behind.
 
 use hostd_api::spec::DiskBody;
-use hostd_api::storage::{DiskCreate, OriginalBody, VmClone};
-use hostd_api::vm::{VmCreate, VmPatch};
+use hostd_api::storage::{DiskCreate, DiskView, OriginalBody, VmClone};
+use hostd_api::vm::{VmCreate, VmPatch, VmView};
 use hostd_api::write::WriteAnswer;
-use statemachine::names;
 use statemachine::storage::{Allocation, DISK_PREFIX, DiskContent, ImageFormat};
+use statemachine::{Seq, names};
 
 use super::upload::ImageFile;
 use super::{Context, disk, fetch, job};
@@ -69,14 +69,13 @@ pub async fn with_disks(
     variables: Option<NewDisk>,
 ) -> Result<WriteAnswer, Failure> {
     let name = names::vm(&body.name).map_err(|why| Failure::Local(format!("vm name is not acceptable: {why}")))?;
-    if context.client.vm(&name, None).await.is_ok() {
-        return Err(Failure::Local(format!(
-            "a vm called {name} exists already; choose another name, or see `quorate job list` if its upload was interrupted"
-        )));
-    }
-    let (mut announced, mut vm) = (Vec::new(), None);
     let disk_name =
         |device: &str| format!("{}-{device}", name.chars().take(names::VM_MAX - 1 - device.len()).collect::<String>());
+    if let Ok(existing) = context.client.vm(&name, None).await {
+        let named = body.spec.disks.iter().flatten().map(|device| disk_name(&device.id)).zip(&disks).collect();
+        return resume(context, &existing.item, named).await;
+    }
+    let (mut announced, mut vm) = (Vec::new(), None);
     let made = async {
         for (device, new) in body.spec.disks.iter_mut().flatten().zip(&disks) {
             let create = DiskCreate { name: disk_name(&device.id), with_vm: true, ..new.body.clone() };
@@ -91,10 +90,16 @@ pub async fn with_disks(
         if let Some(NewDisk { body: new, file: Some(file) }) = variables {
             let allocation = Some(Allocation::Preallocated);
             let create = DiskCreate { name: disk_name("efivars"), with_vm: true, allocation, ..new };
-            let answer = file.announce(context, create).await?;
-            body.spec.uefi_variables = Some(format!("{DISK_PREFIX}{}", answer.id.as_deref().unwrap_or_default()));
-            announced.push(answer.clone());
-            file.send(context, &answer).await?;
+            let id = match uploaded_before(context, &create.name, &file).await? {
+                Some(id) => id,
+                None => {
+                    let answer = file.announce(context, create).await?;
+                    announced.push(answer.clone());
+                    file.send(context, &answer).await?;
+                    answer.id.unwrap_or_default()
+                }
+            };
+            body.spec.uefi_variables = Some(format!("{DISK_PREFIX}{id}"));
         }
         let defined = vm.insert(context.client.vm_create(&body).await?);
         // For its UEFI variables.
@@ -113,6 +118,33 @@ pub async fn with_disks(
         undo(context, vm, &announced).await;
     }
     made
+}
+
+/// The id of the disk `name` if an interrupted run has uploaded all of `file` to it, and no VM has it yet.
+async fn uploaded_before(context: &Context, name: &str, file: &ImageFile) -> Result<Option<String>, Failure> {
+    let is_left_over = |disk: &DiskView| disk.with_vm && disk.vms.is_empty() && disk.upload.is_none();
+    let Some(disk) = disk::find(context, name).await?.filter(is_left_over) else { return Ok(None) };
+    if let Some(job) = disk.job {
+        job::wait(context, Seq(job.0)).await?;
+    }
+    let disk = disk::show(context, name).await?.item;
+    Ok(file.matches(context, &disk, file.bytes()).await?.then(|| disk.id.to_string()))
+}
+
+/// Finishes the uploads of a VM that an interrupted run has defined. `disks` has the name of each disk.
+async fn resume(context: &Context, vm: &VmView, disks: Vec<(String, &NewDisk)>) -> Result<WriteAnswer, Failure> {
+    let (name, mut last) = (&vm.name, None);
+    for (disk_name, new) in disks {
+        let Some(file) = new.file.as_ref().filter(|_| !context.client.only_tries()) else { continue };
+        if disk::find(context, &disk_name).await?.is_some_and(|disk| disk.upload.is_some() && disk.vms.contains(name)) {
+            let announced = file.announce(context, DiskCreate { name: disk_name, ..new.body.clone() }).await?;
+            file.send(context, &announced).await?;
+            last = Some(announced);
+        }
+    }
+    let last = last.ok_or_else(|| Failure::Local(format!("a vm called {name} exists already; choose another name")))?;
+    crate::output::warn(&format!("the interrupted upload of vm {name} is finished; the VM keeps its first definition"));
+    Ok(WriteAnswer { id: Some(vm.id.to_string()), ..last })
 }
 
 /// As far as it goes: the failure that led here is the one to tell.

@@ -32,6 +32,12 @@ impl Show for Prospect {
 
 pub async fn run(context: &Context, data_dir: &Path, all_other_hosts_are_off: bool) -> Result<(), Failure> {
     let failed = |error: recover::RecoverError| Failure::Local(in_full(&error));
+    if !data_dir.is_dir() {
+        let path = data_dir.display();
+        return Err(Failure::Local(format!(
+            "cannot recover: the directory {path} does not exist; pass the data_dir of hostd.toml as --data-dir"
+        )));
+    }
     if let Some(path) = recover::missing_key_file(data_dir) {
         let next_step = match all_other_hosts_are_off {
             true => "set them again after the recovery".to_owned(),

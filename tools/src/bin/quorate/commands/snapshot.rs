@@ -70,7 +70,7 @@ pub async fn run(context: &Context, command: SnapshotCommand) -> Result<(), Fail
     }
 }
 
-async fn list(context: &Context, vm: &str) -> Result<Item<VmSnapshots>, Failure> {
+pub async fn list(context: &Context, vm: &str) -> Result<Item<VmSnapshots>, Failure> {
     Ok(context.client.get(&["v1", "vms", vm, "snapshots"], &()).await?)
 }
 

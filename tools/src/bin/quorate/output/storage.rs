@@ -74,7 +74,7 @@ impl Show for DomainFound {
             "domain",
             format!("{} ({}), of {}", self.name, self.id, if self.of_ovirt { "oVirt" } else { "Quorate" }),
         );
-        table.field("was detached", yes_no(!self.attached_elsewhere));
+        table.field("attached elsewhere", yes_no(self.attached_elsewhere));
         table.field("vms", listed(&self.vms));
         table.field("templates", listed(&self.templates));
         table.field("disks", self.disks);

@@ -183,6 +183,9 @@ fn run_seeds(privileged: bool, brief: &[Step], all: &[Step]) {
     let is_chosen = |(name, _): &Step| only.as_ref().is_none_or(|only| only.split(',').any(|it| it == *name));
     let steps: Vec<_> = all.iter().copied().filter(is_chosen).collect();
     let steps = steps.repeat(if only.is_some() { 6 } else { 2 });
+    let (minutes, began) = (std::env::var("QUORATE_MODEL_MINUTES").ok().filter(|it| !it.is_empty()), Instant::now());
+    let seconds = minutes.map_or(u64::MAX, |it| 60 * it.parse::<u64>().expect("QUORATE_MODEL_MINUTES=NUMBER"));
+    let seeds = seeds.take_while(|_| began.elapsed().as_secs() < seconds);
     let failed: Vec<_> = seeds.filter(|seed| catch_unwind(|| run_seed(*seed, privileged, &steps)).is_err()).collect();
     assert!(failed.is_empty(), "seeds {failed:?} failed");
 }
