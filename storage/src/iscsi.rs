@@ -52,7 +52,6 @@ fn logins() -> MutexGuard<'static, Logins> {
 /// Returns the target's sessions, at least one. Logins run in the background, and this waits for them only if there
 /// is no session yet: a portal that drops packets takes half a minute to fail.
 pub(crate) fn log_in(system: &System, target: &Iscsi, password: &dyn Fn() -> Result<String>) -> Result<Vec<Session>> {
-    end_sessions_with_old_password(system, target, password);
     let sessions = Session::all(system, &target.target);
     let key = |portal: SocketAddr| (system.clone(), target.target.clone(), portal);
     let portals = target.portals().filter_map(|portal| portal.parse().ok());
@@ -99,17 +98,23 @@ pub(crate) fn log_in(system: &System, target: &Iscsi, password: &dyn Fn() -> Res
 
 /// iscsid reconnects a broken session with the password of its first login, forever. Only a new session uses a changed
 /// one. Errors are ignored: the session stays broken, which is reported as a missing path, and the next probe retries.
-fn end_sessions_with_old_password(system: &System, target: &Iscsi, password: &dyn Fn() -> Result<String>) {
+///
+/// `passwords` returns those of all domains with this target and user, because they share its sessions.
+pub fn end_sessions_with_old_password(target: &Iscsi, passwords: &dyn Fn() -> Result<Vec<String>>) {
+    end_stale_sessions(&System::host(), target, passwords);
+}
+
+fn end_stale_sessions(system: &System, target: &Iscsi, passwords: &dyn Fn() -> Result<Vec<String>>) {
     let is_own = |session: &Session| {
         target.user.as_ref() == Some(&session.attribute("username"))
             && target.portals().any(|portal| portal.parse().is_ok_and(|portal| session.portal() == Some(portal)))
     };
     let mut broken = Session::all(system, &target.target);
     broken.retain(|session| !session.is_logged_in() && is_own(session));
-    let Some(Ok(password)) = (!broken.is_empty()).then(password) else { return };
+    let Some(Ok(passwords)) = (!broken.is_empty()).then(passwords) else { return };
     for session in broken {
         let old = session.attribute("password");
-        if !old.is_empty() && old != password {
+        if !old.is_empty() && !passwords.contains(&old) {
             let _ = system.run(ISCSIADM, &["-m", "session", "-r", &session.id(), "--logout"]);
         }
     }

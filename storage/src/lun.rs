@@ -214,6 +214,9 @@ fn queueing_forever(system: &System, devices: &[PathBuf]) -> Result<Vec<String>>
     if !names.is_empty() {
         // The other values are `off`, `-`, and a number of checks or seconds.
         let listed = system.run(MULTIPATHD, &["show", "maps", "raw", "format", "%n %Q"])?;
+        if listed.trim() == "timeout" {
+            return Err(MULTIPATHD.failed("the daemon is busy"));
+        }
         names.retain(|name| listed.lines().any(|line| line.split_whitespace().eq([name.as_str(), "on"])));
     }
     Ok(names)

@@ -1,10 +1,11 @@
 //! The few things that LVM does for a block domain: it tells everybody else that the LUNs are taken. Two logical volumes cover them, and neither is
 //! ever active; the group has a system id that no host has, so LVM's own commands leave it alone.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use rustix::fs::OFlags;
@@ -15,7 +16,7 @@ use crate::direct::Direct;
 use crate::error::refused;
 use crate::program::Program;
 use crate::system::{System, attribute};
-use crate::{Result, lun, lvm};
+use crate::{At, Result, lun, lvm};
 
 const LVM: Program = Program { name: "lvm", package: "lvm2" };
 /// Killing LVM leaves its work half done, so a slow array gets much time.
@@ -41,10 +42,27 @@ pub(crate) fn run(devices: &[PathBuf], words: &[&str], more: &[String]) -> Resul
         .map(drop)
 }
 
-/// Serializes this host's changes, so that a repeated request does not take a running one for interrupted.
-fn lock() -> MutexGuard<'static, ()> {
-    static CHANGING: Mutex<()> = Mutex::new(());
-    CHANGING.lock().unwrap_or_else(PoisonError::into_inner)
+static CHANGING: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
+
+/// Keeps other requests of this host off some devices, so that none takes a running change for an interrupted one.
+struct Claim(BTreeSet<PathBuf>);
+
+impl Claim {
+    fn of(devices: &[PathBuf]) -> Result<Claim> {
+        let nodes = devices.iter().map(|device| device.canonicalize().at("find", device)).collect::<Result<_>>()?;
+        let mut changing = CHANGING.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(busy) = changing.intersection(&nodes).next() {
+            return refused(format!("an earlier request is still changing {}; try again later", busy.display()));
+        }
+        changing.extend(nodes.iter().cloned());
+        Ok(Claim(nodes))
+    }
+}
+
+impl Drop for Claim {
+    fn drop(&mut self) {
+        CHANGING.lock().unwrap_or_else(PoisonError::into_inner).retain(|node| !self.0.contains(node));
+    }
 }
 
 /// The start of the id of each physical volume that this host creates. A label without metadata may also belong to
@@ -100,7 +118,7 @@ fn check_empty(path: &Path) -> Result<bool> {
 }
 
 pub fn create(id: DomainId, devices: &[PathBuf]) -> Result<BlockLayout> {
-    let _alone = lock();
+    let _claim = Claim::of(devices)?;
     initialize(devices)?;
     let name = format!("quorate-{id}");
     run(devices, &["vgcreate", "--physicalextentsize", "128m", "--setautoactivation", "n", &name], &names(devices))?;
@@ -139,7 +157,7 @@ pub(crate) fn layout(group: &lvm::Group) -> BlockLayout {
 /// `devices` are those of `before`, and new ones behind them.
 pub fn extend(before: &BlockLayout, devices: &[PathBuf]) -> Result<BlockLayout> {
     let (old, new) = devices.split_at(before.luns.len().min(devices.len()));
-    let _alone = lock();
+    let _claim = Claim::of(devices)?;
     let (name, outside) = non_members(old, new)?;
     if !outside.is_empty() {
         initialize(&outside)?;
@@ -172,7 +190,7 @@ fn non_members(old: &[PathBuf], new: &[PathBuf]) -> Result<(String, Vec<PathBuf>
 
 /// Takes the space that LUNs have gained on the array, and returns the extents of each. Can be repeated.
 pub fn grow(devices: &[PathBuf]) -> Result<Vec<u32>> {
-    let _alone = lock();
+    let _claim = Claim::of(devices)?;
     non_members(devices, &[])?;
     devices.iter().try_for_each(|device| lun::refresh_size(&System::host(), device))?;
     for (device, lun) in devices.iter().zip(lvm::read(devices)?.luns) {

@@ -25,6 +25,8 @@ const SERVER: HostId = HostId(1);
 const TYPIST: HostId = HostId(2);
 /// Lines for hostd.toml: storage work starves an emulated host for longer than the default election timeout.
 pub const SLOW_TIMERS: &str = "[timers]\nheartbeat_ms = 500\nelection_min_ms = 2500\nelection_max_ms = 3900\n";
+/// Loading one stops an emulated host for seconds, so that is done before it is a member of a cluster.
+const STORAGE_MODULES: &str = "nfsv3 nfsv4 rpcsec_gss_krb5 iscsi_tcp sd_mod dm_multipath dm_service_time";
 /// Extracts what [`bundle`] packed into /root/domains.
 pub const UNPACK_BUNDLE: &str = "tar -xf /dev/disk/by-id/virtio-bundle -C /root";
 
@@ -108,6 +110,7 @@ async fn prepare(stage: &Stage) -> Result<()> {
         let address = host.address();
         let lines = format!(
             "set -e; systemctl is-system-running --wait || true; {UNPACK_BUNDLE}; cd /root/domains
+             modprobe -a {STORAGE_MODULES}
              dpkg -i quorate.deb; mv guest-* /var/lib/quorate/images
              echo InitiatorName=iqn.2026-01.lab:{host} >/etc/iscsi/initiatorname.iscsi
              echo 'name = \"{host}\"\naddress = \"{address}:7443\"\nreserved_memory_mib = 512\n{SLOW_TIMERS}' >/etc/quorate/hostd.toml

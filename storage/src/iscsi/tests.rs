@@ -133,12 +133,19 @@ fn only_a_broken_session_with_an_old_password_is_replaced() {
         "session 1 192.0.2.1 3260; cd sys/class/iscsi_session/session1; put username lab; put password '{PASSWORD}'"
     ));
     let set_state = |state: &str| host.sh(&format!("put sys/class/iscsi_session/session1/state {state}"));
-    for (state, password) in [("FAILED", PASSWORD), ("LOGGED_IN", "changed")] {
+    let target =
+        Iscsi { portal: "192.0.2.1:3260".to_owned(), target: "iqn.a".to_owned(), user: Some("lab".to_owned()) };
+    let probe = |passwords: &[&str]| {
+        end_stale_sessions(&host.system, &target, &|| Ok(passwords.iter().map(ToString::to_string).collect()));
+        connect(&host, &target.portal, "changed").unwrap();
+    };
+    for (state, passwords) in [("FAILED", &["changed", PASSWORD][..]), ("LOGGED_IN", &["changed"])] {
         set_state(state);
-        assert_eq!((connect(&host, "192.0.2.1:3260", password).unwrap().len(), host.calls().len()), (1, 0));
+        probe(passwords);
+        assert_eq!(host.calls(), [""; 0]);
     }
     set_state("FAILED");
     host.sh("put password changed");
-    connect(&host, "192.0.2.1:3260", "changed").unwrap();
+    probe(&["changed"]);
     assert!(Session::all(&host.system, "iqn.a")[0].is_logged_in(), "{:?}", host.calls());
 }

@@ -189,4 +189,6 @@ fn only_a_map_that_queues_without_limit_is_reported() {
         host.program("multipathd", &format!("echo 'mpathb on'; echo 'mpatha {queueing}'"));
         assert_eq!(queueing_forever(&host.system, &[host.path("dev/mapper/mpatha")]).unwrap(), expected);
     }
+    host.program("multipathd", "echo timeout");
+    assert!(queueing_forever(&host.system, &[host.path("dev/mapper/mpatha")]).is_err());
 }

@@ -148,6 +148,15 @@ fn probe(
     rollback: &mut RollbackCheck,
     paths: &mut lun::PathCheck,
 ) -> Result<Option<Space>> {
+    if let DomainPlace::Block { iscsi: Some(target), .. } = &domain.place {
+        let shares_sessions = |other: &Domain| matches!(&other.place, DomainPlace::Block { iscsi: Some(it), .. } if (&it.target, &it.user) == (&target.target, &target.user));
+        let password_of = |(other, domain): (&DomainId, &Domain)| match *other == id {
+            true => password.get(storage, id, domain),
+            false => PasswordCache::default().get(storage, *other, domain),
+        };
+        let passwords = || state.domains.iter().filter(|(_, other)| shares_sessions(other)).map(password_of).collect();
+        storage::iscsi::end_sessions_with_old_password(target, &passwords);
+    }
     let medium = medium::connect(&domain.place, &|| password.get(storage, id, domain), &storage.mounts(), Access::Use)?;
     let store = Store { id, medium, layout: domain.layout.clone() };
     paths.run(&store)?;

@@ -108,7 +108,7 @@ fn an_ovf_package_is_verified_against_its_manifest_and_may_be_compressed() {
     }
     assert_eq!([host.names("vm"), host.names("disk")].concat(), ["web", "web-root"]);
 
-    folder.sh(r#"tar -xf web.ova; gzip disk1.vmdk
+    folder.sh(r#"tar -xf web.ova; gzip disk1.vmdk; echo signature >>disk1.vmdk.gz
         sed -i -e '/quorate:DefinitionSection xmlns/,/quorate:DefinitionSection>/d' -e 's/ovf:href="disk1.vmdk"/ovf:href="disk1.vmdk.gz" ovf:compression="gzip"/' vm.ovf
         printf 'SHA1(disk1.vmdk.gz)= %s\r\n' $(sha1sum disk1.vmdk.gz | cut -c -40) >vm.mf
         tar -cf compressed.ova vm.ovf vm.mf disk1.vmdk.gz"#);

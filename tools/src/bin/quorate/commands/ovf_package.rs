@@ -51,12 +51,13 @@ pub fn image(context: &Context, envelope: &Path, name: &str) -> Result<ImageFile
                 "{name:?} is not verified: the manifest has no line `SHA256({name})= CHECKSUM`"
             ));
         }
+        let is_verified = !checksums.is_empty();
         checksums.into_iter().try_for_each(|(algorithm, expected)| verify(context, &member, algorithm, expected))?;
-        Ok::<_, String>(member)
+        Ok::<_, String>((member, is_verified))
     };
     let failed = |why| Failure::Local(format!("cannot import {}: its disk {name:?} {why}", envelope.display()));
-    let Member { path, range } = verified().map_err(failed)?;
-    ImageFile::part(context, &path, range, None)
+    let (Member { path, range }, is_verified) = verified().map_err(failed)?;
+    ImageFile::part(context, &path, range, is_verified)
 }
 
 /// For a package of `vm export`, whose envelope holds the VM's whole definition.

@@ -133,17 +133,34 @@ async fn uploaded_before(context: &Context, name: &str, file: &ImageFile) -> Res
 
 /// Finishes the uploads of a VM that an interrupted run has defined. `disks` has the name of each disk.
 async fn resume(context: &Context, vm: &VmView, disks: Vec<(String, &NewDisk)>) -> Result<WriteAnswer, Failure> {
-    let (name, mut last) = (&vm.name, None);
+    let name = &vm.name;
+    let (mut waiting, mut complete, mut missing) = (Vec::new(), Vec::new(), Vec::new());
     for (disk_name, new) in disks {
-        let Some(file) = new.file.as_ref().filter(|_| !context.client.only_tries()) else { continue };
-        if disk::find(context, &disk_name).await?.is_some_and(|disk| disk.upload.is_some() && disk.vms.contains(name)) {
-            let announced = file.announce(context, DiskCreate { name: disk_name, ..new.body.clone() }).await?;
-            file.send(context, &announced).await?;
-            last = Some(announced);
+        match (disk::find(context, &disk_name).await?.filter(|disk| disk.vms.contains(name)), &new.file) {
+            (Some(disk), Some(file)) if disk.upload.is_some() => waiting.push((disk_name, new, file)),
+            (Some(disk), _) => complete.push(disk),
+            (None, _) => missing.push(disk_name),
         }
     }
+    if let Some(disk) = missing.first().filter(|_| !waiting.is_empty()) {
+        return Err(Failure::Local(format!(
+            "cannot resume the upload of vm {name}: it lacks disk {disk}; delete the VM, and run this command again"
+        )));
+    }
+    let mut last = None;
+    for (name, new, file) in waiting.into_iter().filter(|_| !context.client.only_tries()) {
+        let announced = file.announce(context, DiskCreate { name, ..new.body.clone() }).await?;
+        file.send(context, &announced).await?;
+        last = Some(announced);
+    }
     let last = last.ok_or_else(|| Failure::Local(format!("a vm called {name} exists already; choose another name")))?;
-    crate::output::warn(&format!("the interrupted upload of vm {name} is finished; the VM keeps its first definition"));
+    for job in complete.iter().filter_map(|disk| disk.job) {
+        job::wait(context, Seq(job.0)).await?;
+    }
+    let kept: String = complete.iter().map(|disk| format!(", and disk {}", disk.name)).collect();
+    crate::output::warn(&format!(
+        "finished the upload of vm {name}; from the interrupted run it keeps its definition{kept}"
+    ));
     Ok(WriteAnswer { id: Some(vm.id.to_string()), ..last })
 }
 

@@ -33,7 +33,7 @@ pub struct ImageFile {
     path: PathBuf,
     /// `file` is a temporary copy of the compressed file at `path`.
     is_decompressed: bool,
-    /// It was given with `--checksum`.
+    /// It matches `--checksum`, or a manifest.
     is_verified: bool,
     file: Arc<File>,
     /// Of `file` when it was opened.
@@ -81,14 +81,10 @@ impl ImageFile {
         image.with_format(context, format)
     }
 
-    pub fn part(
-        context: &Context,
-        path: &Path,
-        range: Range<u64>,
-        format: Option<ImageFormat>,
-    ) -> Result<ImageFile, Failure> {
-        ImageFile::undetected(path, File::open(path).map_err(|why| failed(path, why))?, range)
-            .with_format(context, format)
+    /// A member of an archive. `is_verified`: it matches the checksum in the archive's manifest.
+    pub fn part(context: &Context, path: &Path, range: Range<u64>, is_verified: bool) -> Result<ImageFile, Failure> {
+        let file = File::open(path).map_err(|why| failed(path, why))?;
+        ImageFile { is_verified, ..ImageFile::undetected(path, file, range) }.with_format(context, None)
     }
 
     fn undetected(path: &Path, file: File, range: Range<u64>) -> ImageFile {
