@@ -45,7 +45,7 @@ fn a_volume_on_the_map_is_left_alone() {
 fn extents_beyond_the_known_end_of_a_lun_cause_a_rescan() {
     let (host, mut mapper) = volume_on("dm-0");
     host.sh("put sys/class/block/sda/size 16777216");
-    host.program("multipathd", "cp sys/class/block/sda/size sys/class/block/dm-0/size");
+    host.program("multipathd", "cp sys/class/block/sda/size sys/class/block/dm-0/size; echo ok");
     mapper.map(VOLUME, &pieces(&host.path("dev/mapper/mpatha"), 4096 * MIB)).unwrap();
     assert_eq!(host.calls()[..2], ["multipathd resize map mpatha", &format!("dmsetup --noudevrules load q_{VOLUME}")]);
 }
