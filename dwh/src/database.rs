@@ -126,7 +126,7 @@ impl Database {
         let mut change = self.pool.begin().await?;
         // One at a time, whoever else starts now.
         sqlx::query("LOCK TABLE ovirt_views IN EXCLUSIVE MODE").execute(&mut *change).await?;
-        for statement in ovirt::dropped().into_iter().chain(statements) {
+        for statement in statements {
             sqlx::query(AssertSqlSafe(statement)).persistent(false).execute(&mut *change).await?;
         }
         sqlx::query("DELETE FROM ovirt_views").execute(&mut *change).await?;

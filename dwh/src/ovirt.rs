@@ -41,10 +41,11 @@ const OTHERS: [(&str, &str); 10] = [
     ("latest_users_details", "users_details_history"),
 ];
 
-/// What an earlier release made of it.
+#[doc(hidden)]
+#[deprecated(note = "`statements` replaces the views in place; dropping them loses grants and dependent views")]
 pub fn dropped() -> Vec<String> {
     let named = statements().into_iter().filter_map(|statement| {
-        let name = statement.rsplit_once("CREATE VIEW ")?.1.split(' ').next()?.to_owned();
+        let name = statement.rsplit_once("CREATE OR REPLACE VIEW ")?.1.split(' ').next()?.to_owned();
         Some(format!("DROP VIEW IF EXISTS {name} CASCADE"))
     });
     named.collect()
@@ -67,25 +68,27 @@ pub fn statements() -> Vec<String> {
     statements.extend(whole(after));
     for version in VERSIONS {
         for (name, table, id) in CONFIGURED {
-            statements.push(format!("CREATE VIEW {version}_configuration_history_{name} AS SELECT * FROM {table}"));
+            statements.push(format!(
+                "CREATE OR REPLACE VIEW {version}_configuration_history_{name} AS SELECT * FROM {table}"
+            ));
             // The newest row of each, unless it says that the thing is gone.
             statements.push(format!(
-                "CREATE VIEW {version}_latest_configuration_{name} AS SELECT * FROM \
+                "CREATE OR REPLACE VIEW {version}_latest_configuration_{name} AS SELECT * FROM \
                  (SELECT DISTINCT ON ({id}) * FROM {table} ORDER BY {id}, history_id DESC) AS newest WHERE delete_date IS NULL"
             ));
         }
         for (name, table) in MEASURED {
             for grain in ["samples", "hourly", "daily"] {
                 statements.push(format!(
-                    "CREATE VIEW {version}_statistics_{name}_resources_usage_{grain} AS SELECT * FROM {table}_{grain}_history"
+                    "CREATE OR REPLACE VIEW {version}_statistics_{name}_resources_usage_{grain} AS SELECT * FROM {table}_{grain}_history"
                 ));
             }
         }
         for (name, table) in OTHERS {
-            statements.push(format!("CREATE VIEW {version}_{name} AS SELECT * FROM {table}"));
+            statements.push(format!("CREATE OR REPLACE VIEW {version}_{name} AS SELECT * FROM {table}"));
         }
         statements.push(format!(
-            "CREATE VIEW {version}_enum_translator AS SELECT enum_type, enum_key, value FROM enum_translator"
+            "CREATE OR REPLACE VIEW {version}_enum_translator AS SELECT enum_type, enum_key, value FROM enum_translator"
         ));
     }
     statements

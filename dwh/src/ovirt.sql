@@ -2,27 +2,28 @@
 --
 -- Statements end with a semicolon at the end of a line. `ovirt.rs` adds the versioned names (v4_5_*, v4_4_*). A history_id is made of the moment
 -- and of what the row is about, so that the newest row of a thing has its greatest id, and no two things share one.
+--
+-- An upgrade replaces each view in place, which keeps grants and users' own views. So a view may only gain columns, at its end.
 
-DROP SCHEMA IF EXISTS ovirt CASCADE;
-CREATE SCHEMA ovirt;
+CREATE SCHEMA IF NOT EXISTS ovirt;
 
--- Of a configuration: the seq of its batch. Statistics name it by the same.
-CREATE FUNCTION ovirt.version(seq BIGINT, entity BIGINT) RETURNS BIGINT LANGUAGE SQL IMMUTABLE PARALLEL SAFE AS
-    'SELECT seq << 20 | entity & 1048575';
-CREATE FUNCTION ovirt.id(at_ms BIGINT, entity BIGINT, status BIGINT) RETURNS BIGINT LANGUAGE SQL IMMUTABLE PARALLEL SAFE AS
-    'SELECT (at_ms / 60000) << 37 | (entity & 34359738367) << 2 | COALESCE(status, 1)';
-CREATE FUNCTION ovirt.moment(at_ms BIGINT) RETURNS TIMESTAMPTZ LANGUAGE SQL IMMUTABLE PARALLEL SAFE AS
+-- Of a configuration: the seq of its batch. Statistics name it by the same. PostgreSQL gives <<, | and & the same precedence.
+CREATE OR REPLACE FUNCTION ovirt.version(seq BIGINT, entity BIGINT) RETURNS BIGINT LANGUAGE SQL IMMUTABLE PARALLEL SAFE AS
+    'SELECT (seq << 28) | (entity & 268435455)';
+CREATE OR REPLACE FUNCTION ovirt.id(at_ms BIGINT, entity BIGINT, status BIGINT) RETURNS BIGINT LANGUAGE SQL IMMUTABLE PARALLEL SAFE AS
+    'SELECT ((at_ms / 60000) << 37) | ((entity & 34359738367) << 2) | COALESCE(status, 1)';
+CREATE OR REPLACE FUNCTION ovirt.moment(at_ms BIGINT) RETURNS TIMESTAMPTZ LANGUAGE SQL IMMUTABLE PARALLEL SAFE AS
     'SELECT to_timestamp(at_ms / 1000.0)';
-CREATE FUNCTION ovirt.day(at_ms BIGINT) RETURNS DATE LANGUAGE SQL IMMUTABLE PARALLEL SAFE AS
+CREATE OR REPLACE FUNCTION ovirt.day(at_ms BIGINT) RETURNS DATE LANGUAGE SQL IMMUTABLE PARALLEL SAFE AS
     'SELECT (to_timestamp(at_ms / 1000.0) AT TIME ZONE ''UTC'')::DATE';
 -- 25 hours ago.
-CREATE FUNCTION ovirt.yesterday() RETURNS BIGINT LANGUAGE SQL STABLE PARALLEL SAFE AS
+CREATE OR REPLACE FUNCTION ovirt.yesterday() RETURNS BIGINT LANGUAGE SQL STABLE PARALLEL SAFE AS
     'SELECT (EXTRACT(EPOCH FROM now()) * 1000)::BIGINT - 90000000';
 -- Percent of a card's speed, and at most all of it.
-CREATE FUNCTION ovirt.rate(bytes DOUBLE PRECISION, mbps BIGINT) RETURNS NUMERIC LANGUAGE SQL IMMUTABLE PARALLEL SAFE AS
+CREATE OR REPLACE FUNCTION ovirt.rate(bytes DOUBLE PRECISION, mbps BIGINT) RETURNS NUMERIC LANGUAGE SQL IMMUTABLE PARALLEL SAFE AS
     'SELECT LEAST(bytes * 8 / (COALESCE(mbps, 10000) * 10000.0), 100)::NUMERIC(24, 4)';
 
-CREATE VIEW datacenter_configuration AS
+CREATE OR REPLACE VIEW datacenter_configuration AS
 SELECT ovirt.version(seq, entity) AS history_id, uuid::UUID AS datacenter_id, d.name::VARCHAR AS datacenter_name,
        ''::VARCHAR AS datacenter_description, FALSE AS is_local_storage,
        ovirt.moment(MIN(at_ms) OVER same) AS create_date,
@@ -30,7 +31,7 @@ SELECT ovirt.version(seq, entity) AS history_id, uuid::UUID AS datacenter_id, d.
        CASE WHEN removed = 1 THEN ovirt.moment(at_ms) END AS delete_date
 FROM data_center AS d JOIN entity AS e ON e.name = 'data_center/' || data_center WINDOW same AS (PARTITION BY data_center);
 
-CREATE VIEW cluster_configuration AS
+CREATE OR REPLACE VIEW cluster_configuration AS
 SELECT ovirt.version(c.seq, e.entity) AS history_id, e.uuid::UUID AS cluster_id, c.name::VARCHAR AS cluster_name,
        ''::VARCHAR AS cluster_description, center.uuid::UUID AS datacenter_id, c.cpu_model::VARCHAR AS cpu_name,
        TRUE AS count_threads_as_cores, '4.7'::VARCHAR AS compatibility_version,
@@ -44,7 +45,7 @@ JOIN entity AS e ON e.name = 'cluster/' || c.cluster
 JOIN entity AS center ON center.name = 'data_center/' || c.data_center
 WINDOW same AS (PARTITION BY c.cluster);
 
-CREATE VIEW host_configuration AS
+CREATE OR REPLACE VIEW host_configuration AS
 SELECT ovirt.version(h.seq, e.entity) AS history_id, e.uuid::UUID AS host_id, h.serial::VARCHAR AS host_unique_id, h.name::VARCHAR AS host_name,
        of_cluster.uuid::UUID AS cluster_id, 0::SMALLINT AS host_type, h.address::VARCHAR AS fqdn_or_ip,
        CASE WHEN h.total_memory_mib > 0 THEN h.total_memory_mib ELSE h.memory_mib END::INTEGER AS memory_size_mb, h.swap_mib::INTEGER AS swap_size_mb,
@@ -63,7 +64,7 @@ JOIN entity AS e ON e.name = 'host/' || h.host
 JOIN entity AS of_cluster ON of_cluster.name = 'cluster/' || h.cluster
 WINDOW same AS (PARTITION BY h.host);
 
-CREATE VIEW host_interface_configuration AS
+CREATE OR REPLACE VIEW host_interface_configuration AS
 SELECT ovirt.version(n.seq, e.entity) AS history_id, e.uuid::UUID AS host_interface_id, n.name::VARCHAR AS host_interface_name,
        of_host.uuid::UUID AS host_id, 0::SMALLINT AS host_interface_type, n.speed_mbps::INTEGER AS host_interface_speed_bps,
        n.mac::VARCHAR AS mac_address, n.master::VARCHAR AS logical_network_name, split_part(n.addresses, '/', 1)::VARCHAR AS ip_address,
@@ -77,7 +78,7 @@ JOIN entity AS of_host ON of_host.name = 'host/' || n.host
 JOIN entity AS e ON e.name = 'host/' || n.host || '/nic/' || n.name
 WINDOW same AS (PARTITION BY n.host, n.name);
 
-CREATE VIEW vm_configuration AS
+CREATE OR REPLACE VIEW vm_configuration AS
 SELECT ovirt.version(v.seq, e.entity) AS history_id, v.vm::UUID AS vm_id, v.name::VARCHAR AS vm_name, ''::VARCHAR AS vm_description, 1::SMALLINT AS vm_type,
        of_cluster.uuid::UUID AS cluster_id, '00000000-0000-0000-0000-000000000000'::UUID AS template_id, 'Blank'::VARCHAR AS template_name,
        (v.vcpus / v.sockets)::SMALLINT AS cpu_per_socket, v.sockets::SMALLINT AS number_of_sockets, v.memory_mib::INTEGER AS memory_size_mb,
@@ -95,7 +96,7 @@ JOIN entity AS e ON e.name = 'vm/' || v.vm
 JOIN entity AS of_cluster ON of_cluster.name = 'cluster/' || v.cluster
 WINDOW same AS (PARTITION BY v.vm);
 
-CREATE VIEW vm_interface_configuration AS
+CREATE OR REPLACE VIEW vm_interface_configuration AS
 SELECT ovirt.version(n.seq, e.entity) AS history_id, e.uuid::UUID AS vm_interface_id, n.nic::VARCHAR AS vm_interface_name,
        3::SMALLINT AS vm_interface_type, 10000 AS vm_interface_speed_bps, n.mac::VARCHAR AS mac_address, n.bridge::VARCHAR AS logical_network_name,
        ovirt.version((SELECT MAX(v.seq) FROM vm AS v WHERE v.vm = n.vm AND v.seq <= n.seq), of_vm.entity) AS vm_configuration_version,
@@ -107,7 +108,7 @@ JOIN entity AS of_vm ON of_vm.name = 'vm/' || n.vm
 JOIN entity AS e ON e.name = 'vm/' || n.vm || '/nic/' || n.nic
 WINDOW same AS (PARTITION BY n.vm, n.nic);
 
-CREATE VIEW vm_disk_configuration AS
+CREATE OR REPLACE VIEW vm_disk_configuration AS
 SELECT ovirt.version(d.seq, e.entity) AS history_id, e.uuid::UUID AS vm_disk_id, d.disk::VARCHAR AS vm_disk_name, d.path::VARCHAR AS vm_disk_description,
        (SELECT s.uuid::UUID FROM entity AS s WHERE s.name LIKE 'host/%/storage/%' ORDER BY s.entity LIMIT 1) AS storage_domain_id,
        (SELECT u.size_mib::INTEGER FROM disk_hour AS u WHERE u.disk = e.entity ORDER BY u.at_ms DESC LIMIT 1) AS vm_disk_size_mb,
@@ -118,7 +119,7 @@ SELECT ovirt.version(d.seq, e.entity) AS history_id, e.uuid::UUID AS vm_disk_id,
 FROM vm_disk AS d JOIN entity AS e ON e.name = 'vm/' || d.vm || '/disk/' || d.disk
 WINDOW same AS (PARTITION BY d.vm, d.disk);
 
-CREATE VIEW vm_device_history AS
+CREATE OR REPLACE VIEW vm_device_history AS
 SELECT ovirt.version(d.seq, e.entity) AS history_id, d.vm::UUID AS vm_id, e.uuid::UUID AS device_id, d.type::VARCHAR AS type, ''::VARCHAR AS address,
        TRUE AS is_managed, TRUE AS is_plugged, d.read_only = 1 AS is_readonly,
        ovirt.version((SELECT MAX(v.seq) FROM vm AS v WHERE v.vm = d.vm AND v.seq <= d.seq), of_vm.entity) AS vm_configuration_version,
@@ -133,7 +134,7 @@ JOIN entity AS e ON e.name = 'vm/' || d.vm || '/' || d.part || '/' || d.id
 WINDOW same AS (PARTITION BY e.entity);
 
 -- A directory of a host that disks of VMs may be in.
-CREATE VIEW storage_domain_configuration AS
+CREATE OR REPLACE VIEW storage_domain_configuration AS
 SELECT ovirt.version(h.seq, e.entity) AS history_id, e.uuid::UUID AS storage_domain_id,
        (h.name || ':' || split_part(e.name, '/storage/', 2))::VARCHAR AS storage_domain_name, 1::SMALLINT AS storage_domain_type, 4::SMALLINT AS storage_type,
        ovirt.moment(h.at_ms) AS create_date, NULL::TIMESTAMPTZ AS update_date, NULL::TIMESTAMPTZ AS delete_date
@@ -142,7 +143,7 @@ JOIN entity AS of_host ON of_host.entity = e.owner
 JOIN (SELECT DISTINCT ON (host) host, seq, at_ms, name FROM host ORDER BY host, seq) AS h ON of_host.name = 'host/' || h.host
 WHERE e.name LIKE 'host/%/storage/%';
 
-CREATE VIEW datacenter_storage_domain_map AS
+CREATE OR REPLACE VIEW datacenter_storage_domain_map AS
 SELECT d.history_id, d.storage_domain_id, c.datacenter_id, d.create_date AS attach_date, NULL::TIMESTAMPTZ AS detach_date
 FROM storage_domain_configuration AS d
 JOIN entity AS e ON e.uuid = d.storage_domain_id::TEXT
@@ -152,7 +153,7 @@ JOIN (SELECT DISTINCT ON (cluster_id) cluster_id, datacenter_id FROM cluster_con
     ON c.cluster_id = h.cluster_id;
 
 -- Dashboards read the last 1443 minutes here, and hours before.
-CREATE VIEW host_samples_history AS
+CREATE OR REPLACE VIEW host_samples_history AS
 SELECT ovirt.id(at_ms, host, status) AS history_id, ovirt.moment(at_ms) AS history_datetime, uuid::UUID AS host_id, status::SMALLINT AS host_status,
        60 AS seconds_in_status, 1::NUMERIC(7, 2) AS minutes_in_status, memory::SMALLINT AS memory_usage_percent, 0::BIGINT AS ksm_shared_memory_mb,
        cpu::SMALLINT AS cpu_usage_percent, 0::SMALLINT AS ksm_cpu_percent, vms::SMALLINT AS active_vms, vms::SMALLINT AS total_vms,
@@ -160,7 +161,7 @@ SELECT ovirt.id(at_ms, host, status) AS history_id, ovirt.moment(at_ms) AS histo
        cpu_user::SMALLINT AS user_cpu_usage_percent, swap_mib::INTEGER AS swap_used_mb, ovirt.version(version, host) AS host_configuration_version
 FROM host_minute JOIN entity ON entity = host WHERE status IS NOT NULL AND at_ms > ovirt.yesterday();
 
-CREATE VIEW vm_samples_history AS
+CREATE OR REPLACE VIEW vm_samples_history AS
 SELECT ovirt.id(at_ms, vm, status) AS history_id, ovirt.moment(at_ms) AS history_datetime, e.uuid::UUID AS vm_id, status::SMALLINT AS vm_status,
        60 AS seconds_in_status, 1::NUMERIC(7, 2) AS minutes_in_status, cpu::SMALLINT AS cpu_usage_percent, memory::SMALLINT AS memory_usage_percent,
        cpu::SMALLINT AS user_cpu_usage_percent, cpu_devices::SMALLINT AS system_cpu_usage_percent,
@@ -172,7 +173,7 @@ SELECT ovirt.id(at_ms, vm, status) AS history_id, ovirt.moment(at_ms) AS history
        NULL::BIGINT AS memory_buffered_kb, NULL::BIGINT AS memory_cached_kb
 FROM vm_minute JOIN entity AS e ON e.entity = vm LEFT JOIN entity AS h ON h.entity = host WHERE status IS NOT NULL AND at_ms > ovirt.yesterday();
 
-CREATE VIEW vm_disk_samples_history AS
+CREATE OR REPLACE VIEW vm_disk_samples_history AS
 SELECT ovirt.id(at_ms, disk, 1) AS history_id, ovirt.moment(at_ms) AS history_datetime, uuid::UUID AS vm_disk_id, 1::SMALLINT AS vm_disk_status,
        60 AS seconds_in_status, 1::NUMERIC(7, 2) AS minutes_in_status, allocated_mib::INTEGER AS vm_disk_actual_size_mb,
        read_bytes::BIGINT AS read_rate_bytes_per_second, reads_total::NUMERIC(20) AS read_ops_total_count, read_seconds::NUMERIC(18, 9) AS read_latency_seconds,
@@ -182,7 +183,7 @@ SELECT ovirt.id(at_ms, disk, 1) AS history_id, ovirt.moment(at_ms) AS history_da
         WHERE e.name = 'vm/' || d.vm || '/disk/' || d.disk AND d.at_ms <= disk_minute.at_ms) AS vm_disk_configuration_version
 FROM disk_minute JOIN entity AS e ON entity = disk WHERE at_end = 1 AND at_ms > ovirt.yesterday();
 
-CREATE VIEW vm_interface_samples_history AS
+CREATE OR REPLACE VIEW vm_interface_samples_history AS
 SELECT ovirt.id(at_ms, nic, 1) AS history_id, ovirt.moment(at_ms) AS history_datetime, uuid::UUID AS vm_interface_id,
        ovirt.rate(received_bytes, speed_mbps) AS receive_rate_percent, ovirt.rate(sent_bytes, speed_mbps) AS transmit_rate_percent,
        received_total::NUMERIC(20) AS received_total_byte, sent_total::NUMERIC(20) AS transmitted_total_byte,
@@ -191,7 +192,7 @@ SELECT ovirt.id(at_ms, nic, 1) AS history_id, ovirt.moment(at_ms) AS history_dat
         WHERE e.name = 'vm/' || n.vm || '/nic/' || n.nic AND n.at_ms <= nic_minute.at_ms) AS vm_interface_configuration_version
 FROM nic_minute JOIN entity AS e ON entity = nic WHERE at_end = 1 AND at_ms > ovirt.yesterday() AND e.name LIKE 'vm/%';
 
-CREATE VIEW host_interface_samples_history AS
+CREATE OR REPLACE VIEW host_interface_samples_history AS
 SELECT ovirt.id(at_ms, nic, 1) AS history_id, ovirt.moment(at_ms) AS history_datetime, uuid::UUID AS host_interface_id,
        ovirt.rate(received_bytes, speed_mbps) AS receive_rate_percent, ovirt.rate(sent_bytes, speed_mbps) AS transmit_rate_percent,
        received_total::NUMERIC(20) AS received_total_byte, sent_total::NUMERIC(20) AS transmitted_total_byte,
@@ -200,7 +201,7 @@ SELECT ovirt.id(at_ms, nic, 1) AS history_id, ovirt.moment(at_ms) AS history_dat
         WHERE e.name = 'host/' || n.host || '/nic/' || n.name AND n.at_ms <= nic_minute.at_ms) AS host_interface_configuration_version
 FROM nic_minute JOIN entity AS e ON entity = nic WHERE at_end = 1 AND at_ms > ovirt.yesterday() AND e.name LIKE 'host/%';
 
-CREATE VIEW storage_domain_samples_history AS
+CREATE OR REPLACE VIEW storage_domain_samples_history AS
 SELECT ovirt.id(at_ms, storage, 1) AS history_id, ovirt.moment(at_ms) AS history_datetime, uuid::UUID AS storage_domain_id, 1::SMALLINT AS storage_domain_status,
        60 AS seconds_in_status, 1::NUMERIC(7, 2) AS minutes_in_status, (available_mib / 1024)::INTEGER AS available_disk_size_gb,
        (used_mib / 1024)::INTEGER AS used_disk_size_gb,
@@ -208,7 +209,7 @@ SELECT ovirt.id(at_ms, storage, 1) AS history_id, ovirt.moment(at_ms) AS history
 FROM storage_minute JOIN entity ON entity = storage;
 
 -- GRAINS: what follows is made twice, of hours and of days.
-CREATE VIEW host_{ovirt}_history AS
+CREATE OR REPLACE VIEW host_{ovirt}_history AS
 SELECT ovirt.id(at_ms, host, status) AS history_id, ovirt.{moment}(at_ms) AS history_datetime, uuid::UUID AS host_id, status::SMALLINT AS host_status,
        (status_ms / 1000)::INTEGER AS seconds_in_status, (status_ms / 60000.0)::NUMERIC(7, 2) AS minutes_in_status,
        memory::SMALLINT AS memory_usage_percent, memory_max::SMALLINT AS max_memory_usage, 0::BIGINT AS ksm_shared_memory_mb, 0::BIGINT AS max_ksm_shared_memory_mb,
@@ -221,7 +222,7 @@ SELECT ovirt.id(at_ms, host, status) AS history_id, ovirt.{moment}(at_ms) AS his
        swap_mib::INTEGER AS swap_used_mb, swap_mib_max::INTEGER AS max_swap_used_mb, ovirt.version(version, host) AS host_configuration_version
 FROM host_{grain} JOIN entity ON entity = host WHERE status_ms >= 300;
 
-CREATE VIEW vm_{ovirt}_history AS
+CREATE OR REPLACE VIEW vm_{ovirt}_history AS
 SELECT ovirt.id(at_ms, vm, status) AS history_id, ovirt.{moment}(at_ms) AS history_datetime, e.uuid::UUID AS vm_id, status::SMALLINT AS vm_status,
        (status_ms / 1000)::INTEGER AS seconds_in_status, (status_ms / 60000.0)::NUMERIC(7, 2) AS minutes_in_status,
        cpu::SMALLINT AS cpu_usage_percent, cpu_max::SMALLINT AS max_cpu_usage, memory::SMALLINT AS memory_usage_percent, memory_max::SMALLINT AS max_memory_usage,
@@ -235,7 +236,7 @@ SELECT ovirt.id(at_ms, vm, status) AS history_id, ovirt.{moment}(at_ms) AS histo
        NULL::BIGINT AS memory_buffered_kb, NULL::BIGINT AS memory_cached_kb, NULL::BIGINT AS max_memory_buffered_kb, NULL::BIGINT AS max_memory_cached_kb
 FROM vm_{grain} JOIN entity AS e ON e.entity = vm LEFT JOIN entity AS h ON h.entity = host WHERE status_ms >= 300;
 
-CREATE VIEW vm_disk_{ovirt}_history AS
+CREATE OR REPLACE VIEW vm_disk_{ovirt}_history AS
 SELECT ovirt.id(at_ms, disk, 1) AS history_id, ovirt.{moment}(at_ms) AS history_datetime, uuid::UUID AS vm_disk_id, 1::SMALLINT AS vm_disk_status,
        (ms / 1000)::INTEGER AS seconds_in_status, (ms / 60000.0)::NUMERIC(7, 2) AS minutes_in_status, allocated_mib::INTEGER AS vm_disk_actual_size_mb,
        read_bytes::BIGINT AS read_rate_bytes_per_second, read_bytes_max::BIGINT AS max_read_rate_bytes_per_second, reads_total::NUMERIC(20) AS read_ops_total_count,
@@ -248,7 +249,7 @@ SELECT ovirt.id(at_ms, disk, 1) AS history_id, ovirt.{moment}(at_ms) AS history_
         WHERE e.name = 'vm/' || d.vm || '/disk/' || d.disk AND d.at_ms <= disk_{grain}.at_ms + {length}) AS vm_disk_configuration_version
 FROM disk_{grain} JOIN entity AS e ON entity = disk WHERE ms >= 300;
 
-CREATE VIEW vm_interface_{ovirt}_history AS
+CREATE OR REPLACE VIEW vm_interface_{ovirt}_history AS
 SELECT ovirt.id(at_ms, nic, 1) AS history_id, ovirt.{moment}(at_ms) AS history_datetime, uuid::UUID AS vm_interface_id,
        ovirt.rate(received_bytes, speed_mbps) AS receive_rate_percent, ovirt.rate(received_bytes_max, speed_mbps) AS max_receive_rate_percent,
        ovirt.rate(sent_bytes, speed_mbps) AS transmit_rate_percent, ovirt.rate(sent_bytes_max, speed_mbps) AS max_transmit_rate_percent,
@@ -258,7 +259,7 @@ SELECT ovirt.id(at_ms, nic, 1) AS history_id, ovirt.{moment}(at_ms) AS history_d
         WHERE e.name = 'vm/' || n.vm || '/nic/' || n.nic AND n.at_ms <= nic_{grain}.at_ms + {length}) AS vm_interface_configuration_version
 FROM nic_{grain} JOIN entity AS e ON entity = nic WHERE e.name LIKE 'vm/%';
 
-CREATE VIEW host_interface_{ovirt}_history AS
+CREATE OR REPLACE VIEW host_interface_{ovirt}_history AS
 SELECT ovirt.id(at_ms, nic, 1) AS history_id, ovirt.{moment}(at_ms) AS history_datetime, uuid::UUID AS host_interface_id,
        ovirt.rate(received_bytes, speed_mbps) AS receive_rate_percent, ovirt.rate(received_bytes_max, speed_mbps) AS max_receive_rate_percent,
        ovirt.rate(sent_bytes, speed_mbps) AS transmit_rate_percent, ovirt.rate(sent_bytes_max, speed_mbps) AS max_transmit_rate_percent,
@@ -268,14 +269,14 @@ SELECT ovirt.id(at_ms, nic, 1) AS history_id, ovirt.{moment}(at_ms) AS history_d
         WHERE e.name = 'host/' || n.host || '/nic/' || n.name AND n.at_ms <= nic_{grain}.at_ms + {length}) AS host_interface_configuration_version
 FROM nic_{grain} JOIN entity AS e ON entity = nic WHERE e.name LIKE 'host/%';
 
-CREATE VIEW storage_domain_{ovirt}_history AS
+CREATE OR REPLACE VIEW storage_domain_{ovirt}_history AS
 SELECT ovirt.id(at_ms, storage, 1) AS history_id, ovirt.{moment}(at_ms) AS history_datetime, uuid::UUID AS storage_domain_id, 1::SMALLINT AS storage_domain_status,
        (ms / 1000)::INTEGER AS seconds_in_status, (ms / 60000.0)::NUMERIC(7, 2) AS minutes_in_status, (available_mib / 1024)::INTEGER AS available_disk_size_gb,
        (used_mib / 1024)::INTEGER AS used_disk_size_gb,
        (SELECT c.history_id FROM storage_domain_configuration AS c WHERE c.storage_domain_id = uuid::UUID) AS storage_configuration_version
 FROM storage_{grain} JOIN entity ON entity = storage;
 
-CREATE VIEW statistics_vms_users_usage_{ovirt} AS
+CREATE OR REPLACE VIEW statistics_vms_users_usage_{ovirt} AS
 SELECT 0::BIGINT AS history_id, ovirt.{moment}(0) AS history_datetime, NULL::UUID AS user_id, NULL::UUID AS vm_id, 0::NUMERIC(7, 2) AS session_time_in_minutes,
        0::SMALLINT AS cpu_usage_percent, 0::SMALLINT AS max_cpu_usage, 0::SMALLINT AS memory_usage_percent, 0::SMALLINT AS max_memory_usage,
        0::SMALLINT AS user_cpu_usage_percent, 0::SMALLINT AS max_user_cpu_usage_percent, 0::SMALLINT AS system_cpu_usage_percent,
@@ -284,23 +285,23 @@ SELECT 0::BIGINT AS history_id, ovirt.{moment}(0) AS history_datetime, NULL::UUI
 WHERE FALSE;
 -- END OF GRAINS
 
-CREATE VIEW tag_details AS
+CREATE OR REPLACE VIEW tag_details AS
 SELECT 0 AS history_id, NULL::UUID AS tag_id, ''::VARCHAR AS tag_name, ''::VARCHAR AS tag_description, ''::VARCHAR AS tag_path, 0::SMALLINT AS tag_level,
        NULL::TIMESTAMPTZ AS create_date, NULL::TIMESTAMPTZ AS update_date, NULL::TIMESTAMPTZ AS delete_date
 WHERE FALSE;
 
-CREATE VIEW tag_relations_history AS
+CREATE OR REPLACE VIEW tag_relations_history AS
 SELECT 0 AS history_id, NULL::UUID AS entity_id, 0::SMALLINT AS entity_type, NULL::UUID AS parent_id, NULL::TIMESTAMPTZ AS attach_date,
        NULL::TIMESTAMPTZ AS detach_date
 WHERE FALSE;
 
-CREATE VIEW users_details_history AS
+CREATE OR REPLACE VIEW users_details_history AS
 SELECT NULL::UUID AS user_id, ''::VARCHAR AS first_name, ''::VARCHAR AS last_name, ''::VARCHAR AS domain, ''::VARCHAR AS username, ''::VARCHAR AS department,
        ''::VARCHAR AS user_role_title, ''::VARCHAR AS email, ''::TEXT AS external_id, FALSE AS active, NULL::TIMESTAMPTZ AS create_date,
        NULL::TIMESTAMPTZ AS update_date, NULL::TIMESTAMPTZ AS delete_date
 WHERE FALSE;
 
-CREATE VIEW history_configuration AS
+CREATE OR REPLACE VIEW history_configuration AS
 SELECT * FROM (VALUES
     ('default_language'::VARCHAR, 'en_US'::VARCHAR, NULL::TIMESTAMPTZ),
     ('HourlyAggFailed', 'false', NULL),
@@ -312,13 +313,13 @@ SELECT * FROM (VALUES
 ) AS settings (var_name, var_value, var_datetime);
 
 -- A row an hour, as the start page of the engine joins them.
-CREATE VIEW calendar AS
+CREATE OR REPLACE VIEW calendar AS
 SELECT hour AS the_datetime, hour::DATE AS the_date, date_part('year', hour)::SMALLINT AS the_year, date_part('month', hour)::SMALLINT AS the_month,
        to_char(hour, 'FMMonth')::VARCHAR AS month_name, date_part('day', hour)::SMALLINT AS the_day, to_char(hour, 'FMDay')::VARCHAR AS day_name,
        date_part('hour', hour)::SMALLINT AS the_hour
 FROM generate_series(TIMESTAMP '2020-01-01', TIMESTAMP '2051-01-01', INTERVAL '1 hour') AS hour;
 
-CREATE VIEW enum_translator AS
+CREATE OR REPLACE VIEW enum_translator AS
 SELECT type::VARCHAR AS enum_type, key::SMALLINT AS enum_key, 'en_US'::VARCHAR AS language_code, value::VARCHAR AS value FROM (VALUES
     ('HOST_STATUS', -1, 'Unknown Status'), ('HOST_STATUS', 1, 'Up'), ('HOST_STATUS', 2, 'Maintenance'), ('HOST_STATUS', 3, 'Problematic'),
     ('VM_STATUS', -1, 'Unknown Status'), ('VM_STATUS', 0, 'Down'), ('VM_STATUS', 1, 'Up'), ('VM_STATUS', 2, 'Paused'), ('VM_STATUS', 3, 'Problematic'),

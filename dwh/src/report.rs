@@ -191,12 +191,15 @@ impl Database {
                 memory_max: Option<f64>,
             }
         }
+        // DISTINCT, because an hour has a row for each status, and each has the usage of the whole hour.
         let hosts: Vec<Host> = query_as(
             "SELECT now.name, now.cpu_threads, now.memory_mib, AVG(vms) AS vms, MAX(vcpus_max) AS vcpus, SUM(cpu * ms) / SUM(ms) AS cpu, \
                     MAX(cpu_max) AS cpu_max, SUM(memory * ms) / SUM(ms) AS memory, MAX(memory_max) AS memory_max \
-             FROM host_hour JOIN entity ON entity.entity = host_hour.host \
+             FROM (SELECT DISTINCT at_ms, host, ms, vms, vcpus_max, cpu, cpu_max, memory, memory_max FROM host_hour \
+                   WHERE at_ms >= $1 AND at_ms < $2 AND ms > 0) AS hours \
+             JOIN entity ON entity.entity = hours.host \
              JOIN (SELECT * FROM v1_hosts WHERE to_ms IS NULL AND removed = 0) AS now ON entity.name = 'host/' || now.host_id \
-             WHERE at_ms >= $1 AND at_ms < $2 AND ms > 0 GROUP BY now.name, now.cpu_threads, now.memory_mib ORDER BY now.name",
+             GROUP BY now.name, now.cpu_threads, now.memory_mib ORDER BY now.name",
         )
         .bind(period.from_ms)
         .bind(period.to_ms)
@@ -288,14 +291,17 @@ impl Database {
                 nics: Option<f64>,
             }
         }
+        // DISTINCT as in `report_capacity`. The rates of all devices are over the time in which their VM was measured.
         let rows: Vec<Row> = query_as(
-            "SELECT names.name, used.cpu, used.cpu_max, used.memory, disks.bytes AS disks, nics.bytes AS nics \
-             FROM (SELECT vm, SUM(cpu * ms) / SUM(ms) AS cpu, MAX(cpu_max) AS cpu_max, SUM(memory * ms) / SUM(ms) AS memory \
-                   FROM vm_hour WHERE at_ms >= $1 AND at_ms < $2 AND ms > 0 GROUP BY vm) AS used \
+            "SELECT names.name, used.cpu, used.cpu_max, used.memory, disks.bytes / used.ms AS disks, nics.bytes / used.ms AS nics \
+             FROM (SELECT vm, SUM(ms) AS ms, SUM(cpu * ms) / SUM(ms) AS cpu, MAX(cpu_max) AS cpu_max, \
+                          SUM(memory * ms) / SUM(CASE WHEN memory IS NOT NULL THEN ms END) AS memory \
+                   FROM (SELECT DISTINCT at_ms, vm, ms, cpu, cpu_max, memory FROM vm_hour \
+                         WHERE at_ms >= $1 AND at_ms < $2 AND ms > 0) AS hours GROUP BY vm) AS used \
              JOIN entity ON entity.entity = used.vm JOIN v1_vm_names AS names ON entity.name = 'vm/' || names.vm_id \
-             LEFT JOIN (SELECT owner, SUM((read_bytes + written_bytes) * ms) / MAX(ms) AS bytes FROM disk_hour JOIN entity ON entity.entity = disk \
+             LEFT JOIN (SELECT owner, SUM((read_bytes + written_bytes) * ms) AS bytes FROM disk_hour JOIN entity ON entity.entity = disk \
                         WHERE at_ms >= $1 AND at_ms < $2 GROUP BY owner) AS disks ON disks.owner = used.vm \
-             LEFT JOIN (SELECT owner, SUM((received_bytes + sent_bytes) * ms) / MAX(ms) AS bytes FROM nic_hour JOIN entity ON entity.entity = nic \
+             LEFT JOIN (SELECT owner, SUM((received_bytes + sent_bytes) * ms) AS bytes FROM nic_hour JOIN entity ON entity.entity = nic \
                         WHERE at_ms >= $1 AND at_ms < $2 GROUP BY owner) AS nics ON nics.owner = used.vm \
              ORDER BY used.cpu DESC, names.name LIMIT $3",
         )

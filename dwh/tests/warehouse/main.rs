@@ -1,6 +1,7 @@
 //! A warehouse is a function of the log (invariant W1), however it came to be.
 
 mod log;
+mod ovirt;
 mod postgres;
 mod program;
 mod statistics;

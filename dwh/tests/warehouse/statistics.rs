@@ -188,6 +188,7 @@ fn hours_and_days_agree_with_the_samples() {
             assert!(database.report_changes(period).await.expect("a report").rows.is_empty());
             let top = database.report_top(period, 5).await.expect("a report").json();
             assert_eq!((&top[0]["name"], top.as_array().map(Vec::len)), (&json!("web"), Some(1)), "{top}");
+            assert_eq!(top[0]["disk_bytes_per_s"].as_f64().map(f64::round), Some(3000.0), "both disks: {top}");
             let capacity = database.report_capacity(period).await.expect("a report").json();
             assert_eq!(
                 (&capacity[0]["name"], &capacity[0]["memory_percent_max"]),
@@ -299,6 +300,51 @@ fn ovirts_views_have_the_columns_that_its_reports_read() {
         for line in told.lines() {
             let view = line.split(':').next().expect("a name");
             database.query(&format!("SELECT * FROM {view} LIMIT 5")).await.expect(view);
+        }
+    });
+}
+
+/// An hour has a row for each status, and each has the usage of the whole hour.
+#[test]
+fn an_hour_with_two_statuses_counts_once_in_reports() {
+    let (begin, home) = (20_000 * DAY_MS, tempfile::tempdir().expect("a directory"));
+    let mut world = World::new(begin);
+    // The guest is idle in the second hour.
+    let mut samples: Vec<Sample> = (0..240).map(|_| world.sample()).collect();
+    let (run_ms, busy_ms) = (world.run_ms, world.busy_ms);
+    for _ in 0..241 {
+        let mut sample = world.sample();
+        sample.vms.values_mut().for_each(|guest| guest.vcpus[0].run_ms = run_ms);
+        sample.host.cpu = CpuTimes { user_ms: busy_ms, idle_ms: world.uptime_ms * 4 - busy_ms, ..CpuTimes::default() };
+        samples.push(sample);
+    }
+    let (ran_ms, measured_ms) = direct(&samples[..480]);
+    let mut meter = Meter::new(HOST);
+    let metered: Vec<Metered> = samples.into_iter().flat_map(|sample| meter.take(sample)).collect();
+    block_on(async {
+        let database = open(home.path()).await;
+        write(&database, &metered).await;
+        was_up(&database, begin, 2).await;
+        named(&database).await;
+        let (at_ms, status, status_ms) = (begin, 2, 1000);
+        let vm_hours = vec![VmHourRow { at_ms, vm: entity::vm(vm().0), status, status_ms, host: None, version: 1 }];
+        let host_hours =
+            vec![HostHourRow { at_ms, host: entity::host(HOST), status, status_ms, ..HostHourRow::default() }];
+        let passed = Passed { vm_hours, host_hours, ..Passed::default() };
+        database.write(&Rows { passed, ..Rows::default() }).await.expect("written");
+        database.aggregate(begin + 3 * HOUR_MS, KEEP).await.expect("made");
+
+        let period = Period { from_ms: begin, to_ms: begin + DAY_MS };
+        let top = database.report_top(period, 5).await.expect("a report").json();
+        let capacity = database.report_capacity(period).await.expect("a report").json();
+        let percent = 100.0 * ran_ms / measured_ms as f64;
+        // The guest's time counts twice on the host, which has four CPUs.
+        for (reported, expected) in [
+            (&top[0]["cpu_percent"], percent),
+            (&top[0]["disk_bytes_per_s"], 3000.0),
+            (&capacity[0]["cpu_percent"], percent / 2.0),
+        ] {
+            assert!((reported.as_f64().expect("a number") - expected).abs() < 0.1, "{reported}, not {expected}");
         }
     });
 }
