@@ -187,6 +187,9 @@ impl<'a> Guest<'a> {
         is_current()?;
         for disk in closed() {
             let config = self.storage.resolver.disk_config(disk, &[]).map_err(failed)?;
+            // A try that failed at a later disk has left this one's files with the vmm, and their lock would keep every
+            // retry out. Staging no files closes them.
+            line.ask(Call::StageDisk { config: Box::new(config.clone()) }, &[]).map_err(failed)?;
             let files = open_files(&config, Access::Use).map_err(failed)?;
             line.ask(Call::StageDisk { config: Box::new(config) }, &files).map_err(failed)?;
         }

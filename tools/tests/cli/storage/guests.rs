@@ -160,3 +160,22 @@ fn with_kvm_an_adopted_vm_becomes_a_template_whose_pool_forgets() {
     host.ok(&format!("vm start {vm} --wait"));
     goes_on(&host, &vm, &disk);
 }
+
+#[test]
+fn with_kvm_a_guest_gets_all_its_disks_back_after_its_second_one_failed_to_open() {
+    let folder = Folder::new();
+    let host = folder.site("n1");
+    host.ok("disk create data --size 8MiB");
+    host.ok(&format!("vm create web --image writer.raw --disk id=data,path=disk:data {GUEST}"));
+    host.ok("snapshot create web first");
+    let base = folder.sh(&format!("realpath {}", host.ok("disk paths data").lines().last().unwrap()));
+    host.ok("vm start web --wait");
+
+    // The guest has the file open, so only its reopening fails.
+    folder.sh(&format!("mv {base} aside"));
+    host.ok("snapshot create web second --no-wait");
+    until("the reopening has failed", || folder.sh("cat n1/log").contains("the guest waits for its disks"));
+    folder.sh(&format!("mv aside {base}"));
+    until("the snapshot is taken", || host.json("job list")["items"] == serde_json::json!([]));
+    assert_eq!(boots(&goes_on(&host, "web", "web-root")), 1);
+}
