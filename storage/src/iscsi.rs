@@ -93,11 +93,15 @@ pub(crate) fn log_in(system: &System, target: &Iscsi, password: &dyn Fn() -> Res
         _ => format!("{portal}: no session was created"),
     };
     let causes: Vec<_> = missing.iter().map(cause).collect();
-    refused(format!("cannot log in to iSCSI target {} at {}", target.target, causes.join("; at ")))
+    let causes = causes.join("; at ");
+    // iscsiadm has no other message for a target that does not exist.
+    let advice =
+        if causes.contains("non-retryable") { "; `quorate storage discover PORTAL` lists the targets" } else { "" };
+    refused(format!("cannot log in to iSCSI target {} at {causes}{advice}", target.target))
 }
 
-/// iscsid reconnects a broken session with the password of its first login, forever. Only a new session uses a changed
-/// one. Errors are ignored: the session stays broken, which is reported as a missing path, and the next probe retries.
+/// iscsid reconnects a broken session with the password of its first login, some versions forever. Only a new session
+/// uses a changed one. Errors are ignored: the session stays broken, which is reported as a missing path, and the next probe retries.
 ///
 /// `passwords` returns those of all domains with this target and user, because they share its sessions.
 pub fn end_sessions_with_old_password(target: &Iscsi, passwords: &dyn Fn() -> Result<Vec<String>>) {
@@ -128,6 +132,11 @@ pub fn login_errors(target: &Iscsi) -> Vec<String> {
         Login::Running => None,
     };
     portals.filter_map(error).collect()
+}
+
+/// Whether a login at any portal of the target is running.
+pub fn is_logging_in(target: &Iscsi) -> bool {
+    logins().iter().any(|((_, name, _), login)| *name == target.target && matches!(login, Login::Running))
 }
 
 fn start_login(system: &System, target: &Iscsi, portal: SocketAddr, password: Option<String>) -> Result {

@@ -116,7 +116,7 @@ pub(crate) fn find(system: &System, sessions: &[Session], portals: usize, name: 
         }
         if let Some(map) = map() {
             // As above, a path that stays outside is reported by `path_count`.
-            let _ = add_larger_paths(system, &map, &usable);
+            let _ = add_resized_paths(system, &map, &usable);
         }
         if let Some(device) = map().or_else(|| usable.first().copied().cloned()) {
             return Ok(device.stable_node(system));
@@ -187,14 +187,15 @@ fn multipathd(system: &System, arguments: &[&str]) -> Result {
     }
 }
 
-/// multipathd drops a path that appears after its LUN was enlarged, and does not add it once the map is resized.
-fn add_larger_paths(system: &System, map: &BlockDevice, paths: &[&BlockDevice]) -> Result {
+/// multipathd drops a path whose size differs from its map's, and does not add it later. That happens if only one of
+/// them was scanned since the LUN was enlarged.
+fn add_resized_paths(system: &System, map: &BlockDevice, paths: &[&BlockDevice]) -> Result {
     let members = map.slaves();
-    let larger: Vec<_> = paths.iter().filter(|path| !members.contains(path) && path.bytes() > map.bytes()).collect();
-    for path in larger {
+    let outside: Vec<_> = paths.iter().filter(|path| !members.contains(path) && path.bytes() != map.bytes()).collect();
+    for path in outside {
         let [own, found] = [map, path].map(|device| Ok::<_, crate::Error>(lvm::label(&device.node())?.map(|it| it.id)));
         if own?.zip(found?).is_some_and(|(own, found)| own == found) {
-            refresh_size(system, &map.node())?;
+            [path, map].into_iter().try_for_each(|device| refresh_size(system, &device.node()))?;
             multipathd(system, &["add", "path", &path.name])?;
         }
     }

@@ -30,7 +30,7 @@ const STORAGE_MODULES: &str = "nfsv3 nfsv4 rpcsec_gss_krb5 iscsi_tcp sd_mod dm_m
 /// Extracts what [`bundle`] packed into /root/domains.
 pub const UNPACK_BUNDLE: &str = "tar -xf /dev/disk/by-id/virtio-bundle -C /root";
 
-/// All of them take an hour and a half, and none needs another.
+/// All of them take an hour, and none needs another.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Part {
     /// An iSCSI domain with two portals loses a path under a guest, gets it back, and its LUN grows.

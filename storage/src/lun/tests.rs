@@ -182,6 +182,16 @@ fn a_path_that_appears_after_its_lun_was_enlarged_joins_the_map() {
 }
 
 #[test]
+fn a_path_that_missed_the_growth_of_its_lun_is_rescanned_and_joins_the_map() {
+    let host = two_paths();
+    host.sh(&format!("{}; put sys/class/block/sdb/size 4194304", MAP.trim_end_matches(" sdb")));
+    host.program("multipathd", "[ $(cat sys/class/block/sdb/device/rescan) = 1 ]; echo ok >>calls; echo ok");
+    ["dm-0", "sdb"].into_iter().for_each(|disk| write_label(&host, disk, &"a".repeat(32)));
+    find_iscsi(&host, "1").unwrap();
+    assert_eq!(host.calls(), ["multipathd add path sdb", "ok"]);
+}
+
+#[test]
 fn only_a_map_that_queues_without_limit_is_reported() {
     let host = two_paths();
     host.sh(MAP);

@@ -86,7 +86,7 @@ pub(super) fn watch(storage: &Storage, id: DomainId) {
                 note(&|sight| (sight.reach, sight.took) = (Some(found.clone().map(drop)), began.elapsed()));
             }
             update_paths(storage, id, domain);
-            log_login_errors(storage, id, domain, &mut logged_errors);
+            log_login_errors(domain, &mut logged_errors);
             if let Ok(space) = found {
                 space.into_iter().for_each(|space| tell_space(storage, &fold.state, id, domain, space));
                 tidy(storage, &fold.state, id);
@@ -191,13 +191,14 @@ fn update_paths(storage: &Storage, id: DomainId, domain: &Domain) {
     }
 }
 
-/// Each error once, until all paths are back.
-fn log_login_errors(storage: &Storage, id: DomainId, domain: &Domain, logged: &mut BTreeSet<String>) {
+/// Each error once, until all logins succeed. Also with enough paths: sessions of removed portals hide a mistyped one.
+fn log_login_errors(domain: &Domain, logged: &mut BTreeSet<String>) {
     let DomainPlace::Block { iscsi: Some(target), .. } = &domain.place else { return };
-    if !storage.paths(id).is_some_and(PathCount::is_degraded) {
+    let errors = storage::iscsi::login_errors(target);
+    if errors.is_empty() && !storage::iscsi::is_logging_in(target) {
         return logged.clear();
     }
-    for error in storage::iscsi::login_errors(target).into_iter().filter(|error| logged.insert(error.clone())) {
+    for error in errors.into_iter().filter(|error| logged.insert(error.clone())) {
         tracing::warn!(domain = domain.name, "an iSCSI login failed, and will be retried, at {error}");
     }
 }

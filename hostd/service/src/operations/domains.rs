@@ -291,6 +291,12 @@ pub async fn extend(writer: &Writer, name: &str, new: Vec<String>) -> Result<Wri
     let Some((DomainPlace::Block { luns, iscsi }, before)) = known else {
         return Err(Problem::new(Code::BadRequest, "this domain is on a file system, which its own tools make larger"));
     };
+    if let Some(lun) = new.iter().find(|lun| luns.contains(lun)) {
+        let why = format!(
+            "cannot extend storage domain {name}: it has LUN {lun} already; to use an enlarged LUN, run `quorate storage grow {name}`"
+        );
+        return Err(Problem::new(Code::StorageFailed, why));
+    }
     let luns = [luns, new].concat();
     let mut guessed = before.clone();
     guessed.luns.resize(luns.len(), statemachine::storage::Lun { id: String::new(), start: 0, extents: 0 });
