@@ -290,12 +290,13 @@ impl Daemon {
             Ok::<_, BootstrapError>(Host::start(config, member.clone()).await?)
         };
         let host = match started.await {
-            Ok(host) => host.into_shared(),
+            Ok(host) => Arc::new(host),
             Err(error) => {
                 member.stop().await;
                 return Err(error);
             }
         };
+        crate::operations::built_in_domain::serve(&host);
         self.host.send_replace(Some(host.clone()));
         let server = serve::tls(listener, tls, member.site(), self.router(), cancel.clone());
         tasks::spawn_graceful("tls-listener", &cancel, server);

@@ -9,6 +9,7 @@ use std::sync::{Arc, Weak};
 use consensus::node::PeerHandler;
 use consensus::store::event_store::EventStore;
 use consensus::tasks;
+use consensus::transport::PeerKind;
 use hostd_api::chart::HistoryQuestion;
 use storage::volumes::Volumes;
 use thiserror::Error;
@@ -29,7 +30,6 @@ use crate::lease::{self, LeaseConfig, LeaseHandle};
 use crate::member::Member;
 use crate::migration::https::HttpsDialer;
 use crate::migration::target::Incoming;
-use crate::operations::built_in_domain::BuiltInDomainHandler;
 use crate::peer::{Router, kind};
 use crate::people::DirectoryHandler;
 use crate::power;
@@ -168,13 +168,11 @@ impl Host {
         })
     }
 
-    /// Also starts to serve those requests of other hosts that need the whole host.
-    pub fn into_shared(self) -> Arc<Host> {
-        let host = Arc::new(self);
-        let router = router(&host.storage.config, &host.member, &host.grants, &host.able)
-            .route(kind::BUILT_IN_DOMAIN, Arc::new(BuiltInDomainHandler(Arc::downgrade(&host))));
-        host.member.node().set_peer_handler(Arc::new(router));
-        host
+    /// Serves one more kind of request from other hosts, for a handler that needs the started host. Replaces the handler
+    /// of an earlier call.
+    pub(crate) fn serve_peers(&self, kind: PeerKind, handler: Arc<dyn PeerHandler>) {
+        let router = router(&self.storage.config, &self.member, &self.grants, &self.able).route(kind, handler);
+        self.member.node().set_peer_handler(Arc::new(router));
     }
 
     /// Stops everything but the guests.

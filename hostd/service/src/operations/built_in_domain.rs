@@ -122,8 +122,12 @@ pub(super) async fn migrate(writer: &Writer, vm: VmId, pinned: Option<HostId>) -
     writer.write(command()).await
 }
 
-/// Serves [`kind::BUILT_IN_DOMAIN`].
-pub(crate) struct BuiltInDomainHandler(pub(crate) Weak<Host>);
+/// Lets other hosts request this host's built-in domain.
+pub fn serve(host: &Arc<Host>) {
+    host.serve_peers(kind::BUILT_IN_DOMAIN, Arc::new(BuiltInDomainHandler(Arc::downgrade(host))));
+}
+
+struct BuiltInDomainHandler(Weak<Host>);
 
 impl PeerHandler for BuiltInDomainHandler {
     fn call(&self, _: HostId, _: PeerKind, _: Bytes) -> BoxFuture<'static, Result<Bytes, Refusal>> {

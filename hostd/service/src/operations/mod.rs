@@ -17,7 +17,7 @@ pub mod access;
 pub mod actions;
 pub mod affinity;
 pub mod boot;
-pub(crate) mod built_in_domain;
+pub mod built_in_domain;
 pub mod clusters;
 pub mod console;
 pub mod content;
