@@ -168,6 +168,7 @@ type ParamName =
   | "leader"
   | "limit"
   | "mac"
+  | "map"
   | "name"
   | "noun"
   | "outlook"
