@@ -44,6 +44,12 @@ pub(super) fn complete(found: &mut DomainFound, before: &State, after: &State, d
                     vm_name(vm)
                 ));
             }
+            Described::Snapshot(vm, id, snapshot) => {
+                let renamed = after.snapshots.get(&(*vm, *id)).filter(|here| here.name != snapshot.name);
+                found.notes.extend(renamed.map(|here| {
+                    format!("snapshot {:?} of vm {} is named {:?} in this site", snapshot.name, vm_name(vm), here.name)
+                }));
+            }
             _ => {}
         }
     }

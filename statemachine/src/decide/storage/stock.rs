@@ -32,6 +32,7 @@ pub(super) fn take_in(draft: &mut Draft<'_>, domain: DomainId, items: &[Describe
         return Ok(());
     }
     stock_snapshots::remove_unconfirmed(draft, domain);
+    stock_snapshots::make_names_unique(draft);
     // Another site may have added a disk to a VM whose definition this site keeps.
     let state = draft.asked.state;
     let attached: BTreeSet<_> = state.vms.values().flat_map(|vm| disks_of(&vm.spec)).collect();

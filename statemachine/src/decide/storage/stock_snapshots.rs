@@ -6,8 +6,9 @@
 //! 1. [`mark_unconfirmed`]: when a disk or volume arrives, the snapshots that name it get a placeholder instead.
 //! 2. [`import`]: a snapshot that the domain also lists gets its volumes back.
 //! 3. [`remove_unconfirmed`]: at the end, snapshots that still have a placeholder are removed.
+//! 4. [`make_names_unique`]: a new snapshot may share its name with an unconfirmed one, which step 3 usually removes.
 //!
-//! Until then the snapshot keeps its volumes on other domains from being merged.
+//! Until step 3 the snapshot keeps its volumes on other domains from being merged.
 
 use std::collections::BTreeSet;
 
@@ -26,6 +27,10 @@ const UNCONFIRMED: VolumeId = VolumeId(Uuid::nil());
 
 fn is_imported(state: &State, domain: DomainId) -> bool {
     state.domains.get(&domain).is_some_and(|domain| domain.phase != DomainPhase::Uninitialized)
+}
+
+fn is_unconfirmed(snapshot: &Snapshot) -> bool {
+    snapshot.volumes.values().any(|volume| *volume == UNCONFIRMED)
 }
 
 /// Runs before `items` are applied.
@@ -85,7 +90,9 @@ pub(super) fn import(
             if !others.is_empty() {
                 return others.into_iter().try_for_each(|other| check_log_is_current(draft, other, &found.name));
             }
-            let name = free_name(&found.name, |name| state.snapshots_of(vm).iter().any(|(_, it)| it.name == name));
+            let known = state.snapshots_of(vm);
+            let name =
+                free_name(&found.name, |name| known.iter().any(|(_, it)| it.name == name && !is_unconfirmed(it)));
             Snapshot { name, ..found }
         }
     };
@@ -116,5 +123,22 @@ pub(super) fn remove_unconfirmed(draft: &mut Draft<'_>, domain: DomainId) {
     };
     for ((vm, snapshot), known) in state.snapshots.iter().filter(|(_, it)| it.volumes.iter().any(is_invalid)) {
         draft.emit(SnapshotRemoved { vm: *vm, snapshot: *snapshot, name: known.name.clone() });
+    }
+}
+
+/// Of two snapshots with one name, the confirmed one keeps it, or else the older one.
+pub(super) fn make_names_unique(draft: &mut Draft<'_>) {
+    let state = draft.state.clone();
+    let vms: BTreeSet<_> = state.snapshots.iter().map(|((vm, _), _)| *vm).collect();
+    for vm in vms {
+        let mut snapshots = state.snapshots_of(vm);
+        snapshots.sort_by_key(|(_, it)| is_unconfirmed(it));
+        let mut taken: BTreeSet<_> = snapshots.iter().map(|(_, it)| it.name.clone()).collect();
+        let mut seen = BTreeSet::new();
+        for (snapshot, known) in snapshots.into_iter().filter(|(_, it)| !seen.insert(&it.name)) {
+            let name = free_name(&known.name, |name| taken.contains(name));
+            taken.insert(name.clone());
+            draft.emit(SnapshotDefined { vm, snapshot, definition: Snapshot { name, ..known.clone() } });
+        }
     }
 }

@@ -49,6 +49,40 @@ fn snapshots_that_another_site_deleted_are_removed_and_a_changed_definition_is_r
 }
 
 #[test]
+fn a_snapshot_that_another_site_took_again_keeps_its_name() {
+    let folder = Folder::new();
+    let (first, second) = (site_with_vm(&folder), folder.site("second"));
+    fill_and_snapshot(&first, 1, "nightly");
+    first.give_up("one");
+    second.ok("storage import one --shared ~/one");
+    second.ok("snapshot delete db nightly");
+    fill_and_snapshot(&second, 2, "nightly");
+    second.give_up("one");
+
+    first.ok("storage import one --shared ~/one");
+    assert_eq!(first.snapshots("db"), ["nightly"]);
+    assert_eq!(first.content("db-root --snapshot nightly")[0], 2);
+}
+
+#[test]
+fn two_snapshots_of_one_name_both_stay_and_the_new_name_is_reported() {
+    let folder = Folder::new();
+    let (first, second) = (site_with_vm(&folder), folder.site("second"));
+    add_second_domain(&first);
+    first.give_up("one");
+    second.ok("storage import one --shared ~/one");
+    first.ok("vm change db --disk id=data,path=disk:data");
+    first.ok("snapshot create db nightly");
+    second.ok("vm change db --disk id=root,path=disk:db-root");
+    fill_and_snapshot(&second, 2, "nightly");
+    second.give_up("one");
+
+    let report = first.ok("storage import one --shared ~/one");
+    assert_eq!(first.snapshots("db"), ["nightly", "nightly-2"]);
+    assert!(report.contains("\"nightly\" of vm db is named \"nightly-2\""), "{report}");
+}
+
+#[test]
 fn a_snapshot_that_was_deleted_while_one_of_its_domains_was_away_does_not_return() {
     let folder = Folder::new();
     let host = site_with_vm(&folder);
