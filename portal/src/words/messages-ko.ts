@@ -70,6 +70,8 @@ export const messagesInKorean: MessageWords = {
     `이 호스트에서 ${storage} 스토리지 도메인의 멀티패스 맵 ${map}이(가) I/O를 무기한 대기시키므로 장애 조치 후 디스크가 손상될 수 있습니다. /etc/multipath/conf.d에 \`no_path_retry 4\`를 설정하십시오`,
   "vm-waits-for-spm": ({ vm }) =>
     `${vm} VM은 SPM이 이전 호스트의 리스를 취소한 뒤에 시작됩니다. SPM을 복구하거나 펜싱하십시오: \`quorate spm\``,
+  "jobs-wait-for-host": ({ host }) =>
+    `스토리지 작업이 응답하지 않는 ${host} 호스트를 기다립니다. 호스트를 복구하거나, 전원이 꺼져 있으면 펜싱하십시오: \`quorate host fence ${host} --is-off\``,
   "disk-split": ({ disk, domains }) =>
     `이동이 끝나지 않아 ${disk} 디스크의 레이어가 여러 스토리지 도메인(${domains})에 있습니다: \`quorate disk move ${disk} DOMAIN\``,
   "vm-waits-for-job": ({ job }) => `디스크를 쓰는 ${job}번 작업이 끝나면 시작합니다: \`quorate job wait ${job}\``,

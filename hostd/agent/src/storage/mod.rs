@@ -31,7 +31,7 @@ use std::time::Duration;
 
 use hostd_api::rows::Message;
 use statemachine::storage::{DomainId, DomainPhase, JobId, SpaceLevel, disks_of, size_in_words};
-use statemachine::{State, VmId};
+use statemachine::{HostId, State, VmId};
 use storage::lun::PathCount;
 use storage::volumes::Volumes;
 
@@ -288,6 +288,12 @@ impl Storage {
             );
             alarms.push(Message::new("vm-waits-for-spm", [("vm", vm)], text));
         }
+        for host in unreachable_workers(state) {
+            let text = format!(
+                "storage jobs wait for host {host}, which does not respond; bring it back, or if it is off run `quorate host fence {host} --is-off`"
+            );
+            alarms.push(Message::new("jobs-wait-for-host", [("host", host.to_owned())], text));
+        }
         for (id, domains) in state.split_disks().into_iter().filter(|(disk, _)| state.job_of_disk(*disk).is_none()) {
             let Some(disk) = state.disks.get(&id).map(|disk| disk.name.clone()) else { continue };
             let domains: Vec<_> = domains.iter().filter_map(|id| Some(state.domains.get(id)?.name.as_str())).collect();
@@ -299,4 +305,14 @@ impl Storage {
         }
         alarms
     }
+}
+
+/// The names of the hosts that jobs wait for, and that are neither reachable nor fenced.
+fn unreachable_workers(state: &State) -> BTreeSet<&str> {
+    let is_unfenced = |host: &HostId| state.losses.get(host).is_some_and(|loss| loss.evidence.is_none());
+    let workers = state.jobs.values().filter_map(|job| {
+        let attempt = job.attempt.and_then(|token| state.attempts.get(&token));
+        attempt.map(|attempt| attempt.host).or_else(|| state.worker(job))
+    });
+    workers.filter(is_unfenced).filter_map(|host| Some(state.hosts.get(&host)?.name.as_str())).collect()
 }

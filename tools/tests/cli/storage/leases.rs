@@ -68,3 +68,25 @@ fn with_kvm_a_guest_whose_host_is_declared_off_does_not_start_before_an_spm_revo
     until("the guest is up", || leader.json("vm show web")["item"]["status"] == "Up");
     assert_eq!(boots(&goes_on(&leader, "web", "web-root")), 2);
 }
+
+#[test]
+fn a_job_that_waits_for_a_lost_spm_raises_an_alarm_and_runs_after_the_fence() {
+    let folder = Folder::new();
+    let (leader, mut lost) = (folder.site("n1"), folder.host("n2"));
+    lost.ok(&format!("join --wait {}", leader.ok("token create")));
+    leader.ok("host set n1 --spm-priority=-1");
+    leader.ok("host maintenance n1");
+    until("n2 is the SPM", || leader.ok("spm").contains("n2"));
+    leader.ok("host activate n1");
+    leader.ok("host set n1 --spm-priority=5");
+    leader.ok("storage add one --shared ~/one");
+    lost.kill();
+
+    leader.ok("disk create data --size 1MiB --storage one --no-wait");
+    let status = || leader.try_to("status").unwrap_or_else(|output| output);
+    until("the alarm is raised", || status().contains("quorate host fence n2 --is-off"));
+    leader.ok("host fence n2 --is-off");
+    until("the job has run", || leader.json("job list")["items"] == serde_json::json!([]));
+    assert_eq!(leader.content("data"), vec![0; 1 << 20]);
+    assert!(!status().contains("jobs wait"), "{}", status());
+}
