@@ -20,6 +20,9 @@ use crate::image::{Images, run};
 use crate::state::HostId;
 
 const SCRIPTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/domains");
+const SCRIPT_TIMEOUT_S: u64 = 3600;
+/// The smoke test takes a minute or two.
+const SMOKE_TIMEOUT_S: u64 = 480;
 /// It has the exports and the target, and nothing happens to it.
 const SERVER: HostId = HostId(1);
 const TYPIST: HostId = HostId(2);
@@ -78,9 +81,12 @@ pub async fn tell(stage: &mut Stage, parts: &[Part], snapshots: u32) -> Result<(
 }
 
 /// The short scenario on NFS and a LUN. `vm` runs on `runner` with a shell on its console, and migrates to `target`,
-/// which is also the NFS server. Both hosts have extracted the bundle.
-pub async fn smoke_test(stage: &Stage, vm: &str, runner: HostId, target: HostId) -> Result<()> {
-    script(stage, runner, &format!("smoke {vm} {target} {}", target.address())).await
+/// which is also the NFS server. Both hosts have extracted the bundle, and `lost` has no power.
+pub async fn smoke_test(stage: &Stage, vm: &str, runner: HostId, target: HostId, lost: HostId) -> Result<()> {
+    // The lost host may be the SPM, and no lease fences a host whose clock can stop, as an emulated one's can.
+    spm::fence_from(stage, runner, lost).await?;
+    let line = format!("smoke {vm} {target} {}", target.address());
+    script_within(stage, runner, &line, SMOKE_TIMEOUT_S).await
 }
 
 async fn import(stage: &Stage) -> Result<()> {
@@ -96,10 +102,16 @@ async fn import(stage: &Stage) -> Result<()> {
 }
 
 async fn script(stage: &Stage, host: HostId, line: &str) -> Result<()> {
+    script_within(stage, host, line, SCRIPT_TIMEOUT_S).await
+}
+
+async fn script_within(stage: &Stage, host: HostId, line: &str, timeout_s: u64) -> Result<()> {
     stage.say(line);
-    let done = stage.run_within(host, &["/bin/sh", "-c", &format!("/root/domains/{line} 2>&1")], 3600).await?;
+    // The host enforces the timeout, because its agent returns the output of a program only after its exit.
+    let command = format!("timeout --verbose {timeout_s} /root/domains/{line} 2>&1");
+    let done = stage.run_within(host, &["/bin/sh", "-c", &command], timeout_s + 60).await?;
     print!("{}", done.stdout);
-    ensure!(done.code == 0, "`{line}` failed on {host}");
+    ensure!(done.code == 0, "`{line}` failed on {host} with exit code {}", done.code);
     Ok(())
 }
 

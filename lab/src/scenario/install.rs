@@ -130,7 +130,7 @@ pub async fn tell(stage: &mut Stage, extra: Extra) -> Result<()> {
     // Last, because two emulated hosts on two cores are much faster than three.
     if extra == Extra::SharedStorage {
         let target = stage.hosts().find(|host| ![leader, runner].contains(host)).context("no third host")?;
-        domains::smoke_test(stage, VM, runner, target).await?;
+        domains::smoke_test(stage, VM, runner, target, leader).await?;
     }
     table.print();
     Ok(())

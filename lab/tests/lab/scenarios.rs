@@ -3,8 +3,9 @@
 //! They need root (a network namespace) and the programs beside this one: `make test` builds them first. Those that do not fit
 //! into CI's time are `make test-lab`; the long stories (20 and 50 runs), and all others, are `make shows`.
 
+use std::io::{BufRead, BufReader, Read};
 use std::path::Path;
-use std::process::Command;
+use std::process::{Command, Stdio};
 
 /// Short, because sockets live below it; one lab at a time (see .config/nextest.toml).
 const LAB_DIR: &str = "/tmp/quorate-lab-test";
@@ -12,6 +13,12 @@ const LAB_DIR: &str = "/tmp/quorate-lab-test";
 /// about Quorate, so such a run is repeated.
 const EMULATOR_CRASHED: &str = "Limits of the emulator";
 const EMULATOR_TRIES: u32 = 6;
+
+/// Prints each line as it arrives, so that a test that times out shows where it stopped.
+fn echo(output: impl Read) -> Vec<String> {
+    let lines = BufReader::new(output).split(b'\n').map_while(Result::ok);
+    lines.map(|line| String::from_utf8_lossy(&line).into_owned()).inspect(|line| println!("{line}")).collect()
+}
 
 fn tell(arguments: &[&str], last_line: &str) {
     let lab = Path::new(env!("CARGO_BIN_EXE_lab"));
@@ -24,11 +31,15 @@ fn tell(arguments: &[&str], last_line: &str) {
         // A run that was interrupted leaves its lab up.
         let down = Command::new(lab).args(["--dir", LAB_DIR, "down"]).status().expect("lab starts");
         assert!(down.success(), "`lab down` failed");
-        let output = Command::new(lab).args(["--dir", LAB_DIR]).args(arguments).output().expect("lab starts");
-        let [stdout, stderr] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));
-        println!("{stdout}{stderr}");
-        if !stderr.contains(EMULATOR_CRASHED) {
-            assert!(output.status.success() && stdout.lines().last() == Some(last_line), "the scenario failed");
+        let mut command = Command::new(lab);
+        command.args(["--dir", LAB_DIR]).args(arguments).stdout(Stdio::piped()).stderr(Stdio::piped());
+        let mut child = command.spawn().expect("lab starts");
+        let (stdout, stderr) = (child.stdout.take().expect("piped"), child.stderr.take().expect("piped"));
+        let errors = std::thread::spawn(|| echo(stderr));
+        let (stdout, stderr) = (echo(stdout), errors.join().expect("stderr is read"));
+        let status = child.wait().expect("lab exits");
+        if !stderr.iter().any(|line| line.contains(EMULATOR_CRASHED)) {
+            assert!(status.success() && stdout.last().is_some_and(|line| line == last_line), "the scenario failed");
             return;
         }
     }

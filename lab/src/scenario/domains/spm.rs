@@ -59,8 +59,13 @@ pub async fn holder(stage: &Stage) -> Result<(HostId, u64)> {
 }
 
 pub async fn fence(stage: &Stage, host: HostId) -> Result<()> {
+    fence_from(stage, SERVER, host).await
+}
+
+/// Confirms on `via` that `host` is off.
+pub async fn fence_from(stage: &Stage, via: HostId, host: HostId) -> Result<()> {
     let fence = format!("quorate host fence {host} --is-off");
-    stage.until("it is fenced", PATIENCE, async || stage.sh(SERVER, &fence).await.map(|_| Some(()))).await
+    stage.until("it is fenced", PATIENCE, async || stage.sh(via, &fence).await.map(|_| Some(()))).await
 }
 
 async fn lose(stage: &Stage, blow: Blow) -> Result<String> {
