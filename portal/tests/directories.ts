@@ -1,7 +1,7 @@
-// Who vouches for people in the tests, on loopback: Debian's slapd, and a small provider of OpenID Connect that can be told to lie.
+// Directories for the tests, on loopback: Debian's slapd, and a small OpenID Connect provider that can send wrong tokens.
 
 import { type ChildProcess, execFileSync, spawn } from "node:child_process";
-import { createHash, generateKeyPairSync, type KeyObject, randomUUID, sign } from "node:crypto";
+import { createHash, createHmac, generateKeyPairSync, type KeyObject, randomUUID, sign } from "node:crypto";
 import { once } from "node:events";
 import { mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import type { IncomingMessage, ServerResponse } from "node:http";
@@ -12,7 +12,7 @@ import { text } from "node:stream/consumers";
 import { freePort, until } from "./site.ts";
 
 /** Leaves `ca.pem`, and by that authority `server.pem` and `server.key` for 127.0.0.1. */
-export function certify(folder: string): void {
+export function certify(folder: string, otherAddress = "127.0.0.1"): void {
   const make = (name: string, more: string) =>
     execFileSync(
       "openssl",
@@ -20,14 +20,15 @@ export function certify(folder: string): void {
       { cwd: folder, stdio: "ignore" },
     );
   make("ca", "");
-  make("server", "-CA ca.pem -CAkey ca.key -addext subjectAltName=IP:127.0.0.1 -addext basicConstraints=CA:FALSE");
+  const names = `subjectAltName=IP:127.0.0.1,IP:${otherAddress}`;
+  make("server", `-CA ca.pem -CAkey ca.key -addext ${names} -addext basicConstraints=CA:FALSE`);
 }
 
 export const BASE = "dc=example,dc=com";
 export const READER = `uid=reader,${BASE}`;
 export const HOSTILE_NAME = "Alice <img src=x onerror=alert(1)>";
 
-const person = (uid: string, cn: string) =>
+export const person = (uid: string, cn: string) =>
   `dn: uid=${uid},${BASE}\nobjectClass: inetOrgPerson\nuid: ${uid}\ncn: ${cn}\nsn: ${uid}\nuserPassword: ${uid}'s password`;
 
 const ENTRIES = [
@@ -44,6 +45,7 @@ export class Slapd {
   private constructor(
     private readonly process: ChildProcess,
     readonly urls: [startTls: string, tls: string],
+    private readonly folder: string,
   ) {}
 
   /** It shows nothing to strangers, takes nothing without TLS, and as Active Directory it takes a bind without a password. */
@@ -63,7 +65,8 @@ export class Slapd {
         "database mdb",
         `suffix "${BASE}"`,
         `directory ${data}`,
-        "access to * by users read by anonymous auth\n",
+        `rootdn "${READER}"`,
+        "access to * by self write by users read by anonymous auth\n",
       ].join("\n"),
     );
     // Replicas have the same ids.
@@ -73,7 +76,15 @@ export class Slapd {
     const urls: [string, string] = [`ldap://127.0.0.1:${ports[0]}`, `ldaps://127.0.0.1:${ports[1]}`];
     const process = spawn("/usr/sbin/slapd", ["-d", "0", "-f", config, "-h", urls.join(" ")], { stdio: "ignore" });
     await until("slapd listens", () => once(connect(ports[1], "127.0.0.1").end(), "connect"));
-    return new Slapd(process, urls);
+    return new Slapd(process, urls, folder);
+  }
+
+  /** Applies LDIF records, which add entries unless they have a `changetype`. `reader` may write everything. */
+  modify(records: string[], uid = "reader"): void {
+    execFileSync("ldapmodify", ["-a", "-x", "-H", this.urls[1], "-D", `uid=${uid},${BASE}`, "-w", `${uid}'s password`], {
+      input: `${records.join("\n\n")}\n`,
+      env: { ...process.env, LDAPTLS_CACERT: join(this.folder, "ca.pem") },
+    });
   }
 
   async stop(): Promise<void> {
@@ -88,6 +99,10 @@ export interface Lie {
   claims?: object;
   alg?: string;
   key?: KeyObject;
+  /** Signs with this shared secret instead of the key. */
+  macKey?: string;
+  /** The userinfo endpoint responds with this error. */
+  userinfoStatus?: number;
 }
 
 export const newKeys = () => generateKeyPairSync("rsa", { modulusLength: 2048 });
@@ -126,6 +141,7 @@ export class Provider {
   private async answer(request: IncomingMessage, response: ServerResponse): Promise<void> {
     const [{ url = "", headers }, { issuer }] = [request, this];
     if (url.startsWith("/authorize")) return void response.writeHead(302, { location: this.authorize(url).href }).end();
+    if (url === "/userinfo" && this.lie.userinfoStatus) return void response.writeHead(this.lie.userinfoStatus).end();
     const form = new URLSearchParams(await text(request));
     const answers: Record<string, () => object> = {
       "/.well-known/openid-configuration": () => ({
@@ -153,7 +169,7 @@ export class Provider {
       .digest("base64url");
     if (asked?.get("code_challenge") !== challenge || asked.get("redirect_uri") !== form.get("redirect_uri"))
       return { error: "invalid_grant" };
-    const { claims, alg = "RS256", key = this.keys.privateKey } = this.lie;
+    const { claims, alg = "RS256", key = this.keys.privateKey, macKey } = this.lie;
     const dana = { sub: "4711", preferred_username: "Dana@example.com", name: "최다나" };
     const good = { iss: this.issuer, aud: CLIENT.id, exp: Math.floor(Date.now() / 1000) + 300, nonce: asked.get("nonce"), ...dana };
     const signed = [
@@ -162,7 +178,8 @@ export class Provider {
     ]
       .map((part) => Buffer.from(JSON.stringify(part)).toString("base64url"))
       .join(".");
-    const signature = alg === "none" ? "" : sign("sha256", Buffer.from(signed), key).toString("base64url");
+    const bytes = macKey ? createHmac("sha256", macKey).update(signed).digest() : sign("sha256", Buffer.from(signed), key);
+    const signature = alg === "none" ? "" : bytes.toString("base64url");
     return { access_token: "access", token_type: "Bearer", id_token: `${signed}.${signature}` };
   }
 }

@@ -75,7 +75,7 @@ async function signIn(user: string, password = `${user}'s password`): Promise<Vi
 
 let tries = 0;
 
-/** Each from an address of its own: one may try ten times a minute. */
+/** Each from an address of its own: failures are limited by address. */
 function attempt(way: string, body: object): Promise<Answer> {
   tries += 1;
   return site.second.ask("POST", `/v1/session/${way}`, body, { localAddress: `127.0.1.${tries}` });

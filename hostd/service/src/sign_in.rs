@@ -12,8 +12,10 @@ pub const LINK_LASTS: Duration = Duration::from_secs(5 * 60);
 /// Above it the oldest is worth nothing.
 const LINKS_MAX: usize = 64;
 
-/// An address may try so often in [`TRIES_IN`]. Passwords can be guessed, and each sign-in is an entry of the log.
+/// Failed and unfinished attempts of one address in [`TRIES_IN`]. The limit slows password guessing.
 const TRIES_MAX: u32 = 10;
+/// Attempts that were no wrong guess; each may be a log entry. A proxy or NAT gateway has many users behind one address.
+const REFUNDS_MAX: u32 = 300;
 const TRIES_IN: Duration = Duration::from_secs(60);
 /// Above it all are counted anew, so that strangers cannot fill the memory or lock others out.
 const ADDRESSES_MAX: usize = 10_000;
@@ -32,6 +34,7 @@ struct Known {
 struct Tries {
     since: Instant,
     count: u32,
+    refunds: u32,
 }
 
 impl SignIns {
@@ -60,15 +63,23 @@ impl SignIns {
         if tries.len() >= ADDRESSES_MAX {
             tries.clear();
         }
-        let tries = tries.entry(network(address)).or_insert(Tries { since: now, count: 0 });
+        let tries = tries.entry(network(address)).or_insert(Tries { since: now, count: 0, refunds: 0 });
         if now.duration_since(tries.since) >= TRIES_IN {
-            *tries = Tries { since: now, count: 0 };
+            *tries = Tries { since: now, count: 0, refunds: 0 };
         }
-        if tries.count >= TRIES_MAX {
+        if tries.count >= TRIES_MAX || tries.refunds >= REFUNDS_MAX {
             return Err(TRIES_IN.saturating_sub(now.duration_since(tries.since)));
         }
         tries.count += 1;
         Ok(())
+    }
+
+    /// Takes back one count of [`Self::try_once`]. An attempt counts before its result, or parallel guesses would be free.
+    pub(crate) fn refund(&self, address: IpAddr) {
+        if let Some(tries) = self.known().tries.get_mut(&network(address)) {
+            tries.count = tries.count.saturating_sub(1);
+            tries.refunds += 1;
+        }
     }
 }
 
@@ -119,5 +130,15 @@ mod tests {
         assert_eq!(tries("2001:db8::1", now), 10);
         assert_eq!((tries("2001:db8::2", now), tries("2001:db8:0:1::1", now)), (0, 10), "a network of IPv6 is one");
         assert_eq!(tries("192.0.2.1", now + TRIES_IN), 10);
+    }
+
+    #[test]
+    fn successful_sign_ins_have_their_own_limit_and_forgive_no_failure() {
+        let (sign_ins, now) = (SignIns::default(), Instant::now());
+        let [guesser, proxy] = [1, 2].map(|last| IpAddr::from([192, 0, 2, last]));
+        let succeeds = |address| sign_ins.try_once(address, now).map(|()| sign_ins.refund(address)).is_ok();
+        assert_eq!((0..1000).filter(|_| succeeds(proxy)).count(), 300);
+        let guesses = (0..100).filter(|_| succeeds(guesser) && sign_ins.try_once(guesser, now).is_ok());
+        assert_eq!(guesses.count(), 10);
     }
 }

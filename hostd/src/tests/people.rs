@@ -94,6 +94,7 @@ async fn who_may_look_at_a_vm_neither_sits_at_it_nor_runs_programs_in_it() {
         (Method::GET, "console", "", "operator"),
         (Method::GET, "picture", "", "operator"),
         (Method::POST, "start", "", "operator"),
+        (Method::POST, "agent/reboot", "{}", "operator"),
         (Method::POST, "agent/exec", r#"{"path":"/bin/id"}"#, "admin"),
     ] {
         let refused = ask(&site, method, &format!("/v1/vms/mine/{path}"), body).await;

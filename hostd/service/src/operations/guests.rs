@@ -87,7 +87,9 @@ pub async fn set_time(requester: &Requester, name: &str) -> Result<Obeyed, Probl
 }
 
 pub async fn reboot(requester: &Requester, name: &str) -> Result<Obeyed, Problem> {
-    at_guest(requester, name, "reboot", &NoBody {}, COMMAND_TIMEOUT, async |agent| {
+    // An operator may also reset the VM, which is harsher.
+    requester.require_unless_forwarded(Right::Operate)?;
+    at_authorized_guest(requester, name, "reboot", &NoBody {}, COMMAND_TIMEOUT, async |agent| {
         agent.orders.shutdown(ShutdownMode::Reboot).await?;
         Ok(Obeyed {})
     })
@@ -110,6 +112,17 @@ async fn at_guest<B: Serialize, T: Serialize + DeserializeOwned>(
     here: impl AsyncFnOnce(Agent) -> Result<T, AgentError>,
 ) -> Result<T, Problem> {
     requester.require_unless_forwarded(Right::Administer)?;
+    at_authorized_guest(requester, name, verb, body, within, here).await
+}
+
+async fn at_authorized_guest<B: Serialize, T: Serialize + DeserializeOwned>(
+    requester: &Requester,
+    name: &str,
+    verb: &str,
+    body: &B,
+    within: Duration,
+    here: impl AsyncFnOnce(Agent) -> Result<T, AgentError>,
+) -> Result<T, Problem> {
     match place(requester, name)? {
         Place::Here(agent) => Ok(here(agent).await?),
         Place::There { host, path } => {

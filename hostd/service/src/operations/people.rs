@@ -5,9 +5,9 @@ use hostd_api::problem::Code;
 use hostd_api::read::{List, ReadQuery};
 use hostd_api::write::WriteAnswer;
 use hostd_api::{Problem, find};
-use statemachine::Rejection;
 use statemachine::command::{Command, UserChange};
-use statemachine::state::{Account, Directory, Principal, Scope};
+use statemachine::state::{Account, Directory, DirectoryProtocol, Principal, Roles, Scope, User};
+use statemachine::{Rejection, State};
 
 use super::{Reader, Writer};
 use crate::people::{self, password};
@@ -25,10 +25,33 @@ pub async fn set_user(writer: &Writer, name: &str, patch: UserPatch) -> Result<W
     let UserPatch { full_name, groups, disabled, password } = patch;
     let groups = groups.map(|groups| groups.iter().map(|name| group(name)).collect()).transpose()?;
     let (user, mut change) = (user(name)?, UserChange { full_name, groups, disabled, password: None });
-    if let Some(password) = password {
-        change.password = Some(password::hash(&password).await?);
+    match password {
+        Some(password) => change.password = Some(password::hash(&password).await?),
+        None => check_not_mistyped(&writer.host.member.read_linearizable().await?.state, name, &user, &change)?,
     }
     writer.write(Command::UserSet { user, change }).await
+}
+
+/// A change creates its user, so a mistyped `--disable` would succeed and leave the intended user enabled.
+fn check_not_mistyped(state: &State, typed: &str, user: &Account, change: &UserChange) -> Result<(), Problem> {
+    let has_role = || !Roles::of(state, user, &User::default()).is_empty();
+    if state.users.get(user).is_some() || has_role() {
+        return Ok(());
+    }
+    let short = |name: &Account| name.as_str().rsplit_once('@').map(|(short, _)| short.to_owned());
+    let others = state.users.iter().map(|(name, _)| name);
+    let namesakes: Vec<_> = others.filter(|name| short(name) == short(user)).map(Account::as_str).collect();
+    let is_ambiguous = !typed.contains('@') && !namesakes.is_empty();
+    let only_disables = change.disabled.is_some() && change.full_name.is_none() && change.groups.is_none();
+    if !is_ambiguous && !only_disables {
+        return Ok(());
+    }
+    let found = match namesakes.is_empty() {
+        true => "`quorate user list` shows the users".to_owned(),
+        false => format!("you may mean {}", namesakes.join(" or ")),
+    };
+    let problem = Problem::new(Code::NotFound, format!("cannot change user {user}: there is no such user; {found}"));
+    Err(problem.action(format!("to create that user, first run `quorate user set {user}`")))
 }
 
 pub async fn set_role(writer: &Writer, binding: RoleBinding) -> Result<WriteAnswer, Problem> {
@@ -58,7 +81,28 @@ pub async fn set_directory(writer: &Writer, name: String, body: DirectoryBody) -
             Some(secrets::seal_named(member, secrets::DIRECTORY, &name, secret.expose().to_owned()).await?);
     }
     directory.protocol = people::try_out(member, &name, body).await?;
+    check_issuer_is_kept(&member.read_linearizable().await?.state, &name, &directory.protocol)?;
     writer.write(command(&directory)).await
+}
+
+/// A subject is unique only within its issuer (OpenID Connect Core 5.7), so another issuer's user could take over an account.
+fn check_issuer_is_kept(state: &State, name: &str, new: &DirectoryProtocol) -> Result<(), Problem> {
+    let issuer = |protocol: &DirectoryProtocol| match protocol {
+        DirectoryProtocol::Oidc(provider) => Some(provider.issuer.clone()),
+        DirectoryProtocol::Ldap(_) => None,
+    };
+    let Some(old) = state.directories.get(name).map(|known| issuer(&known.protocol)) else { return Ok(()) };
+    let tied =
+        state.users.iter().filter(|(account, user)| account.directory() == name && user.subject.is_some()).count();
+    if tied == 0 || old == issuer(new) {
+        return Ok(());
+    }
+    let why = format!(
+        "{name} has users who signed in through {} ({tied}), and their ids are valid only there; add the new provider under \
+         another name, or first remove these users with `quorate user remove`, and afterwards disable the disabled ones again",
+        old.as_deref().unwrap_or("LDAP")
+    );
+    Err(Problem::from(&Rejection::Invalid { field: "directory".to_owned(), why }))
 }
 
 pub async fn users(reader: &Reader, query: &ReadQuery) -> Result<List<UserView>, Problem> {

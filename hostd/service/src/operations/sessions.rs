@@ -21,7 +21,6 @@ use super::tokens::new_secret;
 use super::{FilteredReader, Writer};
 use crate::auth::{self, Caller, Refusal};
 use crate::host::Host;
-use crate::member::Member;
 use crate::people::{self, Credentials, oidc, password};
 use crate::sign_in::LINK_LASTS;
 
@@ -76,7 +75,12 @@ pub async fn by_password(host: &Host, address: IpAddr, mut shown: PasswordSignIn
     let ending = format!("@{}", shown.directory);
     shown.user = shown.user.trim().trim_end_matches(&ending).to_owned();
     if shown.directory != Account::LOCAL {
-        return admit_user(host, address, people::identify(&host.member, Credentials::Password(shown)).await?).await;
+        let identified = people::identify(&host.member, Credentials::Password(shown)).await;
+        // During an outage of the directory, retries from behind one proxy must not lock local users out.
+        if identified.as_ref().is_err_and(|problem| problem.status >= 500) {
+            host.sign_ins.refund(address);
+        }
+        return admit_user(host, address, identified?).await;
     }
     let name = Account::user(&(shown.user + &ending)).map_err(|_| password::wrong())?;
     // A password that was set a moment ago on another host counts.
@@ -118,16 +122,18 @@ pub async fn change_password(
 async fn admit_user(host: &Host, address: IpAddr, (name, proof): (Account, Proof)) -> Result<Admitted, Problem> {
     let (actor, secret) = (Actor::User { name, token: None, address: Some(address) }, new_secret());
     let answer = host.member.propose(actor, None, Command::UserSignIn { secret_hash: secret.hash(), proof }).await?;
-    admitted(&host.member, answer, secret, address).await
+    admitted(host, answer, secret, address).await
 }
 
 async fn admit(host: Arc<Host>, caller: Caller, address: IpAddr) -> Result<Admitted, Problem> {
     let (writer, secret) = (writer(host, caller, Some(address)), new_secret());
     let answer = writer.propose(None, Command::SignIn { secret_hash: secret.hash() }).await?;
-    admitted(&writer.host.member, answer, secret, address).await
+    admitted(&writer.host, answer, secret, address).await
 }
 
-async fn admitted(member: &Member, answer: Answer, secret: Secret, address: IpAddr) -> Result<Admitted, Problem> {
+async fn admitted(host: &Host, answer: Answer, secret: Secret, address: IpAddr) -> Result<Admitted, Problem> {
+    let member = &host.member;
+    host.sign_ins.refund(address);
     let Some(Created::Token(id)) = answer.created else {
         return Err(Problem::new(Code::Internal, "the log answered without a token"));
     };
@@ -191,7 +197,8 @@ pub fn sign_in_methods(host: &Host) -> SignInWays {
 pub fn count_attempt(host: &Host, address: IpAddr) -> Result<(), (Problem, u64)> {
     host.sign_ins.try_once(address, Instant::now()).map_err(|wait| {
         let seconds = wait.as_secs() + 1;
-        let problem = Problem::new(Code::TooManyTries, format!("{address} has tried to sign in 10 times in a minute"));
+        let problem =
+            Problem::new(Code::TooManyTries, format!("{address} has made too many sign-in attempts in a minute"));
         (problem.action(format!("wait {seconds} seconds")), seconds)
     })
 }

@@ -1,35 +1,30 @@
 //! LDAP and Active Directory: search for the user, bind as them, search for their groups. Always over TLS.
 
-use std::sync::Arc;
+mod active_directory;
+mod dn;
+mod server;
+mod standard;
+
 use std::time::Duration;
 
 use hostd_api::SecretText;
 use hostd_api::session::PasswordSignIn;
-use ldap3::adapters::EntriesOnly;
-use ldap3::{Ldap, LdapConnAsync, LdapConnSettings, LdapError, Scope, SearchEntry, ldap_escape};
-use reqwest::Url;
+use ldap3::{Scope, SearchEntry};
 use rustls::ClientConfig;
 use statemachine::state::{LdapDirectory, User};
-use tokio_util::task::AbortOnDropHandle;
 
-use super::{Denial, Person};
-use crate::trust;
+use self::server::{ANY, Bind, Server, equals, first_value, not_shown, values};
+use super::{ANSWER_WITHIN, Denial, Person};
 
-/// For one server, so that the next has its turn.
-const CONNECT_WITHIN: Duration = Duration::from_secs(4);
-/// Among the `supportedCapabilities` of its servers.
-const ACTIVE_DIRECTORY: &str = "1.2.840.113556.1.4.800";
-/// Its matching rule that follows groups in groups.
-const IN_CHAIN: &str = "1.2.840.113556.1.4.1941";
-/// `noSuchObject`, `insufficientAccessRights`: servers say either of what the asker may not see.
-const NOT_SHOWN: [u32; 2] = [32, 50];
-const INVALID_CREDENTIALS: u32 = 49;
-/// What stays when an entry is renamed or moved: in OpenLDAP, Active Directory, FreeIPA, 389.
+/// For the search for a user, if another server remains to be tried.
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(8);
+/// Of one user. Each costs a search.
+const MAX_NAMES: usize = 16;
+/// The id that an entry keeps when it is renamed or moved: in OpenLDAP, Active Directory, FreeIPA and 389.
 const IDS: [&str; 4] = ["entryUUID", "objectGUID", "ipaUniqueID", "nsUniqueId"];
 const FULL_NAMES: [&str; 2] = ["displayName", "cn"];
-const ANY: &str = "(objectClass=*)";
 
-/// Each server has to answer: a wrong second one would show when it is needed.
+/// Checks every server, because a wrong second one would otherwise show only when it is needed.
 pub(super) async fn try_out(
     directory: &LdapDirectory,
     tls: ClientConfig,
@@ -39,7 +34,7 @@ pub(super) async fn try_out(
         return Err("it has no address; give one like ldaps://ldap.example.com".to_owned());
     }
     for url in &directory.urls {
-        let mut server = Server::at(url, directory, &tls, secret.as_ref()).await?;
+        let mut server = Server::connect(url, directory, &tls, secret.as_ref()).await?;
         for base in std::iter::once(&directory.base_dn).chain(&directory.group_base_dn) {
             if server.search(base, Scope::Base, ANY, &["objectClass"]).await?.is_empty() {
                 return Err(not_shown(base));
@@ -55,203 +50,135 @@ pub(super) async fn identify(
     secret: Option<SecretText>,
     shown: &PasswordSignIn,
 ) -> Result<Person, Denial> {
-    // To a server a bind without a password is one of nobody, and succeeds (RFC 4513, 5.1.2).
-    if shown.password.expose().is_empty() || !(1..=User::MAX_TEXT).contains(&shown.user.trim().len()) {
+    let typed = shown.user.trim();
+    // A bind without a password is anonymous, and succeeds (RFC 4513, 5.1.2).
+    if shown.password.expose().is_empty() || !(1..=User::MAX_TEXT).contains(&typed.len()) {
         return Err(Denial::WrongPassword);
     }
-    let mut server = Server::first_of(directory, &tls, secret.as_ref()).await?;
-    let schema = server.schema().await;
-    let attribute = directory.user_attribute.as_deref().unwrap_or(schema.user_attribute());
-    let wanted = [&[attribute][..], &IDS, &FULL_NAMES].concat();
-    let filter = schema.user_filter(attribute, shown.user.trim());
-    let found = server.search(&directory.base_dn, Scope::Subtree, &filter, &wanted).await?;
+    // Only one server gets the password: lockout counters are often per replica, and a bind may wait for a second factor.
+    let (mut server, found) = search_any_server(directory, &tls, secret.as_ref(), typed).await?;
     let user = match found.as_slice() {
-        [] => return Err(Denial::WrongPassword),
+        [] => {
+            // The typed name stays out of the log, because it is sometimes a password.
+            let (base, attribute) = (&directory.base_dn, name_attribute(&server, directory));
+            tracing::info!(base, attribute, "no LDAP entry has the name that was typed");
+            return Err(Denial::WrongPassword);
+        }
         [user] => user,
         _ => return Err("several users have this name; an administrator narrows --base-dn".to_owned().into()),
     };
-    if !server.bind(&user.dn, &shown.password).await? {
-        return Err(Denial::WrongPassword);
+    if let Bind::Rejected(diagnostic) = server.bind(&user.dn, &shown.password).await? {
+        tracing::info!(dn = user.dn, diagnostic, "an LDAP server rejected a user's bind");
+        return Err(active_directory::account_problem(&diagnostic).map_or(Denial::WrongPassword, Denial::Account));
     }
-    server.bind_searcher(directory, secret.as_ref()).await?;
-    // As the directory spells it: it takes many spellings for the same.
-    let name = text(user, attribute).ok_or_else(|| format!("it does not show the {attribute} of users"))?;
-    let base = directory.group_base_dn.as_ref().unwrap_or(&directory.base_dn);
-    let groups =
-        server.search(base, Scope::Subtree, &schema.group_filter(&user.dn, name), &[schema.group_attribute()]).await?;
-    let id = |attribute: &&str| {
-        let binary = || user.bin_attrs.get(*attribute)?.first().map(|bytes| bytes.escape_ascii().to_string());
-        text(user, attribute).map(str::to_owned).or_else(binary)
+    server.bind_search_account(directory, secret.as_ref()).await?;
+
+    let attribute = name_attribute(&server, directory);
+    let group_base = directory.group_base_dn.as_ref().unwrap_or(&directory.base_dn);
+    let names = own_names(&mut server, &directory.base_dn, attribute, user).await?;
+    let name = user_name(user, attribute, &names, typed)
+        .ok_or_else(|| format!("it does not show the {attribute} of users"))?;
+    let groups = match active_directory::is_served_by(&server) {
+        true => active_directory::groups(&mut server, group_base, user).await?,
+        false => standard::groups(&mut server, group_base, user, &names).await?,
     };
     Ok(Person {
         name: name.to_owned(),
-        subject: IDS.iter().find_map(id).unwrap_or_else(|| user.dn.to_lowercase()),
-        full_name: FULL_NAMES.iter().find_map(|attribute| text(user, attribute)).unwrap_or_default().to_owned(),
-        groups: groups.iter().filter_map(|group| text(group, schema.group_attribute())).map(str::to_owned).collect(),
+        subject: subject(&mut server, &directory.base_dn, user).await?,
+        full_name: FULL_NAMES.iter().find_map(|attribute| first_value(user, attribute)).unwrap_or_default().to_owned(),
+        groups: Ok(groups),
     })
 }
 
-fn not_shown(base: &str) -> String {
-    format!("it does not show {base}; if that is spelled right, name who may read it with --bind-dn")
-}
-
-fn text<'a>(entry: &'a SearchEntry, attribute: &str) -> Option<&'a str> {
-    let (_, values) = entry.attrs.iter().find(|(name, _)| name.eq_ignore_ascii_case(attribute))?;
-    values.first().map(String::as_str)
-}
-
-#[derive(Clone, Copy)]
-enum Schema {
-    /// `groupOfNames`, `groupOfUniqueNames`, `posixGroup`.
-    Standard,
-    ActiveDirectory,
-}
-
-impl Schema {
-    fn user_attribute(self) -> &'static str {
-        match self {
-            Schema::Standard => "uid",
-            Schema::ActiveDirectory => "sAMAccountName",
-        }
-    }
-
-    fn group_attribute(self) -> &'static str {
-        match self {
-            Schema::Standard => "cn",
-            // The `cn` is not unique in a domain.
-            Schema::ActiveDirectory => "sAMAccountName",
-        }
-    }
-
-    fn user_filter(self, attribute: &str, typed: &str) -> String {
-        match self {
-            Schema::Standard => format!("({attribute}={})", ldap_escape(typed)),
-            // People type `alice`, `CORP\alice` and `alice@corp.example.com`.
-            Schema::ActiveDirectory => {
-                let name = ldap_escape(typed.rsplit('\\').next().unwrap_or(typed));
-                format!("(&(objectCategory=person)(|({attribute}={name})(userPrincipalName={name})))")
+/// Returns the first server that responds, and its entries for the typed name.
+async fn search_any_server(
+    directory: &LdapDirectory,
+    tls: &ClientConfig,
+    secret: Option<&SecretText>,
+    typed: &str,
+) -> Result<(Server, Vec<SearchEntry>), String> {
+    let mut errors: Vec<String> = Vec::new();
+    for url in &directory.urls {
+        let attempt = async {
+            let mut server = Server::connect(url, directory, tls, secret).await?;
+            let timeout = if Some(url) == directory.urls.last() { ANSWER_WITHIN } else { SEARCH_TIMEOUT };
+            let found = tokio::time::timeout(timeout, find_users(&mut server, directory, typed)).await;
+            Ok((server, found.map_err(|_| format!("{url} does not respond to a search"))??))
+        };
+        match attempt.await {
+            Ok(found) => {
+                errors.iter().for_each(|why| tracing::warn!(why, "an LDAP server failed, and the next one was used"));
+                return Ok(found);
             }
+            Err(why) => errors.push(why),
         }
     }
+    errors.dedup();
+    Err(errors.join("; "))
+}
 
-    fn group_filter(self, dn: &str, name: &str) -> String {
-        let (dn, name) = (ldap_escape(dn), ldap_escape(name));
-        match self {
-            Schema::Standard => format!("(|(member={dn})(uniqueMember={dn})(memberUid={name}))"),
-            Schema::ActiveDirectory => format!("(&(objectClass=group)(member:{IN_CHAIN}:={dn}))"),
-        }
+fn name_attribute<'a>(server: &Server, directory: &'a LdapDirectory) -> &'a str {
+    let is_active_directory = active_directory::is_served_by(server);
+    let default = if is_active_directory { active_directory::ACCOUNT_NAME } else { standard::USER_NAME };
+    directory.user_attribute.as_deref().unwrap_or(default)
+}
+
+async fn find_users(server: &mut Server, directory: &LdapDirectory, typed: &str) -> Result<Vec<SearchEntry>, String> {
+    let attribute = name_attribute(server, directory);
+    let (base, wanted) = (&directory.base_dn, [&[attribute][..], &IDS, &FULL_NAMES].concat());
+    match active_directory::is_served_by(server) {
+        true => active_directory::find_users(server, base, attribute, typed, &wanted).await,
+        false => server.search(base, Scope::Subtree, &equals(attribute, typed), &wanted).await,
     }
 }
 
-/// A connection, bound as who searches.
-struct Server {
-    ldap: Ldap,
-    _carried: AbortOnDropHandle<Result<(), LdapError>>,
+async fn matches_no_other(server: &mut Server, base: &str, filter: &str, user: &SearchEntry) -> Result<bool, String> {
+    Ok(server.search(base, Scope::Subtree, filter, &["objectClass"]).await?.iter().all(|entry| entry.dn == user.dn))
 }
 
-impl Server {
-    async fn first_of(
-        directory: &LdapDirectory,
-        tls: &ClientConfig,
-        secret: Option<&SecretText>,
-    ) -> Result<Server, String> {
-        let mut reasons = Vec::new();
-        for url in &directory.urls {
-            match Server::at(url, directory, tls, secret).await {
-                Ok(server) => return Ok(server),
-                Err(why) => reasons.push(why),
-            }
-        }
-        Err(reasons.join("; "))
+/// The user's names that no other entry has. A user who adds another user's name must not get their roles or groups.
+async fn own_names<'a>(
+    server: &mut Server,
+    base: &str,
+    attribute: &str,
+    user: &'a SearchEntry,
+) -> Result<Vec<&'a str>, String> {
+    let names = values(user, attribute);
+    if names.len() > MAX_NAMES {
+        return Err(format!("the user has more than {MAX_NAMES} values of {attribute}"));
     }
-
-    async fn at(
-        url: &str,
-        directory: &LdapDirectory,
-        tls: &ClientConfig,
-        secret: Option<&SecretText>,
-    ) -> Result<Server, String> {
-        let is_ldap =
-            |url: &Url| ["ldap", "ldaps"].contains(&url.scheme()) && url.has_host() && url.password().is_none();
-        let url = Url::parse(url).ok().filter(is_ldap).ok_or("its address is not like ldaps://ldap.example.com")?;
-        let settings = LdapConnSettings::new().set_conn_timeout(CONNECT_WITHIN).set_starttls(true);
-        let connected = LdapConnAsync::from_url_with_settings(settings.set_config(Arc::new(tls.clone())), &url).await;
-        let (connection, ldap) = connected.map_err(|error| match error {
-            LdapError::LdapResult { .. } => format!("{url} refuses StartTLS, and passwords travel by TLS alone"),
-            error => format!("{url} is not reached: {}", trust::unreached(error.to_string())),
-        })?;
-        let mut server = Server { ldap, _carried: AbortOnDropHandle::new(tokio::spawn(connection.drive())) };
-        server.bind_searcher(directory, secret).await?;
-        Ok(server)
-    }
-
-    /// Without one, the connection stays whose it is.
-    async fn bind_searcher(&mut self, directory: &LdapDirectory, secret: Option<&SecretText>) -> Result<(), String> {
-        let Some(dn) = &directory.bind_dn else { return Ok(()) };
-        let secret = secret.filter(|secret| !secret.expose().is_empty()).ok_or("--bind-dn needs its password")?;
-        match self.bind(dn, secret).await? {
-            true => Ok(()),
-            false => Err("it refuses --bind-dn with its password; set the directory with the right ones".to_owned()),
+    let mut own = Vec::new();
+    for name in names {
+        // A single name is the one that the search for the user has shown to be unique.
+        if names.len() == 1 || matches_no_other(server, base, &equals(attribute, name), user).await? {
+            own.push(name.as_str());
         }
     }
-
-    /// Whether the password is right.
-    async fn bind(&mut self, dn: &str, password: &SecretText) -> Result<bool, String> {
-        match self.ldap.simple_bind(dn, password.expose()).await.and_then(ldap3::LdapResult::success) {
-            Ok(_) => Ok(true),
-            Err(LdapError::LdapResult { result }) if result.rc == INVALID_CREDENTIALS => Ok(false),
-            Err(error) => Err(format!("a bind fails: {error}")),
-        }
-    }
-
-    /// Active Directory tells everybody; others may refuse the question.
-    async fn schema(&mut self) -> Schema {
-        let root = self.search("", Scope::Base, ANY, &["supportedCapabilities"]).await.unwrap_or_default();
-        let mut capabilities = root.iter().flat_map(|root| root.attrs.values().flatten());
-        if capabilities.any(|it| it == ACTIVE_DIRECTORY) { Schema::ActiveDirectory } else { Schema::Standard }
-    }
-
-    async fn search(
-        &mut self,
-        base: &str,
-        scope: Scope,
-        filter: &str,
-        wanted: &[&str],
-    ) -> Result<Vec<SearchEntry>, String> {
-        let failed = |error: LdapError| format!("a search below {base} fails: {error}");
-        let wanted: Vec<String> = wanted.iter().map(|it| (*it).to_owned()).collect();
-        let search = self.ldap.streaming_search_with(EntriesOnly::new(), base, scope, filter, wanted);
-        let (mut stream, mut entries) = (search.await.map_err(failed)?, Vec::new());
-        while let Some(entry) = stream.next().await.map_err(failed)? {
-            if entries.len() == User::MAX_GROUPS {
-                return Err(format!(
-                    "a search below {base} finds more than {}; narrow --group-base-dn",
-                    User::MAX_GROUPS
-                ));
-            }
-            entries.push(SearchEntry::construct(entry));
-        }
-        match stream.finish().await {
-            result if NOT_SHOWN.contains(&result.rc) => Err(not_shown(base)),
-            result => result.success().map(|_| entries).map_err(failed),
-        }
-    }
+    Ok(own)
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+/// Values have no order, so of several names the one in the RDN counts, or else the one that was typed.
+fn user_name<'a>(user: &SearchEntry, attribute: &str, names: &[&'a str], typed: &str) -> Option<&'a str> {
+    let spelling = |wanted: &str| names.iter().find(|name| name.to_lowercase() == wanted.to_lowercase());
+    let in_rdn = dn::naming_value(&user.dn, attribute).and_then(|name| spelling(&name));
+    in_rdn.or_else(|| spelling(typed)).or(names.first()).copied()
+}
 
-    #[test]
-    fn what_is_typed_stays_text_in_a_filter() {
-        assert_eq!(Schema::Standard.user_filter("uid", "*)(uid=a\\"), r"(uid=\2a\29\28uid=a\5c)");
-        assert_eq!(
-            Schema::ActiveDirectory.user_filter("sAMAccountName", r"CORP\a*"),
-            r"(&(objectCategory=person)(|(sAMAccountName=a\2a)(userPrincipalName=a\2a)))"
-        );
-        assert_eq!(
-            Schema::ActiveDirectory.group_filter(r"CN=Kim\, A (IT),DC=x", "a"),
-            r"(&(objectClass=group)(member:1.2.840.113556.1.4.1941:=CN=Kim\5c, A \28IT\29,DC=x))"
-        );
+/// The first of [`IDS`] that the entry has, or else its DN. The subject selects the account, and users may be able to
+/// write an id attribute that their server does not generate, so it must not equal another entry's id or DN.
+async fn subject(server: &mut Server, base: &str, user: &SearchEntry) -> Result<String, String> {
+    let id = |attribute: &'static str| {
+        let binary = || user.bin_attrs.get(attribute)?.first().map(|bytes| bytes.escape_ascii().to_string());
+        Some((attribute, first_value(user, attribute).map(str::to_owned).or_else(binary)?))
+    };
+    let ids: Vec<_> = IDS.into_iter().filter_map(id).collect();
+    let Some((attribute, subject)) = ids.first() else { return Ok(user.dn.to_lowercase()) };
+    let is_dn = first_value(user, attribute).is_some() && subject.contains('=') && subject.contains(',');
+    let filter = format!("(|{})", ids.iter().map(|(attribute, _)| equals(attribute, subject)).collect::<String>());
+    let is_own = active_directory::is_served_by(server)
+        || !is_dn && (ids.len() == 1 || matches_no_other(server, base, &filter, user).await?);
+    match is_own {
+        true => Ok(subject.clone()),
+        false => Err(format!("the {attribute} of {} could identify another entry; correct it there", user.dn)),
     }
 }

@@ -7,6 +7,7 @@
 //!
 //! Whether that person may come in, and do what, is `statemachine::decide`'s to say.
 
+mod account;
 mod ldap;
 pub mod oidc;
 pub mod password;
@@ -22,15 +23,15 @@ use futures::future::BoxFuture;
 use hostd_api::people::DirectoryBody;
 use hostd_api::problem::Code;
 use hostd_api::session::{OidcSignIn, PasswordSignIn};
-use hostd_api::words::printable;
 use hostd_api::{Problem, SecretText, find};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use statemachine::command::Proof;
-use statemachine::state::{Account, DirectoryProtocol, User};
+use statemachine::state::{Account, DirectoryProtocol};
 use tokio::sync::Semaphore;
 use tokio_util::task::AbortOnDropHandle;
 
+use self::account::{Person, shortened};
 use crate::member::Member;
 use crate::peer::kind;
 use crate::power::secrets;
@@ -50,19 +51,12 @@ pub enum Credentials {
     Code(OidcSignIn),
 }
 
-/// What a directory says of somebody, as it says it.
-#[derive(Debug, PartialEq, Eq)]
-struct Person {
-    name: String,
-    subject: String,
-    full_name: String,
-    groups: Vec<String>,
-}
-
 /// Why a directory does not vouch for somebody.
 #[derive(Debug, PartialEq, Eq)]
 enum Denial {
     WrongPassword,
+    /// The password is right, but the account cannot sign in.
+    Account(&'static str),
     /// It cannot be asked, or its answer is of no use.
     Failed(String),
 }
@@ -134,18 +128,18 @@ async fn identified(member: &Member, credentials: Credentials) -> Result<(Accoun
     let name = name.clone();
     let directory = find::directory(&member.fold().state, &name).map_err(|rejection| Problem::from(&rejection))?;
     let secret = directory.secret.as_ref().map(|sealed| secrets::open_named(member, secrets::DIRECTORY, &name, sealed));
-    bounded(&name.clone(), async move {
+    let person = bounded(&name, async move {
         let (tls, secret) = (trust::tls(&directory.ca)?, secret.transpose()?.map(SecretText::new));
-        let person = match (&directory.protocol, &credentials) {
+        Ok(match (&directory.protocol, &credentials) {
             (DirectoryProtocol::Ldap(it), Credentials::Password(shown)) => {
                 ldap::identify(it, tls, secret, shown).await?
             }
             (DirectoryProtocol::Oidc(it), Credentials::Code(shown)) => oidc::identify(it, tls, secret, shown).await?,
             _ => return Err("people sign in there in another way; load the page anew".to_owned().into()),
-        };
-        Ok(person.of(&name)?)
+        })
     })
-    .await
+    .await?;
+    person.resolve(&member.fold().state, &name).map_err(|why| failure(&name, &why))
 }
 
 /// In a task of its own: the LDAP library panics at some answers that are no LDAP.
@@ -156,44 +150,16 @@ async fn bounded<T: Send + 'static>(
     let why = match tokio::time::timeout(ANSWER_WITHIN, AbortOnDropHandle::new(tokio::spawn(talk))).await {
         Ok(Ok(Ok(answer))) => return Ok(answer),
         Ok(Ok(Err(Denial::WrongPassword))) => return Err(password::wrong()),
+        Ok(Ok(Err(Denial::Account(why)))) => {
+            return Err(Problem { status: 403, ..failure(directory, why) });
+        }
         Ok(Ok(Err(Denial::Failed(why)))) => why,
         Ok(Err(_)) => "its answer is not understood".to_owned(),
         Err(_) => format!("it does not answer within {} s", ANSWER_WITHIN.as_secs()),
     };
-    Err(Problem::new(Code::DirectoryFailed, shortened(&format!("directory {directory}: {why}"), 1024)))
+    Err(failure(directory, &why))
 }
 
-impl Person {
-    /// In the site's own terms. Groups whose names cannot be kept have no roles either, and are left out.
-    fn of(self, directory: &str) -> Result<(Account, Proof), String> {
-        let Person { name, subject, full_name, groups } = self;
-        let user = Account::user(&format!("{name}@{directory}"));
-        let user = user.map_err(|why| format!("it calls this user {name:?}: {why}"))?;
-        let groups = groups.iter().filter_map(|group| Account::group(&format!("{group}@{directory}")).ok()).collect();
-        // It is only ever compared.
-        let subject = blake3::hash(subject.as_bytes()).to_hex().to_string();
-        Ok((user, Proof::Directory { subject, full_name: shortened(&full_name, User::MAX_TEXT), groups }))
-    }
-}
-
-fn shortened(text: &str, bytes: usize) -> String {
-    printable(&text[..text.floor_char_boundary(bytes)])
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_directory_names_nobody_but_its_own() {
-        let groups = ["Domain Admins", "ops@local", "a\u{202e}b"].map(str::to_owned).into();
-        let person =
-            Person { name: "Root@local".to_owned(), subject: "1".to_owned(), full_name: "김\n".repeat(99), groups };
-        let (user, Proof::Directory { full_name, groups, .. }) = person.of("corp").unwrap() else {
-            panic!("a password")
-        };
-        assert_eq!((user.as_str(), user.directory()), ("root@local@corp", "corp"));
-        assert_eq!(groups.iter().map(Account::as_str).collect::<Vec<_>>(), ["domain admins@corp", "ops@local@corp"]);
-        assert_eq!(full_name, "김 ".repeat(64));
-    }
+fn failure(directory: &str, why: &str) -> Problem {
+    Problem::new(Code::DirectoryFailed, shortened(&format!("directory {directory}: {why}"), 1024))
 }

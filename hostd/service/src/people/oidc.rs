@@ -10,9 +10,9 @@ use hostd_api::SecretText;
 use hostd_api::session::{OidcSignIn, OidcStarted};
 use jsonwebtoken::errors::ErrorKind;
 use jsonwebtoken::jwk::{AlgorithmParameters, Jwk};
-use jsonwebtoken::{DecodingKey, Validation};
+use jsonwebtoken::{Algorithm, DecodingKey, Header, Validation};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
-use reqwest::{Client, RequestBuilder, Url};
+use reqwest::{Client, RequestBuilder, StatusCode, Url};
 use ring::digest::{SHA256, digest};
 use rustls::ClientConfig;
 use serde::Deserialize;
@@ -73,16 +73,39 @@ pub(super) async fn identify(
 ) -> Result<Person, String> {
     let client = trust::https(tls)?;
     let metadata = metadata(&client, &provider.issuer).await?;
-    let tokens = json(redemption(&client, provider, &metadata, secret, shown)?).await?;
-    let keys = json(client.get(secure(&metadata.jwks_uri)?)).await?;
+    let tokens = json(redemption(&client, provider, &metadata, secret.as_ref(), shown)?).await?;
     let id_token = tokens["id_token"].as_str().ok_or("it sends no ID token")?;
-    let claims = verified(provider, id_token, &keys, &shown.verifier)?;
+    let header = jsonwebtoken::decode_header(id_token).map_err(refused)?;
+    let key = match header.alg {
+        // OpenID Connect Core 10.1: the key of a MAC is the client secret.
+        Algorithm::HS256 | Algorithm::HS384 | Algorithm::HS512 => {
+            let secret = secret.as_ref().map(SecretText::expose).filter(|secret| !secret.is_empty());
+            let missing = "it signs ID tokens with the client secret; set the directory with --secret-file";
+            DecodingKey::from_secret(secret.ok_or(missing)?.as_bytes())
+        }
+        _ => public_key(&header, &json(client.get(secure(&metadata.jwks_uri)?)).await?)?,
+    };
+    let claims = verified(provider, id_token, header.alg, &key, &shown.verifier)?;
     let is_whole = [user_claim(provider), groups_claim(provider)].iter().all(|name| claim(&claims, name).is_some());
     let more = match (&metadata.userinfo_endpoint, tokens["access_token"].as_str()) {
-        (Some(url), Some(token)) if !is_whole => json(client.get(secure(url)?).bearer_auth(token)).await?,
-        _ => Value::Null,
+        (Some(url), Some(token)) if !is_whole => match send(client.get(secure(url)?).bearer_auth(token)).await? {
+            (StatusCode::BAD_REQUEST | StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN, rejected) => rejected,
+            // An outage must not strip the user's tokens of their groups.
+            (_, other) => Ok(other?),
+        },
+        _ => Ok(Value::Null),
     };
-    person(provider, &claims, &more)
+    match more {
+        Ok(more) => person(provider, &claims, &more),
+        // AD FS rejects userinfo requests with the access token of a client application.
+        Err(why) => {
+            let mut person = person(provider, &claims, &Value::Null).map_err(|missing| format!("{missing}; {why}"))?;
+            let name = groups_claim(provider);
+            let next_step = "add the claim to the ID token, or grant the user a role by name";
+            person.groups = person.groups.and(Err(format!("its ID token has no {name} claim, and {why}; {next_step}")));
+            Ok(person)
+        }
+    }
 }
 
 /// The request that has a code changed for tokens.
@@ -90,7 +113,7 @@ fn redemption(
     client: &Client,
     provider: &OidcProvider,
     metadata: &Metadata,
-    secret: Option<SecretText>,
+    secret: Option<&SecretText>,
     shown: &OidcSignIn,
 ) -> Result<RequestBuilder, String> {
     let mut request = client.post(secure(&metadata.token_endpoint)?);
@@ -102,7 +125,7 @@ fn redemption(
     ];
     let methods = metadata.token_endpoint_auth_methods_supported.as_ref();
     let takes_header = methods.is_none_or(|methods| methods.iter().any(|it| it == "client_secret_basic"));
-    match secret.as_ref().map(SecretText::expose) {
+    match secret.map(SecretText::expose) {
         Some(secret) if takes_header => {
             let [id, secret] = [provider.client_id.as_str(), secret].map(|text| utf8_percent_encode(text, IN_FORM));
             request = request.basic_auth(id, Some(secret));
@@ -115,21 +138,38 @@ fn redemption(
     Ok(request.form(&form))
 }
 
-/// The claims of an ID token that this provider has signed, for this client and this sign-in, and that is good now.
-fn verified(provider: &OidcProvider, id_token: &str, keys: &Value, verifier: &SecretText) -> Result<Value, String> {
-    let header = jsonwebtoken::decode_header(id_token).map_err(refused)?;
-    // One by one: a set may have kinds that are not known here. A shared secret that is published proves nothing.
+fn public_key(header: &Header, keys: &Value) -> Result<DecodingKey, String> {
+    // A key set may have unknown key types, so each key is parsed alone. A published symmetric key proves nothing.
     let keys = keys["keys"].as_array().into_iter().flatten().filter_map(|key| Jwk::deserialize(key).ok());
     let mut keys = keys.filter(|key| !matches!(key.algorithm, AlgorithmParameters::OctetKey(_)));
     let key = keys.find(|key| header.kid.is_none() || key.common.key_id == header.kid);
-    let key = DecodingKey::from_jwk(&key.ok_or("its ID token is signed by none of its keys")?).map_err(refused)?;
-    let mut validation = Validation::new(header.alg);
+    DecodingKey::from_jwk(&key.ok_or("its ID token is signed by none of its keys")?).map_err(refused)
+}
+
+/// Validates an ID token for this client and this sign-in (OpenID Connect Core 3.1.3.7), and returns its claims.
+fn verified(
+    provider: &OidcProvider,
+    id_token: &str,
+    algorithm: Algorithm,
+    key: &DecodingKey,
+    verifier: &SecretText,
+) -> Result<Value, String> {
+    let mut validation = Validation::new(algorithm);
     validation.set_issuer(&[&provider.issuer]);
     validation.set_audience(&[&provider.client_id]);
     validation.set_required_spec_claims(&["exp", "iss", "aud", "sub"]);
-    let claims = jsonwebtoken::decode::<Value>(id_token, &key, &validation).map_err(refused)?.claims;
-    let is_ours = claims.get("azp").is_none_or(|party| *party == provider.client_id);
-    match is_ours && claims["nonce"] == derived("nonce", verifier) {
+    validation.validate_nbf = true;
+    let claims = jsonwebtoken::decode::<Value>(id_token, key, &validation).map_err(refused)?.claims;
+    let has_other_audience = claims["aud"].as_array().into_iter().flatten().any(|it| *it != provider.client_id);
+    let is_ours = claims.get("azp").map_or(!has_other_audience, |party| *party == provider.client_id);
+    if !is_ours {
+        return Err("its ID token is refused: it is also for another client, and its azp is not this one".to_owned());
+    }
+    // Users are keyed by the subject, so all users with an empty one would be the same.
+    if claims["sub"].as_str().is_none_or(str::is_empty) {
+        return Err("its ID token is refused: its sub claim is empty".to_owned());
+    }
+    match claims["nonce"] == derived("nonce", verifier) {
         true => Ok(claims),
         false => Err("its ID token is of another sign-in".to_owned()),
     }
@@ -141,6 +181,7 @@ fn refused(error: jsonwebtoken::errors::Error) -> String {
         ErrorKind::InvalidIssuer => "it is of another issuer",
         ErrorKind::InvalidAudience => "it is for another client",
         ErrorKind::ExpiredSignature => "it has expired; compare the clocks of the provider and the hosts",
+        ErrorKind::ImmatureSignature => "it is not valid yet; compare the clocks of the provider and the hosts",
         _ => &error.to_string(),
     };
     format!("its ID token is refused: {why}")
@@ -156,9 +197,15 @@ fn person(provider: &OidcProvider, claims: &Value, more: &Value) -> Result<Perso
     if by == "email" && !said("email_verified").is_some_and(|it| *it == true || *it == "true") {
         return Err(format!("it has not verified the address {name}"));
     }
-    let groups = match said(groups_claim(provider)) {
-        Some(Value::Array(groups)) => groups.iter().filter_map(Value::as_str).map(str::to_owned).collect(),
-        _ => text(groups_claim(provider)).into_iter().collect(),
+    let by_group = groups_claim(provider);
+    let groups = match said(by_group) {
+        Some(Value::Array(groups)) => Ok(groups.iter().filter_map(Value::as_str).map(str::to_owned).collect()),
+        // Entra ID refers to its Graph API instead of listing more than 200 groups.
+        None if claims["_claim_names"].get(by_group).is_some() => Err(format!(
+            "its ID token leaves out the {by_group} claim, because the user is in too many groups (group overage); let the \
+             provider send only the groups assigned to the application, or grant the user a role by name"
+        )),
+        _ => Ok(text(by_group).into_iter().collect()),
     };
     Ok(Person { name, subject: text("sub").unwrap_or_default(), full_name: text("name").unwrap_or_default(), groups })
 }
@@ -198,6 +245,11 @@ fn secure(url: &str) -> Result<Url, String> {
 }
 
 async fn json(request: RequestBuilder) -> Result<Value, String> {
+    send(request).await?.1
+}
+
+/// The status of the response, and its JSON object or the error that it reports.
+async fn send(request: RequestBuilder) -> Result<(StatusCode, Result<Value, String>), String> {
     let failed = |error: reqwest::Error| trust::unreached(in_full(&error));
     let (mut response, mut body) = (request.send().await.map_err(failed)?, Vec::new());
     while let Some(piece) = response.chunk().await.map_err(failed)? {
@@ -208,11 +260,11 @@ async fn json(request: RequestBuilder) -> Result<Value, String> {
     }
     let answer: Value = serde_json::from_slice(&body).unwrap_or_default();
     if response.status().is_success() && answer.is_object() {
-        return Ok(answer);
+        return Ok((response.status(), Ok(answer)));
     }
     // Not its `error_description`, in which some providers repeat the code.
     let why = answer["error"].as_str().unwrap_or("nothing of OpenID Connect");
-    Err(format!("{} answers {} with {why}", response.url(), response.status()))
+    Ok((response.status(), Err(format!("{} answers {} with {why}", response.url(), response.status()))))
 }
 
 #[cfg(test)]
@@ -235,7 +287,7 @@ mod tests {
     #[test]
     fn claims_are_found_where_providers_put_them() {
         let claims = json!({"sub": "1", "upn": "ann", "realm": {"roles": ["a", 7]}, "https://x.example/g": "b"});
-        let groups = |name: &str, more: Value| person(&provider("upn", name), &claims, &more).unwrap().groups;
+        let groups = |name: &str, more: Value| person(&provider("upn", name), &claims, &more).unwrap().groups.unwrap();
         assert_eq!(groups("realm.roles", Value::Null), ["a"]);
         assert_eq!(groups("https://x.example/g", Value::Null), ["b"]);
         assert_eq!(groups("groups", json!({"sub": "1", "groups": ["c"]})), ["c"]);

@@ -1,0 +1,100 @@
+//! Which of the site's users a directory's person is.
+
+use hostd_api::words::printable;
+use statemachine::State;
+use statemachine::command::Proof;
+use statemachine::state::{Account, Roles, User};
+
+/// A person as a directory describes them.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Person {
+    pub name: String,
+    /// The id that survives a rename.
+    pub subject: String,
+    pub full_name: String,
+    /// The error says why the directory did not list the groups.
+    pub groups: Result<Vec<String>, String>,
+}
+
+impl Person {
+    /// Groups whose names the site cannot store have no roles either, and are left out.
+    pub fn resolve(self, state: &State, directory: &str) -> Result<(Account, Proof), String> {
+        let Person { name, subject, full_name, groups } = self;
+        // The subject is only ever compared.
+        let subject = blake3::hash(subject.as_bytes()).to_hex().to_string();
+        // Parsing trims a name, but " admin" is not the user "admin", and the same holds for groups.
+        let is_trimmed = |name: &String| name.trim() == name;
+        let named = match is_trimmed(&name) {
+            true => Account::user(&format!("{name}@{directory}")),
+            false => Err("it begins or ends with a space".to_owned()),
+        };
+        let user = match user_with_subject(state, directory, &subject, named.as_ref().ok()) {
+            Some(user) => user.clone(),
+            None => named.map_err(|why| format!("it calls this user {name:?}: {why}"))?,
+        };
+        // The rules would advise enabling or removing that user, and either lets the other person back in.
+        let is_other = |known: &User| known.subject.as_ref().is_some_and(|known| *known != subject);
+        if state.users.get(&user).is_some_and(|known| known.disabled && is_other(known)) {
+            return Err(format!(
+                "the name {user} belongs to another person, who is disabled here; disable that person in the directory \
+                 too, and only then run `quorate user remove {user}`"
+            ));
+        }
+        let groups = match groups {
+            Ok(groups) => groups,
+            Err(why) if !has_role_without_directory_groups(state, &user) => return Err(why),
+            Err(why) => {
+                tracing::warn!(%user, why, "a user signs in without the directory's groups");
+                Vec::new()
+            }
+        };
+        tracing::info!(%user, ?name, ?groups, "a directory authenticated a user");
+        let groups = groups.iter().filter(|group| is_trimmed(group));
+        let groups = groups.filter_map(|group| Account::group(&format!("{group}@{directory}")).ok()).collect();
+        Ok((user, Proof::Directory { subject, full_name: shortened(&full_name, User::MAX_TEXT), groups }))
+    }
+}
+
+/// Earlier releases made a new user at each rename, so several users can have one subject. A disabled one wins, also
+/// if an administrator created it under the person's current name only to disable it.
+fn user_with_subject<'a>(
+    state: &'a State,
+    directory: &str,
+    subject: &str,
+    named: Option<&Account>,
+) -> Option<&'a Account> {
+    let users = state.users.iter().filter(|(name, user)| match &user.subject {
+        Some(known) => name.directory() == directory && known == subject,
+        None => user.disabled && Some(*name) == named,
+    });
+    users.min_by_key(|(name, user)| (!user.disabled, Some(*name) != named)).map(|(name, _)| name)
+}
+
+fn has_role_without_directory_groups(state: &State, name: &Account) -> bool {
+    let mut user = state.users.get(name).cloned().unwrap_or_default();
+    user.groups.retain(Account::is_local);
+    !Roles::of(state, name, &user).is_empty()
+}
+
+pub(super) fn shortened(text: &str, bytes: usize) -> String {
+    printable(&text[..text.floor_char_boundary(bytes)])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_directory_names_only_its_own_users_and_groups() {
+        let groups = Ok(["Domain Admins", "ops@local", "a\u{202e}b", " admins"].map(str::to_owned).into());
+        let person =
+            Person { name: "Root@local".to_owned(), subject: "1".to_owned(), full_name: "김\n".repeat(99), groups };
+        let (user, Proof::Directory { full_name, groups, .. }) = person.resolve(&State::default(), "corp").unwrap()
+        else {
+            panic!("a password")
+        };
+        assert_eq!((user.as_str(), user.directory()), ("root@local@corp", "corp"));
+        assert_eq!(groups.iter().map(Account::as_str).collect::<Vec<_>>(), ["domain admins@corp", "ops@local@corp"]);
+        assert_eq!(full_name, "김 ".repeat(64));
+    }
+}

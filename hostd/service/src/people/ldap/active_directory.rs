@@ -1,0 +1,92 @@
+//! Users and groups in Active Directory.
+
+use ldap3::{Scope, SearchEntry, ldap_escape};
+
+use super::dn;
+use super::server::{Server, first_value, values};
+
+/// Names a user, and a group too: a `cn` is not unique in a domain.
+pub(super) const ACCOUNT_NAME: &str = "sAMAccountName";
+/// LDAP_CAP_ACTIVE_DIRECTORY_OID.
+const CAPABILITY: &str = "1.2.840.113556.1.4.800";
+/// LDAP_MATCHING_RULE_IN_CHAIN, which follows nested groups.
+const IN_CHAIN: &str = "1.2.840.113556.1.4.1941";
+/// GROUP_TYPE_SECURITY_ENABLED. A distribution group is a mailing list, which its members can often join themselves.
+const IS_SECURITY_GROUP: &str = "(groupType:1.2.840.113556.1.4.803:=-2147483648)";
+
+pub(super) fn is_served_by(server: &Server) -> bool {
+    server.root.iter().flat_map(|root| values(root, "supportedCapabilities")).any(|it| it == CAPABILITY)
+}
+
+/// `typed` is `alice`, `CORP\alice`, a userPrincipalName, or the implicit one: `alice@` and the domain's DNS name.
+pub(super) async fn find_users(
+    server: &mut Server,
+    base: &str,
+    attribute: &str,
+    typed: &str,
+    wanted: &[&str],
+) -> Result<Vec<SearchEntry>, String> {
+    let (name, domain) = match (typed.split_once('\\'), typed.rsplit_once('@')) {
+        (Some((domain, name)), _) => (name, dns_name(server, domain).await?),
+        (None, implicit) => {
+            let found = server.search(base, Scope::Subtree, &user_filter(attribute, typed), wanted).await?;
+            let Some((name, domain)) = implicit.filter(|_| found.is_empty()) else { return Ok(found) };
+            (name, domain.to_owned())
+        }
+    };
+    let mut found = server.search(base, Scope::Subtree, &user_filter(attribute, name), wanted).await?;
+    found.retain(|user| dn::dns_domain(&user.dn).eq_ignore_ascii_case(&domain));
+    Ok(found)
+}
+
+/// The DNS name of the domain with this NetBIOS name, or else the name itself.
+async fn dns_name(server: &mut Server, domain: &str) -> Result<String, String> {
+    let configuration = server.root.as_ref().and_then(|root| first_value(root, "configurationNamingContext"));
+    let base = format!("CN=Partitions,{}", configuration.ok_or("it does not show its configuration partition")?);
+    let filter = format!("(&(objectClass=crossRef)(nETBIOSName={}))", ldap_escape(domain));
+    let found = server.search(&base, Scope::OneLevel, &filter, &["dnsRoot"]).await?;
+    Ok(found.iter().find_map(|partition| first_value(partition, "dnsRoot")).unwrap_or(domain).to_owned())
+}
+
+fn user_filter(attribute: &str, name: &str) -> String {
+    let name = ldap_escape(name);
+    format!("(&(objectCategory=person)(|({attribute}={name})(userPrincipalName={name})))")
+}
+
+pub(super) async fn groups(server: &mut Server, base: &str, user: &SearchEntry) -> Result<Vec<String>, String> {
+    let found = server.search(base, Scope::Subtree, &group_filter(&user.dn), &[ACCOUNT_NAME]).await?;
+    Ok(found.iter().filter_map(|group| first_value(group, ACCOUNT_NAME)).map(str::to_owned).collect())
+}
+
+fn group_filter(dn: &str) -> String {
+    format!("(&(objectClass=group){IS_SECURITY_GROUP}(member:{IN_CHAIN}:={}))", ldap_escape(dn))
+}
+
+/// Why a bind failed although the password was right, from the Win32 error in the diagnostic message. A lockout (775)
+/// is left out: the server reports it for any password, which would tell a stranger that the account exists.
+pub(super) fn account_problem(diagnostic: &str) -> Option<&'static str> {
+    let (_, rest) = diagnostic.split_once(", data ")?;
+    match rest.split(',').next()? {
+        "532" => Some("the password has expired; change it in the directory, then sign in again"),
+        "773" => Some("the password must be changed; change it in the directory, then sign in again"),
+        "533" => Some("the account is disabled; contact the directory's administrator"),
+        "701" => Some("the account has expired; contact the directory's administrator"),
+        "530" | "531" => Some("the account may not sign in now or from here; contact the directory's administrator"),
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_are_escaped_in_filters() {
+        assert_eq!(
+            user_filter(ACCOUNT_NAME, "a*"),
+            r"(&(objectCategory=person)(|(sAMAccountName=a\2a)(userPrincipalName=a\2a)))"
+        );
+        let filter = group_filter(r"CN=Kim\, A (IT),DC=x");
+        assert!(filter.ends_with(r"(member:1.2.840.113556.1.4.1941:=CN=Kim\5c, A \28IT\29,DC=x))"), "{filter}");
+    }
+}

@@ -1,0 +1,72 @@
+//! Distinguished names in their string form (RFC 4514).
+
+/// The attributes and unescaped values of each RDN, leftmost first.
+fn parse(dn: &str) -> Vec<Vec<(String, String)>> {
+    let (mut rdns, mut rdn, mut pair) = (Vec::new(), Vec::new(), Vec::new());
+    let mut rest = dn.as_bytes();
+    loop {
+        match rest {
+            [b'\\', high, low, tail @ ..] if high.is_ascii_hexdigit() && low.is_ascii_hexdigit() => {
+                let digit = |byte: &u8| char::from(*byte).to_digit(16).unwrap_or_default();
+                pair.extend(u8::try_from(digit(high) << 4 | digit(low)));
+                rest = tail;
+            }
+            [b'\\', escaped, tail @ ..] => {
+                pair.push(*escaped);
+                rest = tail;
+            }
+            [] | [b',' | b'+', ..] => {
+                // An attribute type has no `=`, so the first one is the separator.
+                if let Some((attribute, value)) = String::from_utf8_lossy(&pair).split_once('=') {
+                    rdn.push((attribute.trim().to_owned(), value.to_owned()));
+                }
+                pair.clear();
+                if rest.first() != Some(&b'+') {
+                    rdns.push(std::mem::take(&mut rdn));
+                }
+                let Some((_, tail)) = rest.split_first() else { return rdns };
+                rest = tail;
+            }
+            [byte, tail @ ..] => {
+                pair.push(*byte);
+                rest = tail;
+            }
+        }
+    }
+}
+
+/// The value of `attribute` in the entry's own RDN.
+pub(super) fn naming_value(dn: &str, attribute: &str) -> Option<String> {
+    let rdn = parse(dn).into_iter().next()?;
+    rdn.into_iter().find(|(name, _)| name.eq_ignore_ascii_case(attribute)).map(|(_, value)| value)
+}
+
+/// `corp.example.com` for an entry below `DC=corp,DC=example,DC=com`.
+pub(super) fn dns_domain(dn: &str) -> String {
+    let components = parse(dn).into_iter().flatten().filter(|(name, _)| name.eq_ignore_ascii_case("dc"));
+    components.map(|(_, value)| value).collect::<Vec<_>>().join(".")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_examples_of_rfc_4514_are_parsed() {
+        for (dn, attribute, value) in [
+            ("UID=jsmith,DC=example,DC=net", "uid", Some("jsmith")),
+            ("OU=Sales+CN=J.  Smith,DC=example,DC=net", "cn", Some("J.  Smith")),
+            (r#"CN=James \"Jim\" Smith\, III,DC=example,DC=net"#, "cn", Some(r#"James "Jim" Smith, III"#)),
+            (r"CN=Lu\C4\8Di\C4\87", "cn", Some("Lučić")),
+            ("uid=a,cn=users", "cn", None),
+            ("", "cn", None),
+        ] {
+            assert_eq!(naming_value(dn, attribute).as_deref(), value, "{dn}");
+        }
+    }
+
+    #[test]
+    fn an_escaped_component_is_no_part_of_the_domain() {
+        assert_eq!(dns_domain(r"CN=a\,DC=other,CN=Users,DC=corp,dc=example"), "corp.example");
+    }
+}

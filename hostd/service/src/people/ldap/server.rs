@@ -1,0 +1,145 @@
+//! One TLS connection to an LDAP server.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use hostd_api::SecretText;
+use ldap3::adapters::EntriesOnly;
+use ldap3::{Ldap, LdapConnAsync, LdapConnSettings, LdapError, Scope, SearchEntry, ldap_escape};
+use reqwest::Url;
+use rustls::ClientConfig;
+use statemachine::state::{LdapDirectory, User};
+use tokio_util::task::AbortOnDropHandle;
+
+use crate::trust;
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
+/// For the first requests: a server can complete the TLS handshake and then stay silent.
+const FIRST_RESPONSE_TIMEOUT: Duration = Duration::from_secs(4);
+/// `noSuchObject` and `insufficientAccessRights`: servers return either for an entry that the client may not see.
+const NOT_SHOWN: [u32; 2] = [32, 50];
+/// `invalidCredentials`, and what 389 Directory Server returns for a locked and for an inactive account.
+const BIND_REJECTED: [u32; 3] = [49, 19, 53];
+pub(super) const ANY: &str = "(objectClass=*)";
+
+/// A connection that is bound as the search account.
+pub(super) struct Server {
+    ldap: Ldap,
+    /// The root DSE. Active Directory shows it to everyone; other servers may hide it.
+    pub root: Option<SearchEntry>,
+    _driver: AbortOnDropHandle<Result<(), LdapError>>,
+}
+
+pub(super) enum Bind {
+    Accepted,
+    /// With the server's diagnostic message.
+    Rejected(String),
+}
+
+impl Server {
+    pub async fn connect(
+        url: &str,
+        directory: &LdapDirectory,
+        tls: &ClientConfig,
+        secret: Option<&SecretText>,
+    ) -> Result<Server, String> {
+        let is_ldap =
+            |url: &Url| ["ldap", "ldaps"].contains(&url.scheme()) && url.has_host() && url.password().is_none();
+        let url = Url::parse(url).ok().filter(is_ldap).ok_or("its address is not like ldaps://ldap.example.com")?;
+        let settings = LdapConnSettings::new().set_conn_timeout(CONNECT_TIMEOUT).set_starttls(true);
+        let connected = LdapConnAsync::from_url_with_settings(settings.set_config(Arc::new(tls.clone())), &url).await;
+        let (connection, ldap) = connected.map_err(|error| match error {
+            LdapError::LdapResult { .. } => format!("{url} refuses StartTLS, and passwords travel by TLS alone"),
+            error => format!("{url} is not reached: {}", trust::unreached(error.to_string())),
+        })?;
+        let mut server = Server { ldap, root: None, _driver: AbortOnDropHandle::new(tokio::spawn(connection.drive())) };
+        let first_requests = async {
+            server.bind_search_account(directory, secret).await.map_err(|why| format!("{url}: {why}"))?;
+            let root = server.search("", Scope::Base, ANY, &["supportedCapabilities", "configurationNamingContext"]);
+            Ok::<_, String>(root.await.unwrap_or_default().pop())
+        };
+        let root = tokio::time::timeout(FIRST_RESPONSE_TIMEOUT, first_requests).await;
+        server.root = root.map_err(|_| format!("{url} accepts the connection but does not respond"))??;
+        Ok(server)
+    }
+
+    /// Without a search account, the connection keeps its current identity.
+    pub async fn bind_search_account(
+        &mut self,
+        directory: &LdapDirectory,
+        secret: Option<&SecretText>,
+    ) -> Result<(), String> {
+        let Some(dn) = &directory.bind_dn else { return Ok(()) };
+        let secret = secret.filter(|secret| !secret.expose().is_empty()).ok_or("--bind-dn needs its password")?;
+        match self.bind(dn, secret).await.map_err(|why| format!("--bind-dn {dn}: {why}"))? {
+            Bind::Accepted => Ok(()),
+            Bind::Rejected(_) => {
+                Err("it refuses --bind-dn with its password; set the directory with the right ones".to_owned())
+            }
+        }
+    }
+
+    pub async fn bind(&mut self, dn: &str, password: &SecretText) -> Result<Bind, String> {
+        match self.ldap.simple_bind(dn, password.expose()).await.and_then(ldap3::LdapResult::success) {
+            Ok(_) => Ok(Bind::Accepted),
+            Err(LdapError::LdapResult { result }) if BIND_REJECTED.contains(&result.rc) => {
+                Ok(Bind::Rejected(result.text))
+            }
+            Err(error) => Err(format!("a bind fails: {error}")),
+        }
+    }
+
+    pub async fn search(
+        &mut self,
+        base: &str,
+        scope: Scope,
+        filter: &str,
+        wanted: &[&str],
+    ) -> Result<Vec<SearchEntry>, String> {
+        let failed = |error: LdapError| format!("a search below {base} fails: {error}");
+        let wanted: Vec<String> = wanted.iter().map(|it| (*it).to_owned()).collect();
+        let search = self.ldap.streaming_search_with(EntriesOnly::new(), base, scope, filter, wanted);
+        let (mut stream, mut entries) = (search.await.map_err(failed)?, Vec::new());
+        while let Some(entry) = stream.next().await.map_err(failed)? {
+            if entries.len() == User::MAX_GROUPS {
+                return Err(too_many(base));
+            }
+            entries.push(SearchEntry::construct(entry));
+        }
+        match stream.finish().await {
+            result if NOT_SHOWN.contains(&result.rc) => Err(not_shown(base)),
+            result => result.success().map(|_| entries).map_err(failed),
+        }
+    }
+}
+
+pub(super) fn too_many(base: &str) -> String {
+    format!("a search below {base} finds more than {}; narrow --group-base-dn", User::MAX_GROUPS)
+}
+
+pub(super) fn not_shown(base: &str) -> String {
+    format!("it does not show {base}; if that is spelled right, name who may read it with --bind-dn")
+}
+
+pub(super) fn values<'a>(entry: &'a SearchEntry, attribute: &str) -> &'a [String] {
+    let found = entry.attrs.iter().find(|(name, _)| name.eq_ignore_ascii_case(attribute));
+    found.map_or(&[], |(_, values)| values)
+}
+
+pub(super) fn first_value<'a>(entry: &'a SearchEntry, attribute: &str) -> Option<&'a str> {
+    values(entry, attribute).first().map(String::as_str)
+}
+
+pub(super) fn equals(attribute: &str, value: &str) -> String {
+    format!("({attribute}={})", ldap_escape(value))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_are_escaped_in_filters() {
+        assert_eq!(equals("uid", "*)(uid=a\\"), r"(uid=\2a\29\28uid=a\5c)");
+    }
+}

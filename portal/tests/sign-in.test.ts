@@ -1,0 +1,272 @@
+// Sign-in through the API against OpenLDAP, Samba's Active Directory and an OpenID Connect provider: who gets which account and groups.
+
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import { readFileSync, writeFileSync } from "node:fs";
+import type { AddressInfo } from "node:net";
+import { connect } from "node:net";
+import { join } from "node:path";
+import { after, before, test } from "node:test";
+import { createServer, connect as connectTls } from "node:tls";
+import { BASE, certify, CLIENT, type Lie, person, Provider, READER, Slapd } from "./directories.ts";
+import { AD_BASE, AD_PASSWORD, noSamba, Samba, SAMBA_ADDRESS } from "./samba.ts";
+import { type Answer, Site } from "./site.ts";
+
+let site: Site;
+let slapd: Slapd;
+let provider: Provider;
+
+const quorate = (line: string, ...more: string[]) => site.first.quorate(...line.split(" "), ...more);
+const file = (name: string) => join(site.folder, name);
+/** Without blocking this process, whose servers the command needs. */
+const setDirectory = (line: string) => site.first.quorateBeside(...`directory ${line} --ca-file ${file("ca.pem")}`.split(" "));
+const setLdap = (name: string, urls: string) =>
+  setDirectory(`set-ldap ${name} --url ${urls} --base-dn ${BASE} --bind-dn ${READER} --secret-file ${file("bind")}`);
+const setOidc = (issuer: string) =>
+  setDirectory(`set-oidc sso --issuer ${issuer} --client-id ${CLIENT.id} --secret-file ${file("client")}`);
+
+before(async () => {
+  site = await Site.make();
+  certify(site.folder, SAMBA_ADDRESS);
+  slapd = await Slapd.start(site.folder, "ldap");
+  provider = await Provider.start(site.folder);
+  writeFileSync(file("bind"), "reader's password");
+  writeFileSync(file("client"), CLIENT.secret);
+  await setLdap("corp", slapd.urls[1]);
+  await setOidc(provider.issuer);
+  quorate("role grant admin --group", "virt admins@corp");
+  quorate("role grant admin --group admins@sso");
+});
+
+after(async () => {
+  provider.stop();
+  await slapd.stop();
+  await site.close();
+});
+
+let attempts = 0;
+
+/** Each from an address of its own, because failures are limited by address. */
+function post(method: string, body: object, localAddress = `127.0.1.${(attempts += 1)}`): Promise<Answer> {
+  return site.second.ask("POST", `/v1/session/${method}`, body, { localAddress });
+}
+
+/** `USER ROLE`, or the error. */
+const outcome = (answer: Answer) => answer.detail ?? `${answer.name ?? ""} ${answer.purpose ?? ""}`;
+
+async function byPassword(user: string, password = `${user}'s password`, directory = "corp"): Promise<string> {
+  return outcome(await post("password", { directory, user, password }));
+}
+
+async function byOidc(sub: string, name: string, claims: object = { groups: ["admins"] }, lie: Lie = {}): Promise<string> {
+  provider.lie = { ...lie, claims: { sub, preferred_username: name, ...claims } };
+  const trip = { directory: "sso", redirect_uri: `${site.second.url}/signed-in` };
+  const { url = "", verifier } = await post("oidc/start", trip);
+  return outcome(await post("oidc", { ...trip, verifier, code: provider.authorize(url).searchParams.get("code") }));
+}
+
+function groupsOf(name: string): string[] | undefined {
+  const { items } = JSON.parse(quorate("user list -o json")) as { items: { name: string; groups: string[] }[] };
+  return items.find((user) => user.name === name)?.groups;
+}
+
+const change = (dn: string, ...lines: string[]) => [`dn: ${dn}`, "changetype: modify", ...lines].join("\n");
+const group = (cn: string, ...lines: string[]) => [`dn: cn=${cn},${BASE}`, ...lines, `cn: ${cn}`].join("\n");
+
+test("a renamed OIDC user keeps the account, its roles and its disabled state", async () => {
+  quorate("role grant operator --user dana@sso");
+  assert.equal(await byOidc("1", "dana", { groups: [] }), "dana@sso operator");
+  assert.equal(await byOidc("1", "dana2", { groups: [] }), "dana@sso operator");
+  quorate("user set dana@sso --disable");
+  assert.match(await byOidc("1", "dana3"), /dana@sso.*disabled/);
+  assert.match(await byOidc("a newcomer", "dana"), /belongs to another person, who is disabled/);
+  assert.deepEqual([groupsOf("dana2@sso"), groupsOf("dana3@sso")], [undefined, undefined]);
+});
+
+test("disabling a renamed user's current name keeps them out", async () => {
+  assert.equal(await byOidc("6", "kim"), "kim@sso admin");
+  quorate("user set kim.lee@sso");
+  quorate("user set kim.lee@sso --disable");
+  assert.match(await byOidc("6", "kim.lee"), /kim.lee@sso.*disabled/);
+});
+
+test("a look-alike name does not get the role that waits for another user", async () => {
+  quorate("role grant admin --user boss@sso");
+  assert.match(await byOidc("7", " boss", { groups: [] }), /begins or ends with a space/);
+  const twin = [`dn: uid=boss,ou=other,${BASE}`, "objectClass: inetOrgPerson", "uid: boss", "uid: twin", "cn: Twin", "sn: Twin"];
+  slapd.modify([
+    person("boss", "Boss"),
+    `dn: ou=other,${BASE}\nobjectClass: organizationalUnit\nou: other`,
+    [...twin, "userPassword: twin's password"].join("\n"),
+  ]);
+  quorate("role grant admin --user boss@corp");
+  assert.match(await byPassword("twin"), /twin@corp.*no role here/);
+});
+
+test("a disabled LDAP user does not return under another uid", async () => {
+  assert.equal(await byPassword("alice"), "alice@corp admin");
+  quorate("user set alice@corp --disable");
+  slapd.modify([change(`uid=alice,${BASE}`, "replace: uid", "uid: alias", "uid: alice")], "alice");
+  assert.match(await byPassword("alias", "alice's password"), /alice@corp.*disabled/);
+});
+
+test("disabling a mistyped user fails and creates nobody", () => {
+  quorate("user set eve@corp");
+  assert.throws(() => quorate("user set eve --disable"), { status: 3, message: /you may mean eve@corp/ });
+  assert.throws(() => quorate("user set eve --group ops"), { status: 3 });
+  assert.throws(() => quorate("user set evee@corp --disable"), { status: 3 });
+  assert.deepEqual([groupsOf("eve@local"), groupsOf("evee@corp")], [undefined, undefined]);
+  quorate("role grant viewer --user invited@corp");
+  quorate("user set invited@corp --disable");
+  quorate("user set eve@local");
+  quorate("user set eve --disable");
+});
+
+test("an LDAP user cannot get a group by editing their own entry", async () => {
+  slapd.modify([
+    person("mallory", "Mallory"),
+    person("dave", "Dave"),
+    group("ops", "objectClass: posixGroup", "gidNumber: 7", "memberUid: dave"),
+  ]);
+  quorate("role grant viewer --user mallory@corp");
+  const edits = ["add: objectClass", "objectClass: extensibleObject", "-", "replace: cn", "cn: Virt Admins", "-", "add: memberUid"];
+  slapd.modify([change(`uid=mallory,${BASE}`, ...edits, "memberUid: mallory", "-", "add: uid", "uid: dave")], "mallory");
+  assert.equal(await byPassword("mallory"), "mallory@corp viewer");
+  assert.deepEqual(groupsOf("mallory@corp"), []);
+});
+
+test("LDAP groups count through nesting, by their RDN, and by each uid", async () => {
+  const names = "objectClass: groupOfNames";
+  slapd.modify([
+    `${person("frank", "Frank")}\nuid: fli`,
+    group("inner", names, `member: uid=frank,${BASE}`, `member: cn=outer,${BASE}`),
+    group("outer", names, "cn: a second name", `member: cn=inner,${BASE}`),
+    group("unix", "objectClass: posixGroup", "gidNumber: 8", "memberUid: fli"),
+  ]);
+  quorate("role grant operator --group outer@corp");
+  assert.equal(await byPassword("fli", "frank's password"), "frank@corp operator");
+  assert.deepEqual(groupsOf("frank@corp"), ["inner@corp", "outer@corp", "unix@corp"]);
+});
+
+test("the second LDAP server is used when the first is silent after the TLS handshake", async (context) => {
+  let isSilent = false;
+  const proxy = createServer({ cert: readFileSync(file("server.pem")), key: readFileSync(file("server.key")) }, (client) => {
+    client.on("error", () => client.destroy());
+    if (isSilent) return void client.resume();
+    const socket = connect(Number(new URL(slapd.urls[1]).port), "127.0.0.1");
+    const server = connectTls({ socket, host: "127.0.0.1", ca: readFileSync(file("ca.pem")) });
+    client.pipe(server.on("error", () => client.destroy())).pipe(client);
+  });
+  await once(proxy.listen(0, "127.0.0.1"), "listening");
+  context.after(() => proxy.close());
+  await setLdap("pair", `ldaps://127.0.0.1:${(proxy.address() as AddressInfo).port},${slapd.urls[1]}`);
+  quorate("role grant viewer --user bob@pair");
+  isSilent = true;
+  assert.equal(await byPassword("bob", "bob's password", "pair"), "bob@pair viewer");
+});
+
+test("only failed sign-ins count towards the limit of an address", async () => {
+  quorate("role grant viewer --user carol@corp");
+  const from = async (password: string) => outcome(await post("password", { directory: "corp", user: "carol", password }, "127.0.2.1"));
+  for (let count = 0; count < 15; count += 1) assert.equal(await from("carol's password"), "carol@corp viewer");
+  for (let count = 0; count < 10; count += 1) assert.match(await from("a guess"), /password is wrong/);
+  assert.match(await from("carol's password"), /too many/);
+});
+
+test("an outage of a directory does not lock out the local users of an address", async () => {
+  const stopped = await Slapd.start(site.folder, "stopped");
+  await setLdap("down", stopped.urls[1]).finally(() => stopped.stop());
+  writeFileSync(file("local"), "a local password");
+  quorate(`user set fallback --password-file ${file("local")}`);
+  const from = async (directory: string) =>
+    outcome(await post("password", { directory, user: "fallback", password: "a local password" }, "127.0.2.2"));
+  for (let count = 0; count < 12; count += 1) assert.match(await from("down"), /not reached/);
+  assert.equal(await from("local"), "fallback@local user");
+});
+
+test("an ID token for other clients, from the future or without a subject is rejected", async () => {
+  const groups = ["admins"];
+  assert.match(await byOidc("2", "gil", { groups, aud: [CLIENT.id, "wiki"] }), /also for another client/);
+  assert.match(await byOidc("2", "gil", { groups, nbf: Math.floor(Date.now() / 1000) + 3600 }), /not valid yet/);
+  assert.match(await byOidc("", "gil"), /sub claim is empty/);
+  assert.match(await byOidc("2", "gil", { groups: [" admins"] }), /no role here/);
+  assert.equal(await byOidc("2", "gil", { groups, aud: [CLIENT.id, "wiki"], azp: CLIENT.id }), "gil@sso admin");
+});
+
+test("an ID token may be signed with the client secret, and with no other", async () => {
+  assert.equal(await byOidc("3", "hana", undefined, { alg: "HS256", macKey: CLIENT.secret }), "hana@sso admin");
+  assert.match(await byOidc("3", "hana", undefined, { alg: "HS256", macKey: "a guess" }), /ID token is refused/);
+});
+
+test("without groups from the provider, a role by name works and others are told the cause", async () => {
+  const overage = { _claim_names: { groups: "src1" } };
+  assert.match(await byOidc("4", "ines", {}, { userinfoStatus: 401 }), /no groups claim.*userinfo/);
+  assert.match(await byOidc("4", "ines", overage), /group overage.*assigned to the application/);
+  quorate("role grant viewer --user ines@sso");
+  assert.equal(await byOidc("4", "ines", {}, { userinfoStatus: 401 }), "ines@sso viewer");
+  assert.equal(await byOidc("4", "ines", overage), "ines@sso viewer");
+});
+
+test("an outage of the userinfo endpoint fails the sign-in and keeps the stored groups", async () => {
+  quorate("role grant viewer --user lena@sso");
+  assert.equal(await byOidc("8", "lena"), "lena@sso admin");
+  assert.match(await byOidc("8", "lena", {}, { userinfoStatus: 503 }), /userinfo answers 503/);
+  assert.deepEqual(groupsOf("lena@sso"), ["admins@sso"]);
+});
+
+test("a directory with users cannot be pointed at another issuer", async (context) => {
+  const other = await Provider.start(site.folder);
+  context.after(() => other.stop());
+  assert.equal(await byOidc("5", "jo"), "jo@sso admin");
+  await assert.rejects(setOidc(other.issuer), /their ids are valid only there/);
+  await setOidc(`${provider.issuer}/`);
+});
+
+test(
+  "Active Directory checks the domain, explains account problems and counts security groups only",
+  { skip: noSamba },
+  async (context) => {
+    const samba = await Samba.start(site.folder);
+    context.after(() => samba.stop());
+    const dn = (name: string) => `cn=${name},cn=Users,${AD_BASE}`;
+    const entry = (name: string, ...lines: string[]) => [`dn: ${dn(name)}`, `sAMAccountName: ${name}`, ...lines].join("\n");
+    const unicodePwd = `unicodePwd:: ${Buffer.from(`"${AD_PASSWORD}"`, "utf16le").toString("base64")}`;
+    const user = (name: string, control: number, ...lines: string[]) =>
+      entry(name, "objectClass: user", unicodePwd, `userAccountControl: ${control}`, ...lines);
+    const [normal, disabled, globalSecurity, globalDistribution] = [512, 514, -2147483646, 2];
+    samba.modify([
+      user("alice", normal, "userPrincipalName: a.kim@example.org"),
+      user("fresh", normal),
+      change(dn("fresh"), "replace: pwdLastSet", "pwdLastSet: 0"),
+      user("gone", disabled),
+      entry("team", "objectClass: group", `groupType: ${globalSecurity}`, `member: ${dn("alice")}`),
+      entry("staff", "objectClass: group", `groupType: ${globalSecurity}`, `member: ${dn("team")}`),
+      entry("newsletter", "objectClass: group", `groupType: ${globalDistribution}`, `member: ${dn("alice")}`),
+    ]);
+    writeFileSync(file("ad"), AD_PASSWORD);
+    await setDirectory(
+      `set-ldap ad --url ${samba.url} --base-dn ${AD_BASE} --bind-dn Administrator@corp.example.com --secret-file ${file("ad")}`,
+    );
+    quorate("role grant viewer --group staff@ad");
+    quorate("role grant admin --group newsletter@ad");
+
+    const names = ["alice", "corp\\Alice", "corp.example.com\\alice", "a.kim@example.org", "alice@corp.example.com"];
+    const attempts: [user: string, password: string, expected: RegExp][] = [
+      ...names.map((name): [string, string, RegExp] => [name, AD_PASSWORD, /^alice@ad viewer$/]),
+      ["OTHER\\alice", AD_PASSWORD, /password is wrong/],
+      ["alice@example.org", AD_PASSWORD, /password is wrong/],
+      ["fresh", AD_PASSWORD, /password must be changed/],
+      ["gone", AD_PASSWORD, /account is disabled/],
+      // Without the password, nobody learns the state of an account.
+      ["fresh", "a guess", /password is wrong/],
+      ["gone", "a guess", /password is wrong/],
+    ];
+    const wrong = [];
+    for (const [name, password, expected] of attempts) {
+      const result = await byPassword(name, password, "ad");
+      if (!expected.test(result)) wrong.push(`${name}: ${result}`);
+    }
+    assert.deepEqual(wrong, []);
+    assert.deepEqual(groupsOf("alice@ad"), ["staff@ad", "team@ad"]);
+  },
+);
