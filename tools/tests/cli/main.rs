@@ -2,6 +2,7 @@
 
 mod compat;
 mod import;
+mod openapi;
 mod portal;
 mod recovery;
 mod site;

@@ -44,6 +44,7 @@ pub async fn open(requester: Requester, UrlPath(name): UrlPath<String>, request:
 
 #[derive(Debug, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
 pub struct GoesOn {
     /// The viewer was greeted, and had pictures, before the guest moved. Hosts ask so.
     #[serde(default)]

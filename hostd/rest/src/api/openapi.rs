@@ -7,6 +7,7 @@ use axum::Json;
 use hostd_api::DRY_RUN;
 use hostd_api::event::{EventView, Mark, StateItem};
 use hostd_api::rows::{Rows, RowsMark, Synced};
+use hostd_api::session::SESSION_COOKIE;
 use serde_json::{Value, json};
 use utoipa::{OpenApi, ToSchema};
 use utoipa_axum::router::OpenApiRouter;
@@ -47,7 +48,7 @@ pub fn document() -> Value {
     let (mut answered, mut written) = (BTreeSet::new(), BTreeSet::new());
     for (_, operation) in paths.flat_map(operations_of) {
         collect_schemas(&operation["responses"], &document, &mut answered);
-        if operation.pointer(ANSWER).is_some_and(|answer| answer == "#/components/schemas/WriteAnswer") {
+        if is_write(operation) {
             written.extend(operation.pointer(BODY).and_then(Value::as_str).map(str::to_owned));
         }
     }
@@ -60,7 +61,37 @@ pub fn document() -> Value {
             "description": "Only say what would happen: the answer has the events that would follow.",
         });
     }
+    describe_headers(&mut document);
     document
+}
+
+fn is_write(operation: &Value) -> bool {
+    operation.pointer(ANSWER).is_some_and(|answer| answer == "#/components/schemas/WriteAnswer")
+}
+
+/// Extractors read credentials and the idempotency key, so no handler declares them.
+fn describe_headers(document: &mut Value) {
+    document["components"]["securitySchemes"] = json!({
+        "token": {"type": "http", "scheme": "bearer", "description": "From `quorate token create` or `quorate user token`."},
+        "session": {"type": "apiKey", "in": "cookie", "name": SESSION_COOKIE, "description": "For the portal's own pages."},
+    });
+    // The empty requirement stands for the Unix socket, and for the operations that sign in.
+    document["security"] = json!([{"token": []}, {"session": []}, {}]);
+    let key = json!({
+        "name": "Idempotency-Key",
+        "in": "header",
+        "required": false,
+        "description": "A request that is repeated with the same key takes effect once.",
+        "schema": {"type": "string"},
+    });
+    let items = document["paths"].as_object_mut().into_iter().flat_map(|paths| paths.values_mut());
+    let operations = items.filter_map(Value::as_object_mut).flat_map(|item| item.values_mut());
+    for operation in operations.filter(|operation| is_write(operation)) {
+        match &mut operation["parameters"] {
+            Value::Array(parameters) => parameters.push(key.clone()),
+            none => *none = json!([key]),
+        }
+    }
 }
 
 /// `GET /v1/vms/{vm}` is `vms_show`: what is asked, then the handler's name where that says more. Handlers of one name are in several
