@@ -155,6 +155,16 @@ pub struct FenceDeviceBody {
     pub order: u8,
 }
 
+impl FenceDeviceBody {
+    /// Whether an option of the fence agents holds a credential. The names are those of fence-agents 4.12.
+    pub fn is_credential(option: &str) -> bool {
+        const CREDENTIALS: [&str; 6] = ["community", "hexadecimal_kg", "access_key", "apikey", "api_key", "token"];
+        option.contains("passw")
+            || option.contains("secret")
+            || CREDENTIALS.contains(&option.replace('-', "_").as_str())
+    }
+}
+
 fn first() -> u8 {
     1
 }
@@ -237,7 +247,9 @@ pub(crate) fn status_in(state: &State, id: HostId, host: &Host) -> HostStatus {
 
 impl FenceDeviceView {
     fn of(device: &FenceDevice) -> FenceDeviceView {
-        let FenceDevice { name, agent, options, secrets, order } = device.clone();
+        let mut device = device.clone();
+        crate::redact::clear_fence_device(&mut device);
+        let FenceDevice { name, agent, options, secrets, order } = device;
         FenceDeviceView { name, agent, options, secrets: secrets.into_keys().collect(), order }
     }
 }

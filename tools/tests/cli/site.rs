@@ -99,7 +99,7 @@ impl Folder {
 
 /// A port for TCP and UDP that stays free while its hostd is down. The kernel hands out no port of this range by itself,
 /// and an abstract socket keeps other tests away from it until this process ends.
-fn reserve_port() -> u16 {
+pub fn reserve_port() -> u16 {
     let reserve = |port: u16| {
         let lock = UnixListener::bind_addr(&SocketAddr::from_abstract_name(format!("quorate-test-port-{port}"))?)?;
         drop((TcpListener::bind(("127.0.0.1", port))?, UdpSocket::bind(("127.0.0.1", port))?));

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use hostd_api::sample::{NicSample, Sample, VmSample};
 use prometheus::{CounterVec, GaugeVec, Opts, Registry};
-use statemachine::view::vm_status;
+use statemachine::view::{VmStatus, is_up, vm_status};
 use statemachine::{HostId, State};
 
 use crate::lease::clock::Boottime;
@@ -23,17 +23,22 @@ pub fn text(
         let id = vm_id.to_string();
         let spec = vm.granted_spec.as_ref().unwrap_or(&vm.spec);
         let mut of = Of { scrape: &mut scrape, labels: vec![("vm", &id), ("name", &vm.name)] };
-        let status = vm_status(state, vm_id, vm).to_string();
-        of.with("status", &status).gauge(
-            "quorate_vm_status",
-            "Status of the VM; the series of its status is 1.",
-            1.0,
-        )?;
+        of.status(vm_status(state, vm_id, vm))?;
         of.gauge("quorate_vm_epoch", "Fencing token of the VM's run permit.", permit.epoch.0 as f64)?;
         of.gauge("quorate_vm_vcpus", "vCPUs that the VM runs with.", f64::from(spec.vcpus))?;
         of.gauge("quorate_vm_memory_mib", "Memory that the VM runs with.", spec.memory_mib as f64)?;
         if let Some(sample) = sample.and_then(|sample| sample.vms.get(&vm_id)) {
             of.usage(sample)?;
+        }
+    }
+    // No live host has a permit for these VMs. One host exports them, so that each raises one alert.
+    if state.hosts.iter().map(|(id, _)| *id).find(|host| is_up(state, *host)) == Some(own) {
+        for (vm_id, vm) in state.vms.iter() {
+            let status = vm_status(state, *vm_id, vm);
+            if status == VmStatus::Unknown || status == VmStatus::WaitForLaunch && vm.permit.is_none() {
+                let id = vm_id.to_string();
+                Of { scrape: &mut scrape, labels: vec![("vm", &id), ("name", &vm.name)] }.status(status)?;
+            }
         }
     }
     for guest in guests {
@@ -69,6 +74,11 @@ struct Of<'a> {
 }
 
 impl Of<'_> {
+    fn status(&mut self, status: VmStatus) -> Result<(), prometheus::Error> {
+        let help = "Status of the VM; the series of its status is 1.";
+        self.with("status", &status.to_string()).gauge("quorate_vm_status", help, 1.0)
+    }
+
     fn with<'b>(&'b mut self, label: &'static str, value: &'b str) -> Of<'b> {
         let mut labels: Vec<(&'static str, &'b str)> = self.labels.clone();
         labels.push((label, value));

@@ -7,6 +7,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use futures::future::join_all;
+use hostd_api::host::FenceDeviceBody;
 use serde::{Deserialize, Serialize};
 use statemachine::state::PowerAction;
 use tokio::io::AsyncWriteExt;
@@ -17,6 +18,11 @@ use crate::text::one_line;
 
 /// Service processors take their time; a program that takes more hangs.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(40);
+/// Options, in seconds, by which an agent may take longer to switch.
+const WAIT_OPTIONS: [&str; 4] = ["power_timeout", "power_wait", "delay", "login_timeout"];
+const MAX_SWITCH_TIMEOUT: Duration = Duration::from_secs(600);
+/// The agents' library prints this line after the cause of a usage error.
+const USAGE_HINT: &str = "Please use '-h' for usage";
 const ASK_EVERY: Duration = Duration::from_millis(500);
 const WORDS_MAX: usize = 200;
 /// The two names of one option each. An agent uses the last that it reads, which is the first here.
@@ -33,6 +39,17 @@ pub struct Device {
     pub order: u8,
 }
 
+impl Device {
+    fn timeout(&self, action: &str) -> Duration {
+        let waits = self.options.iter().filter(|(key, _)| WAIT_OPTIONS.contains(&key.replace('-', "_").as_str()));
+        let waits = waits.filter_map(|(_, seconds)| Duration::try_from_secs_f64(seconds.parse().ok()?).ok());
+        match action {
+            "status" => ANSWERS_WITHIN,
+            _ => waits.fold(ANSWERS_WITHIN, Duration::saturating_add).min(MAX_SWITCH_TIMEOUT),
+        }
+    }
+}
+
 /// What a check of a device found.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct PlugStatus {
@@ -44,7 +61,7 @@ pub(super) struct PlugStatus {
 /// Where the programs are.
 #[derive(Debug, Clone)]
 pub struct Agents {
-    directories: Vec<PathBuf>,
+    pub(super) directories: Vec<PathBuf>,
     /// From the end of an order until the device says that it was obeyed.
     obeys_within: Duration,
 }
@@ -137,20 +154,27 @@ impl Agents {
         }
     }
 
+    pub(super) fn path(&self, agent: &str) -> Option<PathBuf> {
+        self.directories.iter().map(|directory| directory.join(agent)).find(|path| path.exists())
+    }
+
     /// Exit code, and the last that it said.
     async fn run(&self, device: &Device, action: &str) -> Result<(i32, String), String> {
-        let path = self.directories.iter().map(|directory| directory.join(&device.agent)).find(|path| path.exists());
-        let path = path.ok_or_else(|| {
+        let path = self.path(&device.agent).ok_or_else(|| {
             let (agent, host) = (&device.agent, host_name());
             format!("{agent} is not installed on {host}; check the agent's name, or `apt install fence-agents` there")
         })?;
-        let ran = tokio::time::timeout(ANSWERS_WITHIN, ask(&path, device, action)).await;
+        let timeout = device.timeout(action);
+        let ran = tokio::time::timeout(timeout, ask(&path, device, action)).await;
         let (code, words) = match ran {
             Ok(answered) => answered.map_err(|error| format!("{} does not run: {error}", device.agent))?,
-            Err(_) => return Err(format!("{} gave no answer within {} s", device.agent, ANSWERS_WITHIN.as_secs())),
+            Err(_) => return Err(format!("{} gave no answer within {} s", device.agent, timeout.as_secs())),
         };
-        let words = words.lines().rev().find(|line| !line.trim().is_empty()).unwrap_or("it failed without a word");
-        Ok((code, one_line(&without_secrets(device, words), WORDS_MAX)))
+        let cause = words.lines().rev().find(|line| !line.trim().is_empty() && !line.contains(USAGE_HINT));
+        let cause = cause.unwrap_or("it failed without a message");
+        // The library logs `2026-01-31 12:00:00,000 ERROR: ...`.
+        let cause = cause.find(" ERROR: ").map_or(cause, |at| &cause[at + 1..]);
+        Ok((code, one_line(&without_secrets(device, cause), WORDS_MAX)))
     }
 }
 
@@ -176,7 +200,9 @@ async fn ask(path: &Path, device: &Device, action: &str) -> std::io::Result<(i32
 }
 
 fn without_secrets(device: &Device, words: &str) -> String {
-    let secrets = device.secrets.values().filter(|secret| !secret.is_empty());
+    // Earlier releases stored some credentials among the options.
+    let credentials = device.options.iter().filter(|(key, _)| FenceDeviceBody::is_credential(key));
+    let secrets = device.secrets.iter().chain(credentials).map(|(_, value)| value).filter(|secret| !secret.is_empty());
     secrets.fold(words.to_owned(), |words, secret| words.replace(secret, "***"))
 }
 

@@ -6,10 +6,12 @@
 //!
 //! - [`agents`]: runs those programs, and believes a device when it says the same twice.
 //! - [`checks`]: verifies devices against their running host, before they are needed.
+//! - [`metadata`]: checks the options of a new device against what its agent declares.
 //! - [`secrets`]: passwords of devices, sealed in the log, and opened for whoever has an order.
 
 pub mod agents;
 pub mod checks;
+mod metadata;
 pub mod secrets;
 
 use std::collections::BTreeSet;

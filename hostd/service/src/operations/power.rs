@@ -8,25 +8,35 @@ use hostd_api::problem::Code;
 use hostd_api::vm::NoBody;
 use hostd_api::write::WriteAnswer;
 use hostd_api::{Problem, find};
+use statemachine::Rejection;
 use statemachine::command::Command;
 use statemachine::state::FenceDevice;
 
 use super::{Requester, Writer};
 use crate::auth::Right;
+use crate::power::agents::Agents;
 use crate::power::secrets;
 
-/// The leader seals its secrets first, so that the log never sees them.
+/// The leader seals the secrets first, and credentials among the options too, so that the log never has them in clear.
 pub async fn set_device(writer: &Writer, host: &str, body: FenceDeviceBody) -> Result<WriteAnswer, Problem> {
-    let host = writer.host(host).await?;
-    let FenceDeviceBody { name, agent, options, secrets, order } = body;
-    let said: BTreeMap<String, String> =
-        secrets.into_iter().map(|(option, secret)| (option, secret.expose().to_owned())).collect();
-    for (option, secret) in &said {
+    let (member, host) = (&writer.host.member, writer.host(host).await?);
+    let FenceDeviceBody { name, agent, mut options, secrets, order } = body;
+    if let Some(option) = secrets.keys().find(|option| options.contains_key(*option)) {
+        return Err(Problem::new(Code::BadRequest, format!("{option} is both an option and a secret; give it once")));
+    }
+    let mut clear: BTreeMap<_, _> = options.extract_if(.., |key, _| FenceDeviceBody::is_credential(key)).collect();
+    clear.extend(secrets.into_iter().map(|(option, secret)| (option, secret.expose().to_owned())));
+    for (option, secret) in &clear {
         check(option, secret)?;
     }
-    let secrets = secrets::seal(&writer.host.member, host, &name, said).await?;
-    let device = Box::new(FenceDevice { name, agent, options, secrets, order });
-    writer.write(Command::FenceDeviceSet { host, device }).await
+    let secrets = secrets::seal(member, host, &name, clear).await?;
+    let device = FenceDevice { name, agent, options, secrets, order };
+    let command = Command::FenceDeviceSet { host, device: Box::new(device.clone()) };
+    // The rules authorize the caller and validate the agent's name before that program runs.
+    member.rehearse(writer.actor(), command.clone()).await?;
+    let invalid = |why| Problem::from(&Rejection::Invalid { field: "fence device".to_owned(), why });
+    Agents::default().check_definition(&device).await.map_err(invalid)?;
+    writer.write(command).await
 }
 
 /// Programs are told an option a line.

@@ -351,6 +351,9 @@ pub struct FenceDeviceArgs {
     /// A file with the device's password, or - for standard input
     #[arg(long, value_name = "FILE")]
     pub password_file: Option<PathBuf>,
+    /// Another credential, read from a file: snmp_priv_passwd=FILE, community=FILE; once for each
+    #[arg(long, value_name = "KEY=FILE", value_parser = parse_pair)]
+    pub secret_file: Vec<(String, String)>,
     /// Lower ones are tried first; devices of one number are switched together, as two power supplies are
     #[arg(long, value_name = "N", default_value_t = 1)]
     pub order: u8,

@@ -1,6 +1,7 @@
 //! `quorate fencing ...`, and `quorate host power`.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 
 use hostd_api::host::{DeviceAnswer, FenceDeviceBody, PowerRequest};
 use hostd_api::site::SitePatch;
@@ -42,10 +43,14 @@ async fn switch(context: &Context, armed: bool) -> Result<(), Failure> {
 }
 
 async fn add(context: &Context, args: FenceDeviceArgs) -> Result<(), Failure> {
-    let FenceDeviceArgs { host, name, agent, option, password_file, order } = args;
+    let FenceDeviceArgs { host, name, agent, option, password_file, secret_file, order } = args;
+    let files = unique_pairs("--secret-file", secret_file).map_err(Failure::Usage)?;
+    let files = files.into_iter().map(|(key, file)| (key, PathBuf::from(file)));
     let mut secrets = BTreeMap::new();
-    if let Some(path) = password_file {
-        secrets.insert("password".to_owned(), password::read(&path)?);
+    for (key, path) in files.chain(password_file.map(|path| ("password".to_owned(), path))) {
+        if secrets.insert(key, password::read(&path)?).is_some() {
+            return Err(Failure::Usage("the password is given twice; keep only --password-file".to_owned()));
+        }
     }
     let options = unique_pairs("--option", option)
         .map_err(|why| Failure::Usage(format!("{why}; list several plugs as plug=3,4")))?;
@@ -56,10 +61,11 @@ async fn add(context: &Context, args: FenceDeviceArgs) -> Result<(), Failure> {
     // A dry run ends with `Tried`.
     if matches!(answer, Ok(_) | Err(ClientError::Tried(_))) {
         let previous_secrets = known.iter().filter(|device| device.name == name).flat_map(|device| &device.secrets);
-        for secret in previous_secrets.filter(|secret| !body.secrets.contains_key(*secret)) {
+        let is_kept = |secret: &str| body.secrets.contains_key(secret) || body.options.contains_key(secret);
+        for secret in previous_secrets.filter(|secret| !is_kept(secret)) {
             output::warn(&format!(
                 "the new definition of fence device {name} of host {host} has no {secret} any more, because \
-                 `fencing add` replaces the whole device; if it needs a password, repeat the command with --password-file"
+                 `fencing add` replaces the whole device; if it still needs that, repeat the command with --password-file or --secret-file"
             ));
         }
     }

@@ -1,0 +1,149 @@
+//! Debian's `fence_ipmilan` against `ipmi_sim`, on loopback. The power state of each simulated BMC is a file.
+
+use std::fs;
+use std::process::{Child, Command, Stdio};
+
+use crate::site::{Folder, Host, reserve_port, until};
+
+const PASSWORD: &str = "bmc-s3cret";
+
+struct Bmc {
+    process: Child,
+    port: u16,
+}
+
+impl Bmc {
+    /// The machine is on while `NAME/power` holds 1. A power command takes effect after `delay_s`.
+    fn start(folder: &Folder, name: &str, is_on: bool, delay_s: u32) -> Bmc {
+        let (home, port) = (folder.path(name), reserve_port());
+        fs::create_dir(&home).unwrap();
+        let dir = home.display();
+        let control = format!(
+            "#!/bin/sh\ncd {dir}\ncase \"$1 $2\" in\n\
+             'get power') echo power:$(cat power) ;;\n\
+             'set power') (sleep {delay_s}; echo $3 >next; mv next power) >/dev/null 2>&1 & ;;\nesac\n"
+        );
+        let auths =
+            ["callback", "user", "operator", "admin"].map(|role| format!("allowed_auths_{role} md5\n")).concat();
+        let config = format!(
+            "name \"{name}\"\nset_working_mc 0x20\nstartlan 1\naddr 127.0.0.1 {port}\npriv_limit admin\n{auths}\
+             guid a123456789abcdefa123456789abcdef\nendlan\nchassis_control \"{dir}/control\"\n\
+             user 2 true \"admin\" \"{PASSWORD}\" admin 10 md5\n"
+        );
+        let commands = "mc_setbmc 0x20\nmc_add 0x20 0 no-device-sdrs 0x23 9 8 0x9f 0x1291 0xf02\nmc_enable 0x20\n";
+        let power = if is_on { "1" } else { "0" };
+        for (file, text) in [("control", &*control), ("lan.conf", &config), ("commands", commands), ("power", power)] {
+            fs::write(home.join(file), text).unwrap();
+        }
+        folder.sh(&format!("chmod +x {name}/control; echo {PASSWORD} >password"));
+        let mut command = Command::new("ipmi_sim");
+        command.args(["-n", "-c", "lan.conf", "-f", "commands", "-s", "."]).current_dir(&home).stdin(Stdio::null());
+        let bmc = Bmc { process: command.spawn().expect("`make setup` installs openipmi"), port };
+        let status = format!("ipmitool -I lan -H 127.0.0.1 -p {port} -U admin -P {PASSWORD} power status || true");
+        until("the BMC responds", || folder.sh(&status).starts_with("Chassis Power is"));
+        bmc
+    }
+
+    /// The command that gives `host` this BMC.
+    fn add_to(&self, host: &str) -> String {
+        let options = format!("--option ip=127.0.0.1 --option ipport={} --option username=admin", self.port);
+        format!("fencing add {host} bmc --agent fence_ipmilan {options} --password-file password")
+    }
+}
+
+impl Drop for Bmc {
+    fn drop(&mut self) {
+        let _ = self.process.kill().and_then(|()| self.process.wait());
+    }
+}
+
+/// n1 is the only voter, so it continues without n2.
+fn two_hosts(folder: &Folder) -> (Host, Host) {
+    let (n1, n2) = (folder.site("n1"), folder.host("n2"));
+    n2.ok(&format!("join --wait {}", n1.ok("token create")));
+    until("n2 is up", || n1.json("host show n2")["item"]["status"] == "Up");
+    (n1, n2)
+}
+
+#[test]
+fn a_right_bmc_switches_its_host_and_a_wrong_or_shared_one_is_not_used() {
+    let folder = Folder::new();
+    let (n1, _n2) = two_hosts(&folder);
+    let (right, wrong) = (Bmc::start(&folder, "right", true, 0), Bmc::start(&folder, "wrong", false, 0));
+
+    n1.ok(&wrong.add_to("n2"));
+    n1.refuses("fencing test n2", "as off while the host was running");
+    n1.ok(&right.add_to("n2"));
+    n1.ok("fencing test n2");
+    n1.refuses(&right.add_to("n1"), "address and plug of device bmc of host n2");
+
+    n1.ok("host power n2 off --wait");
+    assert_eq!(folder.sh("cat right/power"), "0");
+    n1.ok("host power n2 on --wait");
+    until("the machine is on", || folder.sh("cat right/power") == "1");
+    assert_eq!(folder.sh("cat wrong/power"), "0");
+}
+
+#[test]
+fn a_slow_bmc_gets_its_power_timeout() {
+    let folder = Folder::new();
+    let (n1, _n2) = two_hosts(&folder);
+    let bmc = Bmc::start(&folder, "slow", true, 46);
+    n1.ok(&format!("{} --option power_timeout=120", bmc.add_to("n2")));
+    n1.ok("fencing test n2");
+    n1.ok("host power n2 off --wait --timeout 3m");
+    assert_eq!(folder.sh("cat slow/power"), "0");
+}
+
+#[test]
+fn mistakes_in_a_definition_are_named() {
+    let folder = Folder::new();
+    let host = folder.site("n1");
+    let add = "fencing add n1 bmc --agent fence_ipmilan --option username=admin";
+    host.refuses(&format!("{add} --option power_timout=60"), "no option power_timout; did you mean power_timeout?");
+    host.refuses(&format!("{add} --option lanplus=2"), "lanplus is a flag");
+    host.refuses("fencing add n1 bmc --agent fence_ipmlan", "did you mean fence_ipmilan?");
+    // Without an address the agent contacts nothing.
+    host.ok(&format!("{add} --option power-timeout=60 --option lanplus=Yes --option login_timeout=5"));
+    host.refuses("fencing test n1", "fence address");
+}
+
+#[test]
+fn every_credential_is_sealed_and_reaches_the_agent() {
+    let folder = Folder::new();
+    let (n1, _n2) = two_hosts(&folder);
+    let bmc = Bmc::start(&folder, "bmc", true, 0);
+    n1.ok(&bmc.add_to("n2").replace("--password-file password", "--secret-file passwd=password"));
+    n1.ok("fencing test n2");
+    folder.sh("echo privacy-s3cret >privacy");
+    let secrets = "--option community=community-s3cret --secret-file snmp_priv_passwd=privacy";
+    // Without an address the agent contacts nothing.
+    n1.ok(&format!("fencing add n1 pdu --agent fence_apc_snmp --option plug=1 {secrets}"));
+
+    let device = n1.json("host show n1")["item"]["fence_devices"][0].take();
+    assert_eq!(device["secrets"], serde_json::json!(["community", "snmp_priv_passwd"]));
+    let events = n1.ok("-o json events");
+    assert!(events.contains("fence_apc_snmp") && !events.contains("s3cret"), "{events}");
+    assert_ne!(folder.sh("grep -rl -D skip fence_apc_snmp n1 n2"), "");
+    assert_eq!(folder.sh("grep -rl -D skip s3cret n1 n2 || true"), "");
+}
+
+#[test]
+fn with_kvm_a_live_host_exports_the_status_of_a_lost_hosts_vm() {
+    let folder = Folder::new();
+    let (n1, mut n2) = two_hosts(&folder);
+    n1.ok("storage add one --shared ~/one");
+    n1.ok("vm create web --image writer.raw --firmware bios --memory 64MiB");
+    n1.ok("vm start web --host n2 --wait");
+    let series = || {
+        folder.sh("curl -sSf --unix-socket n1/run/hostd.sock http://host/metrics/vms | grep ^quorate_vm_status || true")
+    };
+    assert_eq!(series(), "");
+    n2.kill();
+    until("the VM is unknown", || n1.json("vm show web")["item"]["status"] == "Unknown");
+    let exported = series();
+    n2.restart();
+    until("the VM is up", || n1.json("vm show web")["item"]["status"] == "Up");
+    assert!(exported.starts_with(r#"quorate_vm_status{name="web",status="Unknown","#), "{exported}");
+    assert_eq!(series(), "");
+}
