@@ -105,14 +105,14 @@ fn rows_state_items_and_differences_have_no_secret() {
 #[test]
 fn a_credential_that_an_earlier_release_stored_as_an_option_is_hidden() {
     let options = [("community", "private"), ("hexadecimal-kg", "00ff"), ("ip", "192.0.2.1")];
-    let mut device = FenceDevice {
+    let mut device = statemachine::state::FenceDevice {
         name: "pdu".to_owned(),
         agent: "fence_apc_snmp".to_owned(),
         options: options.map(|(key, value)| (key.to_owned(), value.to_owned())).into(),
         secrets: [].into(),
         order: 1,
     };
-    clear_fence_devices(std::slice::from_mut(&mut device));
+    super::clear_fence_device(&mut device);
     assert_eq!(device.options.into_values().collect::<Vec<_>>(), ["192.0.2.1"]);
     assert_eq!(device.secrets.into_keys().collect::<Vec<_>>(), ["community", "hexadecimal-kg"]);
 }
