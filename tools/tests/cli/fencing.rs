@@ -68,7 +68,7 @@ fn two_hosts(folder: &Folder) -> (Host, Host) {
 #[test]
 fn a_right_bmc_switches_its_host_and_a_wrong_or_shared_one_is_not_used() {
     let folder = Folder::new();
-    let (n1, _n2) = two_hosts(&folder);
+    let (n1, mut n2) = two_hosts(&folder);
     let (right, wrong) = (Bmc::start(&folder, "right", true, 0), Bmc::start(&folder, "wrong", false, 0));
 
     n1.ok(&wrong.add_to("n2"));
@@ -77,6 +77,8 @@ fn a_right_bmc_switches_its_host_and_a_wrong_or_shared_one_is_not_used() {
     n1.ok("fencing test n2");
     n1.refuses(&right.add_to("n1"), "address and plug of device bmc of host n2");
 
+    // A host that stalls and is heard again would cancel the order.
+    n2.kill();
     n1.ok("host power n2 off --wait");
     assert_eq!(folder.sh("cat right/power"), "0");
     n1.ok("host power n2 on --wait");
@@ -87,12 +89,27 @@ fn a_right_bmc_switches_its_host_and_a_wrong_or_shared_one_is_not_used() {
 #[test]
 fn a_slow_bmc_gets_its_power_timeout() {
     let folder = Folder::new();
-    let (n1, _n2) = two_hosts(&folder);
+    let (n1, mut n2) = two_hosts(&folder);
     let bmc = Bmc::start(&folder, "slow", true, 46);
     n1.ok(&format!("{} --option power_timeout=120", bmc.add_to("n2")));
     n1.ok("fencing test n2");
+    n2.kill();
     n1.ok("host power n2 off --wait --timeout 3m");
     assert_eq!(folder.sh("cat slow/power"), "0");
+}
+
+#[test]
+fn the_next_order_is_used_when_a_verified_bmc_fails() {
+    let folder = Folder::new();
+    let (n1, mut n2) = two_hosts(&folder);
+    let [first, second] = ["first", "second"].map(|name| Bmc::start(&folder, name, true, 0));
+    n1.ok(&format!("{} --option power_timeout=2", first.add_to("n2")));
+    n1.ok(&format!("{} --order 2", second.add_to("n2").replace(" bmc ", " spare ")));
+    n1.ok("fencing test n2");
+    folder.sh("sed -i '/set power/d' first/control");
+    n2.kill();
+    n1.ok("host power n2 off --wait");
+    assert_eq!(folder.sh("cat first/power; echo; cat second/power"), "1\n0");
 }
 
 #[test]
@@ -102,6 +119,8 @@ fn mistakes_in_a_definition_are_named() {
     let add = "fencing add n1 bmc --agent fence_ipmilan --option username=admin";
     host.refuses(&format!("{add} --option power_timout=60"), "no option power_timout; did you mean power_timeout?");
     host.refuses(&format!("{add} --option lanplus=2"), "lanplus is a flag");
+    folder.sh("echo 127.0.0.1 >address");
+    host.refuses(&format!("{add} --secret-file ip=address"), "ip cannot be a secret");
     host.refuses("fencing add n1 bmc --agent fence_ipmlan", "did you mean fence_ipmilan?");
     // Without an address the agent contacts nothing.
     host.ok(&format!("{add} --option power-timeout=60 --option lanplus=Yes --option login_timeout=5"));

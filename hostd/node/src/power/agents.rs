@@ -18,8 +18,8 @@ use crate::text::one_line;
 
 /// Service processors take their time; a program that takes more hangs.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(40);
-/// Options, in seconds, by which an agent may take longer to switch.
-const WAIT_OPTIONS: [&str; 4] = ["power_timeout", "power_wait", "delay", "login_timeout"];
+/// Options for the seconds that an agent waits after it has sent its command.
+const WAIT_OPTIONS: [&str; 2] = ["power_timeout", "power_wait"];
 const MAX_SWITCH_TIMEOUT: Duration = Duration::from_secs(600);
 /// The agents' library prints this line after the cause of a usage error.
 const USAGE_HINT: &str = "Please use '-h' for usage";
@@ -42,10 +42,13 @@ pub struct Device {
 impl Device {
     fn timeout(&self, action: &str) -> Duration {
         let waits = self.options.iter().filter(|(key, _)| WAIT_OPTIONS.contains(&key.replace('-', "_").as_str()));
-        let waits = waits.filter_map(|(_, seconds)| Duration::try_from_secs_f64(seconds.parse().ok()?).ok());
-        match action {
-            "status" => ANSWERS_WITHIN,
-            _ => waits.fold(ANSWERS_WITHIN, Duration::saturating_add).min(MAX_SWITCH_TIMEOUT),
+        let duration = |seconds: &String| Duration::try_from_secs_f64(seconds.parse().ok()?).ok();
+        let waits = waits.filter_map(|(_, seconds)| duration(seconds));
+        // An agent sleeps for `delay` before it sends the command, whose order may be stale by then.
+        let sends_late = self.options.get("delay").and_then(duration).is_some_and(|delay| delay >= ANSWERS_WITHIN);
+        match action == "status" || sends_late {
+            true => ANSWERS_WITHIN,
+            false => waits.fold(ANSWERS_WITHIN, Duration::saturating_add).min(MAX_SWITCH_TIMEOUT),
         }
     }
 }
@@ -203,7 +206,11 @@ fn without_secrets(device: &Device, words: &str) -> String {
     // Earlier releases stored some credentials among the options.
     let credentials = device.options.iter().filter(|(key, _)| FenceDeviceBody::is_credential(key));
     let secrets = device.secrets.iter().chain(credentials).map(|(_, value)| value).filter(|secret| !secret.is_empty());
-    secrets.fold(words.to_owned(), |words, secret| words.replace(secret, "***"))
+    // Agents also print command lines, with quotes escaped for a shell.
+    let mut secrets: Vec<_> = secrets.flat_map(|secret| [secret.clone(), secret.replace('\'', r"'\''")]).collect();
+    // The longest first, because one secret may contain another.
+    secrets.sort_by_key(|secret| std::cmp::Reverse(secret.len()));
+    secrets.iter().fold(words.to_owned(), |words, secret| words.replace(secret, "***"))
 }
 
 fn host_name() -> String {
@@ -258,6 +265,14 @@ mod tests {
         devices[2].secrets.insert("password".to_owned(), "hunter2".to_owned());
         let why = agents.switch(&devices, PowerAction::Off).await.unwrap_err();
         assert_eq!(why, "ipmi: wrong: ***; right: wrong: ***");
+    }
+
+    #[test]
+    fn credentials_are_hidden_when_quoted_or_part_of_each_other() {
+        let directory = tempfile::tempdir().unwrap();
+        let mut pdu = device(directory.path(), "pdu", 1, "private's123");
+        pdu.options.insert("community".to_owned(), "private".to_owned());
+        assert_eq!(without_secrets(&pdu, r"snmpget -c 'private' -A 'private'\''s123'"), "snmpget -c '***' -A '***'");
     }
 
     #[tokio::test]

@@ -60,6 +60,8 @@ fn check_options(device: &FenceDevice, declared: &BTreeMap<String, bool>) -> Res
     let agent = &device.agent;
     for option in device.options.keys().chain(device.secrets.keys()) {
         match (declared.get(&normal(option)), device.options.get(option)) {
+            // The agents' library accepts it for every agent, because Pacemaker passes it.
+            (None, _) if option == "nodename" => {}
             (None, _) => {
                 let hint = closest(&normal(option), declared.keys()).map(|name| format!("did you mean {name}? "));
                 return Err(format!(
@@ -67,7 +69,7 @@ fn check_options(device: &FenceDevice, declared: &BTreeMap<String, bool>) -> Res
                     hint.unwrap_or_default()
                 ));
             }
-            (Some(true), Some(value)) if !FLAG_VALUES.contains(&value.to_lowercase().as_str()) => {
+            (Some(true), Some(value)) if !FLAG_VALUES.contains(&value.trim_matches('"').to_lowercase().as_str()) => {
                 return Err(format!("{agent} would ignore {option}={value}, because {option} is a flag; use 1 or 0"));
             }
             _ => {}

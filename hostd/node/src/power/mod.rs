@@ -54,8 +54,21 @@ impl Switch for Agents {
         order: &'a PowerOrder,
     ) -> BoxFuture<'a, Result<(), String>> {
         async move {
-            let devices = secrets::fetch(cluster, host, order.at).await?;
-            Agents::switch(self, &devices, order.action).await
+            let (mut next_level, mut errors) = (0, Vec::new());
+            loop {
+                // Each fetch confirms that the order still stands. The previous level may have taken minutes.
+                let mut devices = secrets::fetch(cluster, host, order.at).await?;
+                let levels = devices.iter().map(|device| u16::from(device.order));
+                let levels: BTreeSet<_> = levels.filter(|level| *level >= next_level).collect();
+                let level = levels.first().copied();
+                devices.retain(|device| Some(u16::from(device.order)) == level);
+                match Agents::switch(self, &devices, order.action).await {
+                    Ok(()) => return Ok(()),
+                    Err(why) => errors.push(why),
+                }
+                let Some(level) = levels.iter().nth(1) else { return Err(errors.join("; ")) };
+                next_level = *level;
+            }
         }
         .boxed()
     }
