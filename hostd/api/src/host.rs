@@ -8,7 +8,7 @@ use statemachine::evacuation::{self, Departure};
 use statemachine::fencing;
 use statemachine::state::{
     Administrative, Capacity, Desired, FenceDevice, Host, HostMachine, HostUsage, PowerAction, PowerOrder,
-    PowerOutcome, UpgradeStep,
+    PowerOutcome, Sealed, UpgradeStep,
 };
 use statemachine::view::{HostStatus, host_status};
 use statemachine::{BootId, ClusterId, DataCenterId, HostId, Seq, State, VmId};
@@ -165,6 +165,13 @@ impl FenceDeviceBody {
     }
 }
 
+/// Earlier releases stored credentials such as an SNMP community among the options. They are shown as secrets.
+pub(crate) fn clear_fence_device(device: &mut FenceDevice) {
+    let credentials = device.options.extract_if(.., |option, _| FenceDeviceBody::is_credential(option));
+    device.secrets.extend(credentials.map(|(option, _)| (option, Sealed::default())));
+    device.secrets.values_mut().for_each(|secret| secret.0.clear());
+}
+
 fn first() -> u8 {
     1
 }
@@ -248,7 +255,7 @@ pub(crate) fn status_in(state: &State, id: HostId, host: &Host) -> HostStatus {
 impl FenceDeviceView {
     fn of(device: &FenceDevice) -> FenceDeviceView {
         let mut device = device.clone();
-        crate::redact::clear_fence_device(&mut device);
+        clear_fence_device(&mut device);
         let FenceDevice { name, agent, options, secrets, order } = device;
         FenceDeviceView { name, agent, options, secrets: secrets.into_keys().collect(), order }
     }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use statemachine::Event;
 use statemachine::state::{FenceDevice, Sealed, StateEntry};
 
-use crate::host::FenceDeviceBody;
+use crate::host::clear_fence_device;
 
 /// `None` for an entry that clients must not receive at all.
 pub(crate) fn entry(mut entry: StateEntry) -> Option<StateEntry> {
@@ -200,13 +200,6 @@ pub(crate) fn event(mut event: Event) -> Event {
 
 fn clear_fence_devices(devices: &mut [FenceDevice]) {
     devices.iter_mut().for_each(clear_fence_device);
-}
-
-/// Earlier releases stored credentials such as an SNMP community among the options. They are shown as secrets.
-pub(crate) fn clear_fence_device(device: &mut FenceDevice) {
-    let credentials = device.options.extract_if(.., |option, _| FenceDeviceBody::is_credential(option));
-    device.secrets.extend(credentials.map(|(option, _)| (option, Sealed::default())));
-    clear(device.secrets.values_mut());
 }
 
 fn clear<'a>(secrets: impl IntoIterator<Item = &'a mut Sealed>) {
