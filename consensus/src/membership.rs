@@ -6,10 +6,13 @@
 //! one that shares a failure domain with another by a learner of a domain of its own. One step at a time, through one
 //! controller ([`crate::node::NodeOn::reconcile_membership`]): concurrent changes may end in a joint configuration for
 //! good; one whose leader died halfway is ended by the next leader.
+//!
+//! A witness votes like any host, but passes the leadership on and never votes alone. The single voter of a two-host
+//! site passes its vote on when it enters maintenance or shuts down.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use statemachine::state::{Host, Liveness};
+use statemachine::state::{Administrative, Host, Liveness};
 use statemachine::{HostId, State};
 
 /// Below this many hosts one votes alone: two voters are worse than one.
@@ -73,6 +76,9 @@ pub fn plan(state: &State, current: &Current) -> Option<Step> {
     if current.is_changing {
         return None;
     }
+    if let Some(step) = hand_over(state, current).filter(|_| current.joint.is_none()) {
+        return Some(step);
+    }
     // A committed joint configuration: the leader that began the change died before its second half, and nobody else will
     // take it. Until then every commit needs a majority of both (found by the simulation, seed 50).
     let wanted = current.joint.clone().unwrap_or_else(|| wanted_voters(state, current));
@@ -85,6 +91,32 @@ pub fn plan(state: &State, current: &Current) -> Option<Step> {
         return Some(Step::SetVoters(wanted));
     }
     leaving(state, current).or_else(|| moved(state, current)).or_else(|| joining(state, current))
+}
+
+/// The step that moves the leadership away from a witness, or the vote away from a single voter that is about to go down.
+fn hand_over(state: &State, current: &Current) -> Option<Step> {
+    let is_ready = |id: &HostId| {
+        let host = state.hosts.get(id).filter(|_| *id != current.leader && current.caught_up.contains(id));
+        host.is_some_and(|host| host.liveness == Liveness::Alive && !host.is_witness())
+    };
+    let is_leaving = |id: &HostId| {
+        let in_maintenance = state.hosts.get(id).is_some_and(|host| host.administrative == Administrative::Maintenance);
+        in_maintenance || state.shutdowns.contains(id)
+    };
+    if state.is_witness(current.leader) {
+        let to = current.voters.iter().copied().filter(is_ready).min_by_key(is_leaving)?;
+        return Some(Step::TransferLeader { to });
+    }
+    // Earlier releases could delete the CA key before the new voter had fetched it.
+    let is_supported = state.feature_level() >= Host::WITNESS_LEVEL;
+    if !is_supported || state.hosts.len() >= VOTERS_MIN || !is_leaving(&current.leader) {
+        return None;
+    }
+    let to = current.addresses.keys().copied().find(|host| is_ready(host) && !is_leaving(host))?;
+    match current.voters.contains(&to) {
+        true => Some(Step::TransferLeader { to }),
+        false => (current.voters.len() == 1).then(|| Step::SetVoters([current.leader, to].into())),
+    }
 }
 
 /// How a host that is about to be removed stops being a voter.
@@ -107,10 +139,14 @@ pub fn release(state: &State, current: &Current, host: HostId) -> Release {
         return Release::NoVoter;
     }
     if host == current.leader {
-        if let Some(to) = current.voters.iter().copied().find(|voter| *voter != host) {
+        let others = current.voters.iter().copied().filter(|voter| *voter != host);
+        if let Some(to) = others.min_by_key(|voter| state.is_witness(*voter)) {
             return Release::HandOver { voters: None, to };
         }
-        let able = |other: &HostId| current.caught_up.contains(other) && state.hosts.get(other).is_some_and(is_alive);
+        let able = |other: &HostId| {
+            current.caught_up.contains(other)
+                && state.hosts.get(other).is_some_and(|it| is_alive(it) && !it.is_witness())
+        };
         let heir = current.learners().find(able);
         return heir.map_or(Release::Nobody, |to| Release::HandOver { voters: Some([host, to].into()), to });
     }
@@ -127,7 +163,9 @@ pub fn release(state: &State, current: &Current, host: HostId) -> Release {
 fn wanted_voters(state: &State, current: &Current) -> BTreeSet<HostId> {
     let kept: BTreeSet<HostId> = current.voters.iter().copied().filter(|host| state.hosts.contains(host)).collect();
     if state.hosts.len() < VOTERS_MIN {
-        let alone = if kept.contains(&current.leader) { Some(current.leader) } else { kept.first().copied() };
+        // The single voter has the only copy of the CA key, which a witness never gets.
+        let hosts = kept.iter().copied().filter(|host| !state.is_witness(*host));
+        let alone = hosts.min_by_key(|host| *host != current.leader);
         return alone.into_iter().collect();
     }
     let mut choice = Choice { state, current, voters: kept.clone() };
@@ -244,7 +282,7 @@ mod tests {
     use statemachine::BootId;
     use statemachine::command::HostFacts;
     use statemachine::decide::FEATURE_LEVEL;
-    use statemachine::state::{Administrative, Capacity, Fingerprint, HostUsage, Site};
+    use statemachine::state::{Capacity, Fingerprint, HostUsage, Site};
     use statemachine::{ClusterId, Seq, SiteId};
     use uuid::Uuid;
 
@@ -265,7 +303,7 @@ mod tests {
                 certificate: None,
                 facts: HostFacts {
                     boot: BootId(Uuid::from_u128(1)),
-                    capacity: Capacity::default(),
+                    capacity: Capacity { cpu_threads: 1, memory_mib: 1024 },
                     feature_level: FEATURE_LEVEL,
                     version: String::new(),
                     clock_runs_while_stopped: true,
@@ -402,22 +440,74 @@ mod tests {
         assert_eq!(plan(&two, &members(&[1, 2, 3], &[4])), None, "no swap that spreads nothing");
     }
 
+    fn site(hosts: &[u64], feature_level: u32, voters: u8) -> State {
+        let mut state = alive(hosts);
+        state.site = Some(Site {
+            id: SiteId(Uuid::from_u128(7)),
+            name: "site".to_owned(),
+            ca: Fingerprint([0; 32]),
+            feature_level,
+            trimmed_upto: Seq::ZERO,
+            voters,
+            generation: 0,
+            recovered_at: Seq::ZERO,
+        });
+        state
+    }
+
+    fn with_witness(mut state: State, host: u64) -> State {
+        state.hosts.update(&HostId(host), |host| host.facts.capacity = Capacity::WITNESS);
+        state
+    }
+
+    fn in_maintenance(mut state: State, host: u64) -> State {
+        state.hosts.update(&HostId(host), |host| host.administrative = Administrative::Maintenance);
+        state
+    }
+
+    #[test]
+    fn a_witness_votes_and_leads_only_until_a_host_has_caught_up() {
+        let site = with_witness(alive(&[1, 2, 3]), 3);
+        assert_eq!(converge(&site, members(&[1], &[])).voters, ids(&[1, 2, 3]));
+        let elected = |caught_up| Current { leader: HostId(3), caught_up, ..members(&[1, 2, 3], &[]) };
+        assert_eq!(plan(&site, &elected(ids(&[3]))), None);
+        assert_eq!(plan(&site, &elected(ids(&[2, 3]))), Some(Step::TransferLeader { to: HostId(2) }));
+        let step = plan(&in_maintenance(site, 1), &elected(ids(&[1, 2, 3])));
+        assert_eq!(step, Some(Step::TransferLeader { to: HostId(2) }), "host 1 may be about to leave");
+    }
+
+    #[test]
+    fn a_witness_never_becomes_the_single_voter() {
+        let site = with_witness(alive(&[1, 2, 3]), 1);
+        let current = members(&[1, 2, 3], &[]);
+        assert_eq!(release(&site, &current, HostId(2)), Release::Voters(ids(&[3])));
+        let after = converge(&with_witness(alive(&[1, 3]), 1), current);
+        assert_eq!((after.leader, after.voters), (HostId(3), ids(&[3])));
+        let two = with_witness(self::site(&[1, 2], FEATURE_LEVEL, 3), 2);
+        assert_eq!(release(&two, &members(&[1], &[2]), HostId(1)), Release::Nobody);
+        assert_eq!(plan(&in_maintenance(two, 1), &members(&[1], &[2])), None);
+    }
+
+    #[test]
+    fn the_single_voter_passes_its_vote_on_before_it_goes_down() {
+        let two = || site(&[1, 2], FEATURE_LEVEL, 3);
+        let mut shuts_down = two();
+        shuts_down.shutdowns.insert(HostId(1), BootId(Uuid::from_u128(1)));
+        for state in [in_maintenance(two(), 1), shuts_down] {
+            let after = converge(&state, members(&[1], &[2]));
+            assert_eq!((after.leader, after.voters), (HostId(2), ids(&[2])));
+        }
+        let mut unreachable = in_maintenance(two(), 1);
+        unreachable.hosts.update(&HostId(2), |host| host.liveness = Liveness::Suspected);
+        let both = in_maintenance(in_maintenance(two(), 1), 2);
+        for state in [unreachable, both, in_maintenance(site(&[1, 2], 11, 3), 1)] {
+            assert_eq!(plan(&state, &members(&[1], &[2])), None);
+        }
+    }
+
     #[test]
     fn five_vote_where_the_site_asks_for_them_and_has_them() {
-        let asks = |hosts: &[u64]| {
-            let mut state = alive(hosts);
-            state.site = Some(Site {
-                id: SiteId(Uuid::from_u128(7)),
-                name: "site".to_owned(),
-                ca: Fingerprint([0; 32]),
-                feature_level: 2,
-                trimmed_upto: Seq::ZERO,
-                voters: 5,
-                generation: 0,
-                recovered_at: Seq::ZERO,
-            });
-            state
-        };
+        let asks = |hosts: &[u64]| site(hosts, 2, 5);
         assert_eq!(converge(&asks(&[1, 2, 3, 4]), members(&[1], &[])).voters, ids(&[1, 2, 3]));
         let mut one_short = members(&[1, 2, 3], &[4, 5]);
         one_short.caught_up = ids(&[4]);

@@ -22,7 +22,7 @@ mod status;
 mod tests;
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::Duration;
 
@@ -126,6 +126,8 @@ pub(crate) struct Inner<R: AsyncRuntime> {
     left: Mutex<Option<LogId>>,
     /// Since when a leader knows a host as unreachable: milliseconds of its boottime.
     away_since_ms: Mutex<BTreeMap<HostId, u64>>,
+    /// See [`NodeOn::set_may_vote_alone`].
+    may_vote_alone: AtomicBool,
     /// One membership change at a time.
     membership: tokio::sync::Mutex<()>,
     guard: Mutex<GuardReport>,
@@ -223,6 +225,7 @@ impl<R: AsyncRuntime> NodeOn<R> {
             outlook,
             left: Mutex::default(),
             away_since_ms: Mutex::default(),
+            may_vote_alone: AtomicBool::new(true),
             membership: tokio::sync::Mutex::default(),
             guard: Mutex::default(),
             stop,

@@ -35,7 +35,7 @@ use crate::config::Config;
 use crate::host::Host;
 use crate::member::Member;
 use crate::metrics::Metrics;
-use crate::{facts, notify, portal, serve, standing};
+use crate::{facts, notify, portal, power, serve, standing};
 
 /// Stopping ends here, whatever hangs: the guests' leases run on, and hostd has to be back before they end.
 const STOP_WITHIN: Duration = Duration::from_millis(1500);
@@ -94,9 +94,9 @@ pub async fn run(config: Config) -> anyhow::Result<()> {
     drop(supervision);
     notify::stopping();
     cancel.cancel();
-    if let Some(host) = daemon.host()
-        && tokio::time::timeout(STOP_WITHIN, host.stop()).await.is_err()
-    {
+    let Some(host) = daemon.host() else { return Ok(()) };
+    power::service::announce_stop(host.member.node()).await;
+    if tokio::time::timeout(STOP_WITHIN, host.stop()).await.is_err() {
         tracing::warn!("the node did not stop in time; its log is durable anyway");
     }
     Ok(())
@@ -160,6 +160,7 @@ impl Daemon {
         self.refuse_member()?;
         // A port that is taken must not leave half a site behind.
         drop(serve::bind_tcp(self.config.listen()).await?);
+        join::set_witness(&self.config, false)?;
         let site = init::prepare(&self.config, name, self.platform.clock.wall_ms())?;
         let host = self.become_host(site.identity, Some(site.genesis)).await?;
         tracing::info!(site = %host.member.site(), name, "a site begins");
@@ -168,9 +169,14 @@ impl Daemon {
 
     /// `quorate join TOKEN`.
     pub async fn join(self: &Arc<Self>, token: &SecretText) -> Result<Arc<Host>, BootstrapError> {
+        self.join_as(token, false).await
+    }
+
+    async fn join_as(self: &Arc<Self>, token: &SecretText, is_witness: bool) -> Result<Arc<Host>, BootstrapError> {
         let _turn = self.changing.lock().await;
         self.refuse_member()?;
         drop(serve::bind_tcp(self.config.listen()).await?);
+        join::set_witness(&self.config, is_witness)?;
         let identity = join::ask_site(&self.config, &self.platform.clock, token).await?;
         let host = self.become_host(identity, None).await?;
         let member = &host.member;
@@ -360,6 +366,10 @@ impl api::Process for Daemon {
 
     fn join(self: Arc<Self>, token: SecretText) -> BoxFuture<'static, Result<Arc<Host>, Problem>> {
         run_to_completion(async move { Ok(Daemon::join(&self, &token).await?) })
+    }
+
+    fn join_as_witness(self: Arc<Self>, token: SecretText) -> BoxFuture<'static, Result<Arc<Host>, Problem>> {
+        run_to_completion(async move { Ok(self.join_as(&token, true).await?) })
     }
 
     fn leave(self: Arc<Self>) -> BoxFuture<'static, Result<Answer, Problem>> {

@@ -18,7 +18,7 @@ use crate::ids::{
 };
 use crate::state::{
     Account, Affinity, Capacity, DeviceReport, Directory, DiskFault, Eviction, ExitReason, FenceDevice,
-    FenceDeviceChecks, Fingerprint, GuestFacts, GuestStatus, HostMachine, HostProcessor, MigrationPolicy,
+    FenceDeviceChecks, Fingerprint, GuestFacts, GuestStatus, Host, HostMachine, HostProcessor, MigrationPolicy,
     MigrationProgress, PolicyName, PowerAction, PowerOutcome, Principal, Probe, RunStrategy, Scope, Sealed, StopMode,
     TokenPurpose, User, UserRole, VmSpec, Webhook,
 };
@@ -490,6 +490,18 @@ pub enum Command {
         device: Box<FenceDevice>,
         power: PowerAction,
     },
+    /// Records whether `device` returned an error while `host` was responding to the leader.
+    FenceDeviceHealth {
+        host: HostId,
+        device: Box<FenceDevice>,
+        is_failing: bool,
+    },
+    /// hostd stops in an orderly way and leaves its guests running, or has started again.
+    ReportService {
+        host: HostId,
+        boot: BootId,
+        is_stopped: bool,
+    },
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -582,7 +594,8 @@ impl Command {
             | Command::DirectorySet { .. }
             | Command::DirectoryRemove { .. } => User::FEATURE_LEVEL,
             Command::Storage(command) => command.feature_level(),
-            Command::FenceDeviceCheck { .. } => FenceDeviceChecks::FEATURE_LEVEL,
+            Command::FenceDeviceCheck { .. } | Command::FenceDeviceHealth { .. } => FenceDeviceChecks::FEATURE_LEVEL,
+            Command::ReportService { .. } => Host::WITNESS_LEVEL,
             // Every release can decode these.
             Command::SiteInit { .. }
             | Command::TokenRevoke { .. }

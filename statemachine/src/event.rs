@@ -338,6 +338,10 @@ events! {
 
     /// A fence device reported this power status while its host was running: `on` verifies it, `off` disqualifies it.
     126 FenceDeviceChecked level 12 { host: HostId, device: String, power: PowerAction }
+    /// A verified fence device returned an error at a check, or works again.
+    127 FenceDeviceHealthChanged level 12 { host: HostId, device: String, is_failing: bool }
+    /// hostd stopped in an orderly way and left its guests running, or started again.
+    128 HostServiceChanged level 12 { host: HostId, is_stopped: bool }
 
     /// The VM's disks were rolled back or imported, so its guest gets this VM generation ID from its next start or resume.
     150 VmGenerationChanged level 12 { vm: VmId, generation: uuid::Uuid }
@@ -449,6 +453,8 @@ impl Event {
             Event::HostShutdownBegan(e) => vec![host(&e.host)],
             Event::HostFenced(e) => vec![host(&e.host)],
             Event::FenceDeviceChecked(e) => vec![host(&e.host)],
+            Event::FenceDeviceHealthChanged(e) => vec![host(&e.host)],
+            Event::HostServiceChanged(e) => vec![host(&e.host)],
             Event::FenceDevicesChanged(e) => vec![host(&e.host)],
             Event::HostPowerOrdered(e) => vec![host(&e.host), host(&e.by)],
             Event::HostPowerAnswered(e) => vec![host(&e.host)],

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use crate::command::{Actor, Command, ReportId, Request};
 use crate::evacuation::{self, Departure};
-use crate::fencing;
+use crate::fencing::{self, protection::Protection};
 use crate::fold::{Answer, Decision, Fold};
 use crate::ids::{HostId, MigrationId, VmId};
 use crate::planner;
@@ -39,7 +39,7 @@ impl Rehearsal {
         Rehearsal { fold: fold.clone(), wall_ms, leader, due: VecDeque::new(), fates: BTreeMap::new() }
     }
 
-    /// These hosts are lost at once, and their fence devices obey. `None` where no host would be left.
+    /// These hosts are lost at once, and their fence devices obey unless they failed their last check. `None` where no host would be left.
     pub fn host_loss(fold: &Fold, wall_ms: u64, lost: &[HostId]) -> Option<Rehearsal> {
         let is_left = |(id, host): &(&HostId, &Host)| !lost.contains(id) && host.liveness == Liveness::Alive;
         let leader = *fold.state.hosts.iter().find(is_left)?.0;
@@ -54,12 +54,15 @@ impl Rehearsal {
             rehearsal.fence(*host);
         }
         rehearsal.due = planner::due(&rehearsal.fold.state, leader).into();
+        let protection = Protection::new(&fold.state, &[]);
         for vm in guests {
             let state = &rehearsal.fold.state;
-            let Some(known) = state.vms.get(&vm) else { continue };
-            let why = match known.permit {
-                Some(permit) => fencing::outlook(state, permit.host),
-                None => "it is not highly available, and stays down".to_owned(),
+            let (Some(before), Some(known)) = (fold.state.vms.get(&vm), state.vms.get(&vm)) else { continue };
+            let why = match (protection.gaps(before).first(), known.permit) {
+                (Some(gap), _) => gap.to_string(),
+                // The loss of several hosts can prevent fencing where the loss of each alone would not.
+                (None, Some(permit)) => fencing::outlook(state, permit.host),
+                (None, None) => "it is being stopped, and stays down".to_owned(),
             };
             rehearsal.fates.insert(vm, Fate::Waits(why));
         }
@@ -68,7 +71,8 @@ impl Rehearsal {
 
     /// As the leader would, when time and devices have proven what they can.
     fn fence(&mut self, host: HostId) {
-        if let Some((action, by)) = fencing::power_due(&self.fold.state, host) {
+        let has_device = !fencing::working_devices(&self.fold.state, host).is_empty();
+        if let Some((action, by)) = fencing::power_due(&self.fold.state, host).filter(|_| has_device) {
             let order = self.decide(Actor::Duty(self.leader), Command::HostPower { host, action, by: Some(by) });
             if let Ok(answer) = order {
                 let outcome = PowerOutcome::Done;

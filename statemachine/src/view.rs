@@ -103,5 +103,5 @@ pub fn is_up(state: &State, id: HostId) -> bool {
 }
 
 pub fn may_be_spm(host: &Host) -> bool {
-    host_status(host) == HostStatus::Up && host.spm_priority >= 0
+    host_status(host) == HostStatus::Up && host.spm_priority >= 0 && !host.is_witness()
 }

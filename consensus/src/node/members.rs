@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::PoisonError;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
@@ -40,9 +41,27 @@ impl<R: AsyncRuntime> NodeOn<R> {
         let Some(step) = membership::plan(&fold.state, &current) else {
             return Ok(None);
         };
+        let is_alone = matches!(&step, Step::SetVoters(voters) if voters.len() == 1);
+        if is_alone && current.joint.is_none() && !inner.may_vote_alone.load(Ordering::Relaxed) {
+            return Ok(None);
+        }
+        // A second voter raises the majority at once, so one that died a moment ago would stop the site.
+        if let Step::SetVoters(voters) = &step
+            && (current.voters.len(), voters.len()) == (1, 2)
+            && let Some(second) = voters.difference(&current.voters).next().copied()
+            && !inner.follows_now(second).await
+        {
+            return Ok(None);
+        }
         tracing::info!(?step, "the membership changes");
         inner.take_step(step.clone()).await?;
         Ok(Some(step))
+    }
+
+    /// While this is false, the membership does not shrink to this host. hostd sets it to whether it has the CA key: the
+    /// previous voter may be powered off as soon as it has lost its vote.
+    pub fn set_may_vote_alone(&self, may: bool) {
+        self.inner.may_vote_alone.store(may, Ordering::Relaxed);
     }
 
     /// The membership as this leader knows it; `None` on a follower.
@@ -133,6 +152,10 @@ impl<R: AsyncRuntime> Inner<R> {
         tracing::info!(%host, ?release, "a host is about to be removed");
         match release {
             Release::NoVoter => Ok(()),
+            // A witness that leads cannot leave the voters itself.
+            Release::Voters(voters) if !voters.contains(&current.leader) => {
+                refused("a witness leads, and hands over first")
+            }
             Release::Voters(voters) => self.take_step(Step::SetVoters(voters)).await,
             Release::HandOver { voters, to } => {
                 if let Some(voters) = voters {
@@ -174,12 +197,18 @@ impl<R: AsyncRuntime> Inner<R> {
     /// The voter, other than this host, whose log is nearest to ours.
     pub(super) fn best_heir(&self) -> Option<HostId> {
         let current = self.current()?;
+        let fold = self.fold.borrow().clone();
+        let is_other_host = |id: &HostId| *id != self.host && !fold.state.is_witness(*id);
+        let is_alive = |id: &HostId| fold.state.hosts.get(id).is_some_and(|host| host.liveness == Liveness::Alive);
+        // A witness might pass the leadership straight back.
+        let skips_witness = current.voters.iter().any(|id| is_other_host(id) && is_alive(id));
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         let replication = metrics.replication.as_ref()?;
         replication
             .iter()
             .filter(|(host, _)| **host != self.host.0 && current.voters.contains(&HostId(**host)))
+            .filter(|(host, _)| !skips_witness || !fold.state.is_witness(HostId(**host)))
             .max_by_key(|(_, matched)| matched.as_ref().map(|log_id| log_id.index))
             .map(|(host, _)| HostId(*host))
     }

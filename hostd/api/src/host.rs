@@ -155,19 +155,9 @@ pub struct FenceDeviceBody {
     pub order: u8,
 }
 
-impl FenceDeviceBody {
-    /// Whether an option of the fence agents holds a credential. The names are those of fence-agents 4.12.
-    pub fn is_credential(option: &str) -> bool {
-        const CREDENTIALS: [&str; 6] = ["community", "hexadecimal_kg", "access_key", "apikey", "api_key", "token"];
-        option.contains("passw")
-            || option.contains("secret")
-            || CREDENTIALS.contains(&option.replace('-', "_").as_str())
-    }
-}
-
 /// Earlier releases stored credentials such as an SNMP community among the options. They are shown as secrets.
 pub(crate) fn clear_fence_device(device: &mut FenceDevice) {
-    let credentials = device.options.extract_if(.., |option, _| FenceDeviceBody::is_credential(option));
+    let credentials = device.options.extract_if(.., |option, _| FenceDevice::is_credential(option));
     device.secrets.extend(credentials.map(|(option, _)| (option, Sealed::default())));
     device.secrets.values_mut().for_each(|secret| secret.0.clear());
 }

@@ -1,7 +1,7 @@
 //! The authority's key: a file on voters only.
 //!
-//! A new voter asks the leader, then other voters, over mutual TLS, and keeps the file; a host that stops being a voter
-//! deletes it. Nobody hands it to a host that is not a voter.
+//! A new voter requests it from the leader, then from other members, over mutual TLS, and keeps the file. A host that stops
+//! being a voter deletes it once a voter has confirmed that it has a copy. A learner or a witness is never given the key.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -20,6 +20,8 @@ use crate::peer::kind;
 
 const ASK_EVERY: Duration = Duration::from_secs(2);
 const ANSWER_WITHIN: Duration = Duration::from_secs(3);
+/// The body of a request that only checks whether the key is there. An empty body requests the key.
+const HAS_KEY: &[u8] = b"has-key";
 
 /// Access to the key on this host, if it has it.
 #[derive(Clone)]
@@ -40,7 +42,9 @@ pub fn save_key(directory: &Path, key_pem: &str) -> Result<(), PkiError> {
 
 impl Authority {
     pub fn new(directory: PathBuf, identity: Identity, node: Node) -> Authority {
-        Authority { directory, identity, node }
+        let authority = Authority { directory, identity, node };
+        authority.node.set_may_vote_alone(authority.has_key());
+        authority
     }
 
     /// The authority with its key; `None` where this host does not have it.
@@ -77,6 +81,8 @@ impl Authority {
         let status = self.node.status();
         let mut voters: Vec<HostId> = status.voters.into_iter().filter(|host| *host != status.host).collect();
         voters.sort_by_key(|host| status.leader != Some(*host));
+        // After the single voter has passed its vote on, only a learner has the key.
+        voters.extend(status.learners.into_iter().filter(|host| *host != status.host));
         for voter in voters {
             match self.node.peer_call(voter, kind::CA_KEY, Bytes::new(), ANSWER_WITHIN).await {
                 Ok(key) => match self.accept(&key) {
@@ -104,13 +110,18 @@ impl Authority {
 
     /// Keeps file and vote together until cancelled.
     pub async fn keep(self, cancel: CancellationToken) {
+        let mut leadership = self.node.leadership();
         loop {
+            leadership.borrow_and_update();
             if let Err(error) = self.reconcile().await {
                 tracing::error!(%error, "the authority's key file cannot be kept");
             }
+            self.node.set_may_vote_alone(self.has_key());
             tokio::select! {
                 () = cancel.cancelled() => return,
                 () = tokio::time::sleep(ASK_EVERY) => {}
+                // The previous leader may be about to shut down.
+                Ok(()) = leadership.changed() => {}
             }
         }
     }
@@ -118,9 +129,12 @@ impl Authority {
     async fn reconcile(&self) -> Result<(), PkiError> {
         let status = self.node.status();
         match (status.voters.contains(&status.host), self.has_key()) {
-            (true, false) => self.fetch().await.map(|_| ()),
+            (true, false) if !self.node.fold().state.is_witness(status.host) => self.fetch().await.map(|_| ()),
             // A learner by a membership that names it, not a host that knows nothing yet.
             (false, true) if status.learners.contains(&status.host) => {
+                if !self.is_kept_by_any(&status.voters).await {
+                    return Ok(());
+                }
                 tracing::info!("this host is no voter any more: the authority's key is deleted");
                 let path = self.key_path();
                 std::fs::remove_file(&path).map_err(|source| PkiError::File { operation: "remove", path, source })
@@ -128,16 +142,36 @@ impl Authority {
             _ => Ok(()),
         }
     }
+
+    async fn is_kept_by_any(&self, voters: &[HostId]) -> bool {
+        for voter in voters {
+            if self.node.peer_call(*voter, kind::CA_KEY, Bytes::from_static(HAS_KEY), ANSWER_WITHIN).await.is_ok() {
+                return true;
+            }
+        }
+        false
+    }
 }
 
 /// Hands the key to voters.
 pub struct KeyHandler(pub Authority);
 
 impl PeerHandler for KeyHandler {
-    fn call(&self, from: HostId, _: PeerKind, _: Bytes) -> BoxFuture<'static, Result<Bytes, Refusal>> {
+    fn call(&self, from: HostId, _: PeerKind, body: Bytes) -> BoxFuture<'static, Result<Bytes, Refusal>> {
         let authority = self.0.clone();
         async move {
-            if !authority.node.status().voters.contains(&from) {
+            let status = authority.node.status();
+            if body == HAS_KEY {
+                // Two hosts that both leave the voters must not rely on each other's copy.
+                let keeps_key = status.voters.contains(&status.host) && authority.has_key();
+                return keeps_key.then(Bytes::new).ok_or_else(|| Refusal::new("this host is no voter with the key"));
+            }
+            if authority.node.fold().state.hosts.get(&from).is_none_or(|host| host.is_witness()) {
+                return Err(Refusal::new(format!(
+                    "host {from} is a witness or unknown here, and does not get this key"
+                )));
+            }
+            if !status.voters.contains(&from) {
                 tracing::warn!(%from, "a host that is not a voter asked for the authority's key");
                 return Err(Refusal::new(format!("host {from} is not a voter, and only voters have this key")));
             }

@@ -1,7 +1,7 @@
 //! What this host tells about itself: its incarnation, its resources, and whether its clock and watchdog can be
 //! evidence (docs/design/permits.md, *Release*).
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use consensus::causes::in_full;
 use hostd_api::Problem;
@@ -31,14 +31,23 @@ pub enum FactsError {
 pub fn collect(config: &Config, watchdog_timeout_ms: Option<u32>) -> Result<HostFacts, FactsError> {
     let memory_mib = total_memory_mib(&read(MEMINFO)?)?;
     let cpu_threads = std::thread::available_parallelism().map_or(1, |threads| threads.get() as u32);
+    let capacity = match witness_file(config).exists() {
+        true => Capacity::WITNESS,
+        false => Capacity { cpu_threads, memory_mib: memory_mib.saturating_sub(config.reserved_memory_mib) },
+    };
     Ok(HostFacts {
         boot: boot_id()?,
-        capacity: Capacity { cpu_threads, memory_mib: memory_mib.saturating_sub(config.reserved_memory_mib) },
+        capacity,
         feature_level: FEATURE_LEVEL,
         version: env!("CARGO_PKG_VERSION").to_owned(),
         clock_runs_while_stopped: config.trust_clock || clock_runs_while_stopped(),
         watchdog_timeout_ms,
     })
+}
+
+/// Exists on a witness. It is part of the identity, so `quorate leave` and `quorate recover` end that role.
+pub fn witness_file(config: &Config) -> PathBuf {
+    config.identity_dir().join("witness")
 }
 
 /// This incarnation of the host.

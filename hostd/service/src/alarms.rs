@@ -8,6 +8,7 @@ use statemachine::{Fold, fencing, scheduler};
 
 use crate::host::Host;
 use crate::member::Member;
+use crate::protection;
 
 /// Ends in a row after which a guest is a matter for a person.
 const SETBACKS_ALARM: u32 = 3;
@@ -42,6 +43,8 @@ pub fn messages(host: &Host) -> Vec<Message> {
     alarms.extend(short_of_room(member.data_dir()));
     alarms.extend(unlike_the_log(member, &fold));
     alarms.extend(lost_hosts(&fold));
+    let (voters, is_witness) = (member.raft().voters, fold.state.is_witness(own));
+    alarms.extend(protection::alarms(&fold.state, &voters));
     alarms.extend(host.checks.alarms(&fold.state).into_iter().take(GUESTS_SHOWN));
     alarms.extend(host.storage.alarms(&fold.state).into_iter().take(GUESTS_SHOWN));
     alarms.extend(setbacks(&fold));
@@ -52,14 +55,13 @@ pub fn messages(host: &Host) -> Vec<Message> {
         let text = format!("{why}; it starts by itself when one can");
         Message::new("vm-waits", [("vm", vm), ("why", why)], text)
     }));
-    if let Some(why) = host.able.impediment() {
+    if let Some(why) = host.able.impediment().filter(|_| !is_witness) {
         let text = format!("this host can run no guest: {why}");
         alarms.push(Message::new("host-runs-no-guest", [("why", why)], text));
     }
     alarms.extend(unwell(&raft));
     alarms.extend(member.certificates().alarms(member.now_ms()));
-    let votes = member.raft().voters.contains(&own);
-    if votes && !member.authority().has_key() {
+    if voters.contains(&own) && !is_witness && !member.authority().has_key() {
         let text = "this voter does not have the authority's key yet; while it leads, nobody can join";
         alarms.push(Message::new("no-authority-key", [], text));
     }

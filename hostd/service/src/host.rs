@@ -114,6 +114,7 @@ impl Host {
         tasks::spawn_graceful("watchdog-facts", shutdown, watchdog::keep(watchdog.clone(), facts_sender));
         let lease = lease::spawn(LeaseConfig::new(config, facts.clone()), cluster.clone(), guests);
         let boot = facts.borrow().boot;
+        tasks::spawn("service-report", shutdown, power::service::withdraw_stop(cluster.clone(), boot));
         let upgrades = Upgrades { command: config.upgrade.command.clone(), directory: config.upgrade_dir(), boot };
         let upgrades = upgrades.obey(cluster.clone(), lease.grant());
         tasks::spawn("upgrade", shutdown, upgrades);

@@ -15,6 +15,7 @@ pub mod alarms;
 pub mod host;
 pub mod operations;
 pub mod people;
+mod protection;
 mod row_feed;
 pub mod rows;
 pub mod scrape;

@@ -57,6 +57,22 @@ pub async fn ask_site(config: &Config, clock: &Arc<dyn Clock>, text: &SecretText
     Ok(identity)
 }
 
+/// Records the role before the site is contacted. A failed join may have left the other one behind.
+pub(crate) fn set_witness(config: &Config, is_witness: bool) -> Result<(), BootstrapError> {
+    let (directory, path) = (config.identity_dir(), facts::witness_file(config));
+    if is_witness {
+        let created = std::fs::create_dir_all(&directory);
+        created.map_err(|source| PkiError::File { operation: "create", path: directory, source })?;
+        return Ok(write_private(&path, b"")?);
+    }
+    match std::fs::remove_file(&path) {
+        Err(source) if source.kind() != std::io::ErrorKind::NotFound => {
+            Err(PkiError::File { operation: "remove", path, source }.into())
+        }
+        _ => Ok(()),
+    }
+}
+
 /// The key of an earlier try, or a new one that is kept before it is shown to anybody.
 fn key_pair(config: &Config) -> Result<HostKey, BootstrapError> {
     let directory = config.identity_dir();

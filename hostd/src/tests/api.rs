@@ -18,7 +18,7 @@ async fn a_bare_host_says_how_to_begin_and_takes_orders_from_its_own_root_only()
     let refused = host.get("/v1/vms").await;
     assert_eq!(refused.0, StatusCode::CONFLICT);
     assert!(sentence(&refused).contains("quorate init"));
-    for path in ["/v1/init", "/v1/join", "/v1/leave"] {
+    for path in ["/v1/init", "/v1/join", "/v1/join-witness", "/v1/leave"] {
         let refused = host.ask(stranger(), Method::POST, path, &[], "{}").await;
         assert_eq!(refused.0, StatusCode::FORBIDDEN, "{path}");
         assert!(sentence(&refused).contains("Unix socket"));

@@ -75,6 +75,16 @@ export const eventsInEnglish = sentences({
       Fence device {text("device")} reports the running host {host} as {text("power")}
     </>
   ),
+  FenceDeviceHealthChanged: ({ host, text }) => (
+    <>
+      Fence device {text("device")} of host {host} {text("is_failing") === "true" ? "failed its check" : "works again"}
+    </>
+  ),
+  HostServiceChanged: ({ host, text }) => (
+    <>
+      hostd on host {host} {text("is_stopped") === "true" ? "stopped" : "started"}
+    </>
+  ),
   HostPowerOrdered: ({ host, text }) => (
     <>
       Host {host} is to be switched {text("action")}

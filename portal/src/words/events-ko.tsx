@@ -92,6 +92,16 @@ export const eventsInKorean = sentences({
       {text("device")} 전원 차단 장치가 실행 중인 {host} 호스트를 {text("power") === "on" ? "켜짐" : "꺼짐"}으로 보고함
     </>
   ),
+  FenceDeviceHealthChanged: ({ host, text }) => (
+    <>
+      {host} 호스트의 {text("device")} 전원 차단 장치 {text("is_failing") === "true" ? "점검 실패" : "복구됨"}
+    </>
+  ),
+  HostServiceChanged: ({ host, text }) => (
+    <>
+      {host} 호스트의 hostd {text("is_stopped") === "true" ? "중지됨" : "시작됨"}
+    </>
+  ),
   HostPowerOrdered: ({ host, text }) => (
     <>
       {host} 호스트 전원 {text("action") === "on" ? "켜기" : "끄기"}

@@ -17,6 +17,11 @@ export const messagesInKorean: MessageWords = {
     `${path} 디스크에 부트 로더가 없어 네트워크로만 부팅할 수 있습니다. 디스크 전체의 이미지를 쓰거나 운영 체제를 설치하십시오: \`quorate vm change ${vm} --cdrom PATH\``,
   "ha-on-local-disk": ({ disk, host }) =>
     `${disk} 디스크가 ${host} 호스트의 로컬 스토리지에 있어, 그 호스트에 장애가 나도 다른 곳에서 시작하지 못합니다. 공유 도메인으로 옮기십시오: \`quorate disk move ${disk} DOMAIN\``,
+  "ha-unprotected": ({ vm, why }) => `호스트에 장애가 나도 ${vm} 가상 머신은 다시 시작되지 않습니다${detail(why)}.`,
+  "ha-unprotected-on-host": ({ host, vms, why }) =>
+    `${host} 호스트에 장애가 나도 다음 고가용성 가상 머신은 다시 시작되지 않습니다: ${vms}${detail(why)}.`,
+  "single-voter": ({ host }) =>
+    `${host} 호스트가 유일한 투표 호스트입니다. 이 호스트가 꺼져 있는 동안 게스트는 다시 시작되지 않고, 모든 호스트의 고가용성 게스트가 일시 정지됩니다. 세 번째 호스트나 감시 호스트를 추가하십시오: \`quorate join --witness\``,
   "release-storage-not-implemented": ({ vm }) =>
     `storage 해제 방식은 구현되지 않았습니다. 호스트에 장애가 나면 ${vm} 가상 머신은 운영자의 확인을 기다립니다. 자동으로 복구하려면 다음을 실행한 뒤 껐다 켜십시오: \`quorate vm change ${vm} --ha true --release lease\``,
   "vm-waits": ({ vm, why }) => `${vm} 가상 머신이 호스트를 기다립니다${detail(why)}. 가능해지면 자동으로 시작합니다.`,

@@ -3,6 +3,8 @@
 const REASONS: readonly (readonly [RegExp, string])[] = [
   // Of a host that could not take a VM. Longer sentences come before those within them.
   [/\bthe cluster is in maintenance and starts highly available VMs only\b/g, "클러스터가 유지 보수 중이라 고가용성 가상 머신만 시작"],
+  [/\bit is a witness: it votes, and runs no guests/g, "감시 호스트입니다. 투표만 하고 게스트는 실행하지 않습니다"],
+  [/\bis a witness\b/g, "감시 호스트"],
   [/\bshuts down\b/g, "종료 중"],
   [/\bin maintenance\b/g, "유지 보수 중"],
   [/\bhas not reported yet\b/g, "아직 보고 없음"],
@@ -36,6 +38,12 @@ const REASONS: readonly (readonly [RegExp, string])[] = [
     /\bthere is no failover for (.+), because release class `storage` is not implemented/g,
     "storage 해제 방식은 구현되지 않아 다음은 자동으로 복구되지 않습니다: $1",
   ],
+  [/\bwhen it is lost, no guest restarts elsewhere/g, "어떤 게스트도 다른 호스트에서 다시 시작되지 않습니다"],
+  [/\bno other host of the cluster is up and takes guests/g, "클러스터에 게스트를 받을 다른 호스트가 없습니다"],
+  [/\bthe site has no quorum without host ([\w.-]+)/g, "$1 호스트가 없으면 정족수가 부족합니다"],
+  [/\bHA takes effect at the next start; stop and start the VM/g, "고가용성은 다음 시작부터 적용됩니다. 가상 머신을 껐다 켜십시오"],
+  [/\bhost (\S+) cannot be fenced/g, "$1 호스트를 펜싱할 수 없습니다"],
+  [/; not protected: /g, "; 보호되지 않음: "],
   [/; not verified: /g, "; 검증되지 않은 장치: "],
   [/\bwhen it is lost, its guests wait for a person's word/g, "가상 머신은 관리자의 확인을 기다립니다"],
   [/\bit has no watchdog that would reset it/g, "호스트를 재시작할 워치독이 없습니다"],

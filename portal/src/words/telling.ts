@@ -58,6 +58,8 @@ export type EventKind =
   | "HostFenced"
   | "FenceDevicesChanged"
   | "FenceDeviceChecked"
+  | "FenceDeviceHealthChanged"
+  | "HostServiceChanged"
   | "HostPowerOrdered"
   | "HostPowerAnswered"
   | "HostLabelsChanged"

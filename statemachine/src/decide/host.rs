@@ -5,15 +5,15 @@ use crate::command::{HostCandidate, HostChange, HostFacts, ReportId};
 use crate::event::{
     CertificateIssued, Event, HostActivated, HostAddressChanged, HostFailureDomainChanged, HostGuestsCalledBack,
     HostJoined, HostLoadReported, HostMachineReported, HostMaintenanceRequested, HostProcessorReported, HostRebooted,
-    HostRecovered, HostRemoved, HostRenamed, HostReported, HostShutdownBegan, HostSpmPriorityChanged, HostSuspected,
-    HostUnreachable, ReleaseEvidence, TokenUsed, VmObservedExit,
+    HostRecovered, HostRemoved, HostRenamed, HostReported, HostServiceChanged, HostShutdownBegan,
+    HostSpmPriorityChanged, HostSuspected, HostUnreachable, ReleaseEvidence, TokenUsed, VmObservedExit,
 };
 use crate::ids::{BootId, HostId};
 use crate::mutant::{self, Mutant};
 use crate::rejection::{Noun, Rejection, TokenFault};
 use crate::state::{
-    AbortReason, Administrative, CpuModel, Created, Evacuee, ExitReason, Fingerprint, HostMachine, HostProcessor,
-    Liveness, Permit, SignedInBy, TokenPurpose, TokenStatus,
+    AbortReason, Administrative, Capacity, CpuModel, Created, Evacuee, ExitReason, Fingerprint, Host, HostMachine,
+    HostProcessor, Liveness, Permit, SignedInBy, TokenPurpose, TokenStatus,
 };
 use crate::storage::Domain;
 
@@ -21,10 +21,33 @@ use crate::storage::Domain;
 pub const HOSTS_MAX: usize = 500;
 
 pub(super) fn check_candidate(candidate: &HostCandidate) -> Result<(), Rejection> {
+    check_identity(candidate)?;
+    form::capacity(&candidate.facts.capacity)
+}
+
+fn check_identity(candidate: &HostCandidate) -> Result<(), Rejection> {
     form::name("host name", &candidate.name)?;
     form::address(&candidate.address)?;
-    form::capacity(&candidate.facts.capacity)?;
     form::text("version", &candidate.facts.version, 64)
+}
+
+/// With one witness at most, every majority of the voters includes a host that has the CA key.
+fn check_witness(context: &Context<'_>, candidate: &HostCandidate) -> Result<(), Rejection> {
+    check_identity(candidate)?;
+    let level = context.level();
+    if level < Host::WITNESS_LEVEL {
+        return Err(Rejection::FeatureLevel { needed: Host::WITNESS_LEVEL, level });
+    }
+    match context.state.hosts.values().find(|host| host.is_witness()) {
+        Some(Host { name, .. }) => Err(form::invalid(
+            "witness",
+            format!(
+                "the site has the witness {name} already; to replace it, run `quorate host maintenance {name}` and \
+                 `quorate host remove {name}` first"
+            ),
+        )),
+        None => Ok(()),
+    }
 }
 
 pub(super) fn join(
@@ -45,7 +68,10 @@ pub(super) fn join(
     if let Some(fault) = known.fault(context.clock_ms()) {
         return Err(refused(fault));
     }
-    check_candidate(candidate)?;
+    match candidate.facts.capacity == Capacity::WITNESS {
+        true => check_witness(context, candidate)?,
+        false => check_candidate(candidate)?,
+    }
     if context.state.host_by_name(&candidate.name).is_some() {
         return Err(Rejection::NameTaken { noun: Noun::Host, name: candidate.name.clone() });
     }
@@ -78,7 +104,14 @@ pub(super) fn join(
 /// The same machine asks again, because the first answer was lost: same key pair, same host.
 fn join_again(context: &Context<'_>, host: HostId, candidate: &HostCandidate) -> Result<Decided, Rejection> {
     match context.state.hosts.get(&host) {
-        Some(known) if known.public_key == candidate.public_key => Ok(Decided::nothing().creating(Created::Host(host))),
+        Some(known) if known.public_key == candidate.public_key => {
+            if known.is_witness() != (candidate.facts.capacity == Capacity::WITNESS) {
+                let flag = if known.is_witness() { "with" } else { "without" };
+                let why = format!("this machine began its join {flag} --witness; repeat it in the same way");
+                return Err(form::invalid("witness", why));
+            }
+            Ok(Decided::nothing().creating(Created::Host(host)))
+        }
         _ => Err(Rejection::TokenRefused { fault: TokenFault::Used }),
     }
 }
@@ -140,6 +173,21 @@ pub(super) fn shut_down(context: &Context<'_>, host: HostId, boot: BootId) -> Re
     Ok(Decided::many(events))
 }
 
+pub(super) fn report_service(
+    context: &Context<'_>,
+    host: HostId,
+    boot: BootId,
+    is_stopped: bool,
+) -> Result<Decided, Rejection> {
+    if context.host(host)?.facts.boot != boot {
+        return Err(Rejection::StaleReport);
+    }
+    match context.state.stopped_services.contains(&host) == is_stopped {
+        true => Ok(Decided::nothing()),
+        false => Ok(Decided::one(HostServiceChanged { host, is_stopped })),
+    }
+}
+
 pub(super) fn rename(context: &Context<'_>, host: HostId, name: &str) -> Result<Decided, Rejection> {
     if context.host(host)?.name == name {
         return Ok(Decided::nothing());
@@ -173,6 +221,9 @@ pub(super) fn remove(context: &Context<'_>, host: HostId) -> Result<Decided, Rej
     let refused = |why: String| Err(Rejection::HostState { name: known.name.clone(), why });
     if context.state.hosts.len() == 1 {
         return refused("it is the only host of the site; stop hostd and wipe its state instead".to_owned());
+    }
+    if context.state.hosts.iter().all(|(id, other)| *id == host || other.is_witness()) {
+        return refused("only a witness would remain, which cannot run the site; join another host first".to_owned());
     }
     if known.administrative != Administrative::Maintenance {
         return refused(format!("put it into maintenance first: `quorate host maintenance {}`", known.name));
@@ -277,7 +328,14 @@ pub(super) fn report_machine(
 
 pub(super) fn report(context: &Context<'_>, report: &ReportId, facts: &HostFacts) -> Result<Decided, Rejection> {
     let host = context.host(report.host)?;
-    form::capacity(&facts.capacity)?;
+    // `quorate recover` makes a witness the only host, and an ordinary one.
+    match (host.is_witness(), facts.capacity == Capacity::WITNESS) {
+        (true, true) => {}
+        (true, false) if context.state.hosts.len() > 1 => {
+            return Err(form::invalid("capacity", "a witness cannot become a host; remove it and join it again"));
+        }
+        _ => form::capacity(&facts.capacity)?,
+    }
     form::text("version", &facts.version, 64)?;
     if facts.boot != report.boot {
         return Err(form::invalid("boot id", "the report and its facts name different incarnations"));

@@ -141,6 +141,10 @@ fn judge(context: &Context<'_>) -> Result<Decided, Rejection> {
         Command::FenceDeviceSet { host, device } => power::set_device(context, *host, device),
         Command::FenceDeviceRemove { host, name } => power::remove_device(context, *host, name),
         Command::FenceDeviceCheck { host, device, power } => power::record_check(context, *host, device, *power),
+        Command::FenceDeviceHealth { host, device, is_failing } => {
+            power::record_health(context, *host, device, *is_failing)
+        }
+        Command::ReportService { host, boot, is_stopped } => host::report_service(context, *host, *boot, *is_stopped),
         Command::HostPower { host, action, by } => power::order(context, *host, *action, *by),
         Command::ReportPower { by, host, order, outcome } => power::answered(context, *by, *host, *order, outcome),
 

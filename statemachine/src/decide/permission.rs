@@ -92,7 +92,7 @@ impl Role {
             | Command::ReportMigrationFailed { report, .. }
             | Command::ReportVmSuspended { report, .. }
             | Command::ReportSuspensionFailed { report, .. } => self == Role::Host(report.host),
-            Command::HostShutDown { host, .. } => self == Role::Host(*host),
+            Command::HostShutDown { host, .. } | Command::ReportService { host, .. } => self == Role::Host(*host),
             Command::ReportPower { by, .. } => self == Role::Host(*by),
             Command::ReportUpgrade { host, .. } => self == Role::Host(*host),
             Command::VmUnwell { vm, .. } => {
@@ -112,6 +112,7 @@ impl Role {
             | Command::HostRecover { .. }
             | Command::HostFence { .. }
             | Command::FenceDeviceCheck { .. }
+            | Command::FenceDeviceHealth { .. }
             | Command::VmPlace { .. }
             | Command::Considered { placing: Placing::Place { .. }, .. }
             | Command::EventsTrim { .. }

@@ -1,7 +1,9 @@
 //! Fence devices: what they are, orders to them, and what became of those.
 
 use super::{Context, Decided, form};
-use crate::event::{FenceDeviceChecked, FenceDevicesChanged, HostPowerAnswered, HostPowerOrdered};
+use crate::event::{
+    FenceDeviceChecked, FenceDeviceHealthChanged, FenceDevicesChanged, HostPowerAnswered, HostPowerOrdered,
+};
 use crate::fencing;
 use crate::ids::{HostId, Seq};
 use crate::rejection::Rejection;
@@ -91,6 +93,22 @@ pub(super) fn record_check(
     }
 }
 
+/// As [`record_check`], for whether the device returned a status at all.
+pub(super) fn record_health(
+    context: &Context<'_>,
+    host: HostId,
+    device: &FenceDevice,
+    is_failing: bool,
+) -> Result<Decided, Rejection> {
+    if !context.state.fence_devices.get(&host).is_some_and(|devices| devices.contains(device)) {
+        return Err(Rejection::StaleReport);
+    }
+    match fencing::is_failing(context.state, host, &device.name) == is_failing {
+        true => Ok(Decided::nothing()),
+        false => Ok(Decided::one(FenceDeviceHealthChanged { host, device: device.name.clone(), is_failing })),
+    }
+}
+
 fn check(device: &FenceDevice) -> Result<(), Rejection> {
     let FenceDevice { name, agent, options, secrets, .. } = device;
     form::name("fence device", name)?;
@@ -112,7 +130,7 @@ fn check(device: &FenceDevice) -> Result<(), Rejection> {
         if key.is_empty() || key.len() > 64 || !is_word(key) {
             return Err(form::invalid("options", format!("{key:?} is no option of a fence agent; see `man {agent}`")));
         }
-        if let Some(why) = forbidden(key) {
+        if let Some(why) = forbidden(key, options.get(key).map(String::as_str)) {
             return Err(form::invalid("options", format!("{key} is not taken: {why}")));
         }
     }
@@ -144,12 +162,15 @@ const CUT_STORAGE: [&str; 10] = [
 ];
 
 /// Why root's programs are not told this.
-fn forbidden(key: &str) -> Option<&'static str> {
+fn forbidden(key: &str, value: Option<&str>) -> Option<&'static str> {
     let key = key.replace('-', "_");
     match key.as_str() {
+        // `api_path` is part of a URL, and `onoff` is what Quorate does in any case.
+        "api_path" => None,
+        "method" if value == Some("onoff") => None,
         "action" | "method" => Some("what is switched, and how, is the site's to say"),
         "missing_as_off" => Some("a wrong plug would count as a host that is off"),
-        "ssh_options" => Some(RUNS_PROGRAMS),
+        "ssh_options" | "exec" | "runonfail" | "runonwarn" => Some(RUNS_PROGRAMS),
         _ if key.ends_with("_path") || key.ends_with("_script") => Some(RUNS_PROGRAMS),
         _ if key.starts_with("verbose") || key.starts_with("debug") => Some("it writes passwords into logs"),
         _ => None,

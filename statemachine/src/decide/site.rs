@@ -26,7 +26,8 @@ use crate::state::{
 /// - 9: browsers that sign in.
 /// - 10: operators; users, roles and directories.
 /// - 11: storage domains, and all that is on them.
-/// - 12: fence devices are verified before they count as evidence; VM generation IDs; cursors that differ after a
+/// - 12: fence devices are verified before they count as evidence; witnesses; the announced stop of hostd;
+///   VM generation IDs; cursors that differ after a
 ///   recovery; UEFI variables that a VM keeps while it boots by BIOS; migration with local disks; queued moves.
 ///   Block domains have several iSCSI portals, LUNs named by WWID, and LUNs that grow.
 ///

@@ -1,5 +1,7 @@
 //! Hosts: what they said, what is thought of them, and what is asked of them.
 
+use std::collections::BTreeSet;
+
 use super::{At, affinity};
 use crate::ids::HostId;
 use crate::state::{
@@ -68,6 +70,7 @@ pub(super) fn load_reported(state: &mut State, e: &event::HostLoadReported, at: 
 
 pub(super) fn rebooted(state: &mut State, e: &event::HostRebooted) {
     state.shutdowns.remove(&e.host);
+    state.stopped_services.remove(&e.host);
     state.busy_hosts.remove(&e.host);
     forget_loss(state, e.host);
     state.hosts.update(&e.host, |host| {
@@ -101,6 +104,8 @@ fn forget_loss(state: &mut State, host: HostId) {
 /// count for neither, because a repeated `fencing add` encrypts the same password anew.
 pub(super) fn fence_devices_changed(state: &mut State, e: &event::FenceDevicesChanged, at: At) {
     let before = state.fence_devices.remove(&e.host).unwrap_or_default();
+    let is_unchanged = |name: &String| e.devices.iter().any(|device| device.name == *name && before.contains(device));
+    update_failing_devices(state, e.host, |names| names.retain(is_unchanged));
     if e.devices.is_empty() {
         state.fence_device_checks.remove(&e.host);
         return;
@@ -123,6 +128,22 @@ pub(super) fn fence_device_checked(state: &mut State, e: &event::FenceDeviceChec
     let mut reported = state.fence_device_checks.remove(&e.host).map(|checks| checks.reported).unwrap_or_default();
     reported.insert(e.device.clone(), e.power);
     state.fence_device_checks.insert(e.host, FenceDeviceChecks { changed_at: at.seq, reported });
+}
+
+pub(super) fn fence_device_health_changed(state: &mut State, e: &event::FenceDeviceHealthChanged) {
+    update_failing_devices(state, e.host, |names| {
+        names.remove(&e.device);
+        names.extend(e.is_failing.then(|| e.device.clone()));
+    });
+}
+
+/// A host without failing devices has no entry.
+fn update_failing_devices(state: &mut State, host: HostId, change: impl FnOnce(&mut BTreeSet<String>)) {
+    let mut names = state.failing_fence_devices.remove(&host).unwrap_or_default();
+    change(&mut names);
+    if !names.is_empty() {
+        state.failing_fence_devices.insert(host, names);
+    }
 }
 
 pub(super) fn power_ordered(state: &mut State, e: &event::HostPowerOrdered, at: At) {
@@ -176,6 +197,8 @@ pub(super) fn removed(state: &mut State, e: &event::HostRemoved, at: At) {
     forget_loss(state, e.host);
     state.fence_devices.remove(&e.host);
     state.fence_device_checks.remove(&e.host);
+    state.failing_fence_devices.remove(&e.host);
+    state.stopped_services.remove(&e.host);
     state.host_labels.remove(&e.host);
     state.busy_hosts.remove(&e.host);
     affinity::forget_host(state, e.host);

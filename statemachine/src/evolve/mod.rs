@@ -90,6 +90,9 @@ pub fn evolve(state: &mut State, event: &Event, at: At) {
         Event::HostFenced(e) => host::fenced(state, e, at),
         Event::FenceDevicesChanged(e) => host::fence_devices_changed(state, e, at),
         Event::FenceDeviceChecked(e) => host::fence_device_checked(state, e, at),
+        Event::FenceDeviceHealthChanged(e) => host::fence_device_health_changed(state, e),
+        Event::HostServiceChanged(e) if e.is_stopped => state.stopped_services.insert(e.host, at.seq),
+        Event::HostServiceChanged(e) => drop(state.stopped_services.remove(&e.host)),
         Event::HostPowerOrdered(e) => host::power_ordered(state, e, at),
         Event::HostPowerAnswered(e) => {
             state.power_orders.update(&e.host, |order| order.outcome = Some(e.outcome.clone()));

@@ -1,12 +1,15 @@
 //! What the site can know of a host that does not answer: whether a proof is to be had that its guests run no more, and what is missing
 //! for one. The rules (`decide`), the leader's duties (`planner`) and clock, and the sentences that people read all ask here.
 
+pub mod protection;
 mod target;
 mod verification;
 
 pub(crate) use self::target::Target;
+pub use self::verification::is_failing;
+pub(crate) use self::verification::working_devices;
 pub use self::verification::{changes_record, devices_for, no_verified_device, reported_power, verifies_devices};
-use self::verification::{is_evidence, unverified_devices, verified_devices};
+use self::verification::{failing_devices, is_evidence, unverified_devices, verified_devices};
 use crate::event::ReleaseEvidence;
 use crate::ids::HostId;
 use crate::state::{FenceDevice, Host, Liveness, Loss, PowerAction, PowerOrder, PowerOutcome, ReleaseClass, State};
@@ -15,7 +18,12 @@ use crate::view::is_up;
 /// Why the silence of this host proves nothing, however long it lasts. `None`: its guests with a lease stop by themselves, and where one
 /// does not, its watchdog resets it.
 pub fn lease_obstacle(state: &State, host: HostId) -> Option<String> {
-    state.hosts.get(&host).and_then(unfit).or_else(|| disarmed(state)).or_else(|| storm(state))
+    state.hosts.get(&host).and_then(unfit).or_else(|| disarmed(state)).or_else(|| storm_with(state, None))
+}
+
+/// [`lease_obstacle`] as it would be once this host is lost too.
+fn obstacle_after_loss(state: &State, host: HostId) -> Option<String> {
+    lease_obstacle(state, host).or_else(|| storm_with(state, Some(host)))
 }
 
 /// What a host lacks for it.
@@ -33,9 +41,11 @@ pub(crate) fn disarmed(state: &State) -> Option<String> {
 }
 
 /// Where half of the hosts are silent, it is more likely that the network failed than that they did: guests that stand still for want of a
-/// leader go on by themselves when it is back.
-fn storm(state: &State) -> Option<String> {
-    let lost = state.hosts.values().filter(|host| host.liveness == Liveness::Unreachable).count();
+/// leader go on by themselves when it is back. `also_lost` counts as silent too.
+fn storm_with(state: &State, also_lost: Option<HostId>) -> Option<String> {
+    let lost =
+        state.hosts.iter().filter(|(id, host)| host.liveness == Liveness::Unreachable || Some(**id) == also_lost);
+    let lost = lost.count();
     let all = state.hosts.len();
     (lost > 1 && 2 * lost >= all)
         .then(|| format!("{lost} of {all} hosts are silent, so the network may have failed and not they"))
@@ -87,10 +97,10 @@ fn order_of_loss(state: &State, host: HostId, action: PowerAction) -> Option<&Po
     state.power_orders.get(&host).filter(|order| order.at > loss.at && order.action == action)
 }
 
-/// Hosts that can speak to the fence devices of this one, the nearest first.
+/// Hosts that can speak to the fence devices of this one, the nearest first. A witness gets no credentials.
 pub fn proxies(state: &State, host: HostId) -> impl Iterator<Item = HostId> + use<> {
     let cluster = state.hosts.get(&host).map(|host| host.cluster);
-    let up = state.hosts.iter().filter(|(id, _)| **id != host && is_up(state, **id));
+    let up = state.hosts.iter().filter(|(id, it)| **id != host && is_up(state, **id) && !it.is_witness());
     let mut up: Vec<(bool, HostId)> = up.map(|(id, it)| (Some(it.cluster) != cluster, *id)).collect();
     up.sort_unstable();
     up.into_iter().map(|(_, id)| id)
@@ -104,6 +114,14 @@ fn is_lost_again_and_again(state: &State, host: HostId) -> bool {
     let times = state.fencings.get(&host).map_or(&[][..], Vec::as_slice);
     let [first, .., last] = times else { return false };
     times.len() >= OFTEN && last.saturating_sub(*first) < WITHIN_MS
+}
+
+/// Whether the host is left to lease expiry although it has a fence device. A power-off would release no additional
+/// guest, and would kill guests that nothing restarts, or reset a host whose hostd was stopped on purpose.
+fn is_left_to_lease(state: &State, host: HostId) -> bool {
+    let classes = || state.permits_on(host).map(|(.., permit)| permit.release);
+    let is_harmful = state.stopped_services.contains(&host) || classes().any(|class| class != ReleaseClass::Lease);
+    is_harmful && classes().all(|class| class != ReleaseClass::Power) && obstacle_after_loss(state, host).is_none()
 }
 
 /// How the power of a lost host is to be switched now, and by whom: off while highly available guests wait for that, and on once they are free.
@@ -120,7 +138,7 @@ pub fn power_due(state: &State, host: HostId) -> Option<(PowerAction, HostId)> {
         last.is_some_and(|order| order.action == PowerAction::On || order.outcome == Some(PowerOutcome::Done))
     };
     let action = match loss.evidence {
-        None | Some(ReleaseEvidence::Lease) if waits() => PowerAction::Off,
+        None | Some(ReleaseEvidence::Lease) if waits() && !is_left_to_lease(state, host) => PowerAction::Off,
         Some(_) if is_to_return() && !is_lost_again_and_again(state, host) => PowerAction::On,
         _ => return None,
     };
@@ -156,12 +174,14 @@ pub fn outlook(state: &State, id: HostId) -> String {
 
 fn general_outlook(state: &State, id: HostId) -> String {
     let Some(host) = state.hosts.get(&id) else { return String::new() };
-    let obstacle = lease_obstacle(state, id);
+    let obstacle = obstacle_after_loss(state, id);
     let verified = verified_devices(state, id);
     let unverified = (state.fence_devices.contains(&id) && verified.is_empty()).then(|| no_verified_device(state, id));
-    let devices = Some(&verified).filter(|devices| !devices.is_empty() && disarmed(state).is_none());
+    let uses_power = disarmed(state).is_none() && !is_left_to_lease(state, id);
+    let devices = Some(&verified).filter(|devices| !devices.is_empty() && uses_power);
     if host.liveness != Liveness::Unreachable {
-        let outlook = match (devices, obstacle) {
+        let working = working_devices(state, id);
+        let outlook = match (Some(&working).filter(|devices| !devices.is_empty() && uses_power), obstacle) {
             (Some(devices), _) => {
                 format!(
                     "when it is lost, {} switches it off, and its highly available guests start elsewhere",
@@ -174,7 +194,8 @@ fn general_outlook(state: &State, id: HostId) -> String {
             (None, Some(why)) => format!("when it is lost, its guests wait for a person's word: {why}"),
         };
         let unverified = unverified.or_else(|| Some(format!("not verified: {}", unverified_devices(state, id)?)));
-        return outlook + &unverified.map(|why| format!("; {why}")).unwrap_or_default();
+        let problems = unverified.into_iter().chain(failing_devices(state, id));
+        return outlook + &problems.map(|why| format!("; {why}")).collect::<String>();
     }
     let by_hand = format!("once you know that it is off: `quorate host fence {} --is-off`", host.name);
     let left = state.permits_on(id).count();

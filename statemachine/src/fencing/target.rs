@@ -5,11 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::state::FenceDevice;
 
 /// Options of the fence agents that say how to reach a device, not which one. An unknown option is taken to select.
-const TUNING: [&str; 16] = [
+const TUNING: [&str; 15] = [
     "auth",
     "cipher",
     "cmd_prompt",
-    "community",
     "delay",
     "identity_file",
     "lanplus",
@@ -64,6 +63,7 @@ fn canonical_name(key: &str) -> String {
 
 fn is_tuning(key: &str) -> bool {
     TUNING.contains(&key)
+        || FenceDevice::is_credential(key)
         || ["ssl", "snmp_", "inet"].iter().any(|prefix| key.starts_with(prefix))
         || ["_timeout", "_wait"].iter().any(|suffix| key.ends_with(suffix))
 }

@@ -36,6 +36,25 @@ pub(super) fn verified_devices(state: &State, host: HostId) -> Vec<&FenceDevice>
     whole_levels(state, host, |reported| reported == Some(PowerAction::On) || !verifies_devices(state))
 }
 
+/// Whether the device returned an error at its last check. It is still tried, but nothing is promised because of it.
+pub fn is_failing(state: &State, host: HostId, device: &str) -> bool {
+    state.failing_fence_devices.get(&host).is_some_and(|devices| devices.contains(device))
+}
+
+/// The verified levels without a failing device.
+pub(crate) fn working_devices(state: &State, host: HostId) -> Vec<&FenceDevice> {
+    let verified = verified_devices(state, host);
+    let fails = |order: u8| verified.iter().any(|it| it.order == order && is_failing(state, host, &it.name));
+    verified.iter().copied().filter(|device| !fails(device.order)).collect()
+}
+
+/// The failing devices of the host and the next step, as one phrase.
+pub(super) fn failing_devices(state: &State, host: HostId) -> Option<String> {
+    let devices: Vec<&str> = state.failing_fence_devices.get(&host)?.iter().map(String::as_str).collect();
+    let name = &state.hosts.get(&host)?.name;
+    Some(format!("fence device {} failed its last check; run `quorate fencing test {name}`", devices.join(", ")))
+}
+
 /// The devices that a power order may use: the verified ones.
 ///
 /// Where there are none, an operator's order and a power-on fall back to devices that were not checked yet, because a

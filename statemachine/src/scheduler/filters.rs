@@ -131,6 +131,9 @@ fn host_refuses(question: &Question<'_>, candidate: &Candidate<'_>) -> Objection
 }
 
 fn host_status(question: &Question<'_>, candidate: &Candidate<'_>) -> Objection {
+    if candidate.host.is_witness() {
+        return Some("is a witness".to_owned());
+    }
     if question.state.shutdowns.contains(&candidate.id) {
         return Some("shuts down".to_owned());
     }

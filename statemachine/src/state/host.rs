@@ -33,6 +33,13 @@ pub struct Host {
 
 impl Host {
     pub const PREVIOUS_BOOTS_MAX: usize = 16;
+    /// The feature level of witnesses, of the announced stop of hostd, and of the vote that moves in a two-host site.
+    pub const WITNESS_LEVEL: u32 = 12;
+
+    /// A witness only votes. It gets no guest, storage or key (docs/adr/0034-a-witness-is-a-host-without-capacity.md).
+    pub fn is_witness(&self) -> bool {
+        self.facts.capacity == Capacity::WITNESS
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -48,6 +55,11 @@ pub struct Capacity {
     pub cpu_threads: u32,
     /// Memory for guests in MiB: what the host has, less what it keeps for itself.
     pub memory_mib: u64,
+}
+
+impl Capacity {
+    /// What a witness reports. Every other host has at least one CPU thread.
+    pub const WITNESS: Capacity = Capacity { cpu_threads: 0, memory_mib: 0 };
 }
 
 /// Resources that run permits on this host have taken, pending starts included.

@@ -195,4 +195,8 @@ maps! {
     History: histories as "history", Seq => SiteId;
     /// VM generation IDs. A VM without an entry has its own id. Level 12.
     VmGeneration: vm_generations as "vm_generation", VmId => uuid::Uuid;
+    /// The names of the fence devices that returned an error at their last check. Level 12.
+    FailingFenceDevices: failing_fence_devices as "failing_fence_devices", HostId => BTreeSet<String>;
+    /// Hosts whose hostd announced an orderly stop and has not started since. Level 12.
+    StoppedService: stopped_services as "stopped_service", HostId => Seq;
 }

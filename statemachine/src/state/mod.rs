@@ -119,7 +119,14 @@ impl State {
     /// May guests go there, as far as its state says?
     pub fn takes_guests(&self, host: HostId) -> bool {
         let up = |it: &Host| it.administrative == Administrative::Active && it.liveness == Liveness::Alive;
-        self.hosts.get(&host).is_some_and(up) && !self.shutdowns.contains(&host) && self.lacks_storage(host).is_none()
+        self.hosts.get(&host).is_some_and(up)
+            && !self.is_witness(host)
+            && !self.shutdowns.contains(&host)
+            && self.lacks_storage(host).is_none()
+    }
+
+    pub fn is_witness(&self, host: HostId) -> bool {
+        self.hosts.get(&host).is_some_and(Host::is_witness)
     }
 
     pub fn priority(&self, vm: VmId) -> u8 {
@@ -160,7 +167,7 @@ impl State {
     /// The processor that a guest of this model gets where it starts now. Of a cluster none of whose hosts has said what it can run,
     /// nothing is known, and the model stays as it is: with `cluster` such a guest gets what its host has.
     pub fn settled_model(&self, cluster: ClusterId, model: CpuModel) -> CpuModel {
-        let members = self.hosts.iter().filter(|(_, host)| host.cluster == cluster);
+        let members = self.hosts.iter().filter(|(_, host)| host.cluster == cluster && !host.is_witness());
         let known: Vec<_> = members.filter_map(|(id, _)| self.processors.get(id)).collect();
         settled(model, known.iter().copied())
     }

@@ -28,6 +28,16 @@ impl FenceDevice {
     pub const MAX: usize = 8;
     pub const MAX_OPTIONS: usize = 32;
     pub const MAX_VALUE: usize = 256;
+
+    /// Whether an option of the fence agents holds a credential. The names are those of fence-agents 4.12; the URL of
+    /// a `proxy` can contain a password.
+    pub fn is_credential(option: &str) -> bool {
+        const CREDENTIALS: [&str; 7] =
+            ["community", "hexadecimal_kg", "access_key", "apikey", "api_key", "token", "proxy"];
+        option.contains("passw")
+            || option.contains("secret")
+            || CREDENTIALS.contains(&option.replace('-', "_").as_str())
+    }
 }
 
 /// What the fence devices of one host reported while that host was known to be running.

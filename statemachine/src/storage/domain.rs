@@ -238,6 +238,9 @@ impl State {
         let Some(Domain { name, place, .. }) = self.domains.get(&id) else {
             return Some(format!("storage domain {id} is not imported"));
         };
+        if self.is_witness(host) {
+            return Some("it is a witness, which uses no storage".to_owned());
+        }
         if place.only_host().is_some_and(|only| only != host) {
             return Some(format!("storage domain {name} is local to another host"));
         }

@@ -155,6 +155,8 @@ fn samples() -> Vec<Event> {
         FencingSwitched { armed: false }.into(),
         FenceDevicesChanged { host, devices: vec![world::fence_device()] }.into(),
         FenceDeviceChecked { host, device: text(), power: PowerAction::On }.into(),
+        FenceDeviceHealthChanged { host, device: text(), is_failing: true }.into(),
+        HostServiceChanged { host, is_stopped: true }.into(),
         HostPowerOrdered { host, action: PowerAction::Off, by: HostId(5), asked: true }.into(),
         HostPowerAnswered { host, order: Seq(41), outcome: PowerOutcome::Failed(text()) }.into(),
         AffinityGroupDefined {

@@ -26,3 +26,4 @@ mod session_rules;
 mod storage_simulation;
 mod suspension_rules;
 mod upgrade_rules;
+mod witness_rules;

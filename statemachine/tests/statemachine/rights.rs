@@ -80,6 +80,8 @@ fn samples(cluster: &mut Cluster, host: HostId) -> Vec<Command> {
         Command::HostConfirmOff { host },
         Command::FencingSwitch { armed: false },
         Command::FenceDeviceSet { host, device: device.clone() },
+        Command::FenceDeviceHealth { host, device: device.clone(), is_failing: true },
+        Command::ReportService { host, boot, is_stopped: true },
         Command::FenceDeviceCheck { host, device, power: PowerAction::On },
         Command::FenceDeviceRemove { host, name: text() },
         Command::HostPower { host, action: PowerAction::On, by: None },

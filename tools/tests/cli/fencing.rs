@@ -166,3 +166,68 @@ fn with_kvm_a_live_host_exports_the_status_of_a_lost_hosts_vm() {
     assert!(exported.starts_with(r#"quorate_vm_status{name="web",status="Unknown","#), "{exported}");
     assert_eq!(series(), "");
 }
+
+/// Both hosts can run the guests `db`, which is highly available, and `web`.
+fn two_hosts_with_vms(folder: &Folder) -> (Host, Host) {
+    let (n1, n2) = (folder.host_without_cgroups("n1"), folder.host_without_cgroups("n2"));
+    n1.ok("init --wait");
+    n2.ok(&format!("join --wait {}", n1.ok("token create")));
+    n1.ok("storage add one --shared ~/one");
+    n1.ok("vm create db --image writer.raw --firmware bios --memory 64MiB --ha");
+    n1.ok("vm create web --image writer.raw --firmware bios --memory 64MiB");
+    (n1, n2)
+}
+
+#[test]
+fn with_kvm_an_orderly_stop_of_hostd_does_not_cut_the_power() {
+    let folder = Folder::new();
+    let (n1, mut n2) = two_hosts_with_vms(&folder);
+    n2.enable_lease_fencing();
+    let bmc = Bmc::start(&folder, "bmc", true, 0);
+    n1.ok(&bmc.add_to("n2"));
+    n1.ok("fencing test n2");
+    n1.ok("vm start db --host n2 --wait");
+    assert!(n1.ok("host show n2").contains("bmc switches it off"));
+
+    folder.sh(&format!("kill -TERM {}", n2.process.id()));
+    n2.process.wait().unwrap();
+    until("db runs on n1", || n1.json("vm show db")["item"]["host_name"] == "n1");
+    assert_eq!(folder.sh("cat bmc/power"), "1");
+    assert!(!n1.ok("-o json events").contains("HostPowerOrdered"));
+
+    n2.respawn();
+    until("the stop is withdrawn", || n1.ok("-o json events").matches("is_stopped").count() == 2);
+}
+
+#[test]
+fn with_kvm_every_view_says_that_a_vm_is_not_protected() {
+    let folder = Folder::new();
+    let (n1, n2) = two_hosts_with_vms(&folder);
+    let metric = || {
+        let metrics = "curl -sSf --unix-socket n2/run/hostd.sock http://host/metrics/vms";
+        folder.sh(&format!(r#"{metrics} | grep '^quorate_vm_ha_protected.name="db"' | cut -d' ' -f2"#))
+    };
+    let no_watchdog = "it has no watchdog";
+    assert!(n1.warnings("vm start db --host n2 --wait").contains(no_watchdog));
+    assert!(n1.warnings("vm show db").contains("host n1 is the only voter"));
+    for line in ["status", "host show n2", "rehearse host-loss n2"] {
+        assert!(n1.ok(line).contains(no_watchdog), "{line}: {}", n1.ok(line));
+    }
+    assert!(n1.ok("host show n1").contains("no guest restarts elsewhere"));
+    until("the VM is exported as unprotected", || metric() == "0");
+
+    let bmc = Bmc::start(&folder, "bmc", true, 0);
+    n1.ok(&format!("{} --option power_timeout=2", bmc.add_to("n2")));
+    n1.ok("fencing test n2");
+    until("the VM is exported as protected", || metric() == "1");
+    assert_eq!(n1.json("rehearse host-loss n2")["vms"][0]["to"], "n1");
+
+    n1.ok("vm start web --host n2 --wait");
+    assert!(n1.warnings("vm change web --ha true").contains("HA takes effect at the next start"));
+
+    drop(bmc);
+    n1.try_to("fencing test n2").expect_err("the BMC is gone");
+    until("the VM is exported as unprotected again", || metric() == "0");
+    assert!(n2.ok("status").contains("bmc failed its last check"), "{}", n2.ok("status"));
+    assert_eq!(n1.json("rehearse host-loss n2")["vms"][0]["fate"], "waits");
+}

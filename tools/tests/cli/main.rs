@@ -9,3 +9,4 @@ mod recovery;
 mod site;
 mod storage;
 mod supervision;
+mod witness;

@@ -1,6 +1,7 @@
 //! Hosts in a folder of their own.
 
 use std::fs::{self, File, Permissions};
+use std::io::Write;
 use std::net::{TcpListener, UdpSocket};
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::fs::PermissionsExt;
@@ -250,6 +251,35 @@ impl Host {
             assert!(said.as_ref().err().is_none_or(|why| why.contains("does not support checks")), "{disk}: {said:?}");
         }
         paths.lines().count()
+    }
+
+    /// Lets lease expiry fence this host: a mock `quorate-watchdog` reports an armed device, and the clock is trusted.
+    pub fn enable_lease_fencing(&mut self) {
+        let home = self.folder.join(&self.name);
+        let listener = UnixListener::bind(home.join("run/watchdog.sock")).unwrap();
+        std::thread::spawn(move || {
+            let mut connections = Vec::new();
+            for mut stream in listener.incoming().flatten() {
+                let _ = writeln!(stream, r#"{{"armed":{{"device":"/dev/null","timeout_ms":10000}}}}"#);
+                connections.push(stream);
+            }
+        });
+        let mut config = File::options().append(true).open(home.join("hostd.toml")).unwrap();
+        writeln!(config, "\ntrust_clock = true").unwrap();
+        self.restart();
+        until("the watchdog is in the log", || {
+            let host = self.json(&format!("host show {}", self.name))["item"].take();
+            host["watchdog_timeout_ms"] == 10_000 && host["clock_runs_while_stopped"] == true
+        });
+    }
+
+    /// What a command prints to standard error, where warnings go.
+    #[track_caller]
+    pub fn warnings(&self, line: &str) -> String {
+        let output = self.command(line).output().unwrap();
+        let warnings = String::from_utf8(output.stderr).unwrap();
+        assert!(output.status.success(), "{line}: {warnings}");
+        warnings
     }
 
     pub fn kill(&mut self) {

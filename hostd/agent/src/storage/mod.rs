@@ -187,6 +187,9 @@ impl Storage {
 
     fn start_due(self: &Arc<Self>, state: &State) {
         let own = self.log.host();
+        if state.is_witness(own) {
+            return;
+        }
         for (&id, _) in state.domains.iter().filter(|(_, domain)| monitor::concerns(domain, own)) {
             self.start(vec![Subject::Domain(id)], move |storage| monitor::watch(storage, id));
         }

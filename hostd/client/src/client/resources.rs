@@ -52,6 +52,10 @@ impl Client {
         self.post(&["v1", "join"], request).await
     }
 
+    pub async fn join_as_witness(&self, request: &JoinRequest) -> Result<Membership, ClientError> {
+        self.post(&["v1", "join-witness"], request).await
+    }
+
     pub async fn leave(&self) -> Result<WriteAnswer, ClientError> {
         self.post(&["v1", "leave"], &LeaveRequest {}).await
     }

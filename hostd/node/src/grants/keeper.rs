@@ -321,6 +321,11 @@ impl Keeper {
     /// How far this leader's wall clock is from the median of the hosts that were heard lately, in milliseconds, and the
     /// host that is nearest to it. `None` with fewer than three clocks: two cannot say which of them is wrong.
     pub fn clock_error(&self, now: Mono) -> Option<(i64, HostId)> {
+        self.clock_error_among(now, |_| true)
+    }
+
+    /// [`Self::clock_error`], with the nearest of the hosts that `may_lead`.
+    pub(crate) fn clock_error_among(&self, now: Mono, may_lead: impl Fn(HostId) -> bool) -> Option<(i64, HostId)> {
         let session = self.session.as_ref()?;
         let fresh = |known: &&Known| known.heard.is_some_and(|heard| now.saturating_sub(heard) < self.timers.suspect);
         let heard = session.hosts.iter().filter(|(_, known)| fresh(known));
@@ -329,7 +334,9 @@ impl Keeper {
             return None;
         }
         offsets.sort_unstable();
-        let (median, nearest) = offsets[offsets.len() / 2];
+        let (median, middle) = offsets[offsets.len() / 2];
+        let candidates = offsets.into_iter().filter(|(_, host)| may_lead(*host));
+        let (_, nearest) = candidates.min_by_key(|(offset, host)| (offset.abs_diff(median), *host != middle))?;
         Some((median.saturating_neg(), nearest))
     }
 }

@@ -250,6 +250,7 @@ fn a_leader_whose_clock_is_off_knows_by_how_much_and_who_is_right() {
         keeper.heartbeat(Heartbeat { wall_ms, ..beat(HostId(host), boot(1)) }, secs(101), 100_000);
     }
     assert_eq!(keeper.clock_error(secs(101)), Some((-3_000, HostId(2))));
+    assert_eq!(keeper.clock_error_among(secs(101), |host| host != HostId(2)), Some((-3_000, HostId(3))));
     assert_eq!(keeper.clock_error(secs(200)), None, "old samples say nothing");
 }
 

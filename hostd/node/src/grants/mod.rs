@@ -327,7 +327,10 @@ impl Task {
     }
 
     fn look_at_clock(&self) {
-        let Some((error_ms, nearest)) = lock(&self.keeper).clock_error(self.now()) else { return };
+        // A witness would pass the leadership straight back.
+        let fold = self.cluster.fold();
+        let found = lock(&self.keeper).clock_error_among(self.now(), |host| !fold.state.is_witness(host));
+        let Some((error_ms, nearest)) = found else { return };
         if error_ms.abs() <= CLOCK_ERROR_MAX_MS || nearest == self.cluster.host() {
             return;
         }

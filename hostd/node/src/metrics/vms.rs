@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use hostd_api::sample::{NicSample, Sample, VmSample};
 use prometheus::{CounterVec, GaugeVec, Opts, Registry};
+use statemachine::fencing::protection::Protection;
 use statemachine::view::{VmStatus, is_up, vm_status};
 use statemachine::{HostId, State};
 
@@ -55,6 +56,19 @@ pub fn text(
             of.gauge("quorate_vm_lease_remaining_seconds", help, left_ms / 1e3)?;
             of.gauge("quorate_vm_lease_remaining_ms", "Old name of quorate_vm_lease_remaining_seconds.", left_ms)?;
         }
+    }
+    prometheus::TextEncoder::new().encode_to_string(&scrape.registry.gather())
+}
+
+/// The text of `quorate_vm_ha_protected`, for the highly available VMs of this host.
+pub fn protection_text(state: &State, own: HostId, voters: &[HostId]) -> Result<String, prometheus::Error> {
+    let (mut scrape, protection) = (Scrape::default(), Protection::new(state, voters));
+    for (vm_id, vm, _) in state.permits_on(own).filter(|(_, vm, _)| vm.spec.highly_available) {
+        let id = vm_id.to_string();
+        let help =
+            "1 if this highly available VM would restart elsewhere after the loss of its host, capacity permitting.";
+        let mut of = Of { scrape: &mut scrape, labels: vec![("vm", &id), ("name", &vm.name)] };
+        of.gauge("quorate_vm_ha_protected", help, f64::from(u8::from(protection.gaps(vm).is_empty())))?;
     }
     prometheus::TextEncoder::new().encode_to_string(&scrape.registry.gather())
 }

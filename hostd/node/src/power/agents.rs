@@ -7,9 +7,8 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use futures::future::join_all;
-use hostd_api::host::FenceDeviceBody;
 use serde::{Deserialize, Serialize};
-use statemachine::state::PowerAction;
+use statemachine::state::{FenceDevice, PowerAction};
 use tokio::io::AsyncWriteExt;
 use tokio::process::Command;
 use tokio::time::Instant;
@@ -204,7 +203,7 @@ async fn ask(path: &Path, device: &Device, action: &str) -> std::io::Result<(i32
 
 fn without_secrets(device: &Device, words: &str) -> String {
     // Earlier releases stored some credentials among the options.
-    let credentials = device.options.iter().filter(|(key, _)| FenceDeviceBody::is_credential(key));
+    let credentials = device.options.iter().filter(|(key, _)| FenceDevice::is_credential(key));
     let secrets = device.secrets.iter().chain(credentials).map(|(_, value)| value).filter(|secret| !secret.is_empty());
     // Agents also print command lines, with quotes escaped for a shell.
     let mut secrets: Vec<_> = secrets.flat_map(|secret| [secret.clone(), secret.replace('\'', r"'\''")]).collect();

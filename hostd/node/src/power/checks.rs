@@ -24,7 +24,7 @@ use super::secrets;
 use crate::member::Member;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(3600);
-/// For a host with an unverified device. Not shorter, because BMCs lock an account after repeated failed logins.
+/// For a host with an unverified or failing device. Not shorter, because BMCs lock an account after repeated failed logins.
 const UNVERIFIED_INTERVAL: Duration = Duration::from_secs(300);
 /// After a device returned a status that could not be recorded.
 const RETRY_DELAY: Duration = Duration::from_secs(10);
@@ -36,6 +36,7 @@ const REPORTS_OFF: &str = "it reported the host as off while the host was runnin
     cabling was wrong, remove the device and add it again";
 const NOT_VERIFIED: &str = "it is not verified and is not used for fencing, because the host did not respond to the \
     leader during the check; the host must be up and its TCP port reachable";
+const FAILED_LAST_CHECK: &str = "it returned an error at its last check";
 const INCONCLUSIVE: &str = "it reports the host as off, and the host is listed as up but did not respond during the \
     check; repeat the test in a few seconds";
 
@@ -66,7 +67,7 @@ impl Check {
         let is_unrecorded = |answer: &DeviceAnswer| status_to_record(answer, logged(answer)).is_some();
         if is_alive(state, host) && self.answers.iter().any(is_unrecorded) {
             RETRY_DELAY
-        } else if self.answers.iter().any(|answer| logged(answer) != Some(PowerAction::On)) {
+        } else if self.answers.iter().any(|answer| answer.error.is_some() || logged(answer) != Some(PowerAction::On)) {
             UNVERIFIED_INTERVAL
         } else {
             CHECK_INTERVAL
@@ -152,8 +153,8 @@ impl Checks {
         due.min_by_key(|host| checks.get(host).map(|check| check.at))
     }
 
-    /// Devices that would not fence their host. Every host reports those that the log disqualifies; the leader adds the
-    /// failures of its own checks.
+    /// Devices that would not fence their host. Every host reports those that the log disqualifies or lists as failing;
+    /// the leader adds the errors of its own checks.
     pub fn alarms(&self, state: &State) -> Vec<Message> {
         let checks = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let mut alarms = Vec::new();
@@ -164,6 +165,7 @@ impl Checks {
                 let is_disqualified = fencing::reported_power(state, *host, &device.name) == Some(PowerAction::Off);
                 let failure = check.and_then(|check| check.failure(state, *host, check.answers.get(index)?));
                 let why = failure.or(is_disqualified.then_some(REPORTS_OFF));
+                let why = why.or(fencing::is_failing(state, *host, &device.name).then_some(FAILED_LAST_CHECK));
                 alarms.extend(why.map(|why| alarm(&known.name, &device.name, why)));
             }
         }
@@ -211,7 +213,17 @@ async fn query(member: &Member, host: HostId, devices: &[FenceDevice]) -> Vec<Re
 /// Writes the statuses that differ from the log. A failed write fails the check of that device.
 async fn record(member: &Member, host: HostId, check: &mut Check) {
     for (device, answer) in check.devices.iter().zip(&mut check.answers) {
-        let logged = fencing::reported_power(&member.fold().state, host, &device.name);
+        let fold = member.fold();
+        let logged = fencing::reported_power(&fold.state, host, &device.name);
+        let is_failing = answer.error.is_some();
+        let is_news = fencing::is_failing(&fold.state, host, &device.name) != is_failing;
+        // A leader that cannot decrypt the credentials has learned nothing about the device.
+        if is_news && logged == Some(PowerAction::On) && member.authority().has_key() {
+            let command = Command::FenceDeviceHealth { host, device: Box::new(device.clone()), is_failing };
+            if let Err(problem) = member.propose(Actor::Duty(member.own()), None, command).await {
+                answer.error.get_or_insert(format!("cannot record its status in the log: {}", problem.sentence()));
+            }
+        }
         let Some(power) = status_to_record(answer, logged) else { continue };
         let command = Command::FenceDeviceCheck { host, device: Box::new(device.clone()), power };
         if let Err(problem) = member.propose(Actor::Duty(member.own()), None, command).await {
@@ -226,7 +238,7 @@ pub async fn keep(member: Weak<Member>, checks: Arc<Checks>) {
     loop {
         tokio::time::sleep(std::mem::replace(&mut pause, POLL_INTERVAL)).await;
         let Some(member) = member.upgrade().filter(|member| !member.cancel().is_cancelled()) else { return };
-        if member.raft().leader != Some(member.own()) {
+        if member.raft().leader != Some(member.own()) || !member.authority().has_key() {
             checks.forget();
             continue;
         }

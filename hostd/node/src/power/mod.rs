@@ -7,12 +7,14 @@
 //! - [`agents`]: runs those programs, and believes a device when it says the same twice.
 //! - [`checks`]: verifies devices against their running host, before they are needed.
 //! - [`metadata`]: checks the options of a new device against what its agent declares.
+//! - [`service`]: announces an orderly stop of hostd, which is no reason to cut the power.
 //! - [`secrets`]: passwords of devices, sealed in the log, and opened for whoever has an order.
 
 pub mod agents;
 pub mod checks;
 mod metadata;
 pub mod secrets;
+pub mod service;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -213,6 +213,9 @@ async fn answer(member: &Member, from: HostId, ask: Ask) -> Result<Vec<u8>, Stri
             };
             serde_json::to_vec(&secrets.iter().map(close).collect::<BTreeMap<_, _>>())
         }
+        Ask::Domain(_) if member.fold().state.is_witness(from) => {
+            return Err(format!("host {from} is a witness, which uses no storage"));
+        }
         Ask::Domain(id) => {
             let sealed = member.fold().state.domains.get(&id).and_then(|domain| domain.secret.clone());
             serde_json::to_vec(&open_named(member, DOMAIN, &id.to_string(), &sealed.ok_or("it has no password")?)?)

@@ -83,6 +83,12 @@ pub trait Process: Send + Sync + 'static {
 
     fn join(self: Arc<Self>, token: SecretText) -> BoxFuture<'static, Result<Arc<Host>, Problem>>;
 
+    /// Joins only to vote. The default is a process that cannot be a witness.
+    fn join_as_witness(self: Arc<Self>, _token: SecretText) -> BoxFuture<'static, Result<Arc<Host>, Problem>> {
+        let problem = Problem::new(hostd_api::problem::Code::BadRequest, "this process cannot join as a witness");
+        Box::pin(std::future::ready(Err(problem)))
+    }
+
     /// Out of the site; the state is set aside, not deleted.
     fn leave(self: Arc<Self>) -> BoxFuture<'static, Result<Answer, Problem>>;
 

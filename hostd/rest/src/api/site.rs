@@ -23,6 +23,7 @@ pub(super) fn router() -> OpenApiRouter<Api> {
         .routes(routes!(upgrade, stop_upgrade))
         .routes(routes!(init))
         .routes(routes!(join))
+        .routes(routes!(join_as_witness))
         .routes(routes!(leave))
 }
 
@@ -81,6 +82,18 @@ pub async fn init(_: LocalRoot, State(api): State<Api>, body: Body<InitRequest>)
     responses((status = 200, body = Membership), (status = "default", body = Problem)))]
 pub async fn join(_: LocalRoot, State(api): State<Api>, body: Body<JoinRequest>) -> Result<Json<Membership>, Failure> {
     let host = api.process.clone().join(body.0.token).await?;
+    Ok(Json(site::membership(&host)))
+}
+
+/// As `/v1/join`, for a machine that only votes: it gets no guests, storage or keys.
+#[utoipa::path(post, path = "/v1/join-witness", tag = "site", request_body = JoinRequest,
+    responses((status = 200, body = Membership), (status = "default", body = Problem)))]
+pub(super) async fn join_as_witness(
+    _: LocalRoot,
+    State(api): State<Api>,
+    body: Body<JoinRequest>,
+) -> Result<Json<Membership>, Failure> {
+    let host = api.process.clone().join_as_witness(body.0.token).await?;
     Ok(Json(site::membership(&host)))
 }
 

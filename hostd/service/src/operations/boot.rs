@@ -6,14 +6,13 @@ use hostd_api::Problem;
 use hostd_api::problem::Code;
 use hostd_api::read::{List, ReadQuery};
 use hostd_api::rows::Message;
-use statemachine::State;
 use statemachine::state::{ReleaseClass, Vm};
 use statemachine::storage::disks_of;
 use tokio::sync::Semaphore;
 
 use super::Reader;
 use crate::auth::Caller;
-use crate::bootable;
+use crate::{bootable, protection};
 
 const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 /// Limits the threads that unresponsive storage can block.
@@ -26,7 +25,8 @@ pub async fn warnings(reader: &Reader, name: &str, query: &ReadQuery) -> Result<
     let ((id, vm), applied_seq) = (caller.vm(&fold.state, name)?, fold.head.seq);
     let (name, spec, able) = (vm.name.clone(), vm.spec.clone(), host.able.clone());
     let own = host.member.own();
-    let tied: Vec<_> = tied_to_a_host(&fold.state, vm).into_iter().chain(waits_for_operator(vm)).collect();
+    let mut tied = protection::warnings(&fold.state, &host.member.raft().voters, vm);
+    tied.extend(waits_for_operator(vm));
     let is_out_of_reach = |domain| fold.state.out_of_reach(domain, own).is_some();
     if vm.permit.is_none()
         && (fold.state.waits_for_storage(id, vm)
@@ -54,21 +54,6 @@ pub async fn warnings(reader: &Reader, name: &str, query: &ReadQuery) -> Result<
     };
     let late = |_| Problem::new(Code::HostUnreachable, "its host or its storage does not answer in time");
     tokio::time::timeout(CHECK_TIMEOUT, look).await.map_err(late)?
-}
-
-/// The first disk of a highly available VM that only one host reaches.
-fn tied_to_a_host(state: &State, vm: &Vm) -> Option<Message> {
-    disks_of(&vm.spec).filter(|_| vm.spec.highly_available).find_map(|id| {
-        let mut domains = state.domains_under([id].into_iter()).into_iter();
-        let host = &state.hosts.get(&domains.find_map(|id| state.domains.get(&id)?.place.only_host())?)?.name;
-        let disk = &state.disks.get(&id)?.name;
-        let text = format!(
-            "{} will not start elsewhere when {host} is lost, for disk {disk} is on that host's own storage; move it to a \
-             shared domain: `quorate disk move {disk} DOMAIN`",
-            vm.name
-        );
-        Some(Message::new("ha-on-local-disk", [("disk", disk.clone()), ("host", host.clone())], text))
-    })
 }
 
 /// The release class `storage` is accepted for compatibility, but nothing produces evidence for it.

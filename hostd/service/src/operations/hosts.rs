@@ -7,7 +7,9 @@ use hostd_api::read::{Item, List, ReadQuery};
 use hostd_api::site::{HostJoinAnswer, HostJoinRequest};
 use hostd_api::write::WriteAnswer;
 use hostd_api::{Problem, find};
+use statemachine::HostId;
 use statemachine::command::{Command, HostChange};
+use statemachine::fencing::protection::Protection;
 
 use super::{Reader, Requester, Writer};
 use crate::admit;
@@ -40,17 +42,32 @@ pub fn actions(reader: &Reader, name: &str) -> Result<Item<HostActions>, Problem
 }
 
 pub async fn list(reader: &Reader, query: &ReadQuery) -> Result<List<HostView>, Problem> {
-    reader.list(query, |state| state.hosts.iter().map(|(id, host)| HostView::of(state, *id, host)).collect()).await
+    let voters = voters(reader, query);
+    reader
+        .list(query, |state| {
+            let protection = Protection::new(state, &voters);
+            let hosts = state.hosts.iter();
+            hosts
+                .map(|(id, host)| HostView { fencing: protection.outlook(*id), ..HostView::of(state, *id, host) })
+                .collect()
+        })
+        .await
 }
 
 pub async fn show(reader: &Reader, name: &str, query: &ReadQuery) -> Result<Item<HostView>, Problem> {
+    let voters = voters(reader, query);
     reader
         .item(query, |state| {
             let id = find::host(state, name)?;
             let host = state.hosts.get(&id).ok_or_else(|| Problem::new(Code::NotFound, "the host is gone"))?;
-            Ok(HostView::of(state, id, host))
+            Ok(HostView { fencing: Protection::new(state, &voters).outlook(id), ..HostView::of(state, id, host) })
         })
         .await
+}
+
+/// The membership of a past state is not known.
+fn voters(reader: &Reader, query: &ReadQuery) -> Vec<HostId> {
+    if query.at.is_some() { Vec::new() } else { reader.host.member.raft().voters }
 }
 
 pub async fn spm(reader: &Reader, query: &ReadQuery) -> Result<List<SpmView>, Problem> {

@@ -15,7 +15,9 @@ pub fn host_metrics(reader: &Reader) -> Result<String, Problem> {
 pub fn vm_metrics(reader: &Reader) -> Result<String, Problem> {
     let (member, guests) = (&reader.host.member, reader.host.agent.running());
     let sample = reader.host.samples.borrow().clone();
-    metrics::vms::text(&member.fold().state, member.own(), &guests, sample.as_deref()).map_err(encoding_error)
+    let (fold, own) = (member.fold(), member.own());
+    let usage = metrics::vms::text(&fold.state, own, &guests, sample.as_deref()).map_err(encoding_error)?;
+    Ok(usage + &metrics::vms::protection_text(&fold.state, own, &member.raft().voters).map_err(encoding_error)?)
 }
 
 fn encoding_error(error: prometheus::Error) -> Problem {

@@ -8,9 +8,9 @@ use hostd_api::problem::Code;
 use hostd_api::vm::NoBody;
 use hostd_api::write::WriteAnswer;
 use hostd_api::{Problem, find};
+use statemachine::Rejection;
 use statemachine::command::Command;
-use statemachine::state::{FenceDevice, PowerAction};
-use statemachine::{HostId, Rejection, fencing};
+use statemachine::state::FenceDevice;
 
 use super::{Requester, Writer};
 use crate::auth::Right;
@@ -32,46 +32,19 @@ pub async fn set_device(writer: &Writer, host: &str, body: FenceDeviceBody) -> R
             format!("{option} cannot be a secret, because it shows whether two hosts share a device; use --option");
         return Err(Problem::new(Code::BadRequest, why));
     }
-    let mut clear: BTreeMap<_, _> = options.extract_if(.., |key, _| FenceDeviceBody::is_credential(key)).collect();
+    let mut clear: BTreeMap<_, _> = options.extract_if(.., |key, _| FenceDevice::is_credential(key)).collect();
     clear.extend(secrets.into_iter().map(|(option, secret)| (option, secret.expose().to_owned())));
     for (option, secret) in &clear {
         check(option, secret)?;
     }
-    let secrets = secrets::seal(member, host, &name, clear.clone()).await?;
+    let secrets = secrets::seal(member, host, &name, clear).await?;
     let device = FenceDevice { name, agent, options, secrets, order };
     let command = Command::FenceDeviceSet { host, device: Box::new(device.clone()) };
     // The rules authorize the caller and validate the agent's name before that program runs.
     member.rehearse(writer.actor(), command.clone()).await?;
-    check_against_unsealed_devices(writer, host, &device, clear).await?;
     let invalid = |why| Problem::from(&Rejection::Invalid { field: "fence device".to_owned(), why });
     Agents::default().check_definition(&device).await.map_err(invalid)?;
     writer.write(command).await
-}
-
-/// The rules compare devices by their options, among which earlier releases stored some credentials. To them, the
-/// sealed form of such a device would be another device: no copy of another host's, and not disqualified.
-async fn check_against_unsealed_devices(
-    writer: &Writer,
-    host: HostId,
-    device: &FenceDevice,
-    secrets: BTreeMap<String, String>,
-) -> Result<(), Problem> {
-    let member = &writer.host.member;
-    let fold = member.fold();
-    for known in fold.state.fence_devices.get(&host).into_iter().flatten() {
-        let is_unsealed = known.options.keys().any(|option| FenceDeviceBody::is_credential(option));
-        if is_unsealed && fencing::reported_power(&fold.state, host, &known.name) == Some(PowerAction::Off) {
-            let why = format!(
-                "device {} reported the running host as off; check its address, and remove it first with `quorate fencing remove`",
-                known.name
-            );
-            return Err(Problem::from(&Rejection::Invalid { field: "fence device".to_owned(), why }));
-        }
-    }
-    let mut unsealed = FenceDevice { secrets: BTreeMap::new(), ..device.clone() };
-    let was_stored = |option: &str| FenceDeviceBody::is_credential(option) && !option.contains("passw");
-    unsealed.options.extend(secrets.into_iter().filter(|(option, _)| was_stored(option)));
-    member.rehearse(writer.actor(), Command::FenceDeviceSet { host, device: Box::new(unsealed) }).await.map(drop)
 }
 
 /// Programs are told an option a line.

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use hostd_api::problem::Code;
 use hostd_api::rehearsal::{Fate as FateName, FateView, RehearsalView, Suppose};
 use hostd_api::{Problem, find};
+use statemachine::fencing::protection;
 use statemachine::fold::Fold;
 use statemachine::rehearsal::{Fate, Rehearsal};
 use statemachine::{HostId, VmId, scheduler};
@@ -27,8 +28,8 @@ pub async fn rehearse(member: &Member, suppose: Suppose) -> Result<RehearsalView
         Suppose::HostLoss(names) => {
             let lost = names.iter().map(host).collect::<Result<Vec<HostId>, Problem>>()?;
             let voters = member.raft().voters;
-            let left = voters.iter().filter(|voter| !lost.contains(voter)).count();
-            if 2 * left <= voters.len() {
+            if !protection::keeps_quorum(&fold.state, &voters, &lost) {
+                let left = protection::remaining_voters(&fold.state, &voters, &lost);
                 let words = format!(
                     "{left} of {} voters would be left, and that is no majority: nothing starts anywhere before one more is back",
                     voters.len()

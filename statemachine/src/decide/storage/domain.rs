@@ -75,6 +75,9 @@ fn check_place(draft: &Draft<'_>, id: DomainId, place: &DomainPlace) -> Judged {
             }
         }
     };
+    if draft.state.is_witness(draft.asked.request.origin) {
+        return Err(form::invalid("host", "a witness uses no storage; run the command on another host"));
+    }
     match place {
         DomainPlace::Local { host, .. } if *host != draft.asked.request.origin => {
             return Err(form::invalid("host", "a local domain is added on the host that has the directory"));

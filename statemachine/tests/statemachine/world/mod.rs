@@ -411,6 +411,14 @@ fn fencing_step(state: &State, step: &Step, any_host: HostId) -> (Actor, HostId,
             Command::FenceDeviceCheck { host: *host, device: Box::new(fence_device_of(*host)), power },
         );
     }
+    if let Some((host, _)) = state.fence_devices.iter().next().filter(|_| a.is_multiple_of(11)) {
+        let device = Box::new(fence_device_of(*host));
+        return (duty, leader, Command::FenceDeviceHealth { host: *host, device, is_failing: b.is_multiple_of(2) });
+    }
+    if let Some(known) = state.hosts.get(&host).filter(|_| a.is_multiple_of(17)) {
+        let report = Command::ReportService { host, boot: known.facts.boot, is_stopped: b.is_multiple_of(2) };
+        return (Actor::Host(host), host, report);
+    }
     let at_it = state.upgrades.iter().find_map(|(host, upgrade)| match upgrade.step {
         UpgradeStep::UnderWay { order, .. } => Some((*host, order)),
         _ => None,

@@ -26,7 +26,8 @@ fn a_highly_available_vm_is_warned_of_until_its_disk_is_shared() {
     assert!(warning.contains("when n1 is lost") && warning.contains("quorate disk move web-root"), "{warning}");
     host.ok("storage add one --shared ~/one");
     host.ok("disk move web-root one");
-    assert_eq!(show().unwrap()[1], "");
+    let [_, warning] = show().unwrap();
+    assert!(!warning.contains("disk move") && warning.contains("no other host"), "{warning}");
 }
 
 #[test]

@@ -15,6 +15,17 @@ fn start_on(host: &Host, name: &str) {
     goes_on(host, "web", "web-root");
 }
 
+/// n2 is in maintenance meanwhile, so that the vote stays on n1.
+fn move_spm_to_n2(n1: &Host) {
+    n1.ok("host set n1 --spm-priority=-1");
+    n1.ok("host maintenance n2");
+    n1.ok("host maintenance n1");
+    until("n1 has released the SPM role", || !n1.ok("spm").contains("n1"));
+    n1.ok("host activate n1");
+    n1.ok("host activate n2");
+    until("n2 is the SPM", || n1.ok("spm").contains("n2"));
+}
+
 #[test]
 fn with_kvm_a_host_that_hears_nobody_reads_on_the_domain_that_it_was_declared_off() {
     let folder = Folder::new();
@@ -50,10 +61,7 @@ fn with_kvm_a_guest_whose_host_is_declared_off_does_not_start_before_an_spm_revo
     let folder = Folder::new();
     let (leader, mut lost) = (folder.site("n1"), folder.host_without_cgroups("n2"));
     lost.ok(&format!("join --wait {}", leader.ok("token create")));
-    leader.ok("host set n1 --spm-priority=-1");
-    leader.ok("host maintenance n1");
-    until("n2 is the SPM", || leader.ok("spm").contains("n2"));
-    leader.ok("host activate n1");
+    move_spm_to_n2(&leader);
     start_on(&leader, "n2");
     lost.kill();
     assert!(kill_vmm(&folder, "n2"));
@@ -74,10 +82,7 @@ fn a_job_that_waits_for_a_lost_spm_raises_an_alarm_and_runs_after_the_fence() {
     let folder = Folder::new();
     let (leader, mut lost) = (folder.site("n1"), folder.host("n2"));
     lost.ok(&format!("join --wait {}", leader.ok("token create")));
-    leader.ok("host set n1 --spm-priority=-1");
-    leader.ok("host maintenance n1");
-    until("n2 is the SPM", || leader.ok("spm").contains("n2"));
-    leader.ok("host activate n1");
+    move_spm_to_n2(&leader);
     leader.ok("host set n1 --spm-priority=5");
     leader.ok("storage add one --shared ~/one");
     lost.kill();

@@ -239,6 +239,9 @@ pub struct InitArgs {
 pub struct JoinArgs {
     /// Text of a join token, or - to read it from standard input
     pub token: String,
+    /// Only vote, so that a site of two hosts survives the loss of either; needs no KVM or storage
+    #[arg(long)]
+    pub witness: bool,
     #[command(flatten)]
     pub wait: Wait,
 }

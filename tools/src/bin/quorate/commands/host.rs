@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
-use hostd_api::host::{DrainView, DrainedGuest, HostFence, HostPatch};
+use hostd_api::host::{DrainView, DrainedGuest, HostFence, HostPatch, HostView};
 use hostd_api::support::LogLevel;
 use hostd_api::write::WriteAnswer;
 use statemachine::Seq;
+use statemachine::state::{Capacity, Host};
 use statemachine::view::HostStatus;
 
 use super::{Context, power};
@@ -27,7 +28,9 @@ pub async fn run(context: &Context, command: HostCommand) -> Result<(), Failure>
         }
         HostCommand::Maintenance { host, wait } => {
             let answer = client.host_maintenance(&host).await?;
-            settled(context, &host, answer, HostStatus::Maintenance, wait, "gets no more VMs").await
+            settled(context, &host, answer, HostStatus::Maintenance, wait, "gets no more VMs").await?;
+            warn_of_quorum(context, &host, wait.wait).await;
+            Ok(())
         }
         HostCommand::Activate { host, call_back, wait } => {
             let answer = match call_back {
@@ -57,6 +60,11 @@ pub async fn run(context: &Context, command: HostCommand) -> Result<(), Failure>
         }
         HostCommand::Remove { host } => {
             let answer = client.host_remove(&host).await?;
+            if client.status().await.is_ok_and(|status| status.member.is_some_and(|it| it.counts.hosts == 2)) {
+                let warning =
+                    "two members remain and only one votes, so the site does not survive the loss of that host";
+                output::advise(context.format, warning);
+            }
             output::done(context.format, &answer, &format!("host {host} is removed (seq {})", answer.seq))
         }
     }
@@ -64,6 +72,59 @@ pub async fn run(context: &Context, command: HostCommand) -> Result<(), Failure>
 
 /// Longer than a guest may take to leave and to shut down, by any `hostd.toml`.
 const DRAINED_WITHIN: Duration = Duration::from_secs(30 * 60);
+
+const VOTE_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// In a site of two hosts, waits until `host`, or else the host of this connection, has passed its vote to the other.
+async fn wait_for_vote(context: &Context, host: Option<&str>, wait: Wait) -> Result<(), Failure> {
+    let client = &context.client;
+    let look = || async move {
+        let Some(member) = client.status().await?.member else { return Ok(Look::Done(())) };
+        if member.counts.hosts != 2 || member.feature_level < Host::WITNESS_LEVEL {
+            return Ok(Look::Done(()));
+        }
+        let leaving = match host {
+            Some(host) => client.host(host, None).await?.item.id,
+            None => member.host,
+        };
+        let is_successor = |it: &HostView| {
+            it.id != leaving
+                && matches!(it.status, HostStatus::Up | HostStatus::NonOperational)
+                && it.capacity != Capacity::WITNESS
+        };
+        Ok(match client.hosts().await?.items.into_iter().find(is_successor) {
+            Some(successor) if member.voters.contains(&leaving) => {
+                Look::NotYet(format!("it is moving to host {}", successor.name))
+            }
+            _ => Look::Done(()),
+        })
+    };
+    wait::until(context.format, wait, "the vote", look).await
+}
+
+/// Warns if powering this host off would cost the quorum. A failed query must not fail a command that has succeeded.
+async fn warn_of_quorum(context: &Context, host: &str, has_waited: bool) {
+    let client = &context.client;
+    let (Ok(status), Ok(hosts), Ok(leaving)) =
+        (client.status().await, client.hosts().await, client.host(host, None).await)
+    else {
+        return;
+    };
+    let Some(member) = status.member else { return };
+    let is_other_up = |it: &&HostView| it.id != leaving.item.id && it.status != HostStatus::NonResponsive;
+    let others: Vec<&HostView> = hosts.items.iter().filter(is_other_up).collect();
+    let remaining = others.iter().filter(|it| member.voters.contains(&it.id)).count();
+    if hosts.items.len() == 1 || 2 * remaining > member.voters.len() {
+        return;
+    }
+    let warning = match !has_waited && member.voters.len() < 3 && others.len() == 1 {
+        true => format!("host {host} still votes; repeat this with --wait before you power it off"),
+        false => {
+            format!("the site has no quorum while host {host} is down; see `quorate host list` before you power it off")
+        }
+    };
+    output::advise(context.format, &warning);
+}
 
 async fn drain(context: &Context) -> Result<(), Failure> {
     let client = &context.client;
@@ -80,6 +141,10 @@ async fn drain(context: &Context) -> Result<(), Failure> {
     };
     let patience = Wait { wait: true, timeout: DRAINED_WITHIN };
     let empty = wait::until(context.format, patience, "this host", look).await?;
+    // The shutdown continues in any case, so the vote gets only a short time.
+    if let Err(failure) = wait_for_vote(context, None, Wait { wait: true, timeout: VOTE_TIMEOUT }).await {
+        output::advise(context.format, &format!("the site has no quorum while this host is down: {failure}"));
+    }
     output::done(context.format, &empty, "no guest is left on this host; it may shut down")
 }
 
@@ -95,6 +160,9 @@ async fn settled(
         return output::done(context.format, &answer, &format!("host {host} {asked} (seq {})", answer.seq));
     }
     wait_for(context, host, Some(answer.seq), status, wait).await?;
+    if status == HostStatus::Maintenance {
+        wait_for_vote(context, Some(host), wait).await?;
+    }
     output::done(context.format, &answer, &format!("host {host} is {status} (seq {})", answer.seq))
 }
 

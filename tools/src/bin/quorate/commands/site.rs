@@ -100,7 +100,10 @@ pub async fn join(context: &Context, args: JoinArgs) -> Result<(), Failure> {
     // A typing error is told here; what only the site knows is told by the site.
     JoinToken::from_text(&token).map_err(|error| Failure::Local(error.to_string()))?;
     let request = JoinRequest { token: SecretText::new(token_text::tidied(&token)) };
-    let membership = context.client.join(&request).await?;
+    let membership = match args.witness {
+        true => context.client.join_as_witness(&request).await?,
+        false => context.client.join(&request).await?,
+    };
     belongs(context, &membership, args.wait).await
 }
 

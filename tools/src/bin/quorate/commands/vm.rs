@@ -60,8 +60,9 @@ async fn create(context: &Context, args: CreateArgs) -> Result<(), Failure> {
         let id = answer.id.clone().unwrap_or_else(|| body.name.clone());
         return start(context, &id, None, wait, answer.id).await;
     }
-    // A VM from a template may inherit the release class.
-    if body.spec.release == Some(ReleaseClass::Storage) || is_from_template {
+    // A VM from a template may inherit HA and the release class.
+    if body.spec.highly_available == Some(true) || body.spec.release == Some(ReleaseClass::Storage) || is_from_template
+    {
         warn_of_boot(context, &body.name, answer.seq).await;
     }
     let id = answer.id.as_deref().unwrap_or("-");

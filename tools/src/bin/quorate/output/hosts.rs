@@ -3,7 +3,7 @@
 use hostd_api::host::{DeviceAnswer, HostView};
 use hostd_api::read::{Item, List};
 use jiff::Timestamp;
-use statemachine::state::{HostMachine, PowerOutcome, UpgradeStep};
+use statemachine::state::{Capacity, HostMachine, PowerOutcome, UpgradeStep};
 
 use super::fields::distance;
 use super::table::{memory, or_dash, yes_no};
@@ -23,6 +23,10 @@ impl Show for List<HostView> {
             "VERSION",
         ]);
         for host in &self.items {
+            let memory_use = match host.capacity == Capacity::WITNESS {
+                true => "witness".to_owned(),
+                false => format!("{} of {}", memory(host.usage.memory_mib), memory(host.capacity.memory_mib)),
+            };
             table.row(vec![
                 host.name.clone(),
                 host.id.to_string(),
@@ -30,7 +34,7 @@ impl Show for List<HostView> {
                 host.address.clone(),
                 host.usage.vms.to_string(),
                 format!("{}/{}", host.usage.vcpus, host.capacity.cpu_threads),
-                format!("{} of {}", memory(host.usage.memory_mib), memory(host.capacity.memory_mib)),
+                memory_use,
                 yes_no(host.spm).to_owned(),
                 host.version.clone(),
             ]);

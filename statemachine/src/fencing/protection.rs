@@ -1,0 +1,220 @@
+//! Whether a VM restarts on another host when its own host is lost, and why not.
+//!
+//! Warnings, alarms, metrics and the simulation of a host loss all use [`Protection`], so they cannot disagree. Free
+//! capacity is not part of it: that depends on the other guests of the host, and [`crate::rehearsal`] computes it.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::fmt;
+
+use super::verification::{failing_devices, no_verified_device, working_devices};
+use super::{disarmed, proxies, unfit};
+use crate::ids::{HostId, VmId};
+use crate::state::{Liveness, ReleaseClass, RunStrategy, State, Vm};
+use crate::storage::disks_of;
+
+/// A reason why a VM would not restart.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Gap {
+    NotHighlyAvailable,
+    /// HA was enabled after the guest started, so its process has no lease.
+    StartedWithoutHa,
+    /// Nothing produces evidence for the release class `storage`.
+    StorageClass,
+    LocalDisk {
+        disk: String,
+        host: String,
+    },
+    NoOtherHost,
+    /// Other hosts take guests, but none of them reaches all storage domains of the VM.
+    StorageUnreachable,
+    NoQuorum {
+        host: String,
+    },
+    Disarmed,
+    /// Neither lease expiry nor a fence device would prove that the guest has stopped.
+    NoFencing {
+        host: String,
+        why: String,
+    },
+}
+
+impl fmt::Display for Gap {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Gap::NotHighlyAvailable => f.write_str("it is not highly available"),
+            Gap::StartedWithoutHa => f.write_str("HA takes effect at the next start; stop and start the VM"),
+            Gap::StorageClass => f.write_str("release class `storage` is not implemented"),
+            Gap::LocalDisk { disk, host } => {
+                write!(f, "disk {disk} is on the local storage of host {host}; run `quorate disk move {disk} DOMAIN`")
+            }
+            Gap::NoOtherHost => f.write_str("no other host of the cluster is up and takes guests"),
+            Gap::StorageUnreachable => f.write_str("no other host reaches its storage; see `quorate storage list`"),
+            Gap::NoQuorum { host } => write!(f, "the site has no quorum without host {host}"),
+            Gap::Disarmed => f.write_str("fencing is disarmed; run `quorate fencing arm`"),
+            Gap::NoFencing { host, why } => write!(f, "host {host} cannot be fenced: {why}"),
+        }
+    }
+}
+
+/// Whether a majority of the voters remains when these hosts are lost, in addition to those that are lost already.
+pub fn keeps_quorum(state: &State, voters: &[HostId], lost: &[HostId]) -> bool {
+    2 * remaining_voters(state, voters, lost) > voters.len()
+}
+
+pub fn remaining_voters(state: &State, voters: &[HostId], lost: &[HostId]) -> usize {
+    voters.iter().filter(|voter| !lost.contains(voter) && !is_lost(state, **voter)).count()
+}
+
+fn is_lost(state: &State, host: HostId) -> bool {
+    state.hosts.get(&host).is_none_or(|host| host.liveness == Liveness::Unreachable)
+}
+
+pub struct Protection<'a> {
+    state: &'a State,
+    voters: &'a [HostId],
+    /// By host, and by whether the guest has a lease. Each entry takes a pass over all hosts.
+    host_gaps: RefCell<BTreeMap<(HostId, bool), Vec<Gap>>>,
+}
+
+impl<'a> Protection<'a> {
+    /// The Raft membership is not part of the state. With no `voters`, the quorum is not checked.
+    pub fn new(state: &'a State, voters: &'a [HostId]) -> Protection<'a> {
+        Protection { state, voters, host_gaps: RefCell::default() }
+    }
+
+    /// Empty if the VM is protected. A VM that does not run is judged on the first host of its cluster that has a gap.
+    pub fn gaps(&self, vm: &Vm) -> Vec<Gap> {
+        let defined = vm.spec.release_class();
+        let class = vm.permit.map_or(defined, |permit| permit.release);
+        let restarts = vm.spec.highly_available || vm.run_strategy == RunStrategy::Always;
+        let mut gaps = match class {
+            ReleaseClass::Storage => vec![Gap::StorageClass],
+            _ if !restarts => return vec![Gap::NotHighlyAvailable],
+            ReleaseClass::Operator if defined == ReleaseClass::Operator => return vec![Gap::NotHighlyAvailable],
+            ReleaseClass::Operator => vec![Gap::StartedWithoutHa],
+            ReleaseClass::Lease | ReleaseClass::Power => Vec::new(),
+        };
+        gaps.extend(self.local_disk(vm).or_else(|| self.unreachable_storage(vm)));
+        let has_lease = if class == ReleaseClass::Operator { defined } else { class } != ReleaseClass::Power;
+        gaps.extend(match vm.permit {
+            Some(permit) => self.host_gaps(permit.host, has_lease),
+            None => {
+                let hosts = self.state.hosts.iter();
+                let hosts = hosts.filter(|(id, host)| host.cluster == vm.cluster && self.state.takes_guests(**id));
+                hosts.map(|(id, _)| self.host_gaps(*id, has_lease)).find(|gaps| !gaps.is_empty()).unwrap_or_default()
+            }
+        });
+        gaps
+    }
+
+    /// The highly available VMs on reachable hosts that are not protected, each with its host and its gaps.
+    pub fn unprotected(&self) -> Vec<(VmId, HostId, Vec<Gap>)> {
+        let running = self.state.vms.iter().filter(|(_, vm)| vm.spec.highly_available);
+        let running = running.filter_map(|(id, vm)| Some((*id, vm.permit?.host, vm)));
+        let judged = running.filter(|(_, host, _)| !is_lost(self.state, *host));
+        judged.map(|(id, host, vm)| (id, host, self.gaps(vm))).filter(|(.., gaps)| !gaps.is_empty()).collect()
+    }
+
+    /// The only voter of a site with several hosts. Its loss also pauses the guests with a lease on all other hosts.
+    pub fn single_voter(&self) -> Option<&'a str> {
+        let [voter] = self.voters else { return None };
+        let hosts = self.state.hosts.values().filter(|host| !host.is_witness()).count();
+        self.state.hosts.get(voter).filter(|_| hosts > 1).map(|host| host.name.as_str())
+    }
+
+    /// [`super::outlook`], without the promises that a gap would break.
+    pub fn outlook(&self, id: HostId) -> String {
+        let state = self.state;
+        if state.hosts.get(&id).is_some_and(|host| host.is_witness()) {
+            return "it is a witness: it votes, and runs no guests".to_owned();
+        }
+        if is_lost(state, id) {
+            return super::outlook(state, id);
+        }
+        let is_site_wide = |gap: &Gap| matches!(gap, Gap::NoOtherHost | Gap::NoQuorum { .. });
+        let mut outlook = match self.host_gaps(id, true).into_iter().find(is_site_wide) {
+            Some(gap) => format!("when it is lost, no guest restarts elsewhere: {gap}"),
+            None => super::outlook(state, id) + &self.exceptions(id),
+        };
+        if let Some(voter) = self.single_voter() {
+            outlook += &format!("; {}", single_voter_warning(voter));
+        }
+        outlook
+    }
+
+    /// The guests whose gaps the general outlook of their host does not name.
+    fn exceptions(&self, host: HostId) -> String {
+        const NAMES_MAX: usize = 5;
+        let general = self.host_gaps(host, true);
+        let is_exception = |gap: &Gap| *gap != Gap::StorageClass && !general.contains(gap);
+        let guests = self.state.permits_on(host).map(|(_, vm, _)| vm).filter(|vm| vm.spec.highly_available);
+        let names: Vec<&str> =
+            guests.filter(|vm| self.gaps(vm).iter().any(is_exception)).map(|vm| vm.name.as_str()).collect();
+        match names.len() {
+            0 => String::new(),
+            count if count > NAMES_MAX => format!("; not protected: {count} VMs, see `quorate status`"),
+            _ => format!("; not protected: {}, see `quorate status`", names.join(", ")),
+        }
+    }
+
+    fn local_disk(&self, vm: &Vm) -> Option<Gap> {
+        let state = self.state;
+        disks_of(&vm.spec).find_map(|id| {
+            let mut domains = state.domains_under([id].into_iter()).into_iter();
+            let host = state.hosts.get(&domains.find_map(|id| state.domains.get(&id)?.place.only_host())?)?;
+            Some(Gap::LocalDisk { disk: state.disks.get(&id)?.name.clone(), host: host.name.clone() })
+        })
+    }
+
+    fn unreachable_storage(&self, vm: &Vm) -> Option<Gap> {
+        let (state, own) = (self.state, vm.permit?.host);
+        let domains = state.domains_under(disks_of(&vm.spec));
+        let others = state.hosts.iter().filter(|(id, host)| **id != own && host.cluster == vm.cluster);
+        let mut others = others.map(|(id, _)| *id).filter(|id| state.takes_guests(*id)).peekable();
+        others.peek()?;
+        let is_reached = others.any(|host| domains.iter().all(|domain| state.out_of_reach(*domain, host).is_none()));
+        (!is_reached).then_some(Gap::StorageUnreachable)
+    }
+
+    fn host_gaps(&self, host: HostId, has_lease: bool) -> Vec<Gap> {
+        let mut known = self.host_gaps.borrow_mut();
+        known.entry((host, has_lease)).or_insert_with(|| self.judge_host(host, has_lease)).clone()
+    }
+
+    fn judge_host(&self, id: HostId, has_lease: bool) -> Vec<Gap> {
+        let state = self.state;
+        let Some(host) = state.hosts.get(&id) else { return Vec::new() };
+        let mut others = state.hosts.iter().filter(|(other, it)| **other != id && it.cluster == host.cluster);
+        if !others.any(|(other, _)| state.takes_guests(*other)) {
+            return vec![Gap::NoOtherHost];
+        }
+        let mut gaps = Vec::new();
+        if !self.voters.is_empty() && !keeps_quorum(state, self.voters, &[id]) {
+            gaps.push(Gap::NoQuorum { host: host.name.clone() });
+        }
+        gaps.extend(disarmed(state).map(|_| Gap::Disarmed));
+        let no_lease = match has_lease {
+            true => unfit(host).or_else(|| super::storm_with(state, Some(id))),
+            false => Some("release class `power` requires a fence device".to_owned()),
+        };
+        let has_device = !working_devices(state, id).is_empty() && proxies(state, id).next().is_some();
+        if let Some(why) = no_lease.filter(|_| !has_device) {
+            let devices = match state.fence_devices.contains(&id) {
+                true => failing_devices(state, id).unwrap_or_else(|| no_verified_device(state, id)),
+                false => "add a fence device with `quorate fencing add`".to_owned(),
+            };
+            gaps.push(Gap::NoFencing { host: host.name.clone(), why: format!("{why}; {devices}") });
+        }
+        gaps
+    }
+}
+
+/// What a site with this single voter cannot survive, and the next step.
+pub fn single_voter_warning(voter: &str) -> String {
+    format!(
+        "host {voter} is the only voter: while it is down, no guest restarts, and highly available guests pause on all \
+         hosts; add a third host, or a witness with `quorate join --witness`"
+    )
+}

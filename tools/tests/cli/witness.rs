@@ -1,0 +1,105 @@
+//! Sites of two hosts, with and without a witness.
+
+use serde_json::{Value, json};
+
+use crate::site::{Folder, Host, until};
+
+fn member(host: &Host) -> Value {
+    host.json("status")["member"].take()
+}
+
+fn has_ca_key(folder: &Folder, name: &str) -> bool {
+    folder.path(name).join("data/identity/ca.key").exists()
+}
+
+fn join_witness(folder: &Folder, by: &Host) -> Host {
+    let witness = folder.host("w");
+    witness.ok(&format!("join --witness --wait {}", by.ok("token create")));
+    until("three members vote", || member(by)["voters"].as_array().unwrap().len() == 3);
+    witness
+}
+
+#[test]
+fn maintenance_and_shutdown_pass_the_only_vote_on() {
+    let folder = Folder::new();
+    let (mut n1, mut n2) = (folder.site("n1"), folder.host("n2"));
+    n2.ok(&format!("join --wait {}", n1.ok("token create")));
+    assert_eq!(n1.warnings("host maintenance n1 --wait"), "");
+    assert!(has_ca_key(&folder, "n2"));
+    until("only n2 has the CA key", || has_ca_key(&folder, "n2") && !has_ca_key(&folder, "n1"));
+    n1.kill();
+    assert_eq!(member(&n2)["voters"], json!([member(&n2)["host"]]));
+    n2.ok("vm create first --kernel /boot/vmlinuz");
+
+    n1.restart();
+    n2.ok("host activate n1 --wait");
+    n2.ok("host drain");
+    n2.kill();
+    n1.ok("vm create second --kernel /boot/vmlinuz");
+    assert_eq!(n1.names("vm"), ["first", "second"]);
+    assert!(has_ca_key(&folder, "n1"));
+}
+
+#[test]
+fn a_witness_gets_no_key_and_no_storage_and_can_recover_the_site() {
+    let folder = Folder::new();
+    let (mut n1, mut n2) = (folder.site("n1"), folder.host("n2"));
+    n2.ok(&format!("join --wait {}", n1.ok("token create")));
+    let mut witness = join_witness(&folder, &n1);
+    n1.ok("storage add one --shared ~/one");
+    witness.refuses("storage add two --shared ~/two", "a witness uses no storage");
+    witness.ok("vm create web --kernel /boot/vmlinuz");
+    until("n2 has the CA key", || has_ca_key(&folder, "n2"));
+    assert!(!has_ca_key(&folder, "w"));
+    assert!(!witness.ok("status").contains("authority's key"));
+    assert!(n1.ok("host show w").contains("it is a witness"));
+    let second = folder.host("w2");
+    let token = n1.ok("token create");
+    second.refuses(&format!("join --witness {token}"), "has the witness w already");
+    second.ok("init --wait");
+    assert_ne!(second.json("host show w2")["item"]["capacity"]["cpu_threads"], 0);
+
+    n1.kill();
+    n2.kill();
+    witness.recover();
+    assert_eq!((witness.names("host"), witness.names("vm")), (vec!["w".to_owned()], vec!["web".to_owned()]));
+    until("it is an ordinary host", || witness.json("host show w")["item"]["capacity"]["cpu_threads"] != 0);
+}
+
+#[test]
+fn with_kvm_two_hosts_and_a_witness_survive_the_loss_of_each() {
+    let folder = Folder::new();
+    let mut hosts = ["n1", "n2"].map(|name| folder.host_without_cgroups(name));
+    hosts[0].ok("init --wait");
+    hosts[1].ok(&format!("join --wait {}", hosts[0].ok("token create")));
+    hosts.iter_mut().for_each(Host::enable_lease_fencing);
+    let mut witness = join_witness(&folder, &hosts[0]);
+    hosts[0].ok("storage add one --shared ~/one");
+    hosts[0].ok("vm create db --image writer.raw --firmware bios --memory 64MiB --ha");
+    hosts[0].ok("vm start db --host n1 --wait");
+    let db = |host: &Host| host.json("vm show db")["item"].take();
+
+    for (lost, survivor) in [(0, "n2"), (1, "n1")] {
+        until("db is protected", || !witness.ok("status").contains("would not restart"));
+        hosts[lost].kill();
+        let began = std::time::Instant::now();
+        until("db runs on the other host", || {
+            let db = db(&witness);
+            db["host_name"] == survivor && db["status"] == "Up"
+        });
+        println!("db is up on {survivor} after {:.1?}", began.elapsed());
+        assert_eq!(member(&witness)["leader_name"], survivor);
+        hosts[lost].restart();
+        until("all members are up", || member(&witness)["counts"]["hosts_up"] == 3);
+    }
+
+    let epoch = db(&witness)["epoch"].take();
+    witness.kill();
+    until("the witness is lost", || hosts[0].json("host show w")["item"]["status"] == "NonResponsive");
+    hosts[1].ok("vm create web --kernel /boot/vmlinuz");
+    assert!(hosts[0].warnings("host maintenance n2 --wait").contains("no quorum while host n2 is down"));
+    assert_eq!((db(&hosts[1])["epoch"].take(), db(&hosts[1])["status"].take()), (epoch, json!("Up")));
+    assert!(!has_ca_key(&folder, "w"));
+    hosts[0].ok("host maintenance w");
+    assert!(hosts[0].warnings("host remove w").contains("only one votes"));
+}
