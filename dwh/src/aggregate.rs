@@ -115,10 +115,12 @@ impl Kind {
         let (sums, values, taken) = (self.sums(), self.values().join(", "), self.taken("excluded"));
         let hours = format!("FROM {name}_hour WHERE at_ms >= $1 AND at_ms < $2 GROUP BY {name}");
         if *by_status {
+            // The condition keeps a day's usage when a rebuild has recreated its expired hours, which have none.
             return format!(
                 "INSERT INTO {name}_day (at_ms, {name}, status, status_ms, version, {values}) \
                  SELECT $1, {name}, status, SUM(status_ms), MAX(version), {sums} {hours}, status \
-                 ON CONFLICT (at_ms, {name}, status) DO UPDATE SET status_ms = excluded.status_ms, version = excluded.version, {taken}"
+                 ON CONFLICT (at_ms, {name}, status) DO UPDATE SET status_ms = excluded.status_ms, version = excluded.version, {taken} \
+                 WHERE COALESCE({name}_day.ms, 0) <= COALESCE(excluded.ms, 0)"
             );
         }
         format!(
@@ -136,7 +138,7 @@ const GUESTS_OF_HOURS: &str = "UPDATE host_hour SET vms = counted.vms, vms_max =
 const GUESTS_OF_DAYS: &str = "UPDATE host_day SET vms = counted.vms, vms_max = counted.vms_max, vcpus = counted.vcpus, vcpus_max = counted.vcpus_max \
     FROM (SELECT host AS entity, AVG(vms) AS vms, MAX(vms_max) AS vms_max, AVG(vcpus) AS vcpus, MAX(vcpus_max) AS vcpus_max \
           FROM host_hour WHERE at_ms >= $1 AND at_ms < $2 GROUP BY host) AS counted \
-    WHERE host_day.at_ms = $1 AND host_day.host = counted.entity";
+    WHERE host_day.at_ms = $1 AND host_day.host = counted.entity AND counted.vms IS NOT NULL";
 
 /// Makes an hour from its minutes.
 pub async fn hour(change: &mut Transaction<'_, Any>, at_ms: i64) -> sqlx::Result<()> {
@@ -166,7 +168,8 @@ async fn make(
 pub async fn trim(change: &mut Transaction<'_, Any>, now_ms: i64, keep: Keep) -> sqlx::Result<()> {
     // Whole days of hours, or a day would be told by both.
     let hours_before = (now_ms - keep.hours_ms) / DAY_MS * DAY_MS;
-    let minutes_before = (now_ms - keep.minutes_ms) / MINUTE_MS * MINUTE_MS;
+    // Whole hours of minutes, or an hour that is aggregated again would lose usage. A minute is stored under its end.
+    let minutes_before = (now_ms - keep.minutes_ms) / HOUR_MS * HOUR_MS + MINUTE_MS;
     for kind in &KINDS {
         let grains = [("minute", minutes_before), ("hour", hours_before), ("day", now_ms - keep.days_ms)];
         for (grain, before_ms) in grains {

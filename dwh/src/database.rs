@@ -19,6 +19,7 @@ use statemachine::{Seq, SiteId};
 
 use crate::aggregate::{self, Keep};
 use crate::history::History;
+use crate::inventory::{self, Inventory};
 use crate::meter::Metered;
 use crate::ovirt;
 use crate::rows::*;
@@ -26,10 +27,11 @@ use crate::table::{Known, Row, put};
 use crate::tally::{DAY_MS, HOUR_MS};
 
 /// How the tables came to be, step by step. A text that was released never changes: databases know it by its sum.
-const MIGRATIONS: [(i64, &str, &str); 3] = [
+const MIGRATIONS: [(i64, &str, &str); 4] = [
     (1, "history", include_str!("../migrations/0001_history.sql")),
     (2, "statistics", include_str!("../migrations/0002_statistics.sql")),
     (3, "requests", include_str!("../migrations/0003_requests.sql")),
+    (4, "inventory", include_str!("../migrations/0004_inventory.sql")),
 ];
 /// Events that are read at once.
 const PAGE: i64 = 5_000;
@@ -97,7 +99,9 @@ impl Database {
             })
         });
         // An address may have a password in it.
-        let what = file.map_or("the PostgreSQL database".to_owned(), |file| format!("{file}; `dwhd run` makes it"));
+        let what = file.map_or("the PostgreSQL database".to_owned(), |file| {
+            format!("{file}; dwhd creates it, see `systemctl status dwhd`")
+        });
         let pool = options.connect(&address).await.with_context(|| format!("cannot open {what}"))?;
         make_tables(&pool).await?;
         let database = Database { pool, is_file };
@@ -110,7 +114,38 @@ impl Database {
             tracing::info!("this release has more to tell of the events: its tables are made from them again");
             database.rebuild().await?;
         }
+        database
+            .backfill_inventory(is_new)
+            .await
+            .context("cannot add storage domains, disks and users to the warehouse")?;
         Ok(database)
+    }
+
+    /// Derives the inventory from the events that an earlier release stored. Unlike a rebuild, it leaves the statistics alone.
+    /// Only a writer marks it as done, because the earlier release may still be writing events when a report runs.
+    async fn backfill_inventory(&self, is_writer: bool) -> anyhow::Result<()> {
+        let pending = "SELECT COUNT(*) FROM pending_backfill WHERE name = 'inventory'";
+        let (pending,): (i64,) = sqlx::query_as(pending).fetch_one(&self.pool).await?;
+        if pending == 0 {
+            return Ok(());
+        }
+        let mut replay = self.replay(History::default(), i64::MAX);
+        while replay.next().await?.is_some() {}
+        self.write_inventory(&replay.history.inventory).await?;
+        if is_writer {
+            sqlx::query("DELETE FROM pending_backfill WHERE name = 'inventory'").execute(&self.pool).await?;
+        }
+        Ok(())
+    }
+
+    /// Call it before writing the events of the same batches: a restarted dwhd continues after the last stored event.
+    pub(crate) async fn write_inventory(&self, inventory: &Inventory) -> anyhow::Result<()> {
+        if !inventory.is_empty() {
+            let mut change = self.pool.begin().await?;
+            inventory.write(&mut change).await?;
+            change.commit().await?;
+        }
+        Ok(())
     }
 
     async fn make_ovirt_views(&self) -> sqlx::Result<()> {
@@ -213,6 +248,7 @@ impl Database {
         put(&mut change, &usage.disks, Known::Grows).await?;
         put(&mut change, &usage.nics, Known::Grows).await?;
         put(&mut change, &usage.storage, Known::Grows).await?;
+        inventory::write_domain_minute(&mut change, *ends_ms).await?;
         mark_hours(&mut change, [(ends_ms - 1) / HOUR_MS * HOUR_MS].into()).await?;
         put(&mut change, &[RingRow { host, sample: *upto as i64 }], Known::Changes).await?;
         Ok(change.commit().await?)
@@ -312,13 +348,15 @@ impl Database {
         let mut replay = self.replay(History::default(), kept.unwrap_or(i64::MAX));
         let mut change = self.pool.begin().await?;
         let (head,): (Option<i64>,) = sqlx::query_as("SELECT MAX(seq) FROM event").fetch_one(&mut *change).await?;
-        for table in ["data_center", "cluster", "host", "host_nic", "vm", "vm_disk", "vm_nic", "status", "leader"] {
+        let tables = ["data_center", "cluster", "host", "host_nic", "vm", "vm_disk", "vm_nic", "status", "leader"];
+        for table in tables.into_iter().chain(inventory::TABLES) {
             let statement = format!("DELETE FROM {table} WHERE seq <= $1");
             sqlx::query(AssertSqlSafe(statement)).bind(head).execute(&mut *change).await?;
         }
         while let Some(rows) = replay.next().await? {
             put_derived(&mut change, &rows).await?;
         }
+        replay.history.inventory.write(&mut change).await?;
         sqlx::query("UPDATE warehouse SET derived = $1").bind(DERIVED).execute(&mut *change).await?;
         change.commit().await?;
         self.keep(&replay.history).await?;

@@ -45,6 +45,6 @@ pub fn part_row(owner: &str, kind: &str, id: &str) -> EntityRow {
     row(name, uuid, Some(number(owner)))
 }
 
-fn row(name: String, uuid: Uuid, owner: Option<i64>) -> EntityRow {
+pub(crate) fn row(name: String, uuid: Uuid, owner: Option<i64>) -> EntityRow {
     EntityRow { entity: number(&name), name, uuid: uuid.to_string(), owner }
 }

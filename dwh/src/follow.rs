@@ -13,6 +13,7 @@ use statemachine::{Seq, SiteId};
 
 use crate::database::Database;
 use crate::history::History;
+use crate::inventory::Inventory;
 use crate::rows::{EventRow, GapRow, Rows};
 use crate::tally::HOUR_MS;
 
@@ -75,16 +76,17 @@ impl<'a> Writer<'a> {
                 StreamItem::Synced(_) | StreamItem::Bookmark(_) | StreamItem::End(_) => (None, true),
             };
             let is_whole = batch.last().is_some_and(|last| next.as_ref().is_none_or(|next| next.seq != last.seq));
-            if is_whole && batch[0].seq == self.history.head() {
-                ensure!(
-                    batch.iter().map(|view| EventRow::of(view).identity()).eq(last.iter().map(EventRow::identity)),
-                    RECOVERED
-                );
+            if is_whole && batch[0].seq > self.history.head().next() {
+                self.jump(Seq(batch[0].seq.0 - 1)).await?;
+            }
+            // A jump may lead past this batch, and the batch that it ends at is not stored.
+            if is_whole && batch[0].seq <= self.history.head() {
+                let is_stored = last.first().is_some_and(|event| event.seq.unsigned_abs() == batch[0].seq.0);
+                let is_same =
+                    batch.iter().map(|view| EventRow::of(view).identity()).eq(last.iter().map(EventRow::identity));
+                ensure!(!is_stored || is_same, RECOVERED);
                 batch.clear();
             } else if is_whole {
-                if batch[0].seq > self.history.head().next() {
-                    self.jump(Seq(batch[0].seq.0 - 1)).await?;
-                }
                 match self.history.take(&batch) {
                     Ok(rows) => self.ready.append(rows),
                     Err(error) => {
@@ -128,14 +130,20 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// Goes on from the state after `upto`: the events before it are gone.
+    /// Goes on from the state after `upto`: the events before it are gone. A host that joined after the log was
+    /// trimmed has no state that old, so its history continues from the current state.
     async fn jump(&mut self, upto: Seq) -> anyhow::Result<()> {
         self.write().await?;
         let after = self.history.head();
         let query = ReadQuery { at: Some(At::Seq(upto)), ..ReadQuery::default() };
-        let snapshot: StateSnapshot = self.client.get(&["v1", "state"], &query).await.with_context(|| {
+        let mut snapshot: Result<StateSnapshot, ClientError> = self.client.get(&["v1", "state"], &query).await;
+        if matches!(&snapshot, Err(ClientError::Problem(problem)) if problem.is(Code::StateGone)) {
+            snapshot = self.client.get(&["v1", "state"], &ReadQuery::default()).await;
+        }
+        let snapshot = snapshot.with_context(|| {
             format!("the events up to seq {upto} are gone, and this host cannot tell the state that they led to; name another with --server")
         })?;
+        let upto = snapshot.applied_seq;
         let after_ms = self.database.batch(after).await?.first().map_or(0, |event| event.at_ms);
         let gap = GapRow {
             after_seq: after.0 as i64,
@@ -151,6 +159,7 @@ impl<'a> Writer<'a> {
         );
         let mut history = self.history.clone();
         let rows = history.jump(snapshot.entries.state()?, upto, gap.upto_ms);
+        self.database.write_inventory(&history.inventory).await?;
         ensure!(
             self.database.jump(&gap, &snapshot, &rows).await?,
             "another dwhd found the gap first, and its word counts; the history is read again"
@@ -160,6 +169,8 @@ impl<'a> Writer<'a> {
     }
 
     async fn write(&mut self) -> anyhow::Result<()> {
+        self.database.write_inventory(&self.history.inventory).await.context("cannot write to the database")?;
+        self.history.inventory = Inventory::default();
         if self.ready.weight() > 0 {
             self.database.write(&self.ready).await.context("cannot write to the database")?;
             self.ready = Rows::default();

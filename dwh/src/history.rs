@@ -12,6 +12,7 @@ use statemachine::{ClusterId, HostId, Seq, SiteId, State, VmId};
 use thiserror::Error;
 
 use crate::entity;
+use crate::inventory::Inventory;
 use crate::rows::{
     ClusterRow, DataCenterRow, EventRow, HostNicRow, HostRow, LeaderRow, Passed, Rows, StatusRow, VmDiskRow, VmNicRow,
     VmRow,
@@ -42,6 +43,8 @@ pub struct History {
     tally: Tally,
     /// What minutes of before are not told.
     pub minutes_from: i64,
+    /// The changes since the writer last cleared this.
+    pub(crate) inventory: Inventory,
 }
 
 /// A history as it is kept between two runs.
@@ -101,6 +104,7 @@ impl History {
     /// What differs from `before`, as of this batch.
     fn changes(&mut self, before: &State, seq: Seq, at_ms: i64) -> Rows {
         self.head = seq;
+        self.inventory.record(before, &self.state, signed(seq.0), at_ms);
         let site = self.state.site.as_ref().map(|site| site.id).unwrap_or_default();
         let mut changes = Changes {
             site,
@@ -126,11 +130,18 @@ impl History {
     /// `None`: another release wrote it, and it is to be made from the events again.
     pub fn restored(saved: &str) -> Option<History> {
         let Saved { head, leader, tally, entries } = serde_json::from_str(saved).ok()?;
-        Some(History { state: entries.state().ok()?, head, leader, tally, minutes_from: 0 })
+        Some(History {
+            state: entries.state().ok()?,
+            head,
+            leader,
+            tally,
+            minutes_from: 0,
+            inventory: Inventory::default(),
+        })
     }
 }
 
-fn signed(number: u64) -> i64 {
+pub(crate) fn signed(number: u64) -> i64 {
     i64::try_from(number).unwrap_or(i64::MAX)
 }
 
@@ -166,7 +177,7 @@ struct Changes<'a> {
 }
 
 /// A row for what is new or different, and a last one for what is gone. Both sides are as of the same batch. True: there was one.
-fn differ<R: PartialEq>(rows: &mut Vec<R>, before: Option<R>, after: Option<R>, end: fn(&mut R)) -> bool {
+pub(crate) fn differ<R: PartialEq>(rows: &mut Vec<R>, before: Option<R>, after: Option<R>, end: fn(&mut R)) -> bool {
     let told = rows.len();
     match (before, after) {
         (old, Some(new)) if old.as_ref() != Some(&new) => rows.push(new),
@@ -412,7 +423,7 @@ impl Changes<'_> {
 }
 
 /// As the API writes it.
-fn word(of: impl Serialize) -> String {
+pub(crate) fn word(of: impl Serialize) -> String {
     serde_json::to_value(of).ok().and_then(|value| value.as_str().map(str::to_owned)).unwrap_or_default()
 }
 

@@ -7,6 +7,7 @@
 //! ```
 //!
 //! - [`history`]: pure. It folds the events with the state machine's own rules, and tells what each batch changed; [`tally`] how long things were so.
+//! - `inventory`: storage domains, disks and users. `unobserved`: periods in which the samples do not confirm the log.
 //! - [`meter`]: pure. Samples put together to minutes.
 //! - [`rows`]: what these tell, as the tables have it; [`table`]: how it gets there; [`entity`]: numbers and UUIDs.
 //! - [`database`]: SQLite or PostgreSQL. The events themselves are kept there too, so that what follows from them can be made again.
@@ -22,6 +23,7 @@ pub mod database;
 pub mod entity;
 pub mod follow;
 pub mod history;
+mod inventory;
 pub mod meter;
 pub mod ovirt;
 pub mod pull;
@@ -29,3 +31,4 @@ pub mod report;
 pub mod rows;
 pub mod table;
 pub mod tally;
+mod unobserved;

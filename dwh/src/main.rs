@@ -1,11 +1,15 @@
 //! `dwhd`: see [`dwh`].
 
+mod settings;
+
 use std::fmt::Display;
 use std::io::{self, IsTerminal, Write};
+use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use clap::{CommandFactory, Parser, Subcommand};
+use clap::parser::ValueSource;
+use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use common::causes::in_full;
 use dwh::aggregate::Keep;
 use dwh::chart;
@@ -20,6 +24,8 @@ use hostd_client::duration::{moment, parse_duration};
 
 /// A host that restarts, a database that is away: all is taken up again where it broke off.
 const AGAIN_AFTER: Duration = Duration::from_secs(5);
+/// The default database shares its file system with the Raft log, which statistics must not fill.
+const RESERVED_MIB: u64 = 512;
 
 /// Writes the history of a site into a database
 #[derive(Parser)]
@@ -134,7 +140,7 @@ async fn main() -> ExitCode {
     rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o077));
     let log = tracing_subscriber::fmt().with_writer(std::io::stderr).with_ansi(std::io::stderr().is_terminal());
     log.with_env_filter("info,sqlx=warn").with_target(false).init();
-    match run(Args::parse()).await {
+    match run(parse_args()).await {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
         Err(error) => {
@@ -142,6 +148,40 @@ async fn main() -> ExitCode {
             ExitCode::FAILURE
         }
     }
+}
+
+/// Reports and queries read the service's database unless another one is given.
+fn parse_args() -> Args {
+    let matches = Args::command().get_matches();
+    let mut args = Args::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
+    let only_reads = matches!(args.command, Some(Command::Report { .. } | Command::Query { .. }));
+    if only_reads
+        && matches.value_source("database") == Some(ValueSource::DefaultValue)
+        && let Some(database) = settings::service_database()
+    {
+        args.database = database;
+    }
+    args
+}
+
+/// Logs an error unless it repeats the last one, as it does for as long as a host waits for `init` or `join`.
+fn log_once(last: &mut String, operation: &str, result: anyhow::Result<()>) {
+    let message = result.err().map(|error| in_full(error.as_ref())).unwrap_or_default();
+    if !message.is_empty() && message != *last {
+        tracing::error!("{operation}: {message}");
+    }
+    *last = message;
+}
+
+fn ensure_free_space(sqlite_file: Option<&Path>) -> anyhow::Result<()> {
+    let Some(file) = sqlite_file else { return Ok(()) };
+    let is_low = rustix::fs::statvfs(file).is_ok_and(|stats| stats.f_bavail * stats.f_frsize < (RESERVED_MIB << 20));
+    anyhow::ensure!(
+        !is_low,
+        "samples are not read, because the file system of {} has less than {RESERVED_MIB} MiB free; free some space",
+        file.display()
+    );
+    Ok(())
 }
 
 fn say(line: impl Display) -> io::Result<()> {
@@ -157,26 +197,28 @@ fn put(text: &str) -> io::Result<()> {
 }
 
 async fn follow_for_good(database: &Database, client: &Client, keep: Keep) {
-    let mut known = None;
+    let (mut known, mut last_error) = (None, String::new());
     loop {
-        if let Err(error) = follow(database, client, true, &mut known, keep.minutes_ms).await {
-            tracing::error!("the history waits: {}", in_full(error.as_ref()));
-        }
+        let followed = follow(database, client, true, &mut known, keep.minutes_ms).await;
+        log_once(&mut last_error, "the history waits", followed.map(drop));
         tokio::time::sleep(AGAIN_AFTER).await;
     }
 }
 
 /// Samples of the hosts, and what is made of them.
-async fn measure_for_good(database: &Database, client: &Client, keep: Keep) {
-    let mut pull = Pull::default();
+async fn measure_for_good(database: &Database, client: &Client, keep: Keep, sqlite_file: Option<&Path>) {
+    let (mut pull, mut last_error) = (Pull::default(), String::new());
     loop {
         let measured = async {
-            pull.once(database, client).await?;
-            database.aggregate(now_ms(), keep).await
+            let free_space = ensure_free_space(sqlite_file);
+            if free_space.is_ok() {
+                pull.once(database, client).await?;
+            }
+            // Also when space is low, because aggregation deletes expired rows.
+            database.aggregate(now_ms(), keep).await.and(free_space)
         };
-        if let Err(error) = measured.await {
-            tracing::error!("statistics wait: {}", in_full(error.as_ref()));
-        }
+        let result = measured.await;
+        log_once(&mut last_error, "statistics wait", result);
         tokio::time::sleep(PULL_EVERY).await;
     }
 }
@@ -209,7 +251,7 @@ async fn run(args: Args) -> anyhow::Result<bool> {
             let (client, keep) = (client()?, args.keep.times());
             tokio::join!(
                 follow_for_good(&database, &client, keep),
-                measure_for_good(&database, &client, keep),
+                measure_for_good(&database, &client, keep, args.database.strip_prefix("sqlite:").map(Path::new)),
                 answer_for_good(&database, &args.connection)
             );
             Ok(true)

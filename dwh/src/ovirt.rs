@@ -30,7 +30,7 @@ const MEASURED: [(&str, &str); 6] = [
 /// The rest, as it is.
 const OTHERS: [(&str, &str); 10] = [
     ("map_history_datacenters_storage_domains", "datacenter_storage_domain_map"),
-    ("latest_map_datacenters_storage_domains", "datacenter_storage_domain_map"),
+    ("latest_map_datacenters_storage_domains", "ovirt.latest_storage_domain_map"),
     ("statistics_vms_users_usage_hourly", "statistics_vms_users_usage_hourly"),
     ("statistics_vms_users_usage_daily", "statistics_vms_users_usage_daily"),
     ("tags_details_history", "tag_details"),
@@ -38,7 +38,7 @@ const OTHERS: [(&str, &str); 10] = [
     ("tags_relations_history", "tag_relations_history"),
     ("latest_tags_relations", "tag_relations_history"),
     ("users_details_history", "users_details_history"),
-    ("latest_users_details", "users_details_history"),
+    ("latest_users_details", "ovirt.latest_users"),
 ];
 
 #[doc(hidden)]

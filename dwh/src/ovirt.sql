@@ -108,16 +108,33 @@ JOIN entity AS of_vm ON of_vm.name = 'vm/' || n.vm
 JOIN entity AS e ON e.name = 'vm/' || n.vm || '/nic/' || n.nic
 WINDOW same AS (PARTITION BY n.vm, n.nic);
 
+-- The disks of VMs, then the disks that are attached to none. A disk that is a file outside of any domain has its sampled size.
 CREATE OR REPLACE VIEW vm_disk_configuration AS
 SELECT ovirt.version(d.seq, e.entity) AS history_id, e.uuid::UUID AS vm_disk_id, d.disk::VARCHAR AS vm_disk_name, d.path::VARCHAR AS vm_disk_description,
-       (SELECT s.uuid::UUID FROM entity AS s WHERE s.name LIKE 'host/%/storage/%' ORDER BY s.entity LIMIT 1) AS storage_domain_id,
-       (SELECT u.size_mib::INTEGER FROM disk_hour AS u WHERE u.disk = e.entity ORDER BY u.at_ms DESC LIMIT 1) AS vm_disk_size_mb,
-       0::SMALLINT AS vm_disk_type, CASE d.format WHEN 'raw' THEN 5 ELSE 4 END::SMALLINT AS vm_disk_format, d.shareable = 1 AS is_shared,
+       stored.domain::UUID AS storage_domain_id,
+       COALESCE(stored.size_mib, (SELECT u.size_mib FROM disk_hour AS u WHERE u.disk = e.entity ORDER BY u.at_ms DESC LIMIT 1))::INTEGER AS vm_disk_size_mb,
+       0::SMALLINT AS vm_disk_type, CASE COALESCE(stored.format, d.format) WHEN 'raw' THEN 5 ELSE 4 END::SMALLINT AS vm_disk_format,
+       d.shareable = 1 AS is_shared,
        ovirt.moment(MIN(d.at_ms) OVER same) AS create_date,
        CASE WHEN d.seq > MIN(d.seq) OVER same THEN ovirt.moment(d.at_ms) END AS update_date,
        CASE WHEN d.removed = 1 THEN ovirt.moment(d.at_ms) END AS delete_date
-FROM vm_disk AS d JOIN entity AS e ON e.name = 'vm/' || d.vm || '/disk/' || d.disk
-WINDOW same AS (PARTITION BY d.vm, d.disk);
+FROM (SELECT vm_disk.*, LEAD(seq) OVER (PARTITION BY vm, disk ORDER BY seq) AS next_seq FROM vm_disk) AS d
+JOIN entity AS e ON e.name = 'vm/' || d.vm || '/disk/' || d.disk
+LEFT JOIN LATERAL (SELECT s.domain, s.size_mib, s.format FROM stored_disk AS s
+                   WHERE d.path LIKE 'disk:%' AND s.disk = SUBSTR(d.path, 6) AND (d.next_seq IS NULL OR s.seq < d.next_seq)
+                   ORDER BY s.seq DESC LIMIT 1) AS stored ON TRUE
+WINDOW same AS (PARTITION BY d.vm, d.disk)
+UNION ALL
+SELECT ovirt.version(s.seq, e.entity), e.uuid::UUID, s.name::VARCHAR, ('disk:' || s.disk)::VARCHAR, s.domain::UUID, s.size_mib::INTEGER,
+       0::SMALLINT, CASE s.format WHEN 'raw' THEN 5 ELSE 4 END::SMALLINT, s.shareable = 1,
+       ovirt.moment(MIN(s.at_ms) OVER same),
+       CASE WHEN s.seq > MIN(s.seq) OVER same THEN ovirt.moment(s.at_ms) END,
+       CASE WHEN s.removed = 1 THEN ovirt.moment(s.at_ms) END
+FROM stored_disk AS s JOIN entity AS e ON e.name = 'disk/' || s.disk
+WHERE s.content <> 'variables' AND NOT EXISTS (
+    SELECT 1 FROM vm_disk AS d WHERE d.path = 'disk:' || s.disk AND d.removed = 0
+    AND d.seq = (SELECT MAX(n.seq) FROM vm_disk AS n WHERE n.vm = d.vm AND n.disk = d.disk))
+WINDOW same AS (PARTITION BY s.disk);
 
 CREATE OR REPLACE VIEW vm_device_history AS
 SELECT ovirt.version(d.seq, e.entity) AS history_id, d.vm::UUID AS vm_id, e.uuid::UUID AS device_id, d.type::VARCHAR AS type, ''::VARCHAR AS address,
@@ -133,24 +150,27 @@ JOIN entity AS of_vm ON of_vm.name = 'vm/' || d.vm
 JOIN entity AS e ON e.name = 'vm/' || d.vm || '/' || d.part || '/' || d.id
 WINDOW same AS (PARTITION BY e.entity);
 
--- A directory of a host that disks of VMs may be in.
+-- storage_type has the numbers of oVirt's StorageType: a shared directory is POSIXFS, and LUNs without an iSCSI target are FCP.
 CREATE OR REPLACE VIEW storage_domain_configuration AS
-SELECT ovirt.version(h.seq, e.entity) AS history_id, e.uuid::UUID AS storage_domain_id,
-       (h.name || ':' || split_part(e.name, '/storage/', 2))::VARCHAR AS storage_domain_name, 1::SMALLINT AS storage_domain_type, 4::SMALLINT AS storage_type,
-       ovirt.moment(h.at_ms) AS create_date, NULL::TIMESTAMPTZ AS update_date, NULL::TIMESTAMPTZ AS delete_date
-FROM entity AS e
-JOIN entity AS of_host ON of_host.entity = e.owner
-JOIN (SELECT DISTINCT ON (host) host, seq, at_ms, name FROM host ORDER BY host, seq) AS h ON of_host.name = 'host/' || h.host
-WHERE e.name LIKE 'host/%/storage/%';
+SELECT ovirt.version(d.seq, e.entity) AS history_id, e.uuid::UUID AS storage_domain_id, d.name::VARCHAR AS storage_domain_name,
+       1::SMALLINT AS storage_domain_type,
+       CASE d.storage_type WHEN 'nfs' THEN 1 WHEN 'block' THEN 2 WHEN 'iscsi' THEN 3 WHEN 'local' THEN 4 ELSE 6 END::SMALLINT AS storage_type,
+       ovirt.moment(MIN(d.at_ms) OVER same) AS create_date,
+       CASE WHEN d.seq > MIN(d.seq) OVER same THEN ovirt.moment(d.at_ms) END AS update_date,
+       CASE WHEN d.removed = 1 THEN ovirt.moment(d.at_ms) END AS delete_date
+FROM storage_domain AS d JOIN entity AS e ON e.name = 'domain/' || d.domain
+WINDOW same AS (PARTITION BY d.domain);
 
 CREATE OR REPLACE VIEW datacenter_storage_domain_map AS
-SELECT d.history_id, d.storage_domain_id, c.datacenter_id, d.create_date AS attach_date, NULL::TIMESTAMPTZ AS detach_date
-FROM storage_domain_configuration AS d
-JOIN entity AS e ON e.uuid = d.storage_domain_id::TEXT
-JOIN entity AS of_host ON of_host.entity = e.owner
-JOIN (SELECT DISTINCT ON (host_id) host_id, cluster_id FROM host_configuration ORDER BY host_id, history_id DESC) AS h ON h.host_id = of_host.uuid::UUID
-JOIN (SELECT DISTINCT ON (cluster_id) cluster_id, datacenter_id FROM cluster_configuration ORDER BY cluster_id, history_id DESC) AS c
-    ON c.cluster_id = h.cluster_id;
+SELECT ovirt.version(d.seq, e.entity) AS history_id, e.uuid::UUID AS storage_domain_id, center.uuid::UUID AS datacenter_id,
+       ovirt.moment(d.first_ms) AS attach_date,
+       CASE WHEN d.removed = 1 OR d.phase = 'detached' THEN ovirt.moment(d.at_ms) END AS detach_date
+FROM (SELECT DISTINCT ON (domain) storage_domain.*, MIN(at_ms) OVER (PARTITION BY domain) AS first_ms
+      FROM storage_domain ORDER BY domain, seq DESC) AS d
+JOIN entity AS e ON e.name = 'domain/' || d.domain
+JOIN entity AS center ON center.name = 'data_center/' || d.data_center;
+
+CREATE OR REPLACE VIEW ovirt.latest_storage_domain_map AS SELECT * FROM datacenter_storage_domain_map WHERE detach_date IS NULL;
 
 -- Dashboards read the last 1443 minutes here, and hours before.
 CREATE OR REPLACE VIEW host_samples_history AS
@@ -205,8 +225,9 @@ CREATE OR REPLACE VIEW storage_domain_samples_history AS
 SELECT ovirt.id(at_ms, storage, 1) AS history_id, ovirt.moment(at_ms) AS history_datetime, uuid::UUID AS storage_domain_id, 1::SMALLINT AS storage_domain_status,
        60 AS seconds_in_status, 1::NUMERIC(7, 2) AS minutes_in_status, (available_mib / 1024)::INTEGER AS available_disk_size_gb,
        (used_mib / 1024)::INTEGER AS used_disk_size_gb,
-       (SELECT c.history_id FROM storage_domain_configuration AS c WHERE c.storage_domain_id = uuid::UUID) AS storage_configuration_version
-FROM storage_minute JOIN entity ON entity = storage;
+       (SELECT ovirt.version(MAX(d.seq), storage) FROM storage_domain AS d
+        WHERE d.domain = e.uuid AND d.at_ms <= storage_minute.at_ms) AS storage_configuration_version
+FROM storage_minute JOIN entity AS e ON entity = storage WHERE e.name LIKE 'domain/%';
 
 -- GRAINS: what follows is made twice, of hours and of days.
 CREATE OR REPLACE VIEW host_{ovirt}_history AS
@@ -273,8 +294,9 @@ CREATE OR REPLACE VIEW storage_domain_{ovirt}_history AS
 SELECT ovirt.id(at_ms, storage, 1) AS history_id, ovirt.{moment}(at_ms) AS history_datetime, uuid::UUID AS storage_domain_id, 1::SMALLINT AS storage_domain_status,
        (ms / 1000)::INTEGER AS seconds_in_status, (ms / 60000.0)::NUMERIC(7, 2) AS minutes_in_status, (available_mib / 1024)::INTEGER AS available_disk_size_gb,
        (used_mib / 1024)::INTEGER AS used_disk_size_gb,
-       (SELECT c.history_id FROM storage_domain_configuration AS c WHERE c.storage_domain_id = uuid::UUID) AS storage_configuration_version
-FROM storage_{grain} JOIN entity ON entity = storage;
+       (SELECT ovirt.version(MAX(d.seq), storage) FROM storage_domain AS d
+        WHERE d.domain = e.uuid AND d.at_ms <= storage_{grain}.at_ms + {length}) AS storage_configuration_version
+FROM storage_{grain} JOIN entity AS e ON entity = storage WHERE e.name LIKE 'domain/%';
 
 CREATE OR REPLACE VIEW statistics_vms_users_usage_{ovirt} AS
 SELECT 0::BIGINT AS history_id, ovirt.{moment}(0) AS history_datetime, NULL::UUID AS user_id, NULL::UUID AS vm_id, 0::NUMERIC(7, 2) AS session_time_in_minutes,
@@ -295,11 +317,23 @@ SELECT 0 AS history_id, NULL::UUID AS entity_id, 0::SMALLINT AS entity_type, NUL
        NULL::TIMESTAMPTZ AS detach_date
 WHERE FALSE;
 
+-- Quorate has one full name, which is in first_name.
+CREATE OR REPLACE VIEW ovirt.users AS
+SELECT uuid::UUID AS user_id, full_name::VARCHAR AS first_name, ''::VARCHAR AS last_name, directory::VARCHAR AS domain,
+       LEFT(account, -LENGTH(directory) - 1)::VARCHAR AS username, ''::VARCHAR AS department, ''::VARCHAR AS user_role_title, ''::VARCHAR AS email,
+       COALESCE(external_id, '') AS external_id, disabled = 0 AND removed = 0 AS active,
+       ovirt.moment(MIN(at_ms) OVER same) AS create_date,
+       CASE WHEN seq > MIN(seq) OVER same THEN ovirt.moment(at_ms) END AS update_date,
+       CASE WHEN removed = 1 THEN ovirt.moment(at_ms) END AS delete_date, seq = MAX(seq) OVER same AS is_latest
+FROM site_user WINDOW same AS (PARTITION BY account);
+
 CREATE OR REPLACE VIEW users_details_history AS
-SELECT NULL::UUID AS user_id, ''::VARCHAR AS first_name, ''::VARCHAR AS last_name, ''::VARCHAR AS domain, ''::VARCHAR AS username, ''::VARCHAR AS department,
-       ''::VARCHAR AS user_role_title, ''::VARCHAR AS email, ''::TEXT AS external_id, FALSE AS active, NULL::TIMESTAMPTZ AS create_date,
-       NULL::TIMESTAMPTZ AS update_date, NULL::TIMESTAMPTZ AS delete_date
-WHERE FALSE;
+SELECT user_id, first_name, last_name, domain, username, department, user_role_title, email, external_id, active, create_date, update_date, delete_date
+FROM ovirt.users;
+
+CREATE OR REPLACE VIEW ovirt.latest_users AS
+SELECT user_id, first_name, last_name, domain, username, department, user_role_title, email, external_id, active, create_date, update_date, delete_date
+FROM ovirt.users WHERE is_latest AND delete_date IS NULL;
 
 CREATE OR REPLACE VIEW history_configuration AS
 SELECT * FROM (VALUES
@@ -330,5 +364,6 @@ SELECT type::VARCHAR AS enum_type, key::SMALLINT AS enum_key, 'en_US'::VARCHAR A
     ('VM_INTERFACE_TYPE', 3, 'Red Hat VirtIO'), ('HOST_INTERFACE_TYPE', 0, 'Unassigned'), ('USB_POLICY', 0, 'Enabled'), ('USB_POLICY', 1, 'Disabled'),
     ('STORAGE_DOMAIN_TYPE', 0, 'Master'), ('STORAGE_DOMAIN_TYPE', 1, 'Data'), ('STORAGE_DOMAIN_TYPE', 2, 'ISO'), ('STORAGE_DOMAIN_TYPE', 3, 'Export'),
     ('STORAGE_DOMAIN_STATUS', 0, 'Unattached'), ('STORAGE_DOMAIN_STATUS', 1, 'Active'), ('STORAGE_DOMAIN_STATUS', 2, 'Inactive'),
-    ('STORAGE_DOMAIN_STATUS', 4, 'Locked'), ('STORAGE_TYPE', 1, 'NFS'), ('STORAGE_TYPE', 2, 'FCP'), ('STORAGE_TYPE', 3, 'iSCSI'), ('STORAGE_TYPE', 4, 'Local')
+    ('STORAGE_DOMAIN_STATUS', 4, 'Locked'), ('STORAGE_TYPE', 1, 'NFS'), ('STORAGE_TYPE', 2, 'FCP'), ('STORAGE_TYPE', 3, 'iSCSI'), ('STORAGE_TYPE', 4, 'Local'),
+    ('STORAGE_TYPE', 6, 'POSIX compliant FS')
 ) AS known (type, key, value);

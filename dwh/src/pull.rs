@@ -12,6 +12,7 @@ use hostd_client::client::{Client, ClientError};
 use crate::database::Database;
 use crate::entity;
 use crate::meter::Meter;
+use crate::unobserved::{Detector, Finding};
 
 /// The last sample of a minute is there soon after its end.
 pub const PULL_EVERY: Duration = Duration::from_secs(20);
@@ -21,6 +22,7 @@ const ASKED_AT_ONCE: usize = 16;
 /// Where the reading of a host stands.
 struct Reader {
     meter: Meter,
+    detector: Detector,
     after: u64,
     /// It was said that it does not answer.
     is_silent: bool,
@@ -44,7 +46,7 @@ impl Pull {
                     // The sample that ended the last minute is where the next begins.
                     let known = database.ring(entity::host(host.id.0)).await?;
                     let after = known.map_or(0, |sample| sample.saturating_sub(1));
-                    Reader { meter: Meter::new(host.id.0), after, is_silent: false }
+                    Reader { meter: Meter::new(host.id.0), detector: Detector::default(), after, is_silent: false }
                 }
             };
             reading.push(read(database, client, host, reader));
@@ -87,6 +89,11 @@ async fn read(
         }
         let Some(last) = samples.last() else { return (id, Ok(reader)) };
         reader.after = last.id;
+        // Before the minutes, because those move the position at which a restarted dwhd continues.
+        let findings: Vec<Finding> = samples.iter().flat_map(|sample| reader.detector.take(sample)).collect();
+        if let Err(error) = database.write_findings(id as i64, &findings, last.at.as_millisecond()).await {
+            return (id, Err(error.context("cannot write to the database")));
+        }
         for sample in samples {
             for metered in reader.meter.take(sample) {
                 if let Err(error) = database.write_usage(entity::host(id), &metered).await {

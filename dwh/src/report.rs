@@ -1,17 +1,22 @@
 //! Reports for people: who was up, what there is room for, who uses most, who changed what. Each is a [`Report`], which knows no format.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 
 use jiff::Timestamp;
 use serde_json::{Map, Value, json};
 use sqlx::query_as;
 
 use crate::database::Database;
+use crate::follow::now_ms;
 use crate::table::from_columns;
 use crate::tally::DAY_MS;
+use crate::unobserved::Unobserved;
 
 /// Buckets of a timeline.
 const BUCKETS: usize = 24;
+/// Replaces a status where the samples do not confirm it.
+const UNOBSERVED: &str = "Unobserved";
 const BARS: [char; 9] = [' ', '▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
 
 /// From one moment to another.
@@ -73,14 +78,106 @@ fn bars(parts: &[Option<f64>]) -> String {
     parts.iter().map(bar).collect()
 }
 
+/// A status that something had for a while.
+#[derive(Debug, Clone)]
+struct Held {
+    name: String,
+    status: String,
+    from_ms: i64,
+    to_ms: Option<i64>,
+}
+
 from_columns! {
-    /// A status that something had for a while.
-    #[derive(Debug, Clone)]
-    struct Held {
+    /// A status according to the log.
+    struct Logged {
         name: String,
         status: String,
+        host_id: Option<i64>,
+        /// Empty for a host.
+        vm_id: String,
         from_ms: i64,
         to_ms: Option<i64>,
+    }
+}
+
+impl Logged {
+    /// Splits a status that counts as uptime into its confirmed and unconfirmed parts, some of which may be empty.
+    fn split(&self, unobserved: &Unobserved) -> Vec<Held> {
+        let held =
+            |status: &str, from_ms, to_ms| Held { name: self.name.clone(), status: status.to_owned(), from_ms, to_ms };
+        let (mut parts, mut from_ms) = (Vec::new(), self.from_ms);
+        if presence(&self.status) == Some(Presence::Up) {
+            let whole = Period { from_ms, to_ms: self.to_ms.unwrap_or(i64::MAX) };
+            for part in unobserved.within(self.host_id, &self.vm_id, whole) {
+                parts.push(held(&self.status, from_ms, Some(part.from_ms)));
+                parts.push(held(UNOBSERVED, part.from_ms, Some(part.to_ms)));
+                from_ms = part.to_ms;
+            }
+        }
+        parts.push(held(&self.status, from_ms, self.to_ms));
+        parts
+    }
+}
+
+from_columns! {
+    /// A storage domain at the end of a period. The space is `None` until a host has reported it.
+    struct Domain {
+        name: String,
+        storage_type: String,
+        location: String,
+        disks: i64,
+        disks_mib: i64,
+        total_mib: Option<i64>,
+        available_mib: Option<i64>,
+        /// The first report of its space that is valid in the period.
+        first_ms: Option<i64>,
+        first_available_mib: Option<i64>,
+    }
+}
+
+const DOMAINS: &str = "SELECT d.name, d.storage_type, d.location, COALESCE(k.disks, 0) AS disks, COALESCE(k.mib, 0) AS disks_mib, \
+            s.total_mib, s.available_mib, f.at_ms AS first_ms, f.available_mib AS first_available_mib \
+     FROM v1_storage_domains AS d \
+     LEFT JOIN (SELECT domain_id, COUNT(*) AS disks, CAST(SUM(size_mib) AS BIGINT) AS mib FROM v1_disks \
+                WHERE removed = 0 AND from_ms < $2 AND COALESCE(to_ms, $2) >= $2 GROUP BY domain_id) AS k ON k.domain_id = d.domain_id \
+     LEFT JOIN v1_storage_domain_space AS s ON s.domain_id = d.domain_id AND s.from_ms < $2 AND COALESCE(s.to_ms, $2) >= $2 \
+     LEFT JOIN storage_domain_space AS f ON f.domain = d.domain_id AND f.seq = COALESCE( \
+         (SELECT MAX(seq) FROM storage_domain_space WHERE domain = d.domain_id AND total_mib > 0 AND at_ms <= $1), \
+         (SELECT MIN(seq) FROM storage_domain_space WHERE domain = d.domain_id AND total_mib > 0 AND at_ms > $1)) \
+     WHERE d.removed = 0 AND d.from_ms < $2 AND COALESCE(d.to_ms, $2) >= $2 ORDER BY d.name";
+
+impl Domain {
+    /// Whether this directory, which hosts sample, is on the domain's file system.
+    fn covers(&self, directory: &str) -> bool {
+        self.storage_type == "shared"
+            && (Path::new(directory).starts_with(&self.location) || Path::new(&self.location).starts_with(directory))
+    }
+
+    fn full_in_days(&self, period: Period) -> Option<f64> {
+        let days = (period.to_ms - self.first_ms?.max(period.from_ms)) as f64 / DAY_MS as f64;
+        let growth_mib = (self.first_available_mib? - self.available_mib?) as f64;
+        let available_mib = self.available_mib? as f64;
+        (days > 0.0 && growth_mib > 0.0).then(|| (available_mib * days / growth_mib).min(99_999.0))
+    }
+
+    /// Its row in `report capacity`.
+    fn row(&self, period: Period) -> Vec<Value> {
+        let space = self.total_mib.zip(self.available_mib);
+        let used = space.map(|(total, available)| (total - available) as f64 / total as f64);
+        vec![
+            json!(self.name),
+            json!(self.total_mib.map(|mib| format!("{mib} MiB"))),
+            json!(used.map(|used| format!("{:.1} % used", used * 100.0))),
+            Value::Null,
+            Value::Null,
+            Value::Null,
+            Value::Null,
+            json!(bars(&[used])),
+            json!(self.full_in_days(period)),
+            json!(self.storage_type),
+            json!(self.disks),
+            json!(self.disks_mib),
+        ]
     }
 }
 
@@ -91,6 +188,7 @@ enum Presence {
     /// It is not up because somebody wants that.
     Resting,
     Missing,
+    Unknown,
 }
 
 fn presence(status: &str) -> Option<Presence> {
@@ -100,6 +198,7 @@ fn presence(status: &str) -> Option<Presence> {
         }
         "Down" | "Suspended" | "Maintenance" => Some(Presence::Resting),
         "Removed" => None,
+        UNOBSERVED => Some(Presence::Unknown),
         _ => Some(Presence::Missing),
     }
 }
@@ -111,9 +210,10 @@ fn uptime(held: &[Held], period: Period) -> Report {
         up_ms: i64,
         resting_ms: i64,
         missing_ms: i64,
+        unknown_ms: i64,
         longest_ms: i64,
         outages: i64,
-        /// Up, and up or missing, in each bucket.
+        /// The time up, and the time up, missing or unknown, in each bucket.
         buckets: [(i64, i64); BUCKETS],
         /// The outage that goes on.
         outage_ms: i64,
@@ -129,6 +229,7 @@ fn uptime(held: &[Held], period: Period) -> Report {
             Presence::Up => life.up_ms += ms,
             Presence::Resting => life.resting_ms += ms,
             Presence::Missing => life.missing_ms += ms,
+            Presence::Unknown => life.unknown_ms += ms,
         }
         // One status follows another in one outage.
         life.outage_ms = if presence == Presence::Missing { life.outage_ms + ms } else { 0 };
@@ -144,7 +245,7 @@ fn uptime(held: &[Held], period: Period) -> Report {
         }
     }
     let rows = lives.into_iter().map(|(name, life)| {
-        let wanted = life.up_ms + life.missing_ms;
+        let wanted = life.up_ms + life.missing_ms + life.unknown_ms;
         let share = |part: i64, whole: i64| (whole > 0).then(|| part as f64 / whole as f64);
         let timeline: Vec<Option<f64>> = life.buckets.iter().map(|(up, all)| share(*up, *all)).collect();
         vec![
@@ -156,23 +257,30 @@ fn uptime(held: &[Held], period: Period) -> Report {
             json!(life.longest_ms as f64 / 1000.0),
             json!(life.resting_ms / 1000),
             json!(bars(&timeline)),
+            json!(life.unknown_ms as f64 / 1000.0),
         ]
     });
-    let titles = vec!["name", "up_percent", "up_s", "missing_s", "outages", "longest_s", "resting_s", "timeline"];
+    let titles =
+        vec!["name", "up_percent", "up_s", "missing_s", "outages", "longest_s", "resting_s", "timeline", "unknown_s"];
     Report { titles, rows: rows.collect() }
 }
 
 impl Database {
     pub async fn report_uptime(&self, of_hosts: bool, period: Period) -> anyhow::Result<Report> {
-        let held = match of_hosts {
+        let statuses = match of_hosts {
             true => {
-                "SELECT name, status, from_ms, to_ms FROM v1_host_statuses WHERE from_ms < $2 AND COALESCE(to_ms, $2) > $1 ORDER BY name, from_ms"
+                "SELECT name, status, host_id, CAST('' AS TEXT) AS vm_id, from_ms, to_ms FROM v1_host_statuses \
+                 WHERE from_ms < $2 AND COALESCE(to_ms, $2) > $1 ORDER BY name, from_ms"
             }
             false => {
-                "SELECT name, status, from_ms, to_ms FROM v1_vm_statuses WHERE from_ms < $2 AND COALESCE(to_ms, $2) > $1 ORDER BY name, from_ms"
+                "SELECT name, status, host_id, vm_id, from_ms, to_ms FROM v1_vm_statuses \
+                 WHERE from_ms < $2 AND COALESCE(to_ms, $2) > $1 ORDER BY name, from_ms"
             }
         };
-        let held: Vec<Held> = query_as(held).bind(period.from_ms).bind(period.to_ms).fetch_all(self.pool()).await?;
+        let logged: Vec<Logged> =
+            query_as(statuses).bind(period.from_ms).bind(period.to_ms).fetch_all(self.pool()).await?;
+        let unobserved = self.unobserved(period, now_ms()).await?;
+        let held: Vec<Held> = logged.iter().flat_map(|status| status.split(&unobserved)).collect();
         Ok(uptime(&held, period))
     }
 
@@ -243,11 +351,17 @@ impl Database {
                 ]
             })
             .collect();
+        let domains: Vec<Domain> =
+            query_as(DOMAINS).bind(period.from_ms).bind(period.to_ms).fetch_all(self.pool()).await?;
+        rows.extend(domains.iter().map(|domain| domain.row(period)));
         for of_one in storage.chunk_by(|one, other| one.name == other.name) {
             let (Some(first), Some(last)) = (of_one.first(), of_one.last()) else { continue };
             // `h1:host/1/storage//srv` is `h1:/srv`.
             let (host, name) = last.name.split_once(':').unwrap_or(("", &last.name));
             let directory = name.split_once("/storage/").map_or(name, |(_, directory)| directory);
+            if domains.iter().any(|domain| domain.covers(directory)) {
+                continue;
+            }
             let all = (last.used_mib + last.available_mib).max(1) as f64;
             let days = (last.at_ms - first.at_ms) as f64 / DAY_MS as f64;
             let growth = (last.used_mib - first.used_mib) as f64 / days;
@@ -275,7 +389,14 @@ impl Database {
             "memory_percent_max",
             "bars",
             "full_in_days",
+            "storage_type",
+            "disks",
+            "disks_mib",
         ];
+        // Only domains have the last columns.
+        for row in &mut rows {
+            row.resize(titles.len(), Value::Null);
+        }
         Ok(Report { titles, rows })
     }
 

@@ -1,5 +1,6 @@
 //! A warehouse is a function of the log (invariant W1), however it came to be.
 
+mod inventory;
 mod log;
 mod ovirt;
 mod postgres;

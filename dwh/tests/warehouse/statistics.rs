@@ -14,6 +14,8 @@ use hostd_api::sample::{CpuTimes, DiskSample, HostSample, SAMPLE_EVERY_MS, Sampl
 use hostd_api::usage::Span;
 use proptest::prelude::*;
 use serde_json::json;
+use statemachine::command::Command;
+use statemachine::state::StopMode;
 use statemachine::{BootId, Epoch, VmId};
 use uuid::Uuid;
 
@@ -254,6 +256,35 @@ fn what_is_old_goes_and_days_stay() {
             (count("vm_minute").await, count("vm_hour").await, count("vm_day").await),
             ("0".into(), "0".into(), "1".into())
         );
+    });
+}
+
+/// A rebuild writes every hour again, also those whose minutes or whose own rows have expired.
+#[test]
+fn a_rebuild_keeps_the_usage_of_old_hours_and_days() {
+    let mut log = super::log::Log::new();
+    log.now_ms = 2 * DAY_MS.unsigned_abs();
+    log.root(Command::VmStop { vm: log.vm(), mode: StopMode::PowerOff });
+    let (mut world, mut meter) = (World::new(HOUR_MS), Meter::new(1));
+    let metered: Vec<Metered> = (0..480).flat_map(|_| meter.take(world.sample())).collect();
+    let home = tempfile::tempdir().expect("a directory");
+    block_on(async {
+        let database = open(home.path()).await;
+        database.write(&super::together(&super::rows_of(&log))).await.expect("written");
+        write(&database, &metered).await;
+        let usage = "SELECT ms, cpu, vms FROM host_day WHERE ms > 0";
+        database.aggregate(DAY_MS + HOUR_MS, KEEP).await.expect("aggregated");
+        let expected = database.query(usage).await.expect("readable");
+        assert_eq!(expected.len(), 2, "a title and one day: {expected:?}");
+        // First the retention of minutes ends within a measured hour, then all hours have expired.
+        for now_ms in [KEEP.minutes_ms + HOUR_MS * 3 / 2, 100 * DAY_MS] {
+            // The first round deletes what has expired, and the second aggregates without it.
+            for _ in 0..2 {
+                database.rebuild().await.expect("rebuilt");
+                database.aggregate(now_ms, KEEP).await.expect("aggregated");
+            }
+            assert_eq!(database.query(usage).await.expect("readable"), expected, "at {now_ms} ms");
+        }
     });
 }
 

@@ -2,6 +2,7 @@
 
 mod compat;
 mod fencing;
+mod history;
 mod import;
 mod openapi;
 mod portal;

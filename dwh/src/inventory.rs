@@ -1,0 +1,192 @@
+//! The changes of storage domains, their disks and users in each batch.
+//!
+//! They are separate from [`crate::rows::Rows`], because a new field of that released struct would break its users.
+
+use std::collections::BTreeSet;
+
+use hostd_api::uuids;
+use sqlx::{Any, Transaction};
+use statemachine::State;
+use statemachine::state::Account;
+use statemachine::storage::{DiskId, DomainId, DomainPlace};
+
+use crate::entity;
+use crate::history::{differ, signed, word};
+use crate::rows::EntityRow;
+use crate::table::{Known, put, rows};
+use crate::tally::MINUTE_MS;
+
+pub(crate) const TABLES: [&str; 4] = ["storage_domain", "storage_domain_space", "stored_disk", "site_user"];
+
+rows! {
+    DomainRow in "storage_domain" by { domain: String, seq: i64, } with {
+        at_ms: i64,
+        name: String,
+        data_center: i64,
+        storage_type: String,
+        location: String,
+        phase: String,
+        removed: i64,
+    }
+
+    SpaceRow in "storage_domain_space" by { domain: String, seq: i64, } with {
+        at_ms: i64,
+        total_mib: i64,
+        available_mib: i64,
+    }
+
+    DiskRow in "stored_disk" by { disk: String, seq: i64, } with {
+        at_ms: i64,
+        name: String,
+        domain: String,
+        content: String,
+        /// `None` until its first volume exists, like the size.
+        format: Option<String>,
+        size_mib: Option<i64>,
+        shareable: i64,
+        removed: i64,
+    }
+
+    UserRow in "site_user" by { account: String, seq: i64, } with {
+        at_ms: i64,
+        uuid: String,
+        directory: String,
+        full_name: String,
+        external_id: Option<String>,
+        disabled: i64,
+        removed: i64,
+    }
+}
+
+/// Rows that are not written yet.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Inventory {
+    entities: Vec<EntityRow>,
+    domains: Vec<DomainRow>,
+    space: Vec<SpaceRow>,
+    disks: Vec<DiskRow>,
+    users: Vec<UserRow>,
+}
+
+impl Inventory {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.domains.is_empty() && self.space.is_empty() && self.disks.is_empty() && self.users.is_empty()
+    }
+
+    /// Adds a row for everything that differs between the states before and after the batch `seq`.
+    pub(crate) fn record(&mut self, before: &State, after: &State, seq: i64, at_ms: i64) {
+        let mut domains: BTreeSet<DomainId> = before.domains.changed(&after.domains).copied().collect();
+        domains.extend(before.domain_facts.changed(&after.domain_facts).copied());
+        let mut disks: BTreeSet<DiskId> = before.disks.changed(&after.disks).copied().collect();
+        // Volumes determine the size of their disk, and the free space of a block domain.
+        for id in before.volumes.changed(&after.volumes) {
+            for volume in [before.volumes.get(id), after.volumes.get(id)].into_iter().flatten() {
+                domains.insert(volume.domain);
+                disks.insert(volume.disk);
+            }
+        }
+        for id in domains {
+            let (old, new) = (domain_row(before, id, seq, at_ms), domain_row(after, id, seq, at_ms));
+            if differ(&mut self.domains, old, new, |row| row.removed = 1) {
+                self.entities.push(entity::row(format!("domain/{id}"), id.0, None));
+            }
+            let (old, new) = (space_row(before, id, seq, at_ms), space_row(after, id, seq, at_ms));
+            differ(&mut self.space, old, new, |row| (row.total_mib, row.available_mib) = (0, 0));
+        }
+        for id in disks {
+            let (old, new) = (disk_row(before, id, seq, at_ms), disk_row(after, id, seq, at_ms));
+            if differ(&mut self.disks, old, new, |row| row.removed = 1) {
+                self.entities.push(entity::row(format!("disk/{id}"), id.0, None));
+            }
+        }
+        for account in before.users.changed(&after.users) {
+            let (old, new) = (user_row(before, account, seq, at_ms), user_row(after, account, seq, at_ms));
+            differ(&mut self.users, old, new, |row| row.removed = 1);
+        }
+    }
+
+    pub(crate) async fn write(&self, change: &mut Transaction<'_, Any>) -> sqlx::Result<()> {
+        put(change, &self.entities, Known::Stays).await?;
+        put(change, &self.domains, Known::Stays).await?;
+        put(change, &self.space, Known::Stays).await?;
+        put(change, &self.disks, Known::Stays).await?;
+        put(change, &self.users, Known::Stays).await
+    }
+}
+
+/// Copies the space of each domain at the end of a minute into the statistics, where hours and days are aggregated.
+pub(crate) async fn write_domain_minute(change: &mut Transaction<'_, Any>, ends_ms: i64) -> sqlx::Result<()> {
+    sqlx::query(
+        "INSERT INTO storage_minute (at_ms, storage, ms, used_mib, available_mib) \
+         SELECT $1, e.entity, $2, s.total_mib - s.available_mib, s.available_mib \
+         FROM (SELECT domain, MAX(seq) AS seq FROM storage_domain_space WHERE at_ms <= $1 GROUP BY domain) AS newest \
+         JOIN storage_domain_space AS s ON s.domain = newest.domain AND s.seq = newest.seq \
+         JOIN entity AS e ON e.name = 'domain/' || s.domain \
+         WHERE s.total_mib > 0 ORDER BY e.entity ON CONFLICT (at_ms, storage) DO NOTHING",
+    )
+    .bind(ends_ms)
+    .bind(MINUTE_MS)
+    .execute(&mut **change)
+    .await?;
+    Ok(())
+}
+
+fn domain_row(state: &State, id: DomainId, seq: i64, at_ms: i64) -> Option<DomainRow> {
+    let domain = state.domains.get(&id)?;
+    let (storage_type, location) = match &domain.place {
+        DomainPlace::Local { path, .. } => ("local", path.clone()),
+        DomainPlace::Shared { path } => ("shared", path.clone()),
+        DomainPlace::Nfs { export, .. } => ("nfs", export.clone()),
+        DomainPlace::Block { iscsi: Some(iscsi), .. } => ("iscsi", iscsi.target.clone()),
+        DomainPlace::Block { luns, iscsi: None } => ("block", luns.join(" ")),
+    };
+    Some(DomainRow {
+        domain: id.to_string(),
+        seq,
+        at_ms,
+        name: domain.name.clone(),
+        data_center: signed(domain.data_center.0),
+        storage_type: storage_type.to_owned(),
+        location,
+        phase: word(domain.phase),
+        removed: 0,
+    })
+}
+
+fn space_row(state: &State, id: DomainId, seq: i64, at_ms: i64) -> Option<SpaceRow> {
+    let space = state.domain_space(id)?;
+    let (total_mib, available_mib) = (signed(space.total_bytes >> 20), signed(space.free_bytes >> 20));
+    Some(SpaceRow { domain: id.to_string(), seq, at_ms, total_mib, available_mib })
+}
+
+fn disk_row(state: &State, id: DiskId, seq: i64, at_ms: i64) -> Option<DiskRow> {
+    let disk = state.disks.get(&id)?;
+    let top = disk.top.and_then(|top| state.volumes.get(&top));
+    Some(DiskRow {
+        disk: id.to_string(),
+        seq,
+        at_ms,
+        name: disk.name.clone(),
+        domain: disk.domain.to_string(),
+        content: word(disk.content),
+        format: top.map(|volume| word(volume.allocation.format())),
+        size_mib: top.map(|volume| signed(volume.bytes.div_ceil(1 << 20))),
+        shareable: i64::from(disk.shareable),
+        removed: 0,
+    })
+}
+
+fn user_row(state: &State, account: &Account, seq: i64, at_ms: i64) -> Option<UserRow> {
+    let user = state.users.get(account)?;
+    Some(UserRow {
+        account: account.to_string(),
+        seq,
+        at_ms,
+        uuid: uuids::of_name(&format!("user/{account}")).to_string(),
+        directory: account.directory().to_owned(),
+        full_name: user.full_name.clone(),
+        external_id: user.subject.clone(),
+        disabled: i64::from(user.disabled),
+        removed: 0,
+    })
+}

@@ -1,0 +1,191 @@
+//! Periods in which the log says `Up` and the hosts' samples do not confirm it.
+//!
+//! The log records nothing without a majority, and an idle site may also write nothing for days, so the log alone cannot
+//! show an outage. Every host takes samples with or without a majority. Each sample confirms half an interval before and
+//! after it, so a period is accurate to one sample.
+
+use std::collections::BTreeMap;
+
+use hostd_api::sample::{SAMPLE_EVERY_MS, Sample, VmSample};
+use statemachine::VmId;
+
+use crate::database::Database;
+use crate::report::Period;
+use crate::table::{Known, put, rows};
+
+const INTERVAL_MS: i64 = SAMPLE_EVERY_MS as i64;
+const HALF_INTERVAL_MS: i64 = INTERVAL_MS / 2;
+/// A host's next sample normally reaches the database within one sample interval and one pull interval.
+const OVERDUE_MS: i64 = 60_000;
+
+rows! {
+    UnobservedRow in "unobserved" by {
+        host: i64,
+        /// Empty for the host itself, which includes all its guests.
+        vm: String,
+        from_ms: i64,
+    } with { to_ms: Option<i64>, }
+}
+
+/// What two consecutive samples of a host show.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Finding {
+    HostSilent(Period),
+    GuestStopped {
+        vm: VmId,
+        at_ms: i64,
+    },
+    /// The guest's vCPUs ran for less than a millisecond.
+    GuestFrozen {
+        vm: VmId,
+        at_ms: i64,
+    },
+    GuestRunning {
+        vm: VmId,
+        at_ms: i64,
+    },
+}
+
+/// Compares the consecutive samples of one host.
+#[derive(Debug, Default)]
+pub(crate) struct Detector {
+    previous: Option<Sample>,
+    /// The last finding for each guest of the previous sample.
+    is_running: BTreeMap<VmId, bool>,
+}
+
+impl Detector {
+    pub(crate) fn take(&mut self, sample: &Sample) -> Vec<Finding> {
+        let Some(previous) = self.previous.replace(sample.clone()) else { return Vec::new() };
+        let (previous_ms, now_ms) = (previous.at.as_millisecond(), sample.at.as_millisecond());
+        let period = Period { from_ms: previous_ms + HALF_INTERVAL_MS, to_ms: now_ms - HALF_INTERVAL_MS };
+        // The uptime is used within one boot, because a step of the wall clock is not an outage.
+        let elapsed_ms = match previous.boot == sample.boot {
+            true => sample.uptime_ms.saturating_sub(previous.uptime_ms) as i64,
+            false => now_ms - previous_ms,
+        };
+        let mut findings = Vec::new();
+        if elapsed_ms > INTERVAL_MS + HALF_INTERVAL_MS && period.from_ms < period.to_ms {
+            findings.push(Finding::HostSilent(period));
+        }
+        for vm in previous.vms.keys().filter(|vm| !sample.vms.contains_key(*vm)) {
+            self.is_running.remove(vm);
+            findings.push(Finding::GuestStopped { vm: *vm, at_ms: period.from_ms });
+        }
+        for (vm, guest) in &sample.vms {
+            let earlier = previous.vms.get(vm);
+            let is_running = earlier.is_none_or(|earlier| !is_frozen(earlier, guest));
+            if self.is_running.insert(*vm, is_running) == Some(is_running) {
+                continue;
+            }
+            findings.push(match is_running {
+                true => Finding::GuestRunning { vm: *vm, at_ms: period.to_ms },
+                // It froze in the interval before the previous sample.
+                false => Finding::GuestFrozen { vm: *vm, at_ms: previous_ms - HALF_INTERVAL_MS },
+            });
+        }
+        findings
+    }
+}
+
+/// A kernel without scheduler statistics reports only zeros.
+fn is_frozen(earlier: &VmSample, later: &VmSample) -> bool {
+    earlier.epoch == later.epoch && earlier.vcpus == later.vcpus && later.vcpus.iter().any(|vcpu| vcpu.run_ms > 0)
+}
+
+/// The unobserved periods that are relevant for one report.
+#[derive(Debug, Default)]
+pub(crate) struct Unobserved {
+    /// Events that were trimmed before they were read. All lists are sorted by their start.
+    gaps: Vec<Period>,
+    /// By host and VM, as in [`UnobservedRow`].
+    periods: BTreeMap<(i64, String), Vec<Period>>,
+}
+
+impl Unobserved {
+    /// The unconfirmed parts of a status on `host`, in order and without overlap. `vm` is empty for the host's own status.
+    pub(crate) fn within(&self, host: Option<i64>, vm: &str, status: Period) -> Vec<Period> {
+        let sampled = ["", vm].into_iter().filter_map(|key| self.periods.get(&(host?, key.to_owned())));
+        let mut candidates: Vec<Period> = Vec::new();
+        for periods in sampled.chain([&self.gaps]) {
+            // The log is more exact than the samples where it recorded the change in time, or has heard from the host since.
+            let first = periods.partition_point(|it| it.from_ms + HALF_INTERVAL_MS <= status.from_ms);
+            candidates.extend(periods[first..].iter().take_while(|it| it.from_ms + INTERVAL_MS < status.to_ms));
+        }
+        candidates.sort_by_key(|it| it.from_ms);
+        let (mut parts, mut covered_ms) = (Vec::new(), status.from_ms);
+        for candidate in candidates {
+            let part = Period { from_ms: candidate.from_ms.max(covered_ms), to_ms: candidate.to_ms.min(status.to_ms) };
+            if part.from_ms < part.to_ms {
+                covered_ms = part.to_ms;
+                parts.push(part);
+            }
+        }
+        parts
+    }
+}
+
+impl Database {
+    /// Stores the findings in a page of samples that ends at `last_ms`. Writing a page again changes nothing.
+    pub(crate) async fn write_findings(&self, host: i64, findings: &[Finding], last_ms: i64) -> anyhow::Result<()> {
+        let mut change = self.pool().begin().await?;
+        // First, so that this row's lock orders two writers of the same host.
+        sqlx::query(
+            "INSERT INTO last_sample (host, at_ms) VALUES ($1, $2) \
+             ON CONFLICT (host) DO UPDATE SET at_ms = excluded.at_ms WHERE last_sample.at_ms < excluded.at_ms",
+        )
+        .bind(host)
+        .bind(last_ms)
+        .execute(&mut *change)
+        .await?;
+        for finding in findings {
+            let (vm, from_ms, to_ms) = match *finding {
+                Finding::HostSilent(period) => (String::new(), period.from_ms, Some(period.to_ms)),
+                Finding::GuestStopped { vm, at_ms } => (vm.to_string(), at_ms, None),
+                Finding::GuestFrozen { vm, at_ms } => {
+                    // An idle guest can look the same, and only a guest with a lease is frozen when the majority is lost.
+                    let spec =
+                        "SELECT highly_available FROM vm WHERE vm = $1 AND at_ms <= $2 ORDER BY seq DESC LIMIT 1";
+                    let spec = sqlx::query_as(spec).bind(vm.to_string()).bind(at_ms + INTERVAL_MS);
+                    let highly_available: Option<(i64,)> = spec.fetch_optional(&mut *change).await?;
+                    if highly_available == Some((0,)) {
+                        continue;
+                    }
+                    (vm.to_string(), at_ms, None)
+                }
+                Finding::GuestRunning { vm, at_ms } => {
+                    let close = "UPDATE unobserved SET to_ms = $3 WHERE host = $1 AND vm = $2 AND to_ms IS NULL AND from_ms < $3";
+                    sqlx::query(close).bind(host).bind(vm.to_string()).bind(at_ms).execute(&mut *change).await?;
+                    continue;
+                }
+            };
+            put(&mut change, &[UnobservedRow { host, vm, from_ms, to_ms }], Known::Stays).await?;
+        }
+        Ok(change.commit().await?)
+    }
+
+    pub(crate) async fn unobserved(&self, period: Period, now_ms: i64) -> anyhow::Result<Unobserved> {
+        let stored = "SELECT * FROM unobserved WHERE from_ms < $2 AND COALESCE(to_ms, $2) > $1";
+        let mut rows: Vec<UnobservedRow> =
+            sqlx::query_as(stored).bind(period.from_ms).bind(period.to_ms).fetch_all(self.pool()).await?;
+        // An outage that still lasts has no later sample to end it.
+        let overdue = "SELECT host, at_ms FROM last_sample WHERE at_ms < $1";
+        let overdue: Vec<(i64, i64)> = sqlx::query_as(overdue).bind(now_ms - OVERDUE_MS).fetch_all(self.pool()).await?;
+        for (host, at_ms) in overdue {
+            rows.push(UnobservedRow { host, vm: String::new(), from_ms: at_ms + HALF_INTERVAL_MS, to_ms: None });
+        }
+        rows.sort_by_key(|row| row.from_ms);
+        let gaps = "SELECT after_ms, upto_ms FROM gap ORDER BY after_ms";
+        let gaps: Vec<(i64, i64)> = sqlx::query_as(gaps).fetch_all(self.pool()).await?;
+        let gaps = gaps.into_iter().map(|(from_ms, to_ms)| Period { from_ms, to_ms }).collect();
+        let mut periods: BTreeMap<(i64, String), Vec<Period>> = BTreeMap::new();
+        for UnobservedRow { host, vm, from_ms, to_ms } in rows {
+            periods.entry((host, vm)).or_default().push(Period { from_ms, to_ms: to_ms.unwrap_or(i64::MAX) });
+        }
+        Ok(Unobserved { gaps, periods })
+    }
+}
+
+#[cfg(test)]
+#[path = "unobserved_tests.rs"]
+mod tests;

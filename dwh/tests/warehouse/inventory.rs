@@ -1,0 +1,81 @@
+//! Storage domains and users, in a warehouse whose events were stored by a release without their tables.
+
+use dwh::database::Database;
+use dwh::report::Period;
+use dwh::tally::DAY_MS;
+use serde_json::json;
+use statemachine::HostId;
+use statemachine::command::{Actor, Command, StorageCommand, StorageReport, UserChange};
+use statemachine::state::Account;
+use statemachine::storage::{DomainId, DomainPlace, GIB, Space};
+use uuid::Uuid;
+
+use super::log::{Log, site};
+use super::postgres::Postgres;
+use super::{block_on, rows_of, together};
+
+/// `own` fills by 10 GiB in a day. The domain `gone` and the user `bob` are removed again.
+fn changed_site() -> Log {
+    let (mut log, host) = (Log::new(), HostId(1));
+    for (number, name, place) in [
+        (1, "own", DomainPlace::Local { host, path: "/srv/own".to_owned() }),
+        (2, "data", DomainPlace::Shared { path: "/mnt/data".to_owned() }),
+        (3, "gone", DomainPlace::Shared { path: "/mnt/gone".to_owned() }),
+    ] {
+        let (domain, name) = (DomainId(Uuid::from_u128(number)), name.to_owned());
+        log.root(StorageCommand::DomainAdd { domain, name, place, secret: None, generation: 1 }.into());
+        log.root(StorageCommand::DomainStock { domain, items: Vec::new() }.into());
+    }
+    log.root(StorageCommand::DomainRemove { domain: DomainId(Uuid::from_u128(3)), force: true }.into());
+    for (name, full_name) in [("alice", "Alice"), ("bob", "Bob"), ("alice", "Alice O'Hara")] {
+        let change = UserChange { full_name: Some(full_name.to_owned()), ..UserChange::default() };
+        log.root(Command::UserSet { user: Account::user(name).unwrap(), change });
+    }
+    log.root(Command::UserRemove { user: Account::user("bob").unwrap() });
+    for free_gib in [60, 50] {
+        let space = Space { total_bytes: 100 * GIB, free_bytes: free_gib * GIB };
+        let report = StorageReport::Space { domain: DomainId(Uuid::from_u128(1)), space };
+        log.ask(Actor::Host(host), StorageCommand::Report { host, report }.into());
+        log.now_ms += DAY_MS.unsigned_abs() / 2;
+    }
+    log
+}
+
+/// Stores the log without an inventory, leaves the backfill pending as the migration does, and opens the database again.
+async fn upgraded(url: &str, log: &Log) -> Database {
+    let old = Database::open(url, true).await.unwrap();
+    old.is_of(site()).await.unwrap();
+    old.write(&together(&rows_of(log))).await.unwrap();
+    let admin = sqlx::AnyPool::connect(url).await.unwrap();
+    sqlx::query("INSERT INTO pending_backfill (name) VALUES ('inventory')").execute(&admin).await.unwrap();
+    Database::open(url, false).await.unwrap()
+}
+
+async fn lines(database: &Database, sql: &str) -> Vec<String> {
+    database.query(sql).await.unwrap().iter().skip(1).map(|row| row.join(" ")).collect()
+}
+
+#[test]
+fn an_upgraded_warehouse_has_each_existing_domain_and_user_once() {
+    let (log, home, server) = (changed_site(), tempfile::tempdir().unwrap(), Postgres::start());
+    block_on(async {
+        let sqlite = upgraded(&format!("sqlite:{}/dwh.db", home.path().display()), &log).await;
+        let postgres = upgraded(&server.url(), &log).await;
+        for database in [&sqlite, &postgres] {
+            let period = Period { from_ms: 0, to_ms: log.now_ms as i64 };
+            let report = database.report_capacity(period).await.unwrap().json();
+            let columns = ["name", "storage_type", "capacity", "taken", "full_in_days"];
+            let rows: Vec<_> = report.as_array().unwrap().iter().map(|row| columns.map(|it| row[it].clone())).collect();
+            let expected =
+                json!([["data", "shared", null, null, null], ["own", "local", "102400 MiB", "50.0 % used", 5.0]]);
+            assert_eq!(json!(rows), expected);
+            let users = "SELECT account, full_name FROM v1_users WHERE to_ms IS NULL AND removed = 0";
+            assert_eq!(lines(database, users).await, ["alice@local Alice O'Hara"]);
+        }
+        let domains = "SELECT storage_domain_name, storage_type FROM v4_5_latest_configuration_storage_domains \
+                       JOIN v4_5_latest_map_datacenters_storage_domains USING (storage_domain_id) ORDER BY 1";
+        assert_eq!(lines(&postgres, domains).await, ["data 6", "own 4"]);
+        let users = "SELECT username, domain, first_name, active FROM v4_5_latest_users_details";
+        assert_eq!(lines(&postgres, users).await, ["alice local Alice O'Hara true"]);
+    });
+}
