@@ -20,6 +20,11 @@ export interface RoleBinding {
   vm?: string | null;
 }
 
+/** Events also name roles on pools, which `/v1/roles` leaves out. */
+export interface EventRoleBinding extends RoleBinding {
+  pool?: string | null;
+}
+
 export interface DirectoryView {
   name: string;
   protocol: { ldap?: { urls: string[] }; oidc?: { issuer: string } };

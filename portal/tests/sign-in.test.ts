@@ -10,7 +10,9 @@ import { after, before, test } from "node:test";
 import { createServer, connect as connectTls } from "node:tls";
 import { BASE, certify, CLIENT, type Lie, person, Provider, READER, Slapd } from "./directories.ts";
 import { AD_BASE, AD_PASSWORD, noSamba, Samba, SAMBA_ADDRESS } from "./samba.ts";
-import { type Answer, Site } from "./site.ts";
+import { type Answer, Site, until } from "./site.ts";
+
+const PROXY = "127.0.3.1";
 
 let site: Site;
 let slapd: Slapd;
@@ -26,7 +28,7 @@ const setOidc = (issuer: string) =>
   setDirectory(`set-oidc sso --issuer ${issuer} --client-id ${CLIENT.id} --secret-file ${file("client")}`);
 
 before(async () => {
-  site = await Site.make();
+  site = await Site.make(["ldap_recheck_s = 1", `trusted_proxies = ["${PROXY}"]`]);
   certify(site.folder, SAMBA_ADDRESS);
   slapd = await Slapd.start(site.folder, "ldap");
   provider = await Provider.start(site.folder);
@@ -70,6 +72,12 @@ function groupsOf(name: string): string[] | undefined {
   return items.find((user) => user.name === name)?.groups;
 }
 
+/** The status of the newest API token of a user. */
+function tokenStatus(name: string): string | undefined {
+  const { items } = JSON.parse(quorate("token list -o json")) as { items: { user?: string; status: string; signed_in_by?: unknown }[] };
+  return items.filter((token) => token.user === name && token.signed_in_by === undefined).pop()?.status;
+}
+
 const change = (dn: string, ...lines: string[]) => [`dn: ${dn}`, "changetype: modify", ...lines].join("\n");
 const group = (cn: string, ...lines: string[]) => [`dn: cn=${cn},${BASE}`, ...lines, `cn: ${cn}`].join("\n");
 
@@ -81,6 +89,7 @@ test("a renamed OIDC user keeps the account, its roles and its disabled state", 
   assert.match(await byOidc("1", "dana3"), /dana@sso.*disabled/);
   assert.match(await byOidc("a newcomer", "dana"), /belongs to another person, who is disabled/);
   assert.deepEqual([groupsOf("dana2@sso"), groupsOf("dana3@sso")], [undefined, undefined]);
+  assert.match(quorate("user list"), /dana@sso \(now dana3\)/);
 });
 
 test("disabling a renamed user's current name keeps them out", async () => {
@@ -120,6 +129,12 @@ test("disabling a mistyped user fails and creates nobody", () => {
   quorate("user set invited@corp --disable");
   quorate("user set eve@local");
   quorate("user set eve --disable");
+});
+
+test("user add creates a user and never changes one", () => {
+  quorate("user add omar --group ops");
+  assert.throws(() => quorate("user add Omar --group admins"), /exists already/);
+  assert.deepEqual(groupsOf("omar@local"), ["ops@local"]);
 });
 
 test("an LDAP user cannot get a group by editing their own entry", async () => {
@@ -182,6 +197,46 @@ test("an outage of a directory does not lock out the local users of an address",
     outcome(await post("password", { directory, user: "fallback", password: "a local password" }, "127.0.2.2"));
   for (let count = 0; count < 12; count += 1) assert.match(await from("down"), /not reached/);
   assert.equal(await from("local"), "fallback@local user");
+});
+
+test("behind a trusted proxy, each client has its own limit", async () => {
+  const from = async (localAddress: string, client: string) => {
+    const options = { localAddress, headers: { "x-forwarded-for": client } };
+    return outcome(await site.second.ask("POST", "/v1/session", { secret: "a guess" }, options));
+  };
+  for (let count = 0; count < 10; count += 1) await from(PROXY, "192.0.2.1");
+  assert.match(await from(PROXY, "192.0.2.1"), /^192.0.2.1 has made too many/);
+  assert.doesNotMatch(await from(PROXY, "192.0.2.2"), /too many/);
+  assert.doesNotMatch(await from("127.0.3.2", "192.0.2.1"), /too many/);
+});
+
+test("a user attribute that no entry has is rejected", async () => {
+  const line = `set-ldap typo --url ${slapd.urls[1]} --base-dn ${BASE} --bind-dn ${READER} --secret-file ${file("bind")}`;
+  await assert.rejects(setDirectory(`${line} --user-attribute sAMAccountName`), /correct --user-attribute/);
+  await setDirectory(`${line} --user-attribute uid`);
+});
+
+test("a token follows the groups, the rename and the deletion of its LDAP account, but not an outage", async (context) => {
+  const other = await Slapd.start(site.folder, "outage");
+  context.after(() => other.stop());
+  await setLdap("outage", other.urls[1]);
+  quorate("role grant viewer --user bob@outage");
+  assert.equal(await byPassword("bob", "bob's password", "outage"), "bob@outage viewer");
+  quorate("user token bob@outage");
+  await other.stop();
+
+  slapd.modify([person("noor", "Noor")]);
+  quorate("role grant viewer --user noor@corp");
+  assert.equal(await byPassword("noor"), "noor@corp viewer");
+  quorate("user token noor@corp");
+  slapd.modify([group("night", "objectClass: groupOfNames", `member: uid=noor,${BASE}`)]);
+  await until("the new group applies", () => assert.deepEqual(groupsOf("noor@corp"), ["night@corp"]));
+  slapd.modify([`dn: uid=noor,${BASE}\nchangetype: modrdn\nnewrdn: uid=nora\ndeleteoldrdn: 1`]);
+  await until("the new name is shown", () => assert.match(quorate("user list"), /noor@corp \(now nora\)/));
+  assert.equal(tokenStatus("noor@corp"), "valid");
+  slapd.modify([`dn: uid=nora,${BASE}\nchangetype: delete`, person("noor", "Another Noor")]);
+  await until("the token is revoked", () => assert.equal(tokenStatus("noor@corp"), "revoked"));
+  assert.equal(tokenStatus("bob@outage"), "valid");
 });
 
 test("an ID token for other clients, from the future or without a subject is rejected", async () => {
@@ -268,5 +323,12 @@ test(
     }
     assert.deepEqual(wrong, []);
     assert.deepEqual(groupsOf("alice@ad"), ["staff@ad", "team@ad"]);
+
+    quorate("user token alice@ad");
+    samba.modify([change(dn("alice"), "replace: sAMAccountName", "sAMAccountName: akim")]);
+    await until("the account is found by its objectGUID", () => assert.match(quorate("user list"), /alice@ad \(now akim\)/));
+    assert.equal(tokenStatus("alice@ad"), "valid");
+    samba.modify([change(dn("alice"), "replace: userAccountControl", `userAccountControl: ${disabled}`)]);
+    await until("the token is revoked", () => assert.equal(tokenStatus("alice@ad"), "revoked"));
   },
 );

@@ -49,7 +49,7 @@ export class Host {
     readonly port: number,
   ) {}
 
-  static async in(site: string, name: string): Promise<Host> {
+  static async in(site: string, name: string, settings: string[] = []): Promise<Host> {
     const host = new Host(name, join(site, name), await newPort());
     const images = join(site, "images");
     mkdirSync(images, { recursive: true });
@@ -64,6 +64,7 @@ export class Host {
         `allowed_paths = ["${images}"]`,
         `vmm = "${PROGRAMS}/vmm"`,
         "reserved_memory_mib = 256",
+        ...settings,
       ].join("\n"),
     );
     return host;
@@ -127,11 +128,12 @@ export class Site {
     readonly hosts: Host[],
   ) {}
 
-  static async make(): Promise<Site> {
+  /** `settings` are further lines of `hostd.toml`. */
+  static async make(settings: string[] = []): Promise<Site> {
     const folder = mkdtempSync(join(tmpdir(), "quorate-portal-"));
     // Guests run as users of their own, who have to come as far as their disks.
     chmodSync(folder, 0o755);
-    const [first, second] = [await Host.in(folder, "n1"), await Host.in(folder, "n2")];
+    const [first, second] = [await Host.in(folder, "n1", settings), await Host.in(folder, "n2", settings)];
     const site = new Site(folder, [first, second]);
     try {
       await Promise.all([first.start(), second.start()]);

@@ -1,5 +1,6 @@
 //! Commands: what somebody wants, or what a host saw. One accepted command is one batch of events.
 
+mod audit;
 mod people;
 mod request;
 mod storage;
@@ -23,7 +24,8 @@ use crate::state::{
     TokenPurpose, User, UserRole, VmSpec, Webhook,
 };
 
-pub use people::{Proof, UserChange};
+pub use audit::AuditRecord;
+pub use people::{DirectoryStatus, Proof, UserChange};
 pub use request::{Actor, IdempotencyKey, Request};
 pub use storage::{DiskOrigin, DomainChange, NewDisk, Original, StorageCommand, StorageReport};
 pub use vm_change::{LaterChange, MachineChange, VmChange, VmSpecChange};
@@ -502,6 +504,23 @@ pub enum Command {
         boot: BootId,
         is_stopped: bool,
     },
+    /// The status of a user in their directory. `subject` is the user's at the time of the query.
+    DirectoryUserSync {
+        user: Account,
+        subject: Option<String>,
+        status: DirectoryStatus,
+    },
+    /// Requests and sign-ins that failed on `host`, and the number of those that it did not record.
+    ReportAudit {
+        host: HostId,
+        records: Vec<AuditRecord>,
+        dropped: u64,
+    },
+    /// As [`Command::UserSet`], but rejected if the user exists.
+    UserAdd {
+        user: Account,
+        change: UserChange,
+    },
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -590,12 +609,15 @@ impl Command {
             | Command::UserSignIn { .. }
             | Command::UserTokenCreate { .. }
             | Command::PasswordChange { .. }
-            | Command::RoleSet { .. }
             | Command::DirectorySet { .. }
             | Command::DirectoryRemove { .. } => User::FEATURE_LEVEL,
+            Command::RoleSet { scope, .. } => scope.feature_level(),
             Command::Storage(command) => command.feature_level(),
             Command::FenceDeviceCheck { .. } | Command::FenceDeviceHealth { .. } => FenceDeviceChecks::FEATURE_LEVEL,
             Command::ReportService { .. } => Host::WITNESS_LEVEL,
+            Command::DirectoryUserSync { .. } => crate::state::DirectoryEntry::FEATURE_LEVEL,
+            Command::ReportAudit { .. } => AuditRecord::FEATURE_LEVEL,
+            Command::UserAdd { .. } => 12,
             // Every release can decode these.
             Command::SiteInit { .. }
             | Command::TokenRevoke { .. }

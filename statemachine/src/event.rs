@@ -28,10 +28,10 @@ use crate::ids::{
 };
 use crate::scheduler::Explanation;
 use crate::state::{
-    AbortReason, Account, AffinityGroup, ClusterOptions, Desired, DeviceReport, Devices, Directory, DiskFault,
-    ExitReason, FenceDevice, Fingerprint, GuestFacts, GuestStatus, HostMachine, HostProcessor, MigrationPolicy,
-    MigrationProgress, PowerAction, PowerOutcome, Principal, ReleaseClass, RunStrategy, SchedulingPolicy, Scope,
-    SignedInBy, TokenPurpose, User, UserRole, VmScheduling, VmSpec, Webhook,
+    AbortReason, Account, AffinityGroup, ClusterOptions, Desired, DeviceReport, Devices, Directory, DirectoryEntry,
+    DiskFault, ExitReason, FenceDevice, Fingerprint, GuestFacts, GuestStatus, HostMachine, HostProcessor,
+    MigrationPolicy, MigrationProgress, PowerAction, PowerOutcome, Principal, ReleaseClass, RunStrategy,
+    SchedulingPolicy, Scope, SignedInBy, TokenPurpose, User, UserRole, VmScheduling, VmSpec, Webhook,
 };
 use crate::storage::{
     Attempt, DiskId, Domain, DomainId, Job, JobId, JobKind, PoolMember, Progress, Snapshot, SnapshotId,
@@ -271,8 +271,8 @@ events! {
     87 UserRemoved level 10 { user: Account }
     /// The token that this batch makes is a user's.
     88 TokenAssigned level 10 { token: TokenId, user: Account }
-    89 RoleGranted level 10 { principal: Principal, scope: Scope, role: UserRole }
-    90 RoleRevoked level 10 { principal: Principal, scope: Scope, role: UserRole }
+    89 RoleGranted level 10 max(|e| e.scope.feature_level()) { principal: Principal, scope: Scope, role: UserRole }
+    90 RoleRevoked level 10 max(|e| e.scope.feature_level()) { principal: Principal, scope: Scope, role: UserRole }
     91 DirectoryDefined level 10 { name: String, directory: Arc<Directory> }
     /// With its users, and the roles of its groups.
     92 DirectoryRemoved level 10 { name: String }
@@ -345,6 +345,20 @@ events! {
 
     /// The VM's disks were rolled back or imported, so its guest gets this VM generation ID from its next start or resume.
     150 VmGenerationChanged level 12 { vm: VmId, generation: uuid::Uuid }
+
+    /// The token that this batch creates is revoked when this user is disabled or removed.
+    160 TokenCreatorRecorded level 12 { token: TokenId, user: Account }
+    /// The user's entry in their directory was seen for the first time, or was renamed.
+    161 DirectoryEntryChanged level 12 { user: Account, entry: DirectoryEntry }
+    /// The directory no longer accepts the user. The revocations of their sessions and tokens follow in this batch.
+    162 UserAccessRevoked level 12 { user: Account, reason: String }
+    /// A write request failed. `caller` is written like an actor, or is `anonymous`.
+    163 RequestFailed level 12
+        { caller: String, user: Option<Account>, address: Option<String>, operation: String, vm: Option<VmId>, reason: String }
+    /// A sign-in failed. `user` is set only if the typed name is that of an existing user.
+    164 SignInFailed level 12 { user: Option<Account>, address: String, reason: String }
+    /// This many failed requests and sign-ins on the host were not recorded.
+    165 AuditRecordsDropped level 12 { host: HostId, count: u64 }
 }
 
 /// What proved that an epoch runs no more (invariant R2).
@@ -404,12 +418,18 @@ impl Event {
             Event::SignedIn(e) => vec![format!("token/{}", e.token)],
             Event::UserDefined(e) => vec![user(&e.user)],
             Event::UserRemoved(e) => vec![user(&e.user)],
+            Event::TokenCreatorRecorded(e) => vec![format!("token/{}", e.token), user(&e.user)],
+            Event::DirectoryEntryChanged(e) => vec![user(&e.user)],
+            Event::UserAccessRevoked(e) => vec![user(&e.user)],
+            Event::RequestFailed(e) => e.user.iter().map(user).chain(e.vm.iter().map(vm)).collect(),
+            Event::SignInFailed(e) => e.user.iter().map(user).collect(),
+            Event::AuditRecordsDropped(e) => vec![host(&e.host)],
             Event::TokenAssigned(e) => vec![format!("token/{}", e.token), user(&e.user)],
             Event::RoleGranted(RoleGranted { principal, scope, .. })
             | Event::RoleRevoked(RoleRevoked { principal, scope, .. }) => {
                 let who = matches!(principal, Principal::User(_)).then(|| user(principal.account()));
                 let what = match scope {
-                    Scope::Site => None,
+                    Scope::Site | Scope::Pool(_) => None,
                     Scope::Cluster(id) => Some(format!("cluster/{id}")),
                     Scope::Vm(id) => Some(vm(id)),
                 };

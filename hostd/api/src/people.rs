@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 use statemachine::State;
-use statemachine::state::{Account, DirectoryProtocol, Principal, Scope, UserRole};
+use statemachine::state::{Account, DirectoryProtocol, PoolKey, Principal, Scope, UserRole};
 use utoipa::{IntoParams, ToSchema};
 
 use crate::secret::SecretText;
@@ -19,6 +19,16 @@ pub struct UserView {
     pub has_password: bool,
 }
 
+/// An item of `GET /v1/users`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct UserDetails {
+    #[serde(flatten)]
+    pub user: UserView,
+    /// The user's current name in their directory, if they were renamed there.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub renamed_to: Option<String>,
+}
+
 impl UserView {
     pub fn all(state: &State) -> Vec<UserView> {
         let views = state.users.iter().map(|(name, user)| UserView {
@@ -30,6 +40,19 @@ impl UserView {
         });
         views.collect()
     }
+}
+
+impl UserDetails {
+    pub fn all(state: &State) -> Vec<UserDetails> {
+        let details = |user: UserView| UserDetails { renamed_to: renamed_to(state, &user.name), user };
+        UserView::all(state).into_iter().map(details).collect()
+    }
+}
+
+fn renamed_to(state: &State, user: &Account) -> Option<String> {
+    let current = &state.directory_entries.get(user)?.name;
+    let is_unchanged = Account::user(&format!("{current}@{}", user.directory())).is_ok_and(|name| name == *user);
+    (!is_unchanged).then(|| current.clone())
 }
 
 /// `PATCH /v1/users/{user}`: what is left out stays.
@@ -69,10 +92,10 @@ pub struct RoleBinding {
 }
 
 impl RoleBinding {
-    /// All that were given on what is wanted.
+    /// The bindings on the wanted scopes. Roles on pools are left out, because a client would read them as roles on the site.
     pub fn all(state: &State, is_wanted: impl Fn(Scope) -> bool) -> Vec<RoleBinding> {
         let wanted = state.roles.iter().filter(|((_, scope), _)| is_wanted(*scope));
-        let bindings = wanted.map(|((principal, scope), role)| {
+        let bindings = wanted.filter_map(|((principal, scope), role)| {
             let mut binding = RoleBinding { role: Some(*role), ..RoleBinding::default() };
             match principal {
                 Principal::User(name) => binding.user = Some(name.to_string()),
@@ -80,12 +103,47 @@ impl RoleBinding {
             }
             match scope {
                 Scope::Site => {}
+                Scope::Pool(_) => return None,
                 Scope::Cluster(id) => binding.cluster = state.clusters.get(id).map(|cluster| cluster.name.clone()),
                 Scope::Vm(id) => binding.vm = state.vms.get(id).map(|vm| vm.name.clone()),
             }
-            binding
+            Some(binding)
         });
         bindings.collect()
+    }
+}
+
+/// `PUT /v1/pools/{pool}/roles`: the role of a user or of a group.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, default)]
+pub struct PoolRoleBody {
+    /// `null` revokes their role on the pool.
+    pub role: Option<UserRole>,
+    pub user: Option<String>,
+    pub group: Option<String>,
+}
+
+/// An item of `GET /v1/pools/{pool}/roles`. It has either `user` or `group`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct PoolRoleView {
+    pub pool: String,
+    pub role: UserRole,
+    pub user: Option<String>,
+    pub group: Option<String>,
+}
+
+impl PoolRoleView {
+    /// `pool` is the pool's name as it is stored.
+    pub fn all(state: &State, pool: &str) -> Vec<PoolRoleView> {
+        let wanted = Scope::Pool(PoolKey::of(pool));
+        let views = state.roles.iter().filter(|((_, scope), _)| *scope == wanted).map(|((principal, _), role)| {
+            let (user, group) = match principal {
+                Principal::User(name) => (Some(name.to_string()), None),
+                Principal::Group(name) => (None, Some(name.to_string())),
+            };
+            PoolRoleView { pool: pool.to_owned(), role: *role, user, group }
+        });
+        views.collect()
     }
 }
 

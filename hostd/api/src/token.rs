@@ -59,6 +59,16 @@ pub struct TokenView {
     pub user: Option<Account>,
 }
 
+/// An item of `GET /v1/tokens`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct TokenDetails {
+    #[serde(flatten)]
+    pub token: TokenView,
+    /// The user who created it, directly or with another token. It is revoked when that user is disabled or removed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub created_by: Option<Account>,
+}
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum TokenState {
@@ -92,5 +102,14 @@ impl TokenView {
             signed_in_by: state.sessions.get(&id).map(|session| session.by),
             user: state.token_users.get(&id).cloned(),
         }
+    }
+}
+
+impl TokenDetails {
+    /// `now_ms` is as for [`TokenView::all`].
+    pub fn all(state: &State, now_ms: u64) -> Vec<TokenDetails> {
+        let details =
+            |token: TokenView| TokenDetails { created_by: state.token_creators.get(&token.id).cloned(), token };
+        TokenView::all(state, now_ms).into_iter().map(details).collect()
     }
 }

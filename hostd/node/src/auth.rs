@@ -133,6 +133,20 @@ pub fn identify(peer: Peer, shown: Shown<'_>, state: &State, now_ms: u64, own_ui
     }
 }
 
+/// The client's address. Each proxy appends its own peer to `X-Forwarded-For`, and the client can forge everything
+/// before that, so the list is read from the right and only as long as the sender is trusted.
+pub fn client_address(peer: IpAddr, forwarded_for: &str, trusted_proxies: &[IpAddr]) -> IpAddr {
+    let mut client = peer.to_canonical();
+    for hop in forwarded_for.rsplit(',').map(str::trim) {
+        let is_trusted = trusted_proxies.iter().any(|proxy| proxy.to_canonical() == client);
+        match hop.parse::<IpAddr>().or_else(|_| hop.parse::<SocketAddr>().map(|socket| socket.ip())) {
+            Ok(address) if is_trusted => client = address.to_canonical(),
+            _ => break,
+        }
+    }
+    client
+}
+
 fn bearer(header: &str) -> Option<&str> {
     let (scheme, text) = header.split_once(' ')?;
     let text = text.trim();
@@ -340,6 +354,21 @@ mod tests {
         assert_eq!(who(Peer::Local { uid: 0 }, None, &state), Ok(Caller::Root));
         assert_eq!(who(Peer::Local { uid: HERE }, None, &state), Ok(Caller::Root));
         assert_eq!(who(Peer::Local { uid: 7 }, None, &state), Err(Refusal::NotRoot { uid: 7 }));
+    }
+
+    #[test]
+    fn x_forwarded_for_counts_only_from_trusted_proxies() {
+        let address = |text: &str| text.parse::<IpAddr>().unwrap();
+        let proxies = [address("192.0.2.1"), address("192.0.2.2")];
+        for (peer, header, client) in [
+            ("192.0.2.9", "198.51.100.1", "192.0.2.9"),
+            ("192.0.2.1", "", "192.0.2.1"),
+            ("192.0.2.1", "203.0.113.6, 198.51.100.1", "198.51.100.1"),
+            ("::ffff:192.0.2.1", "198.51.100.1:4711, 192.0.2.2", "198.51.100.1"),
+            ("192.0.2.1", "203.0.113.6, unknown", "192.0.2.1"),
+        ] {
+            assert_eq!(client_address(address(peer), header, &proxies), address(client), "{peer}: {header}");
+        }
     }
 
     #[test]

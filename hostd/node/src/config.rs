@@ -82,6 +82,16 @@ pub struct Config {
     /// Says that CLOCK_BOOTTIME goes on while this host does not execute, where its clock source suggests otherwise.
     #[serde(default)]
     pub trust_clock: bool,
+    /// Reverse proxies whose `X-Forwarded-For` header names the client.
+    #[serde(default)]
+    pub trusted_proxies: Vec<IpAddr>,
+    /// Seconds between two checks of the LDAP accounts that have sessions or tokens. The leader's value applies.
+    #[serde(default = "default_ldap_recheck_s")]
+    pub ldap_recheck_s: u64,
+}
+
+fn default_ldap_recheck_s() -> u64 {
+    300
 }
 
 /// Everything that waits. All in milliseconds; equal on every host of a site.
@@ -454,6 +464,9 @@ impl Config {
         const LONGEST_BELOW: usize = "/vm/00000000-0000-0000-0000-000000000000/vmm/control.sock".len();
         if self.run_dir.as_os_str().len() + LONGEST_BELOW > 107 {
             return Err(("run_dir", format!("write a path of at most {} bytes", 107 - LONGEST_BELOW)));
+        }
+        if !(1..=86_400).contains(&self.ldap_recheck_s) {
+            return Err(("ldap_recheck_s", "write 1 to 86400".to_owned()));
         }
         self.raft.check()?;
         self.events.check()?;

@@ -5,6 +5,7 @@
 
 use std::path::PathBuf;
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use consensus::node::PeerHandler;
 use consensus::store::event_store::EventStore;
@@ -31,7 +32,7 @@ use crate::member::Member;
 use crate::migration::https::HttpsDialer;
 use crate::migration::target::Incoming;
 use crate::peer::{Router, kind};
-use crate::people::DirectoryHandler;
+use crate::people::{DirectoryHandler, recheck};
 use crate::power;
 use crate::power::agents::Agents;
 use crate::power::checks::{self, Checks};
@@ -147,6 +148,10 @@ impl Host {
         let webhooks = Arc::new(Webhooks::default());
         let sending = webhooks.clone().serve(member.clone(), events.clone());
         tasks::spawn("webhooks", shutdown, sending);
+        let sign_ins = SignIns::default();
+        tasks::spawn("audit", shutdown, sign_ins.audit.clone().write_to_log(member.clone()));
+        let recheck_interval = Duration::from_secs(config.ldap_recheck_s);
+        tasks::spawn("ldap-recheck", shutdown, recheck::run(member.clone(), recheck_interval));
         Ok(Host {
             events,
             rows: Live::default(),
@@ -160,7 +165,7 @@ impl Host {
             duties: duties::spawn(cluster, grants.clone(), config.events.retention()),
             grants,
             incoming: Arc::default(),
-            sign_ins: SignIns::default(),
+            sign_ins,
             samples,
             warehouse: Warehouse::default(),
             samples_directory: config.samples_dir(),

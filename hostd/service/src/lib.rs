@@ -12,6 +12,7 @@
 #![cfg_attr(not(test), warn(unused_crate_dependencies))]
 
 pub mod alarms;
+mod audit;
 pub mod host;
 pub mod operations;
 pub mod people;

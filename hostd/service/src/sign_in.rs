@@ -4,8 +4,10 @@
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
+
+use crate::audit::AuditQueue;
 
 /// For a link to be opened.
 pub const LINK_LASTS: Duration = Duration::from_secs(5 * 60);
@@ -21,7 +23,11 @@ const TRIES_IN: Duration = Duration::from_secs(60);
 const ADDRESSES_MAX: usize = 10_000;
 
 #[derive(Debug, Default)]
-pub struct SignIns(Mutex<Known>);
+pub struct SignIns {
+    known: Mutex<Known>,
+    /// Failed sign-ins and requests on their way to the event log.
+    pub(crate) audit: Arc<AuditQueue>,
+}
 
 #[derive(Debug, Default)]
 struct Known {
@@ -39,7 +45,7 @@ struct Tries {
 
 impl SignIns {
     fn known(&self) -> MutexGuard<'_, Known> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Whoever shows the secret of this hash until then is let in, once.
@@ -84,7 +90,7 @@ impl SignIns {
 }
 
 /// A machine has one address of IPv4, and 2^64 of IPv6.
-fn network(address: IpAddr) -> IpAddr {
+pub(crate) fn network(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() & !u128::from(u64::MAX)).into(),
         address @ IpAddr::V4(_) => address,

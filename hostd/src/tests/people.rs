@@ -9,7 +9,7 @@ use statemachine::HostId;
 use statemachine::command::Actor;
 use statemachine::state::{RememberedKey, Sealed};
 
-use crate::test_host::{Answered, TestHost, root, sentence, stranger};
+use crate::test_host::{Answered, DEADLINE, TestHost, root, sentence, stranger};
 
 /// A site with the VMs `mine` and `theirs`, and the bearer of a token of `ann`, who has this role on the first.
 async fn site(role: &str) -> (TestHost, String) {
@@ -48,10 +48,17 @@ async fn of_all_operations_none_serves_the_owner_of_one_vm_what_is_not_hers() {
     }
     let open = [
         "get /healthz",
+        "post /v1/clones",
+        "get /v1/disks",
+        "get /v1/disks/{disk}",
+        "post /v1/disks/{disk}/resize",
         "post /v1/hosts/join",
         "get /v1/jobs",
         "get /v1/jobs/{job}",
+        "post /v1/jobs/{job}/cancel",
         "get /v1/openapi.json",
+        "get /v1/pools",
+        "get /v1/templates",
         "get /v1/vms",
         "post /v1/vms",
     ];
@@ -59,7 +66,22 @@ async fn of_all_operations_none_serves_the_owner_of_one_vm_what_is_not_hers() {
     let job = format!("/v1/jobs/{}", site.0.post("/v1/disks", r#"{"name":"theirs","bytes":1048576}"#).await.1["seq"]);
     assert_eq!(site.0.get(&job).await.0, StatusCode::OK);
     assert_eq!(ask(&site, Method::GET, &job, "").await.0, StatusCode::NOT_FOUND);
-    assert_eq!(ask(&site, Method::GET, "/v1/jobs", "").await.1["items"], json!([]));
+    for list in ["/v1/disks", "/v1/jobs", "/v1/pools", "/v1/templates"] {
+        assert_eq!(ask(&site, Method::GET, list, "").await.1["items"], json!([]), "{list}");
+    }
+    // The response must not depend on whether the name exists.
+    for name in ["theirs", "nothing"] {
+        assert_eq!(ask(&site, Method::GET, &format!("/v1/disks/{name}"), "").await.0, StatusCode::NOT_FOUND);
+        for (method, path, body) in [
+            (Method::POST, "/v1/clones".to_owned(), json!({"name": "a", "from": {"vm": name}})),
+            (Method::POST, "/v1/disks".to_owned(), json!({"name": "a", "copy_of": name})),
+            (Method::POST, format!("/v1/disks/{name}/resize"), json!({"bytes": 2_097_152})),
+            (Method::DELETE, format!("/v1/disks/{name}"), json!({})),
+        ] {
+            let response = ask(&site, method, &path, &body.to_string()).await;
+            assert_eq!(response.0, StatusCode::FORBIDDEN, "{path}: {response:?}");
+        }
+    }
     let created = ask(&site, Method::POST, "/v1/vms", r#"{"name":"a","spec":{"kernel":"/k"}}"#).await;
     assert!(sentence(&created).contains("admin on the cluster"), "{created:?}");
     let request = Request::get("/v1/rows").header("authorization", &site.1).body(Body::empty()).unwrap();
@@ -117,4 +139,60 @@ async fn nothing_that_is_shown_or_remembered_helps_to_guess_a_password() {
     assert_eq!(hash("1"), hash("2"));
     let snapshot: StateSnapshot = serde_json::from_value(host.get("/v1/state").await.1).unwrap();
     assert_eq!(snapshot.entries.state().unwrap().users.values().next().unwrap().password, Some(Sealed::default()));
+}
+
+/// Waits for an event of `kind`, and returns all audit events up to then, one a line.
+async fn audit_events(host: &TestHost, kind: &str) -> Vec<String> {
+    let path = "/v1/events?follow=false&from=oldest&kind=RequestFailed,SignInFailed,AuditRecordsDropped";
+    let mut fold = host.daemon.host().unwrap().member.node().watch_fold();
+    loop {
+        let (_, events) = host.get(path).await;
+        let lines = events.as_str().unwrap_or_default().lines().filter(|line| line.contains(r#""kind":"#));
+        let lines: Vec<String> = lines.map(str::to_owned).collect();
+        if lines.iter().any(|line| line.contains(kind)) {
+            return lines;
+        }
+        tokio::time::timeout(DEADLINE, fold.changed()).await.expect("an audit event").unwrap();
+    }
+}
+
+#[tokio::test]
+async fn failed_writes_and_sign_ins_are_audited_without_secrets() {
+    let site = site("viewer").await;
+    let host = &site.0;
+    assert_eq!(ask(&site, Method::POST, "/v1/vms/mine/start", "").await.0, StatusCode::FORBIDDEN);
+    assert_eq!(ask(&site, Method::GET, "/v1/hosts", "").await.0, StatusCode::FORBIDDEN);
+    assert_eq!(host.post("/v1/vms/nothing/start", r#"{"dry_run":true}"#).await.0, StatusCode::NOT_FOUND);
+    let quoted = host.ask(root(), Method::PATCH, "/v1/users/ann", &[], r#"{"disabled":"hunter2"}"#).await;
+    assert!(sentence(&quoted).contains("hunter2"), "{quoted:?}");
+    for user in ["hunter2", "ann"] {
+        let body = json!({"directory": "local", "user": user, "password": "hunter2"}).to_string();
+        let answered = host.ask(stranger(), Method::POST, "/v1/session/password", &[], &body).await;
+        assert_eq!(answered.0, StatusCode::UNAUTHORIZED);
+    }
+    host.delete("/v1/vms/last-request").await;
+
+    let events = audit_events(host, "last-request").await;
+    let expected: [&[&str]; 5] = [
+        &["RequestFailed", "user/ann@local", "POST /v1/vms/mine/start", "the role operator", "192.0.2.1", "\"vm/"],
+        &["RequestFailed", "root@host/1", "PATCH /v1/users/ann"],
+        &["SignInFailed", r#""user":null"#, "192.0.2.1"],
+        &["SignInFailed", "user/ann@local", "password is wrong"],
+        &["RequestFailed", "DELETE /v1/vms/last-request"],
+    ];
+    assert_eq!(events.len(), expected.len(), "{events:#?}");
+    for (event, parts) in events.iter().zip(expected) {
+        assert!(parts.iter().all(|part| event.contains(*part)) && !event.contains("hunter2"), "{parts:?}: {event}");
+    }
+    assert_eq!(ask(&site, Method::GET, "/v1/events?follow=false", "").await.0, StatusCode::FORBIDDEN);
+}
+
+#[tokio::test]
+async fn a_flood_of_failed_requests_leaves_a_few_records_and_a_count() {
+    let host = TestHost::first("h1").await;
+    for _ in 0..200 {
+        assert_eq!(host.ask(stranger(), Method::DELETE, "/v1/vms/web", &[], "").await.0, StatusCode::UNAUTHORIZED);
+    }
+    let events = audit_events(&host, "AuditRecordsDropped").await;
+    assert_eq!(events.iter().filter(|event| event.contains("DELETE /v1/vms/{vm}")).count(), 20, "{events:#?}");
 }

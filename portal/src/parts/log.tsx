@@ -122,10 +122,12 @@ function useTelling(words: Words, names: ReadonlyMap<string, string>): Telling {
         return typeof value === "object" && value !== null ? (Object.keys(value)[0] ?? "") : textOf(value);
       };
       const binding = () => {
-        const { principal, scope, role } = data as { principal: object; scope: "site" | { vm?: string; cluster?: number }; role: Role };
-        const { vm, cluster } = scope === "site" ? {} : scope;
+        type Scope = "site" | { vm?: string; cluster?: number; pool?: string };
+        const { principal, scope, role } = data as { principal: object; scope: Scope; role: Role };
+        const { vm, cluster, pool } = scope === "site" ? {} : scope;
         const vmName = vm && (vms.get(vm)?.name ?? names.get(vm) ?? vm.slice(0, 8));
-        return words.people.binding({ role, ...principal, vm: vmName ?? null, cluster: clusters.get(cluster ?? 0)?.name ?? null });
+        const clusterName = clusters.get(cluster ?? 0)?.name ?? null;
+        return words.people.binding({ role, ...principal, vm: vmName ?? null, cluster: clusterName, pool: pool?.slice(0, 8) ?? null });
       };
       const told = {
         vm: vm(text("vm")),

@@ -27,6 +27,16 @@ export const eventsInEnglish = sentences({
   UserDefined: ({ text }) => `User ${text("user")} set`,
   UserRemoved: ({ text }) => `User ${text("user")} removed`,
   TokenAssigned: ({ text }) => `Token ${text("token")} acts as ${text("user")}`,
+  TokenCreatorRecorded: ({ text }) => `Token ${text("token")} was created by ${text("user")}`,
+  DirectoryEntryChanged: ({ text }) => `Directory entry of ${text("user")} updated: ${text("entry.name")}`,
+  UserAccessRevoked: ({ text }) => `Sessions and tokens of ${text("user")} revoked${because(text("reason"))}`,
+  RequestFailed: ({ text }) => `Request ${text("operation")} by ${text("caller")} failed${because(text("reason"))}`,
+  SignInFailed: ({ text }) => `Sign-in of ${text("user") || "an unknown user"} from ${text("address")} failed${because(text("reason"))}`,
+  AuditRecordsDropped: ({ text, host }) => (
+    <>
+      {text("count")} more failed requests on {host} were not recorded
+    </>
+  ),
   RoleGranted: ({ binding }) => `Role given: ${binding()}`,
   RoleRevoked: ({ binding }) => `Role taken away: ${binding()}`,
   DirectoryDefined: ({ text }) => `Directory ${text("name")} set`,

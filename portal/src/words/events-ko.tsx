@@ -44,6 +44,16 @@ export const eventsInKorean = sentences({
   UserDefined: ({ text }) => `${text("user")} 사용자 설정`,
   UserRemoved: ({ text }) => `${text("user")} 사용자 제거`,
   TokenAssigned: ({ text }) => `토큰 ${text("token")}: ${text("user")} 사용자`,
+  TokenCreatorRecorded: ({ text }) => `토큰 ${text("token")} 생성자: ${text("user")}`,
+  DirectoryEntryChanged: ({ text }) => `${text("user")} 사용자의 디렉터리 항목 갱신: ${text("entry.name")}`,
+  UserAccessRevoked: ({ text }) => `${text("user")} 사용자의 세션과 토큰 취소${because(text("reason"))}`,
+  RequestFailed: ({ text }) => `${text("caller")}의 ${text("operation")} 요청 실패${because(text("reason"))}`,
+  SignInFailed: ({ text }) => `${text("address")}에서 ${text("user") || "알 수 없는"} 사용자 로그인 실패${because(text("reason"))}`,
+  AuditRecordsDropped: ({ text, host }) => (
+    <>
+      {host} 호스트에서 실패한 요청 {text("count")}건이 기록되지 않음
+    </>
+  ),
   RoleGranted: ({ binding }) => `역할 부여: ${binding()}`,
   RoleRevoked: ({ binding }) => `역할 회수: ${binding()}`,
   DirectoryDefined: ({ text }) => `${text("name")} 디렉터리 설정`,

@@ -1,18 +1,19 @@
 // Users, roles, directories and signing in, in English.
 
-import type { RoleBinding } from "../people.ts";
+import type { EventRoleBinding, RoleBinding } from "../people.ts";
 
 const site = "The whole site";
 const roleNames = { viewer: "Viewer", operator: "Operator", admin: "Admin" };
 const who = ({ user, group }: RoleBinding) => user ?? `Group ${group ?? ""}`;
-const what = ({ vm, cluster }: RoleBinding): string => (vm ? `VM ${vm}` : cluster ? `Cluster ${cluster}` : site);
+const what = ({ vm, cluster, pool }: EventRoleBinding): string =>
+  vm ? `VM ${vm}` : cluster ? `Cluster ${cluster}` : pool ? `Pool ${pool}` : site;
 
 export const peopleInEnglish = {
   site,
   roleNames,
   who,
   what,
-  binding: (it: RoleBinding) => [who(it), roleNames[it.role], what(it)].join(" · "),
+  binding: (it: EventRoleBinding) => [who(it), roleNames[it.role], what(it)].join(" · "),
   roleMeans: { viewer: "looks", operator: "starts, stops, moves, uses consoles", admin: "also changes and deletes" },
 
   title: "People",

@@ -1,12 +1,13 @@
 // Users, roles, directories and signing in, in Korean.
 
-import type { RoleBinding } from "../people.ts";
+import type { EventRoleBinding, RoleBinding } from "../people.ts";
 import type { peopleInEnglish } from "./people-en.ts";
 
 const site = "사이트 전체";
 const roleNames = { viewer: "조회자", operator: "운영자", admin: "관리자" };
 const who = ({ user, group }: RoleBinding) => user ?? `${group ?? ""} 그룹`;
-const what = ({ vm, cluster }: RoleBinding) => (vm ? `${vm} 가상 머신` : cluster ? `${cluster} 클러스터` : site);
+const what = ({ vm, cluster, pool }: EventRoleBinding) =>
+  vm ? `${vm} 가상 머신` : cluster ? `${cluster} 클러스터` : pool ? `${pool} 풀` : site;
 
 export const peopleInKorean: typeof peopleInEnglish = {
   site,

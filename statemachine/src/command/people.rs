@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use crate::state::{Account, Sealed};
+use crate::state::{Account, DirectoryEntry, Sealed};
 
 /// What an administrator may change of a user; `None` keeps.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -24,4 +24,16 @@ pub enum Proof {
     Password(Sealed),
     /// Their directory says so, and this of them.
     Directory { subject: String, full_name: String, groups: BTreeSet<Account> },
+}
+
+/// What a directory reports about one of its users.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum DirectoryStatus {
+    /// Without `groups`, the stored ones are kept.
+    Active {
+        entry: DirectoryEntry,
+        groups: Option<BTreeSet<Account>>,
+    },
+    Disabled,
+    Missing,
 }

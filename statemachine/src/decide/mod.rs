@@ -5,9 +5,11 @@
 //! for what is [`permission`]; the form of names, paths and sizes is [`form`].
 
 mod affinity;
+mod audit;
 mod cluster;
 mod context;
 mod devices;
+mod directory_sync;
 mod fencing;
 mod form;
 mod host;
@@ -111,6 +113,11 @@ fn judge(context: &Context<'_>) -> Result<Decided, Rejection> {
         Command::PasswordChange { old, new } => people::password_change(context, old, new),
         Command::RoleSet { principal, scope, role } => people::role_set(context, principal, *scope, *role),
         Command::DirectorySet { name, directory } => people::directory_set(context, name, directory),
+        Command::DirectoryUserSync { user, subject, status } => {
+            directory_sync::sync(context, user, subject.as_deref(), status)
+        }
+        Command::ReportAudit { host, records, dropped } => audit::report(*host, records, *dropped),
+        Command::UserAdd { user, change } => people::user_add(context, user, change),
         Command::DirectoryRemove { name } => people::directory_remove(context, name),
 
         Command::HostJoin { secret_hash, candidate } => host::join(context, secret_hash, candidate),

@@ -1,20 +1,27 @@
 //! Users, their roles and their directories.
 
+use std::collections::BTreeSet;
+
 use super::context::found;
 use super::{Context, Decided, form, session, site};
 use crate::codec;
 use crate::command::{Actor, Proof, UserChange};
 use crate::event::{
-    DirectoryDefined, DirectoryRemoved, Event, RoleGranted, RoleRevoked, TokenAssigned, TokenRevoked, UserDefined,
-    UserRemoved,
+    DirectoryDefined, DirectoryRemoved, Event, RoleGranted, RoleRevoked, TokenAssigned, TokenCreatorRecorded,
+    TokenRevoked, UserDefined, UserRemoved,
 };
 use crate::ids::TokenId;
 use crate::names;
 use crate::rejection::{Noun, Rejection};
-use crate::state::{Account, Directory, Principal, Roles, Scope, Sealed, TokenPurpose, TokenStatus, User, UserRole};
+use crate::state::{
+    Account, Directory, DirectoryProtocol, Principal, Roles, Scope, Sealed, SignedInBy, TokenPurpose, TokenStatus,
+    User, UserRole,
+};
 
 /// Five for each VM of a full site.
 const ROLES_MAX: usize = 100_000;
+/// The feature level of [`TokenCreatorRecorded`].
+const CREATOR_LEVEL: u32 = 12;
 
 /// A new user, or a change of one. Those of a directory may be set before they sign in for the first time.
 pub(super) fn user_set(context: &Context<'_>, name: &Account, change: &UserChange) -> Result<Decided, Rejection> {
@@ -36,14 +43,26 @@ pub(super) fn user_set(context: &Context<'_>, name: &Account, change: &UserChang
     let is_other_browser =
         |token| context.state.sessions.contains(&token) && context.request.actor.token() != Some(token);
     let ends = |token: &TokenId| user.disabled || password.is_some() && is_other_browser(*token);
-    let ended: Vec<Event> = tokens_of(context, name).filter(ends).map(|token| TokenRevoked { token }.into()).collect();
+    let mut ended: BTreeSet<TokenId> = tokens_of(context, name).filter(ends).collect();
+    if user.disabled {
+        ended.extend(tokens_created_by(context, |creator| creator == name));
+    }
     user.password = password.or(user.password);
-    Ok(Decided::many(defined(context, name, user)?.into_iter().chain(ended).collect()))
+    Ok(revoking(defined(context, name, user)?, ended))
+}
+
+/// Unlike [`user_set`], this never changes an existing user.
+pub(super) fn user_add(context: &Context<'_>, name: &Account, change: &UserChange) -> Result<Decided, Rejection> {
+    if context.state.users.contains(name) {
+        return Err(Rejection::NameTaken { noun: Noun::User, name: name.to_string() });
+    }
+    user_set(context, name, change)
 }
 
 pub(super) fn user_remove(context: &Context<'_>, name: &Account) -> Result<Decided, Rejection> {
     known(context, name)?;
-    Ok(Decided::one(UserRemoved { user: name.clone() }))
+    let created = tokens_created_by(context, |creator| creator == name);
+    Ok(revoking(Some(UserRemoved { user: name.clone() }.into()), created))
 }
 
 /// Of whoever asks, who has shown the old one.
@@ -108,6 +127,9 @@ pub(super) fn role_set(
     check_principal(context, principal)?;
     match scope {
         Scope::Site => {}
+        Scope::Pool(key) => {
+            super::context::found(context.state.pool_name(key), crate::rejection::Noun::Pool, key.0).map(drop)?
+        }
         Scope::Cluster(cluster) => context.cluster(cluster).map(drop)?,
         Scope::Vm(vm) => context.vm(vm).map(drop)?,
     }
@@ -124,12 +146,23 @@ pub(super) fn role_set(
             Err(form::invalid("role", why))
         }
         (had, _) if had == role => Ok(Decided::nothing()),
+        (None, _) if is_ldap_dn(context, principal.account()) => {
+            let why = "an LDAP group is named by its cn or sAMAccountName, not by its DN: write NAME@DIRECTORY";
+            Err(form::invalid("group name", why))
+        }
         (None, _) if context.state.roles.len() >= ROLES_MAX => {
             Err(form::invalid("role", format!("{ROLES_MAX} are given already; give roles to groups, or on clusters")))
         }
         (_, Some(role)) => Ok(Decided::one(RoleGranted { principal, scope, role })),
         (Some(role), None) => Ok(Decided::one(RoleRevoked { principal, scope, role })),
     }
+}
+
+/// Only for LDAP: an OpenID Connect provider may send DNs as group names.
+fn is_ldap_dn(context: &Context<'_>, name: &Account) -> bool {
+    let directory = context.state.directories.get(name.directory());
+    let is_ldap = directory.is_some_and(|directory| matches!(directory.protocol, DirectoryProtocol::Ldap(_)));
+    is_ldap && name.as_str().starts_with("cn=") && name.as_str().contains(',')
 }
 
 pub(super) fn directory_set(context: &Context<'_>, name: &str, directory: &Directory) -> Result<Decided, Rejection> {
@@ -153,7 +186,8 @@ pub(super) fn directory_set(context: &Context<'_>, name: &str, directory: &Direc
 
 pub(super) fn directory_remove(context: &Context<'_>, name: &str) -> Result<Decided, Rejection> {
     found(context.state.directories.get(name), Noun::Directory, name)?;
-    Ok(Decided::one(DirectoryRemoved { name: name.to_owned() }))
+    let created = tokens_created_by(context, |creator| creator.directory() == name);
+    Ok(revoking(Some(DirectoryRemoved { name: name.to_owned() }.into()), created))
 }
 
 /// Browsers and API tokens that were not revoked, the oldest first. Expired ones too: the next leader's clock may be behind.
@@ -162,8 +196,43 @@ pub(super) fn tokens_of(context: &Context<'_>, name: &Account) -> impl Iterator<
     theirs.filter(|token| context.state.tokens.get(token).is_some_and(|it| it.status == TokenStatus::Valid))
 }
 
+/// Records the user behind the request as the creator of a new token. A token passes its creator on to the tokens that
+/// are created with it; otherwise one more `token create` would escape the revocation.
+pub(super) fn with_creator(context: &Context<'_>, token: TokenId, mut decided: Decided) -> Decided {
+    let state = context.state;
+    let creator = match &context.request.actor {
+        Actor::User { name, .. } => Some(name),
+        actor => actor.token().and_then(|used| match state.sessions.get(&used).map(|session| session.by) {
+            Some(SignedInBy::Token(parent)) => state.token_creators.get(&parent),
+            _ => state.token_creators.get(&used),
+        }),
+    };
+    if let Some(user) = creator.filter(|_| context.level() >= CREATOR_LEVEL) {
+        decided.events.push(TokenCreatorRecorded { token, user: user.clone() }.into());
+    }
+    decided
+}
+
+/// The unrevoked tokens that these users created, and the sessions that signed in with those tokens.
+pub(super) fn tokens_created_by(context: &Context<'_>, is_creator: impl Fn(&Account) -> bool) -> BTreeSet<TokenId> {
+    let state = context.state;
+    let is_theirs = |token: &TokenId| state.token_creators.get(token).is_some_and(&is_creator);
+    let is_affected = |token: &TokenId| match state.sessions.get(token).map(|session| session.by) {
+        Some(SignedInBy::Token(parent)) => is_theirs(&parent),
+        _ => is_theirs(token),
+    };
+    let valid = state.tokens.iter().filter(|(_, token)| token.status == TokenStatus::Valid);
+    valid.map(|(id, _)| *id).filter(is_affected).collect()
+}
+
+/// `cause`, followed by the revocation of `tokens`.
+pub(super) fn revoking(cause: Option<Event>, tokens: BTreeSet<TokenId>) -> Decided {
+    let revoked = tokens.into_iter().map(|token| Event::from(TokenRevoked { token }));
+    Decided::many(cause.into_iter().chain(revoked).collect())
+}
+
 /// What makes the user so; nothing where they are.
-fn defined(context: &Context<'_>, name: &Account, user: User) -> Result<Option<Event>, Rejection> {
+pub(super) fn defined(context: &Context<'_>, name: &Account, user: User) -> Result<Option<Event>, Rejection> {
     check_principal(context, &Principal::User(name.clone()))?;
     form::text("full name", &user.full_name, User::MAX_TEXT)?;
     form::text("subject", user.subject.as_deref().unwrap_or_default(), User::MAX_TEXT)?;

@@ -3,9 +3,12 @@
 //! A host speaks for itself alone; duties belong to the leader's planner; tokens act by their purpose, users by their role on what a command
 //! is about. `tests/rights.txt` shows everybody's rights to every command.
 
+mod disks;
+mod scope;
+
 use super::Context;
-use crate::command::{Actor, Command, Placing, Request, StorageCommand, VmSubject};
-use crate::ids::{HostId, TokenId, VmId};
+use crate::command::{Actor, Command, Placing, Request, StorageCommand};
+use crate::ids::{HostId, TokenId};
 use crate::rejection::Rejection;
 use crate::state::{Account, Scope, State, TokenPurpose, UserRole};
 
@@ -92,7 +95,9 @@ impl Role {
             | Command::ReportMigrationFailed { report, .. }
             | Command::ReportVmSuspended { report, .. }
             | Command::ReportSuspensionFailed { report, .. } => self == Role::Host(report.host),
-            Command::HostShutDown { host, .. } | Command::ReportService { host, .. } => self == Role::Host(*host),
+            Command::HostShutDown { host, .. }
+            | Command::ReportAudit { host, .. }
+            | Command::ReportService { host, .. } => self == Role::Host(*host),
             Command::ReportPower { by, .. } => self == Role::Host(*by),
             Command::ReportUpgrade { host, .. } => self == Role::Host(*host),
             Command::VmUnwell { vm, .. } => {
@@ -106,6 +111,7 @@ impl Role {
             }
             Command::CertificateIssue { .. }
             | Command::LeaderChange { .. }
+            | Command::DirectoryUserSync { .. }
             | Command::WebhookAdvance { .. }
             | Command::HostSuspect { .. }
             | Command::HostLost { .. }
@@ -133,6 +139,7 @@ impl Role {
             Command::UserSignIn { .. } | Command::PasswordChange { .. } => false,
             Command::SiteInit { .. }
             | Command::UserSet { .. }
+            | Command::UserAdd { .. }
             | Command::UserRemove { .. }
             | Command::UserTokenCreate { .. }
             | Command::RoleSet { .. }
@@ -246,49 +253,15 @@ fn check_user(context: &Context<'_>, name: &Account, token: Option<TokenId>) -> 
     }
     let needed = [UserRole::Operator, UserRole::Admin].into_iter().find(|role| Role::from(*role).may(command, state));
     let needed = needed.ok_or_else(|| forbidden(actor, "it is not among this actor's rights"))?;
-    let scope = scope(context);
-    if state.roles_of(token).on(state, scope) >= Some(needed) {
+    let roles = state.roles_of(token);
+    if roles.on(state, Scope::Site) >= Some(needed) {
+        return Ok(());
+    }
+    let scope = scope::required(context, &roles);
+    if roles.on(state, scope) >= Some(needed) {
         return Ok(());
     }
     Err(forbidden(actor, &format!("it needs the role {needed} on {}", scope.in_words())))
-}
-
-/// What a user needs a role on. Whoever may name a file or a bridge reaches the disks and networks of other VMs, so that is for the cluster's
-/// administrators, as is a VM's rank among the others.
-fn scope(context: &Context<'_>) -> Scope {
-    let cluster_of = |vm: &VmId| context.vm(*vm).map_or(Scope::Site, |vm| Scope::Cluster(vm.cluster));
-    match &context.request.command {
-        Command::VmStart { vm, .. }
-        | Command::VmStop { vm, .. }
-        | Command::VmReset { vm }
-        | Command::VmPause { vm, .. }
-        | Command::VmSuspend { vm }
-        | Command::VmMigrate { vm, .. }
-        | Command::VmCancelMigration { vm }
-        | Command::VmMemory { vm, .. }
-        | Command::VmDelete { vm } => Scope::Vm(*vm),
-        Command::Considered { placing, .. } => Scope::Vm(placing.vm()),
-        Command::VmChange { vm, change } if change.is_of_the_guest_alone() => Scope::Vm(*vm),
-        Command::VmChange { vm, .. } | Command::VmSchedule { subject: VmSubject::Change { vm, .. }, .. } => {
-            cluster_of(vm)
-        }
-        Command::VmDefine { cluster, .. } | Command::VmSchedule { subject: VmSubject::Define { cluster, .. }, .. } => {
-            context.cluster_or_default(*cluster).map_or(Scope::Site, Scope::Cluster)
-        }
-        Command::Storage(command) => match &**command {
-            StorageCommand::SnapshotCreate { vm, .. }
-            | StorageCommand::SnapshotRemove { vm, .. }
-            | StorageCommand::SnapshotSchedule { vm, .. } => Scope::Vm(*vm),
-            // It may bring back files and bridges that were taken from the VM.
-            StorageCommand::SnapshotRestore { vm, snapshot, .. } => {
-                let (then, now) = (context.state.snapshots.get(&(*vm, *snapshot)), context.state.vms.get(vm));
-                let reaches_more = then.zip(now).is_some_and(|(then, now)| !then.spec.reaches_the_same_as(&now.spec));
-                if reaches_more { cluster_of(vm) } else { Scope::Vm(*vm) }
-            }
-            _ => Scope::Site,
-        },
-        _ => Scope::Site,
-    }
 }
 
 fn forbidden(actor: &Actor, why: &str) -> Rejection {

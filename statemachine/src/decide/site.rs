@@ -1,7 +1,7 @@
 //! The site and its tokens.
 
 use super::context::found;
-use super::{Context, Decided, form, host, session};
+use super::{Context, Decided, form, host, people, session};
 use crate::command::HostCandidate;
 use crate::event::{
     ClusterCreated, DataCenterCreated, EventsTrimmed, FeatureLevelActivated, HostJoined, LeaderChanged,
@@ -26,10 +26,10 @@ use crate::state::{
 /// - 9: browsers that sign in.
 /// - 10: operators; users, roles and directories.
 /// - 11: storage domains, and all that is on them.
-/// - 12: fence devices are verified before they count as evidence; witnesses; the announced stop of hostd;
-///   VM generation IDs; cursors that differ after a
-///   recovery; UEFI variables that a VM keeps while it boots by BIOS; migration with local disks; queued moves.
-///   Block domains have several iSCSI portals, LUNs named by WWID, and LUNs that grow.
+/// - 12: verified and failing fence devices; witnesses; the announced stop of hostd; VM generation IDs; cursors that
+///   differ after a recovery; UEFI variables that a VM keeps while it boots by BIOS; migration with local disks; queued
+///   moves; several iSCSI portals, LUNs named by WWID, and LUNs that grow; roles on pools; token creators, directory
+///   entries and audit records.
 ///
 /// A tagged field of a VM, a disk or a NIC with a higher level raises it.
 pub const FEATURE_LEVEL: u32 =
@@ -131,7 +131,7 @@ pub(super) fn token_create(
         expires_ms: context.clock_ms().saturating_add(ttl_ms),
         note: note.to_owned(),
     };
-    Ok(Decided::one(created).creating(Created::Token(token)))
+    Ok(people::with_creator(context, token, Decided::one(created)).creating(Created::Token(token)))
 }
 
 pub(super) fn token<'a>(context: &Context<'a>, id: TokenId) -> Result<&'a Token, Rejection> {

@@ -17,7 +17,7 @@ use crate::state::{
     AbortReason, Created, Desired, DiskFault, ExitReason, GuestFacts, GuestStatus, Nic, RunStrategy, StopMode, Vm,
     VmSpec, Volume,
 };
-use crate::storage::disks_of;
+use crate::storage::{Step, Then, disks_of};
 
 /// Definitions in a site.
 const VMS_MAX: usize = 20_000;
@@ -78,6 +78,12 @@ pub(super) fn change(context: &Context<'_>, vm: VmId, change: &VmChange) -> Resu
     // A definition that comes once more as it is: its host is to try again, or to put in again what the guest has ejected.
     let wants_media_again = change.spec.names_media() && devices::lacks_medium(context, vm, known);
     if spec != *known.spec {
+        // A restore replaces the definition when it ends, and was authorized against the definition at its start.
+        // The refresh of a pool VM has the same job kind, but keeps the definition.
+        let restores = |step: &Step| matches!(step, Step::Make { then: Then::Restore { .. }, .. });
+        if context.state.job_of_vm(vm, known).is_some_and(|(_, job)| job.steps.iter().any(restores)) {
+            attach::check_idle(context.state, vm, known)?;
+        }
         spec = form::vm_spec(context, change.name.as_ref().unwrap_or(&known.name), &spec, Some(&known.spec))?;
         check_macs(context, vm, &spec)?;
         let desired = devices::follow(context, vm, known, &mut spec)?;

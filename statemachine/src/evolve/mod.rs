@@ -52,6 +52,13 @@ pub fn evolve(state: &mut State, event: &Event, at: At) {
 
         Event::UserDefined(e) => state.users.insert(e.user.clone(), e.definition.clone()),
         Event::UserRemoved(e) => people::user_removed(state, e),
+        Event::TokenCreatorRecorded(e) => state.token_creators.insert(e.token, e.user.clone()),
+        Event::DirectoryEntryChanged(e) => state.directory_entries.insert(e.user.clone(), e.entry.clone()),
+        // Audit records change no state.
+        Event::UserAccessRevoked(_)
+        | Event::RequestFailed(_)
+        | Event::SignInFailed(_)
+        | Event::AuditRecordsDropped(_) => {}
         Event::TokenAssigned(e) => state.token_users.insert(e.token, e.user.clone()),
         Event::RoleGranted(e) => state.roles.insert((e.principal.clone(), e.scope), e.role),
         Event::RoleRevoked(e) => drop(state.roles.remove(&(e.principal.clone(), e.scope))),
@@ -171,6 +178,7 @@ pub fn evolve(state: &mut State, event: &Event, at: At) {
         Event::PoolDefined(e) => state.pools.insert(e.name.clone(), e.pool),
         Event::PoolRemoved(e) => {
             state.pools.remove(&e.name);
+            people::pool_removed(state, e);
             state.pool_members.retain(|_, member| member.pool != e.name);
         }
         Event::PoolMemberChanged(e) => state.pool_members.insert(e.vm, e.member.clone()),

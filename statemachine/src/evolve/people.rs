@@ -1,10 +1,11 @@
-//! Users and directories that go. Nothing of theirs stays behind for whoever gets the name next.
+//! Roles and tokens that end with their user, directory or pool, so that the next user of the name inherits none.
 
 use crate::event;
-use crate::state::{Account, Principal, State, TokenStatus};
+use crate::state::{Account, PoolKey, Principal, Scope, State, TokenStatus};
 
 pub(super) fn user_removed(state: &mut State, e: &event::UserRemoved) {
     state.users.remove(&e.user);
+    state.directory_entries.remove(&e.user);
     state.roles.retain(|(principal, _), _| !matches!(principal, Principal::User(name) if *name == e.user));
     revoke_tokens(state, |name| *name == e.user);
 }
@@ -12,9 +13,15 @@ pub(super) fn user_removed(state: &mut State, e: &event::UserRemoved) {
 pub(super) fn directory_removed(state: &mut State, e: &event::DirectoryRemoved) {
     let is_its = |name: &Account| name.directory() == e.name;
     state.directories.remove(&e.name);
+    state.directory_entries.retain(|name, _| name.directory() != e.name);
     state.users.retain(|name, _| !is_its(name));
     state.roles.retain(|(principal, _), _| !is_its(principal.account()));
     revoke_tokens(state, is_its);
+}
+
+pub(super) fn pool_removed(state: &mut State, e: &event::PoolRemoved) {
+    let removed = Scope::Pool(PoolKey::of(&e.name));
+    state.roles.retain(|(_, scope), _| *scope != removed);
 }
 
 fn revoke_tokens(state: &mut State, is_gone: impl Fn(&Account) -> bool) {

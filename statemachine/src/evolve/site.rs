@@ -125,4 +125,5 @@ fn forget(state: &mut State, token: TokenId) {
     state.tokens.remove(&token);
     state.sessions.remove(&token);
     state.token_users.remove(&token);
+    state.token_creators.remove(&token);
 }

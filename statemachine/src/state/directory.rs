@@ -58,3 +58,16 @@ pub struct OidcProvider {
     #[serde(default)]
     pub authorization_endpoint: String,
 }
+
+/// A user's entry in their directory, as it was last seen.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct DirectoryEntry {
+    /// The user's current name there. Their name in the site does not follow a rename.
+    pub name: String,
+    /// The LDAP filter that finds the entry by its stable id, if it has one.
+    pub id_filter: Option<String>,
+}
+
+impl DirectoryEntry {
+    pub const FEATURE_LEVEL: u32 = 12;
+}

@@ -8,10 +8,10 @@ use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Account, AffinityGroup, Cluster, ClusterOptions, DataCenter, Directory, DiskFault, Evacuee, FenceDevice,
-    FenceDeviceChecks, GuestFacts, Host, HostMachine, HostProcessor, HostUpgrade, Loss, Migration, MigrationPolicy,
-    OpenVolumes, Pause, Plugs, PowerOrder, Principal, Remembered, RememberedKey, Scope, Session, Setback, Site,
-    Suspension, Token, User, UserRole, Vm, VmScheduling, Webhook,
+    Account, AffinityGroup, Cluster, ClusterOptions, DataCenter, Directory, DirectoryEntry, DiskFault, Evacuee,
+    FenceDevice, FenceDeviceChecks, GuestFacts, Host, HostMachine, HostProcessor, HostUpgrade, Loss, Migration,
+    MigrationPolicy, OpenVolumes, Pause, Plugs, PowerOrder, Principal, Remembered, RememberedKey, Scope, Session,
+    Setback, Site, Suspension, Token, User, UserRole, Vm, VmScheduling, Webhook,
 };
 use crate::digest::{Digest, DigestMap};
 use crate::ids::{AffinityGroupId, BootId, ClusterId, DataCenterId, HostId, Seq, SiteId, TokenId, VmId};
@@ -58,11 +58,12 @@ macro_rules! maps {
             pub fn entries(&self) -> impl Iterator<Item = StateEntry> + '_ {
                 let State { site, $($field,)* remembered_order: _, open_volumes: _ } = self;
                 let entries = site.iter().map(|site| StateEntry::Site(Box::new(site.clone())));
-                $(
+                // Boxed, because a chain of so many iterators exceeds the compiler's recursion limit.
+                let maps: Vec<Box<dyn Iterator<Item = StateEntry> + Send + '_>> = vec![$({
                     let entry = |(key, value): (&$key, &$value)| StateEntry::$variant(key.clone(), value.clone());
-                    let entries = entries.chain($field.iter().map(entry));
-                )*
-                entries
+                    Box::new($field.iter().map(entry))
+                },)*];
+                entries.chain(maps.into_iter().flatten())
             }
 
             /// Puts one of [`Self::entries`] back.
@@ -199,4 +200,8 @@ maps! {
     FailingFenceDevices: failing_fence_devices as "failing_fence_devices", HostId => BTreeSet<String>;
     /// Hosts whose hostd announced an orderly stop and has not started since. Level 12.
     StoppedService: stopped_services as "stopped_service", HostId => Seq;
+    /// The users who created tokens, directly or with another token. Level 12.
+    TokenCreator: token_creators as "token_creator", TokenId => Account;
+    /// The entries of users in their directories. Level 12.
+    DirectoryEntry: directory_entries as "directory_entry", Account => DirectoryEntry;
 }

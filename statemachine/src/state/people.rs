@@ -1,4 +1,4 @@
-//! Users, their groups, and the roles that both have on the site, a cluster or a VM (ADR 0029).
+//! Users, their groups, and the roles that both have on the site, a cluster, a VM or a pool (ADR 0029).
 //!
 //! A group is no more than a name that users carry and roles are given to. What a role allows is `decide/permission.rs`'s to say.
 
@@ -7,6 +7,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
+use uuid::Uuid;
 
 use super::{Sealed, State, TokenPurpose};
 use crate::ids::{ClusterId, TokenId, VmId};
@@ -111,14 +112,41 @@ pub enum Scope {
     Site,
     Cluster(ClusterId),
     Vm(VmId),
+    /// Allows taking a VM of the pool, and gives no role on its other VMs. Level 12.
+    Pool(PoolKey),
+}
+
+/// Identifies a pool in a [`Scope`], which is `Copy`. Pools have no id and cannot be renamed, so this is a hash of the name.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
+#[serde(transparent)]
+pub struct PoolKey(pub Uuid);
+
+impl PoolKey {
+    /// The level of roles on pools, and of roles that end when a pool VM is returned.
+    pub(crate) const FEATURE_LEVEL: u32 = 12;
+
+    /// `name` is the pool's name as it is stored.
+    pub fn of(name: &str) -> PoolKey {
+        let mut bytes = [0; 16];
+        bytes.copy_from_slice(&blake3::hash(name.as_bytes()).as_bytes()[..16]);
+        PoolKey(Uuid::from_bytes(bytes))
+    }
 }
 
 impl Scope {
+    pub(crate) fn feature_level(self) -> u32 {
+        match self {
+            Scope::Site | Scope::Cluster(_) | Scope::Vm(_) => User::FEATURE_LEVEL,
+            Scope::Pool(_) => PoolKey::FEATURE_LEVEL,
+        }
+    }
+
     pub fn in_words(self) -> &'static str {
         match self {
             Scope::Site => "the site",
             Scope::Cluster(_) => "the cluster",
             Scope::Vm(_) => "the VM",
+            Scope::Pool(_) => "the pool",
         }
     }
 }
@@ -175,6 +203,7 @@ impl Roles {
     pub fn on(&self, state: &State, scope: Scope) -> Option<UserRole> {
         let cluster = match scope {
             Scope::Vm(vm) => state.vms.get(&vm).map(|vm| Scope::Cluster(vm.cluster)),
+            Scope::Pool(_) => state.default_cluster().map(Scope::Cluster),
             Scope::Site | Scope::Cluster(_) => None,
         };
         [scope, Scope::Site].into_iter().chain(cluster).filter_map(|scope| self.0.get(&scope).copied()).max()
@@ -190,6 +219,21 @@ impl Roles {
 }
 
 impl State {
+    /// The cluster of clones, of pool VMs, and of VMs that name none.
+    pub(crate) fn default_cluster(&self) -> Option<ClusterId> {
+        self.clusters.iter().next().map(|(id, _)| *id)
+    }
+
+    pub fn pool_name(&self, key: PoolKey) -> Option<&str> {
+        self.pools.iter().map(|(name, _)| name.as_str()).find(|name| PoolKey::of(name) == key)
+    }
+
+    /// The VM is in a stateless pool, so it passes from user to user.
+    pub(crate) fn is_stateless(&self, vm: VmId) -> bool {
+        let pool = self.pool_members.get(&vm).and_then(|member| self.pools.get(&member.pool));
+        pool.is_some_and(|pool| pool.stateless)
+    }
+
     /// Of the user whose token this is; none of any other token.
     pub fn roles_of(&self, token: TokenId) -> Roles {
         let roles = |name| Some(Roles::of(self, name, self.users.get(name)?));

@@ -118,6 +118,24 @@ fn samples() -> Vec<Event> {
         }
         .into(),
         UserRemoved { user: account("ann") }.into(),
+        TokenCreatorRecorded { token, user: account("ann") }.into(),
+        DirectoryEntryChanged {
+            user: account("bob@corp"),
+            entry: DirectoryEntry { name: text(), id_filter: Some("(entryUUID=7)".to_owned()) },
+        }
+        .into(),
+        UserAccessRevoked { user: account("bob@corp"), reason: text() }.into(),
+        RequestFailed {
+            caller: "user/ann@local".to_owned(),
+            user: Some(account("ann")),
+            address: Some("192.0.2.1".to_owned()),
+            operation: "POST /v1/vms/web/start".to_owned(),
+            vm: Some(vm),
+            reason: text(),
+        }
+        .into(),
+        SignInFailed { user: Some(account("ann")), address: "192.0.2.1".to_owned(), reason: text() }.into(),
+        AuditRecordsDropped { host, count: 980 }.into(),
         TokenAssigned { token, user: account("ann") }.into(),
         RoleGranted { principal: Principal::User(account("ann")), scope: Scope::Vm(vm), role: UserRole::Admin }.into(),
         RoleRevoked { principal: Principal::Group(account("ops")), scope: Scope::Site, role: UserRole::Viewer }.into(),

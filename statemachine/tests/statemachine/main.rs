@@ -8,6 +8,7 @@ mod world;
 
 mod device_rules;
 mod encodings;
+mod escalation;
 mod fencing_rules;
 mod first_boot_rules;
 mod golden;

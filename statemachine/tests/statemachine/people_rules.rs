@@ -1,6 +1,7 @@
 //! Users: who comes in, which roles they have, and what ends when they go. What each role allows is in `rights.txt`.
 
-use statemachine::command::{Actor, Command, Proof, UserChange, VmChange, VmSpecChange};
+use statemachine::command::{Actor, AuditRecord, Command, DirectoryStatus, Proof, UserChange, VmChange, VmSpecChange};
+use statemachine::event::SignInFailed;
 use statemachine::ids::{ClusterId, HostId, TokenId};
 use statemachine::state::*;
 
@@ -158,4 +159,99 @@ fn many_browsers_of_one_user_push_out_nobody_elses() {
     let bob = bob(&mut cluster, "1", &[]).unwrap();
     let anns: Vec<Actor> = (0..=Session::MAX).map(|_| ann(&mut cluster)).collect();
     assert_eq!([&bob, &anns[0], &anns[1]].map(|actor| is_in(&cluster, actor)), [true, false, true]);
+}
+
+/// A site where `bob@corp`, whose subject is `1`, is signed in and is an administrator through the group `ops@corp`.
+fn site_with_bob() -> (Cluster, Actor) {
+    let mut cluster = site();
+    grant(&mut cluster, Principal::Group(account("ops@corp")), Scope::Site, UserRole::Admin);
+    let bob = bob(&mut cluster, "1", &["ops@corp"]).unwrap();
+    (cluster, bob)
+}
+
+/// Sends a command that creates a token, and returns the bearer of that token.
+fn issue(cluster: &mut Cluster, actor: &Actor, command: fn([u8; 32]) -> Command) -> Actor {
+    let secret_hash = Fingerprint::of(&cluster.fold.head.seq.0.to_be_bytes()).0;
+    ask(cluster, actor, command(secret_hash)).unwrap();
+    Actor::Token(TokenId(cluster.fold.head.seq.0))
+}
+
+fn admin_token(secret_hash: [u8; 32]) -> Command {
+    Command::TokenCreate { purpose: TokenPurpose::Admin, secret_hash, ttl_ms: 3_600_000, note: String::new() }
+}
+
+fn sync_bob(subject: &str, status: DirectoryStatus) -> Command {
+    Command::DirectoryUserSync { user: account("bob@corp"), subject: Some(subject.to_owned()), status }
+}
+
+#[test]
+fn tokens_are_revoked_with_the_user_who_created_them_directly_or_not() {
+    let disable = UserChange { disabled: Some(true), ..UserChange::default() };
+    let (root, duty) = (Actor::Root(HostId(1)), Actor::Duty(HostId(1)));
+    for (actor, end) in [
+        (&root, Command::UserSet { user: account("bob@corp"), change: disable }),
+        (&root, Command::UserRemove { user: account("bob@corp") }),
+        (&root, Command::DirectoryRemove { name: "corp".to_owned() }),
+        (&duty, sync_bob("1", DirectoryStatus::Disabled)),
+        (&duty, sync_bob("1", DirectoryStatus::Missing)),
+    ] {
+        let (mut cluster, bob) = site_with_bob();
+        let of_root = issue(&mut cluster, &root, admin_token);
+        let direct = issue(&mut cluster, &bob, admin_token);
+        let indirect = issue(&mut cluster, &direct, admin_token);
+        let browser = issue(&mut cluster, &indirect, |secret_hash| Command::SignIn { secret_hash });
+        let by_browser = issue(&mut cluster, &browser, admin_token);
+        let all = [of_root, bob, direct, indirect, browser, by_browser];
+        assert_eq!(all.each_ref().map(|actor| is_in(&cluster, actor)), [true; 6]);
+        ask(&mut cluster, actor, end.clone()).unwrap();
+        let valid = all.each_ref().map(|actor| is_in(&cluster, actor));
+        assert_eq!(valid, [true, false, false, false, false, false], "{end:?}");
+    }
+}
+
+#[test]
+fn a_user_still_creates_tokens_below_feature_level_12() {
+    let (mut cluster, bob) = site_with_bob();
+    cluster.fold.state.site.as_mut().unwrap().feature_level = 11;
+    let token = issue(&mut cluster, &bob, admin_token);
+    assert!(is_in(&cluster, &token) && cluster.fold.state.token_creators.is_empty());
+}
+
+#[test]
+fn a_directory_status_applies_once_and_only_to_the_same_person() {
+    let (mut cluster, bob) = site_with_bob();
+    cluster.duty(sync_bob("2", DirectoryStatus::Missing)).unwrap();
+    assert!(is_in(&cluster, &bob));
+    let entry = DirectoryEntry { name: "robert".to_owned(), id_filter: None };
+    let active = |groups| sync_bob("1", DirectoryStatus::Active { entry: entry.clone(), groups });
+    cluster.duty(active(None)).unwrap();
+    assert_eq!(role(&cluster, &bob, Scope::Site), Some(UserRole::Admin));
+    assert_eq!(cluster.fold.state.directory_entries.get(&account("bob@corp")), Some(&entry));
+    assert!(cluster.duty(active(Some([account("ops")].into()))).is_err(), "a local group");
+    let changed = cluster.duty(active(Some([account("web@corp")].into()))).unwrap().seq;
+    assert_eq!(role(&cluster, &bob, Scope::Site), None);
+    assert_eq!(cluster.duty(active(Some([account("web@corp")].into()))).unwrap().seq, changed);
+    cluster.root(Command::UserRemove { user: account("bob@corp") }).unwrap();
+    assert!(cluster.fold.state.directory_entries.is_empty());
+}
+
+#[test]
+fn a_role_for_the_dn_of_an_ldap_group_is_rejected() {
+    let principal = Principal::Group(Account::group("CN=ops,DC=example@corp").unwrap());
+    let rejection = site().root(Command::RoleSet { principal, scope: Scope::Site, role: Some(UserRole::Admin) });
+    assert!(rejection.unwrap_err().to_string().contains("not by its DN"));
+}
+
+#[test]
+fn audit_reports_are_bounded() {
+    let (mut cluster, host) = (site(), HostId(1));
+    let mut is_accepted = |count: usize, reason: &str| {
+        let record = SignInFailed { user: None, address: "192.0.2.1".to_owned(), reason: reason.to_owned() };
+        let records = vec![AuditRecord::SignIn(record); count];
+        ask(&mut cluster, &Actor::Host(host), Command::ReportAudit { host, records, dropped: 1 }).is_ok()
+    };
+    assert!(is_accepted(AuditRecord::MAX, "wrong password"));
+    assert!(!is_accepted(AuditRecord::MAX + 1, "wrong password"));
+    assert!(!is_accepted(1, &"x".repeat(AuditRecord::MAX_TEXT + 1)));
+    assert!(!is_accepted(1, "two\nlines"));
 }

@@ -132,6 +132,16 @@ fn random_sequences_reach_permits_exits_and_reboots() {
     // Storage has sequences of its own, with hosts that do its work: `storage_simulation/`.
     let storage: Vec<_> = world::storage::events().iter().map(statemachine::Event::kind).collect();
     let all = statemachine::Event::KINDS.iter().filter(|(kind, _)| !storage.contains(kind)).map(|(_, name)| *name);
+    // `people_rules.rs` and hostd's tests cover these: they need a signed-in administrator, a directory or an API.
+    let of_sign_in = [
+        "TokenCreatorRecorded",
+        "DirectoryEntryChanged",
+        "UserAccessRevoked",
+        "RequestFailed",
+        "SignInFailed",
+        "AuditRecordsDropped",
+    ];
+    let all = all.filter(|name| !of_sign_in.contains(name));
     let missing: Vec<_> = all.filter(|name| !told.contains(name) && !names.contains_key(name)).collect();
     assert!(missing.is_empty(), "no random sequence ever decided {missing:?}; seen: {names:?}");
 }

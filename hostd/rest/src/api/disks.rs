@@ -12,9 +12,9 @@ use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
 use super::Api;
-use super::extract::{Params, Write};
+use super::extract::{Create, Params, Write};
 use super::failure::Failure;
-use crate::operations::{Reader, disks};
+use crate::operations::{FilteredReader, disks};
 
 pub(super) fn router() -> OpenApiRouter<Api> {
     OpenApiRouter::new()
@@ -26,10 +26,10 @@ pub(super) fn router() -> OpenApiRouter<Api> {
         .routes(routes!(adopt))
 }
 
-/// All disks, by name.
+/// The disks that the caller may see, by name.
 #[utoipa::path(get, path = "/v1/disks", tag = "disks", params(ReadQuery),
     responses((status = 200, body = List<DiskView>), (status = "default", body = Problem)))]
-pub async fn list(reader: Reader, Params(query): Params<ReadQuery>) -> Result<Response, Failure> {
+pub async fn list(reader: FilteredReader, Params(query): Params<ReadQuery>) -> Result<Response, Failure> {
     let (applied_seq, items) = disks::list(&reader, &query).await?;
     Ok(super::list::streamed(applied_seq, items))
 }
@@ -37,7 +37,7 @@ pub async fn list(reader: Reader, Params(query): Params<ReadQuery>) -> Result<Re
 /// An empty disk, a copy, or one that waits for its upload. The `seq` of the answer is the id of the job.
 #[utoipa::path(post, path = "/v1/disks", tag = "disks",
     request_body = DiskCreate, responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
-pub async fn create(Write { writer, body }: Write<DiskCreate>) -> Result<Json<WriteAnswer>, Failure> {
+pub async fn create(Create(Write { writer, body }): Create<DiskCreate>) -> Result<Json<WriteAnswer>, Failure> {
     Ok(Json(disks::create(&writer, body).await?))
 }
 
@@ -48,7 +48,7 @@ pub async fn create(Write { writer, body }: Write<DiskCreate>) -> Result<Json<Wr
         (status = "default", body = Problem)))]
 pub async fn show(
     Path(name): Path<String>,
-    reader: Reader,
+    reader: FilteredReader,
     Params(query): Params<ReadQuery>,
 ) -> Result<Json<Item<DiskDetails>>, Failure> {
     Ok(Json(disks::show(&reader, &name, &query).await?))
@@ -69,7 +69,7 @@ pub async fn change(
     responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
 pub async fn remove(
     Path(name): Path<String>,
-    Write { writer, .. }: Write<NoBody>,
+    Create(Write { writer, .. }): Create<NoBody>,
 ) -> Result<Json<WriteAnswer>, Failure> {
     Ok(Json(disks::remove(&writer, &name).await?))
 }
@@ -79,7 +79,7 @@ pub async fn remove(
     request_body = DiskResize, responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
 pub async fn resize(
     Path(name): Path<String>,
-    Write { writer, body }: Write<DiskResize>,
+    Create(Write { writer, body }): Create<DiskResize>,
 ) -> Result<Json<WriteAnswer>, Failure> {
     Ok(Json(disks::resize(&writer, &name, body).await?))
 }

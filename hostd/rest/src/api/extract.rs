@@ -5,6 +5,8 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use axum::body::Bytes;
 use axum::extract::{FromRequest, FromRequestParts, Query, RawPathParams, Request};
@@ -39,6 +41,16 @@ impl FromRequestParts<Api> for Requester {
     }
 }
 
+/// The caller, whatever the request is about.
+pub(super) fn site_requester(parts: &Parts, api: &Api) -> Result<Requester, Failure> {
+    let (host, own_uid) = (api.host()?, api.process.own_uid());
+    Ok(Requester::authenticate(host, peer(parts)?, shown(parts)?, own_uid, RequestScope::default())?)
+}
+
+/// A request extension that is set when the body asks for a dry run. Middleware does not see the body.
+#[derive(Clone, Default)]
+pub(super) struct DryRun(pub(super) Arc<AtomicBool>);
+
 impl FromRequestParts<Api> for Reader {
     type Rejection = Failure;
 
@@ -70,11 +82,11 @@ pub struct Address(pub Option<IpAddr>);
 impl FromRequestParts<Api> for Address {
     type Rejection = Failure;
 
-    async fn from_request_parts(parts: &mut Parts, _: &Api) -> Result<Address, Failure> {
-        Ok(Address(match peer(parts)? {
-            Peer::Remote { address, .. } => Some(address.ip().to_canonical()),
-            Peer::Local { .. } => None,
-        }))
+    async fn from_request_parts(parts: &mut Parts, api: &Api) -> Result<Address, Failure> {
+        let Peer::Remote { address, .. } = peer(parts)? else { return Ok(Address(None)) };
+        let lines = parts.headers.get_all("x-forwarded-for").iter();
+        let forwarded_for = lines.map(|line| String::from_utf8_lossy(line.as_bytes())).collect::<Vec<_>>().join(",");
+        Ok(Address(Some(auth::client_address(address.ip(), &forwarded_for, &api.process.config().trusted_proxies))))
     }
 }
 
@@ -150,8 +162,19 @@ pub struct Write<T> {
 /// The same by somebody who runs VMs, and may change nothing else.
 pub struct Operate<T>(pub Write<T>);
 
-/// The same of something new. Its body says where that is to be, so a user's role there is left to the rules.
+/// A change whose scope the path does not give, such as a new VM or a disk. The state machine checks a user's role.
 pub struct Create<T>(pub Write<T>);
+
+/// A request for a VM of a pool. The state machine checks a user's role on that pool.
+pub struct Take<T>(pub Write<T>);
+
+impl<T: DeserializeOwned> FromRequest<Api> for Take<T> {
+    type Rejection = Failure;
+
+    async fn from_request(request: Request, api: &Api) -> Result<Take<T>, Failure> {
+        Write::extract(WriteAccess::Take, request, api).await.map(Take)
+    }
+}
 
 impl<T: DeserializeOwned> FromRequest<Api> for Create<T> {
     type Rejection = Failure;
@@ -188,10 +211,12 @@ impl<T: DeserializeOwned> Write<T> {
         let path = path.strip_prefix("/v1").unwrap_or(path);
         let mut hasher = blake3::Hasher::new();
         hasher.update(parts.method.as_str().as_bytes()).update(b" ").update(path.as_bytes()).update(b"\n");
+        let flag = parts.extensions.get::<DryRun>().cloned().unwrap_or_default();
         let json = json_of(Request::from_parts(parts, body), api).await?;
         let body_hash = *hasher.update(&json).finalize().as_bytes();
         // Beside the fields of the body itself, so that a host that does not know it refuses rather than does it.
         let (dry_run, json) = without(DRY_RUN, json);
+        flag.0.store(dry_run, Ordering::Relaxed);
         Ok(Write { writer: permit.into_writer(address, key, body_hash, dry_run), body: decode(&json)? })
     }
 }

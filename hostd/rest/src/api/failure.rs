@@ -38,7 +38,9 @@ impl IntoResponse for Failure {
             tracing::error!(detail = problem.detail, "a request failed inside hostd");
         }
         let retry = problem.is_transient();
-        let mut response = (status, Json(problem)).into_response();
+        let mut response = (status, Json(&problem)).into_response();
+        // For the audit middleware.
+        response.extensions_mut().insert(problem);
         let headers = response.headers_mut();
         headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(PROBLEM_MEDIA_TYPE));
         if status == StatusCode::UNAUTHORIZED {

@@ -11,7 +11,7 @@ use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
 use super::Api;
-use super::extract::{Params, Write};
+use super::extract::{Create, Params, Write};
 use super::failure::Failure;
 use crate::operations::{FilteredReader, jobs};
 
@@ -42,7 +42,7 @@ pub async fn show(
     request_body = NoBody, responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
 pub async fn cancel(
     Path(name): Path<String>,
-    Write { writer, .. }: Write<NoBody>,
+    Create(Write { writer, .. }): Create<NoBody>,
 ) -> Result<Json<WriteAnswer>, Failure> {
     Ok(Json(jobs::cancel(&writer, &name).await?))
 }

@@ -6,6 +6,7 @@
 //! What serves is known here as a [`Process`] alone. Start at [`router`].
 
 mod affinity;
+mod audit;
 mod boot;
 mod clusters;
 mod console;
@@ -162,6 +163,7 @@ pub fn router(api: Api) -> Router {
         // Between hosts, and no client's.
         .route("/v1/vms/{vm}/migrations/{migration}", get(migrations::take_in))
         .route("/v1/vms/{vm}/migrations/{migration}/disks", get(migrations::send_disks))
+        .route_layer(axum::middleware::from_fn_with_state(api.clone(), audit::record_failure))
         // Before all that is above it, and nothing below.
         .route_layer(axum::middleware::from_fn(door::guard))
         .fallback(unknown_path)

@@ -1,9 +1,12 @@
-//! `/v1/users`, `/v1/roles`, `/v1/directories`.
+//! `/v1/users`, `/v1/roles`, `/v1/pools/{pool}/roles`, `/v1/directories`.
 
 use axum::Json;
 use axum::extract::Path;
 use hostd_api::Problem;
-use hostd_api::people::{DirectoryBody, DirectoryView, RoleBinding, RolesQuery, UserPatch, UserTokenCreate, UserView};
+use hostd_api::people::{
+    DirectoryBody, DirectoryView, PoolRoleBody, PoolRoleView, RoleBinding, RolesQuery, UserDetails, UserPatch,
+    UserTokenCreate, UserView,
+};
 use hostd_api::read::{List, ReadQuery};
 use hostd_api::token::TokenCreated;
 use hostd_api::vm::NoBody;
@@ -19,18 +22,30 @@ use crate::operations::{Reader, people, tokens};
 pub(super) fn router() -> OpenApiRouter<Api> {
     OpenApiRouter::new()
         .routes(routes!(users))
-        .routes(routes!(set_user, remove_user))
+        .routes(routes!(add_user, set_user, remove_user))
         .routes(routes!(create_token))
         .routes(routes!(roles, set_role))
+        .routes(routes!(pool_roles, set_pool_role))
         .routes(routes!(directories))
         .routes(routes!(set_directory, remove_directory))
 }
 
 /// Local users, and those of directories who have signed in.
 #[utoipa::path(get, path = "/v1/users", tag = "people", params(ReadQuery),
-    responses((status = 200, body = List<UserView>), (status = "default", body = Problem)))]
-pub async fn users(reader: Reader, Params(query): Params<ReadQuery>) -> Result<Json<List<UserView>>, Failure> {
+    responses((status = 200, body = List<UserView>,
+        description = "A user who was renamed in their directory also has `renamed_to`, their current name there."),
+        (status = "default", body = Problem)))]
+pub async fn users(reader: Reader, Params(query): Params<ReadQuery>) -> Result<Json<List<UserDetails>>, Failure> {
     Ok(Json(people::users(&reader, &query).await?))
+}
+
+/// Adds a user. Fails with 409 if the user exists.
+#[utoipa::path(post, path = "/v1/users/{user}", tag = "people", operation_id = "add",
+    params(("user" = String, Path, description = "`alice`, or `alice@DIRECTORY`")),
+    request_body = UserPatch, responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
+pub async fn add_user(Path(name): Path<String>, write: Write<UserPatch>) -> Result<Json<WriteAnswer>, Failure> {
+    let Write { writer, body } = write.with_secrets(&name);
+    Ok(Json(people::add_user(&writer, &name, body).await?))
 }
 
 /// Adds a user, or changes what the body names.
@@ -62,7 +77,7 @@ pub async fn create_token(
     Ok(Json(tokens::create_for(&writer, people::user(&name)?, body).await?))
 }
 
-/// Who was given which role on what.
+/// The roles on the site, on clusters and on VMs. Those on a pool are at `/v1/pools/{pool}/roles`.
 #[utoipa::path(get, path = "/v1/roles", tag = "people", params(RolesQuery),
     responses((status = 200, body = List<RoleBinding>), (status = "default", body = Problem)))]
 pub async fn roles(reader: Reader, Params(query): Params<RolesQuery>) -> Result<Json<List<RoleBinding>>, Failure> {
@@ -74,6 +89,29 @@ pub async fn roles(reader: Reader, Params(query): Params<RolesQuery>) -> Result<
     responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
 pub async fn set_role(Write { writer, body }: Write<RoleBinding>) -> Result<Json<WriteAnswer>, Failure> {
     Ok(Json(people::set_role(&writer, body).await?))
+}
+
+/// The roles on a pool.
+#[utoipa::path(get, path = "/v1/pools/{pool}/roles", tag = "people", operation_id = "list",
+    params(("pool" = String, Path, description = "Its name"), ReadQuery),
+    responses((status = 200, body = List<PoolRoleView>), (status = "default", body = Problem)))]
+pub async fn pool_roles(
+    Path(name): Path<String>,
+    reader: Reader,
+    Params(query): Params<ReadQuery>,
+) -> Result<Json<List<PoolRoleView>>, Failure> {
+    Ok(Json(people::pool_roles(&reader, &name, &query).await?))
+}
+
+/// Grants, replaces or revokes the role of a user or a group on a pool.
+#[utoipa::path(put, path = "/v1/pools/{pool}/roles", tag = "people", operation_id = "set",
+    params(("pool" = String, Path, description = "Its name")),
+    request_body = PoolRoleBody, responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
+pub async fn set_pool_role(
+    Path(name): Path<String>,
+    Write { writer, body }: Write<PoolRoleBody>,
+) -> Result<Json<WriteAnswer>, Failure> {
+    Ok(Json(people::set_pool_role(&writer, &name, body).await?))
 }
 
 /// LDAP servers and providers of OpenID Connect, without their secrets.

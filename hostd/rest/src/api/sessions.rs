@@ -14,6 +14,7 @@ use hostd_api::session::{
     OidcSignIn, OidcStart, OidcStarted, PasswordChange, PasswordSignIn, SESSION_COOKIE, SessionView, SignIn,
     SignInLink, SignInWays,
 };
+use statemachine::state::Account;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
@@ -21,8 +22,8 @@ use super::Api;
 use super::extract::{Address, Body, LocalRoot};
 use super::failure::Failure;
 use crate::host::Host;
-use crate::operations::FilteredReader;
 use crate::operations::sessions::{self, Admitted};
+use crate::operations::{FilteredReader, audit};
 
 pub(super) fn router() -> OpenApiRouter<Api> {
     OpenApiRouter::new()
@@ -47,7 +48,7 @@ pub async fn show(reader: FilteredReader) -> Result<Json<SessionView>, Failure> 
     responses((status = 200, body = SessionView, headers(("set-cookie" = String, description = "`__Host-quorate`"))),
         (status = "default", body = Problem)))]
 pub async fn sign_in(attempt: Attempt, Body(body): Body<SignIn>) -> Result<Response, Failure> {
-    attempt.answer(sessions::sign_in(attempt.host.clone(), attempt.address, &body.secret).await)
+    attempt.answer(None, sessions::sign_in(attempt.host.clone(), attempt.address, &body.secret).await)
 }
 
 /// By which directories people sign in here. Anybody may ask.
@@ -61,7 +62,8 @@ pub async fn ways(State(api): State<Api>) -> Result<Json<SignInWays>, Failure> {
 #[utoipa::path(post, path = "/v1/session/password", tag = "session", request_body = PasswordSignIn,
     responses((status = 200, body = SessionView), (status = "default", body = Problem)))]
 pub async fn password(attempt: Attempt, Body(body): Body<PasswordSignIn>) -> Result<Response, Failure> {
-    attempt.answer(sessions::by_password(&attempt.host, attempt.address, body).await)
+    let user = audit::known_user(&attempt.host, &body);
+    attempt.answer(user, sessions::by_password(&attempt.host, attempt.address, body).await)
 }
 
 /// A local user changes their own password.
@@ -87,7 +89,7 @@ pub async fn start(State(api): State<Api>, Body(body): Body<OidcStart>) -> Resul
 #[utoipa::path(post, path = "/v1/session/oidc", tag = "session", request_body = OidcSignIn,
     responses((status = 200, body = SessionView), (status = "default", body = Problem)))]
 pub async fn oidc(attempt: Attempt, Body(body): Body<OidcSignIn>) -> Result<Response, Failure> {
-    attempt.answer(sessions::by_code(&attempt.host, attempt.address, body).await)
+    attempt.answer(None, sessions::by_code(&attempt.host, attempt.address, body).await)
 }
 
 /// Signs this browser out.
@@ -123,6 +125,7 @@ impl FromRequestParts<Api> for Attempt {
             return Err(Failure::new(Code::BadRequest, words).into_response());
         };
         if let Err((problem, seconds)) = sessions::count_attempt(&host, address) {
+            audit::sign_in_failed(&host, address, None, &problem);
             let failure = Failure::from(problem);
             return Err(([(header::RETRY_AFTER, seconds.to_string())], failure).into_response());
         }
@@ -131,10 +134,13 @@ impl FromRequestParts<Api> for Attempt {
 }
 
 impl Attempt {
-    /// The name that was typed is not logged: it is a password now and then.
-    fn answer(&self, outcome: Result<Admitted, Problem>) -> Result<Response, Failure> {
-        let refused =
-            |problem: &Problem| tracing::warn!(address = %self.address, why = problem.detail, "a sign-in was refused");
+    /// `user` is the existing user that the attempt names. The typed name is not logged: it is sometimes a password.
+    fn answer(&self, user: Option<Account>, outcome: Result<Admitted, Problem>) -> Result<Response, Failure> {
+        let refused = |problem: &Problem| {
+            let name = user.as_ref().map(Account::as_str);
+            tracing::warn!(address = %self.address, user = name, why = problem.detail, "a sign-in was refused");
+            audit::sign_in_failed(&self.host, self.address, user.clone(), problem);
+        };
         let Admitted { secret, session } = outcome.inspect_err(refused)?;
         let cookie = cookie(secret.expose(), sessions::seconds_left(&self.host, &session));
         Ok(([(header::SET_COOKIE, cookie)], Json(session)).into_response())

@@ -11,9 +11,9 @@ use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
 use super::Api;
-use super::extract::{Operate, Params, Write};
+use super::extract::{Create, Params, Take, Write};
 use super::failure::Failure;
-use crate::operations::{Reader, templates};
+use crate::operations::{FilteredReader, templates};
 
 pub(super) fn router() -> OpenApiRouter<Api> {
     OpenApiRouter::new()
@@ -28,7 +28,10 @@ pub(super) fn router() -> OpenApiRouter<Api> {
 /// All versions of all templates.
 #[utoipa::path(get, path = "/v1/templates", tag = "templates", params(ReadQuery),
     responses((status = 200, body = List<TemplateView>), (status = "default", body = Problem)))]
-pub async fn list(reader: Reader, Params(query): Params<ReadQuery>) -> Result<Json<List<TemplateView>>, Failure> {
+pub async fn list(
+    reader: FilteredReader,
+    Params(query): Params<ReadQuery>,
+) -> Result<Json<List<TemplateView>>, Failure> {
     Ok(Json(templates::list(&reader, &query).await?))
 }
 
@@ -52,14 +55,14 @@ pub async fn remove(
 /// A new VM from a template, a VM or a snapshot. The `seq` of the answer is the id of the job.
 #[utoipa::path(post, path = "/v1/clones", tag = "templates",
     request_body = VmClone, responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
-pub async fn clone(Write { writer, body }: Write<VmClone>) -> Result<Json<WriteAnswer>, Failure> {
+pub async fn clone(Create(Write { writer, body }): Create<VmClone>) -> Result<Json<WriteAnswer>, Failure> {
     Ok(Json(templates::clone(&writer, body).await?))
 }
 
-/// All pools.
+/// The pools that the caller may see.
 #[utoipa::path(get, path = "/v1/pools", tag = "templates", params(ReadQuery),
     responses((status = 200, body = List<PoolView>), (status = "default", body = Problem)))]
-pub async fn pools(reader: Reader, Params(query): Params<ReadQuery>) -> Result<Json<List<PoolView>>, Failure> {
+pub async fn pools(reader: FilteredReader, Params(query): Params<ReadQuery>) -> Result<Json<List<PoolView>>, Failure> {
     Ok(Json(templates::pools(&reader, &query).await?))
 }
 
@@ -83,12 +86,12 @@ pub async fn remove_pool(
     Ok(Json(templates::remove_pool(&writer, &name).await?))
 }
 
-/// Takes a free VM and starts it. The `id` of the answer says which.
+/// Takes a free VM and starts it. The `id` of the answer says which. A user with only a role on the pool becomes its operator.
 #[utoipa::path(post, path = "/v1/pools/{pool}/take", tag = "templates", params(("pool" = String, Path, description = "Its name")),
     request_body = NoBody, responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
 pub async fn take(
     Path(name): Path<String>,
-    Operate(Write { writer, .. }): Operate<NoBody>,
+    Take(Write { writer, .. }): Take<NoBody>,
 ) -> Result<Json<WriteAnswer>, Failure> {
     Ok(Json(templates::take(&writer, &name).await?))
 }

@@ -4,7 +4,7 @@ use axum::Json;
 use axum::extract::Path;
 use hostd_api::Problem;
 use hostd_api::read::{List, ReadQuery};
-use hostd_api::token::{TokenCreate, TokenCreated, TokenView};
+use hostd_api::token::{TokenCreate, TokenCreated, TokenDetails, TokenView};
 use hostd_api::vm::NoBody;
 use hostd_api::write::WriteAnswer;
 use utoipa_axum::router::OpenApiRouter;
@@ -21,8 +21,10 @@ pub(super) fn router() -> OpenApiRouter<Api> {
 
 /// All tokens that the site remembers, without their secrets.
 #[utoipa::path(get, path = "/v1/tokens", tag = "tokens", params(ReadQuery),
-    responses((status = 200, body = List<TokenView>), (status = "default", body = Problem)))]
-pub async fn list(reader: Reader, Params(query): Params<ReadQuery>) -> Result<Json<List<TokenView>>, Failure> {
+    responses((status = 200, body = List<TokenView>,
+        description = "A token that a user created also has `created_by`, the name of that user."),
+        (status = "default", body = Problem)))]
+pub async fn list(reader: Reader, Params(query): Params<ReadQuery>) -> Result<Json<List<TokenDetails>>, Failure> {
     Ok(Json(tokens::list(&reader, &query).await?))
 }
 

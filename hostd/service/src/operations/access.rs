@@ -51,8 +51,10 @@ pub enum WriteAccess {
     /// Starts, stops or migrates a VM.
     Operate,
     Administer,
-    /// Creates an object in a scope that only the body names, so a user's role is left to the state machine.
+    /// Creates or changes an object whose scope the path does not give, so a user's role is left to the state machine.
     Create,
+    /// Takes a VM of a pool: like `Create`, but an operator's token is enough.
+    Take,
 }
 
 /// A caller who has passed a [`WriteAccess`] check.
@@ -106,9 +108,9 @@ impl Requester {
 
     pub fn into_write_permit(self, access: WriteAccess) -> Result<WritePermit, Problem> {
         match (access, self.caller) {
-            (WriteAccess::Create, Caller::User { .. }) => {}
+            (WriteAccess::Create | WriteAccess::Take, Caller::User { .. }) => {}
             (WriteAccess::Create | WriteAccess::Administer, caller) => caller.require(Right::Administer)?,
-            (WriteAccess::Operate, caller) => caller.require(Right::Operate)?,
+            (WriteAccess::Operate | WriteAccess::Take, caller) => caller.require(Right::Operate)?,
         }
         Ok(WritePermit(self))
     }

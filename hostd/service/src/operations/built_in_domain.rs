@@ -44,12 +44,21 @@ impl Writer {
         name: Option<&str>,
         command: impl FnOnce(Option<DomainId>) -> StorageCommand,
     ) -> Result<WriteAnswer, Problem> {
-        let (command, host) = (command(self.domain_if_named(name).await?).into(), self.host.member.own());
+        let (command, host) = (Command::from(command(self.domain_if_named(name).await?)), self.host.member.own());
         let has_shared =
             self.host.member.fold().state.domains.values().any(|domain| domain.place.only_host().is_none());
         if name.is_none() && !has_shared {
-            if self.dry_run && !has_local_domain(&self.host.member.fold().state, host) {
-                return self.dry_run_with_built_in_domain(host, self.actor(), command).await;
+            let lacks_domain = !has_local_domain(&self.host.member.fold().state, host);
+            let is_site_admin = self.require_site_admin().is_ok();
+            let creator = if is_site_admin { self.actor() } else { Actor::Root(host) };
+            if lacks_domain && self.dry_run {
+                return self.dry_run_with_built_in_domain(host, creator, command).await;
+            }
+            if lacks_domain && !is_site_admin {
+                // A cluster admin may create disks but no domain. The dry run checks the permission for the command.
+                self.dry_run_with_built_in_domain(host, creator, command.clone()).await?;
+                let root = Writer { caller: Caller::Root, address: None, key: None, ..self.clone() };
+                root.create_built_in_domain().await?;
             }
             self.create_built_in_domain().await?;
         }

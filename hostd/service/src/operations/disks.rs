@@ -1,5 +1,7 @@
 //! Disks on storage domains. Uploads and downloads are in [`super::content`].
 
+use std::collections::BTreeSet;
+
 use hostd_api::Problem;
 use hostd_api::problem::Code;
 use hostd_api::read::{Item, ReadQuery};
@@ -7,42 +9,69 @@ use hostd_api::storage::{
     DiskAdopt, DiskCreate, DiskDetails, DiskMove, DiskPatch, DiskPaths, DiskResize, DiskView, attachments, find,
 };
 use hostd_api::write::WriteAnswer;
-use statemachine::Seq;
 use statemachine::command::{DiskOrigin, NewDisk, StorageCommand};
 use statemachine::rejection::Noun;
+use statemachine::state::Roles;
+use statemachine::storage::{DiskContent, DiskId};
+use statemachine::{Seq, State};
 
 use super::domains::problem;
-use super::{Reader, Writer};
+use super::{FilteredReader, Writer};
 use crate::storage::apart;
 
-/// All disks by name. Views are built lazily, as for VMs.
+/// What a user without a role on the site sees: as a cluster admin, the disks that they manage and the ISO images.
+struct DiskFilter {
+    roles: Roles,
+    managed: BTreeSet<DiskId>,
+}
+
+impl DiskFilter {
+    /// `None` for a reader who sees all disks.
+    fn of(reader: &FilteredReader, state: &State) -> Option<DiskFilter> {
+        let roles = reader.caller.narrow_roles(state)?;
+        Some(DiskFilter { managed: roles.managed_disks(state), roles })
+    }
+
+    fn apply(filter: Option<&DiskFilter>, state: &State, mut disk: DiskView) -> Option<DiskView> {
+        let Some(DiskFilter { roles, managed }) = filter else { return Some(disk) };
+        let is_usable_iso = disk.content == DiskContent::Iso && roles.first_admin_cluster(state).is_some();
+        disk.vms.retain(|name| state.vm_by_name(name).is_some_and(|(vm, _)| roles.sees(state, vm)));
+        (is_usable_iso || managed.contains(&disk.id)).then_some(disk)
+    }
+}
+
+/// The disks that the reader may see, by name. Views are built lazily, as for VMs.
 pub async fn list(
-    reader: &Reader,
+    reader: &FilteredReader,
     query: &ReadQuery,
 ) -> Result<(Seq, impl Iterator<Item = DiskView> + Send + use<>), Problem> {
     let fold = reader.host.member.read(query).await?;
     let (seq, mut attached) = (fold.head.seq, attachments(&fold.state));
+    let filter = DiskFilter::of(reader, &fold.state);
     let ids: Vec<_> = fold.state.disk_names.values().copied().collect();
-    let view = move |id| DiskView::of(&fold.state, id, attached.remove(&id).unwrap_or_default());
+    let view = move |id| {
+        let disk = DiskView::of(&fold.state, id, attached.remove(&id).unwrap_or_default())?;
+        DiskFilter::apply(filter.as_ref(), &fold.state, disk)
+    };
     Ok((seq, ids.into_iter().filter_map(view)))
 }
 
-pub async fn show(reader: &Reader, name: &str, query: &ReadQuery) -> Result<Item<DiskDetails>, Problem> {
-    reader
-        .item(query, |state| {
-            let id = find::disk(state, name)?;
-            let vms = state.vms_with(id).map(|(_, vm)| vm.name.clone()).collect();
-            let disk = DiskView::of(state, id, vms).ok_or_else(|| find::missing(Noun::Disk, name))?;
-            let domains = state.split_disks().remove(&id).unwrap_or_default();
-            let mut split_over: Vec<_> =
-                domains.iter().filter_map(|id| Some(state.domains.get(id)?.name.clone())).collect();
-            split_over.sort();
-            Ok(DiskDetails { disk, split_over })
-        })
-        .await
+pub async fn show(reader: &FilteredReader, name: &str, query: &ReadQuery) -> Result<Item<DiskDetails>, Problem> {
+    let fold = reader.host.member.read(query).await?;
+    let state = &fold.state;
+    let id = find::disk(state, name)?;
+    let vms = state.vms_with(id).map(|(_, vm)| vm.name.clone()).collect();
+    let filter = DiskFilter::of(reader, state);
+    let disk = DiskView::of(state, id, vms).and_then(|disk| DiskFilter::apply(filter.as_ref(), state, disk));
+    let disk = disk.ok_or_else(|| find::missing(Noun::Disk, name))?;
+    let domains = state.split_disks().remove(&id).unwrap_or_default();
+    let mut split_over: Vec<_> = domains.iter().filter_map(|id| Some(state.domains.get(id)?.name.clone())).collect();
+    split_over.sort();
+    Ok(Item { applied_seq: fold.head.seq, item: DiskDetails { disk, split_over } })
 }
 
 pub async fn create(writer: &Writer, body: DiskCreate) -> Result<WriteAnswer, Problem> {
+    writer.reject_without_admin_cluster()?;
     let DiskCreate { name, storage, bytes, allocation, shareable, wipe, with_vm, upload, copy_of } = body;
     let from = match (upload, copy_of) {
         (None, None) => DiskOrigin::Blank,
@@ -67,6 +96,7 @@ pub async fn change(writer: &Writer, name: &str, body: DiskPatch) -> Result<Writ
 }
 
 pub async fn resize(writer: &Writer, name: &str, body: DiskResize) -> Result<WriteAnswer, Problem> {
+    writer.reject_without_admin_cluster()?;
     let disk = writer.named(|state| find::disk(state, name)).await?;
     writer.write(StorageCommand::DiskResize { disk, bytes: body.bytes }.into()).await
 }
@@ -78,6 +108,7 @@ pub async fn relocate(writer: &Writer, name: &str, body: DiskMove) -> Result<Wri
 }
 
 pub async fn remove(writer: &Writer, name: &str) -> Result<WriteAnswer, Problem> {
+    writer.reject_without_admin_cluster()?;
     let disk = writer.named(|state| find::disk(state, name)).await?;
     writer.write(StorageCommand::DiskRemove { disk }.into()).await
 }

@@ -6,14 +6,24 @@ use hostd_api::storage::{JobView, find};
 use hostd_api::write::WriteAnswer;
 use statemachine::command::StorageCommand;
 use statemachine::rejection::Noun;
+use statemachine::storage::JobKind;
 
 use super::{FilteredReader, Writer};
 
-/// A user without a role on the site sees only the jobs of their VMs.
+/// A user without a role on the site sees only the jobs of their VMs. Cluster admins also have to wait for jobs
+/// that record no VM: new disks, resizes of detached disks and clones of templates.
 fn is_visible(reader: &FilteredReader) -> impl Fn(&JobView) -> bool {
     let fold = reader.host.member.fold();
     let roles = reader.caller.narrow_roles(&fold.state);
-    move |job| roles.as_ref().is_none_or(|roles| job.vm.is_some_and(|vm| roles.sees(&fold.state, vm)))
+    move |job| {
+        roles.as_ref().is_none_or(|roles| match job.vm {
+            Some(vm) => roles.sees(&fold.state, vm),
+            None => {
+                matches!(job.kind, JobKind::Create | JobKind::Resize | JobKind::Clone)
+                    && roles.first_admin_cluster(&fold.state).is_some()
+            }
+        })
+    }
 }
 
 pub async fn list(reader: &FilteredReader, query: &ReadQuery) -> Result<List<JobView>, Problem> {

@@ -16,6 +16,7 @@
 pub mod access;
 pub mod actions;
 pub mod affinity;
+pub mod audit;
 pub mod boot;
 pub mod built_in_domain;
 pub mod clusters;
@@ -120,6 +121,18 @@ impl Writer {
     /// For operations that reach the files or the network of a host, which no command would authorize.
     fn require_site_admin(&self) -> Result<(), Problem> {
         Ok(self.caller.on(&self.host.member.fold().state, Scope::Site).require(Right::Administer)?)
+    }
+
+    /// Rejects a user who has no role on the site and is admin of no cluster. It precedes the lookup of names, whose
+    /// errors would tell that user which objects exist.
+    fn reject_without_admin_cluster(&self) -> Result<(), Problem> {
+        let fold = self.host.member.fold();
+        let roles = self.caller.narrow_roles(&fold.state);
+        if roles.is_some_and(|roles| roles.first_admin_cluster(&fold.state).is_none()) {
+            let why = "the request is not permitted: it needs the role admin on the cluster";
+            return Err(Problem::new(Code::Forbidden, why).action("ask an administrator for that role"));
+        }
+        Ok(())
     }
 
     fn actor(&self) -> Actor {

@@ -1,13 +1,16 @@
 //! Users, roles and directories: names as they are typed become those of the log, passwords hashes, and a directory is tried before it is kept.
 
-use hostd_api::people::{DirectoryBody, DirectoryView, RoleBinding, RolesQuery, UserPatch, UserView};
+use hostd_api::people::{
+    DirectoryBody, DirectoryView, PoolRoleBody, PoolRoleView, RoleBinding, RolesQuery, UserDetails, UserPatch,
+};
 use hostd_api::problem::Code;
 use hostd_api::read::{List, ReadQuery};
 use hostd_api::write::WriteAnswer;
 use hostd_api::{Problem, find};
 use statemachine::command::{Command, UserChange};
-use statemachine::state::{Account, Directory, DirectoryProtocol, Principal, Roles, Scope, User};
-use statemachine::{Rejection, State};
+use statemachine::rejection::Noun;
+use statemachine::state::{Account, Directory, DirectoryProtocol, PoolKey, Principal, Roles, Scope, User};
+use statemachine::{Rejection, State, names};
 
 use super::{Reader, Writer};
 use crate::people::{self, password};
@@ -21,13 +24,27 @@ fn group(typed: &str) -> Result<Account, Problem> {
     Account::group(typed).map_err(|why| Problem::from(&Rejection::Invalid { field: "group name".to_owned(), why }))
 }
 
-pub async fn set_user(writer: &Writer, name: &str, patch: UserPatch) -> Result<WriteAnswer, Problem> {
+async fn user_change(patch: UserPatch) -> Result<UserChange, Problem> {
     let UserPatch { full_name, groups, disabled, password } = patch;
     let groups = groups.map(|groups| groups.iter().map(|name| group(name)).collect()).transpose()?;
-    let (user, mut change) = (user(name)?, UserChange { full_name, groups, disabled, password: None });
-    match password {
-        Some(password) => change.password = Some(password::hash(&password).await?),
-        None => check_not_mistyped(&writer.host.member.read_linearizable().await?.state, name, &user, &change)?,
+    let mut change = UserChange { full_name, groups, disabled, password: None };
+    if let Some(password) = password {
+        change.password = Some(password::hash(&password).await?);
+    }
+    Ok(change)
+}
+
+pub async fn add_user(writer: &Writer, name: &str, patch: UserPatch) -> Result<WriteAnswer, Problem> {
+    let user = user(name)?;
+    let change = user_change(patch).await?;
+    writer.write(Command::UserAdd { user, change }).await
+}
+
+pub async fn set_user(writer: &Writer, name: &str, patch: UserPatch) -> Result<WriteAnswer, Problem> {
+    let user = user(name)?;
+    let change = user_change(patch).await?;
+    if change.password.is_none() {
+        check_not_mistyped(&writer.host.member.read_linearizable().await?.state, name, &user, &change)?;
     }
     writer.write(Command::UserSet { user, change }).await
 }
@@ -54,12 +71,37 @@ fn check_not_mistyped(state: &State, typed: &str, user: &Account, change: &UserC
     Err(problem.action(format!("to create that user, first run `quorate user set {user}`")))
 }
 
+fn principal(user_name: Option<&str>, group_name: Option<&str>) -> Result<Principal, Problem> {
+    match (user_name, group_name) {
+        (Some(name), None) => Ok(Principal::User(user(name)?)),
+        (None, Some(name)) => Ok(Principal::Group(group(name)?)),
+        _ => Err(Problem::new(Code::BadRequest, "a role is either of a `user` or of a `group`")),
+    }
+}
+
+/// The pool's name as it is stored.
+fn find_pool(state: &State, typed: &str) -> Result<String, Rejection> {
+    let name = names::normal(typed);
+    match state.pools.get(&name) {
+        Some(_) => Ok(name),
+        None => Err(hostd_api::storage::find::missing(Noun::Pool, typed)),
+    }
+}
+
+pub async fn set_pool_role(writer: &Writer, pool: &str, body: PoolRoleBody) -> Result<WriteAnswer, Problem> {
+    let principal = principal(body.user.as_deref(), body.group.as_deref())?;
+    let key = writer.named(|state| find_pool(state, pool).map(|name| PoolKey::of(&name))).await?;
+    writer.write(Command::RoleSet { principal, scope: Scope::Pool(key), role: body.role }).await
+}
+
+pub async fn pool_roles(reader: &Reader, pool: &str, query: &ReadQuery) -> Result<List<PoolRoleView>, Problem> {
+    let fold = reader.host.member.read(query).await?;
+    let items = PoolRoleView::all(&fold.state, &find_pool(&fold.state, pool)?);
+    Ok(List { applied_seq: fold.head.seq, items })
+}
+
 pub async fn set_role(writer: &Writer, binding: RoleBinding) -> Result<WriteAnswer, Problem> {
-    let principal = match (&binding.user, &binding.group) {
-        (Some(name), None) => Principal::User(user(name)?),
-        (None, Some(name)) => Principal::Group(group(name)?),
-        _ => return Err(Problem::new(Code::BadRequest, "a role is either of a `user` or of a `group`")),
-    };
+    let principal = principal(binding.user.as_deref(), binding.group.as_deref())?;
     let scope = match (&binding.cluster, &binding.vm) {
         (None, None) => Scope::Site,
         (Some(name), None) => Scope::Cluster(writer.named(|state| find::cluster(state, name)).await?),
@@ -105,15 +147,15 @@ fn check_issuer_is_kept(state: &State, name: &str, new: &DirectoryProtocol) -> R
     Err(Problem::from(&Rejection::Invalid { field: "directory".to_owned(), why }))
 }
 
-pub async fn users(reader: &Reader, query: &ReadQuery) -> Result<List<UserView>, Problem> {
-    reader.list(query, UserView::all).await
+pub async fn users(reader: &Reader, query: &ReadQuery) -> Result<List<UserDetails>, Problem> {
+    reader.list(query, UserDetails::all).await
 }
 
 pub async fn directories(reader: &Reader, query: &ReadQuery) -> Result<List<DirectoryView>, Problem> {
     reader.list(query, DirectoryView::all).await
 }
 
-/// All role bindings, or those that apply to one VM.
+/// All role bindings but those on pools, or those that apply to one VM.
 pub async fn roles(reader: &Reader, query: RolesQuery) -> Result<List<RoleBinding>, Problem> {
     let fold = reader.host.member.read(&ReadQuery { at: query.at, ..ReadQuery::default() }).await?;
     let vm = query.vm.map(|name| reader.caller.vm(&fold.state, &name)).transpose()?;

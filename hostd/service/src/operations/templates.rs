@@ -7,9 +7,10 @@ use hostd_api::storage::{OriginalBody, PoolBody, PoolView, TemplateCreate, Templ
 use hostd_api::write::WriteAnswer;
 use statemachine::command::{Original, StorageCommand};
 use statemachine::names;
+use statemachine::state::{PoolKey, Scope};
 use statemachine::storage::VmPool;
 
-use super::{Reader, Writer};
+use super::{FilteredReader, Writer};
 
 async fn original(writer: &Writer, from: &OriginalBody) -> Result<Original, Problem> {
     match from {
@@ -22,8 +23,13 @@ async fn original(writer: &Writer, from: &OriginalBody) -> Result<Original, Prob
     }
 }
 
-pub async fn list(reader: &Reader, query: &ReadQuery) -> Result<List<TemplateView>, Problem> {
-    reader.list(query, TemplateView::all).await
+/// Without a role on the site, only cluster admins see templates.
+pub async fn list(reader: &FilteredReader, query: &ReadQuery) -> Result<List<TemplateView>, Problem> {
+    let fold = reader.host.member.read(query).await?;
+    let roles = reader.caller.narrow_roles(&fold.state);
+    let is_visible = roles.is_none_or(|roles| roles.first_admin_cluster(&fold.state).is_some());
+    let items = if is_visible { TemplateView::all(&fold.state) } else { Vec::new() };
+    Ok(List { applied_seq: fold.head.seq, items })
 }
 
 pub async fn create(writer: &Writer, body: TemplateCreate) -> Result<WriteAnswer, Problem> {
@@ -38,13 +44,24 @@ pub async fn remove(writer: &Writer, name: &str) -> Result<WriteAnswer, Problem>
 }
 
 pub async fn clone(writer: &Writer, body: VmClone) -> Result<WriteAnswer, Problem> {
+    writer.reject_without_admin_cluster()?;
     let VmClone { name, from, full, storage, spec } = body;
     let (from, domain) = (original(writer, &from).await?, writer.domain_if_named(storage.as_deref()).await?);
     writer.write(StorageCommand::VmClone { name, from, full, domain, change: Box::new(spec.into()) }.into()).await
 }
 
-pub async fn pools(reader: &Reader, query: &ReadQuery) -> Result<List<PoolView>, Problem> {
-    reader.list(query, PoolView::all).await
+/// A user without a role on the site sees only the pools and the VMs that they have a role on.
+pub async fn pools(reader: &FilteredReader, query: &ReadQuery) -> Result<List<PoolView>, Problem> {
+    let fold = reader.host.member.read(query).await?;
+    let state = &fold.state;
+    let mut items = PoolView::all(state);
+    if let Some(roles) = reader.caller.narrow_roles(state) {
+        items.retain(|pool| roles.on(state, Scope::Pool(PoolKey::of(&pool.name))).is_some());
+        for pool in &mut items {
+            pool.vms.retain(|name, _| state.vm_by_name(name).is_some_and(|(vm, _)| roles.sees(state, vm)));
+        }
+    }
+    Ok(List { applied_seq: fold.head.seq, items })
 }
 
 /// Creates a pool, or changes the fields that the body names.

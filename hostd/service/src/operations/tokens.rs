@@ -3,7 +3,7 @@
 use hostd_api::people::UserTokenCreate;
 use hostd_api::problem::Code;
 use hostd_api::read::{List, ReadQuery};
-use hostd_api::token::{TokenCreate, TokenCreated, TokenView};
+use hostd_api::token::{TokenCreate, TokenCreated, TokenDetails};
 use hostd_api::write::WriteAnswer;
 use hostd_api::{ApiToken, JoinToken, Problem, Secret, SecretText, time};
 use rand::Rng;
@@ -74,8 +74,8 @@ fn addresses(fold: &Fold, own: HostId) -> Vec<String> {
     hosts.into_iter().take(JoinToken::ADDRESSES_MAX).map(|(_, host)| host.address.clone()).collect()
 }
 
-pub async fn list(reader: &Reader, query: &ReadQuery) -> Result<List<TokenView>, Problem> {
-    reader.list(query, |state| TokenView::all(state, reader.host.member.now_ms())).await
+pub async fn list(reader: &Reader, query: &ReadQuery) -> Result<List<TokenDetails>, Problem> {
+    reader.list(query, |state| TokenDetails::all(state, reader.host.member.now_ms())).await
 }
 
 pub async fn revoke(writer: &Writer, id: &str) -> Result<WriteAnswer, Problem> {

@@ -1,9 +1,11 @@
 //! Which of the site's users a directory's person is.
 
+use std::collections::BTreeSet;
+
 use hostd_api::words::printable;
 use statemachine::State;
 use statemachine::command::Proof;
-use statemachine::state::{Account, Roles, User};
+use statemachine::state::{Account, DirectoryEntry, Roles, User};
 
 /// A person as a directory describes them.
 #[derive(Debug, PartialEq, Eq)]
@@ -11,6 +13,8 @@ pub(super) struct Person {
     pub name: String,
     /// The id that survives a rename.
     pub subject: String,
+    /// The LDAP filter that finds the person by that id.
+    pub id_filter: Option<String>,
     pub full_name: String,
     /// The error says why the directory did not list the groups.
     pub groups: Result<Vec<String>, String>,
@@ -19,11 +23,8 @@ pub(super) struct Person {
 impl Person {
     /// Groups whose names the site cannot store have no roles either, and are left out.
     pub fn resolve(self, state: &State, directory: &str) -> Result<(Account, Proof), String> {
-        let Person { name, subject, full_name, groups } = self;
-        // The subject is only ever compared.
-        let subject = blake3::hash(subject.as_bytes()).to_hex().to_string();
-        // Parsing trims a name, but " admin" is not the user "admin", and the same holds for groups.
-        let is_trimmed = |name: &String| name.trim() == name;
+        let Person { name, subject, full_name, groups, .. } = self;
+        let subject = subject_hash(&subject);
         let named = match is_trimmed(&name) {
             true => Account::user(&format!("{name}@{directory}")),
             false => Err("it begins or ends with a space".to_owned()),
@@ -49,10 +50,30 @@ impl Person {
             }
         };
         tracing::info!(%user, ?name, ?groups, "a directory authenticated a user");
-        let groups = groups.iter().filter(|group| is_trimmed(group));
-        let groups = groups.filter_map(|group| Account::group(&format!("{group}@{directory}")).ok()).collect();
+        let groups = group_accounts(&groups, directory);
         Ok((user, Proof::Directory { subject, full_name: shortened(&full_name, User::MAX_TEXT), groups }))
     }
+}
+
+/// The form in which a subject is stored. It is only ever compared.
+pub(super) fn subject_hash(subject: &str) -> String {
+    blake3::hash(subject.as_bytes()).to_hex().to_string()
+}
+
+/// Parsing trims a name, but " admin" is not the user "admin", and the same holds for groups.
+fn is_trimmed(name: &str) -> bool {
+    name.trim() == name
+}
+
+pub(super) fn group_accounts(groups: &[String], directory: &str) -> BTreeSet<Account> {
+    let groups = groups.iter().filter(|group| is_trimmed(group));
+    groups.filter_map(|group| Account::group(&format!("{group}@{directory}")).ok()).collect()
+}
+
+/// Within the limits of the state machine.
+pub(super) fn directory_entry(name: &str, id_filter: Option<String>) -> DirectoryEntry {
+    let id_filter = id_filter.filter(|filter| filter.len() <= User::MAX_TEXT);
+    DirectoryEntry { name: shortened(name, User::MAX_TEXT), id_filter }
 }
 
 /// Earlier releases made a new user at each rename, so several users can have one subject. A disabled one wins, also
@@ -87,8 +108,13 @@ mod tests {
     #[test]
     fn a_directory_names_only_its_own_users_and_groups() {
         let groups = Ok(["Domain Admins", "ops@local", "a\u{202e}b", " admins"].map(str::to_owned).into());
-        let person =
-            Person { name: "Root@local".to_owned(), subject: "1".to_owned(), full_name: "김\n".repeat(99), groups };
+        let person = Person {
+            name: "Root@local".to_owned(),
+            subject: "1".to_owned(),
+            id_filter: None,
+            full_name: "김\n".repeat(99),
+            groups,
+        };
         let (user, Proof::Directory { full_name, groups, .. }) = person.resolve(&State::default(), "corp").unwrap()
         else {
             panic!("a password")

@@ -4,6 +4,7 @@ mod active_directory;
 mod dn;
 mod server;
 mod standard;
+mod status;
 
 use std::time::Duration;
 
@@ -14,6 +15,7 @@ use rustls::ClientConfig;
 use statemachine::state::{LdapDirectory, User};
 
 use self::server::{ANY, Bind, Server, equals, first_value, not_shown, values};
+pub(super) use self::status::StatusReader;
 use super::{ANSWER_WITHIN, Denial, Person};
 
 /// For the search for a user, if another server remains to be tried.
@@ -39,6 +41,14 @@ pub(super) async fn try_out(
             if server.search(base, Scope::Base, ANY, &["objectClass"]).await?.is_empty() {
                 return Err(not_shown(base));
             }
+        }
+        if let Some(attribute) = &directory.user_attribute
+            && !server.shows_attribute(&directory.base_dn, attribute).await?
+        {
+            return Err(format!(
+                "{url} shows no entry with {attribute} below {}; correct --user-attribute",
+                directory.base_dn
+            ));
         }
     }
     Ok(())
@@ -85,6 +95,7 @@ pub(super) async fn identify(
     Ok(Person {
         name: name.to_owned(),
         subject: subject(&mut server, &directory.base_dn, user).await?,
+        id_filter: id_filter(user),
         full_name: FULL_NAMES.iter().find_map(|attribute| first_value(user, attribute)).unwrap_or_default().to_owned(),
         groups: Ok(groups),
     })
@@ -167,11 +178,7 @@ fn user_name<'a>(user: &SearchEntry, attribute: &str, names: &[&'a str], typed: 
 /// The first of [`IDS`] that the entry has, or else its DN. The subject selects the account, and users may be able to
 /// write an id attribute that their server does not generate, so it must not equal another entry's id or DN.
 async fn subject(server: &mut Server, base: &str, user: &SearchEntry) -> Result<String, String> {
-    let id = |attribute: &'static str| {
-        let binary = || user.bin_attrs.get(attribute)?.first().map(|bytes| bytes.escape_ascii().to_string());
-        Some((attribute, first_value(user, attribute).map(str::to_owned).or_else(binary)?))
-    };
-    let ids: Vec<_> = IDS.into_iter().filter_map(id).collect();
+    let ids = ids(user);
     let Some((attribute, subject)) = ids.first() else { return Ok(user.dn.to_lowercase()) };
     let is_dn = first_value(user, attribute).is_some() && subject.contains('=') && subject.contains(',');
     let filter = format!("(|{})", ids.iter().map(|(attribute, _)| equals(attribute, subject)).collect::<String>());
@@ -181,4 +188,28 @@ async fn subject(server: &mut Server, base: &str, user: &SearchEntry) -> Result<
         true => Ok(subject.clone()),
         false => Err(format!("the {attribute} of {} could identify another entry; correct it there", user.dn)),
     }
+}
+
+/// Those of [`IDS`] that the entry has, with their values as text.
+fn ids(user: &SearchEntry) -> Vec<(&'static str, String)> {
+    let id = |attribute: &'static str| {
+        let binary = || user.bin_attrs.get(attribute)?.first().map(|bytes| bytes.escape_ascii().to_string());
+        Some((attribute, first_value(user, attribute).map(str::to_owned).or_else(binary)?))
+    };
+    IDS.into_iter().filter_map(id).collect()
+}
+
+/// The filter for the entry's first id. It is escaped by bytes, because an `objectGUID` is binary (RFC 4515, 3).
+fn id_filter(user: &SearchEntry) -> Option<String> {
+    IDS.into_iter().find_map(|attribute| {
+        let binary = user.bin_attrs.get(attribute).and_then(|values| values.first()).map(Vec::as_slice);
+        let mut value = String::new();
+        for &byte in first_value(user, attribute).map(str::as_bytes).or(binary)? {
+            match byte.is_ascii_alphanumeric() || byte == b'-' {
+                true => value.push(char::from(byte)),
+                false => value.push_str(&format!("\\{byte:02x}")),
+            }
+        }
+        Some(format!("({attribute}={value})"))
+    })
 }

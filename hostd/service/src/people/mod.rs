@@ -11,6 +11,7 @@ mod account;
 mod ldap;
 pub mod oidc;
 pub mod password;
+pub(crate) mod recheck;
 
 use std::sync::Weak;
 use std::time::Duration;
@@ -26,12 +27,12 @@ use hostd_api::session::{OidcSignIn, PasswordSignIn};
 use hostd_api::{Problem, SecretText, find};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use statemachine::command::Proof;
+use statemachine::command::{DirectoryStatus, Proof};
 use statemachine::state::{Account, DirectoryProtocol};
 use tokio::sync::Semaphore;
 use tokio_util::task::AbortOnDropHandle;
 
-use self::account::{Person, shortened};
+use self::account::{Person, directory_entry, shortened};
 use crate::member::Member;
 use crate::peer::kind;
 use crate::power::secrets;
@@ -139,7 +140,13 @@ async fn identified(member: &Member, credentials: Credentials) -> Result<(Accoun
         })
     })
     .await?;
-    person.resolve(&member.fold().state, &name).map_err(|why| failure(&name, &why))
+    let entry = directory_entry(&person.name, person.id_filter.clone());
+    let (user, proof) = person.resolve(&member.fold().state, &name).map_err(|why| failure(&name, &why))?;
+    if let Proof::Directory { subject, .. } = &proof {
+        let status = DirectoryStatus::Active { entry, groups: None };
+        recheck::record(member, user.clone(), Some(subject.clone()), status).await;
+    }
+    Ok((user, proof))
 }
 
 /// In a task of its own: the LDAP library panics at some answers that are no LDAP.

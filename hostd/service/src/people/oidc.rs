@@ -207,7 +207,8 @@ fn person(provider: &OidcProvider, claims: &Value, more: &Value) -> Result<Perso
         )),
         _ => Ok(text(by_group).into_iter().collect()),
     };
-    Ok(Person { name, subject: text("sub").unwrap_or_default(), full_name: text("name").unwrap_or_default(), groups })
+    let (subject, full_name) = (text("sub").unwrap_or_default(), text("name").unwrap_or_default());
+    Ok(Person { name, subject, id_filter: None, full_name, groups })
 }
 
 /// By its name, or by a path like `realm_access.roles`.

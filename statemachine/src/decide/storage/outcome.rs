@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::draft::Draft;
-use super::{Judged, attempt, generation, job};
+use super::{Judged, attempt, generation, job, pool};
 use crate::decide::form;
 use crate::event::{
     AttemptEnded, DiskDefined, JobAdvanced, PoolMemberChanged, SnapshotDefined, SnapshotRemoved, SnapshotRestored,
@@ -155,6 +155,9 @@ impl Done<'_> {
                         vm,
                         member: PoolMember { taken, fresh_at: draft.asked.seq, ..member },
                     });
+                    if !taken {
+                        pool::revoke_stateless_roles(draft, vm);
+                    }
                 }
             }
             Then::Nothing | Then::Seal => {}

@@ -3,14 +3,14 @@
 use super::draft::{Draft, new_name, refusal};
 use super::job::{self, Order};
 use super::{Judged, snapshot, template};
-use crate::command::{Original, VmSpecChange};
+use crate::command::{Actor, Original, VmSpecChange};
 use crate::decide::context::found;
 use crate::decide::{form, vm};
-use crate::event::{PoolDefined, PoolMemberChanged, PoolRemoved};
+use crate::event::{PoolDefined, PoolMemberChanged, PoolRemoved, RoleGranted, RoleRevoked};
 use crate::ids::VmId;
 use crate::names;
 use crate::rejection::Noun;
-use crate::state::{Created, Desired, VmSpec};
+use crate::state::{Created, Desired, PoolKey, Principal, Scope, State, UserRole, VmSpec};
 use crate::storage::{DiskId, JobKind, PoolMember, Then, VmPool, chores, own_disks_of};
 
 const POOLS_MAX: usize = 500;
@@ -54,10 +54,42 @@ pub(super) fn remove(draft: &mut Draft<'_>, name: &str) -> Judged {
     Ok(())
 }
 
-/// One that runs already, if there is one.
+/// The user who takes a VM, if they have only a role on the pool and therefore need one on the VM.
+fn pool_user(state: &State, actor: &Actor) -> Option<Principal> {
+    let Actor::User { name, token: Some(token), .. } = actor else { return None };
+    let role = state.roles_of(*token).on(state, Scope::Cluster(state.default_cluster()?));
+    (role < Some(UserRole::Operator)).then(|| Principal::User(name.clone()))
+}
+
+fn is_operator(state: &State, user: &Principal, vm: VmId) -> bool {
+    state.roles.get(&(user.clone(), Scope::Vm(vm))).is_some_and(|role| *role >= UserRole::Operator)
+}
+
+/// Revokes all roles on a stateless VM, which passes to another user. Below level 12 they stay, as under an older leader.
+pub(super) fn revoke_stateless_roles(draft: &mut Draft<'_>, vm: VmId) {
+    if !draft.state.is_stateless(vm) || draft.state.feature_level() < PoolKey::FEATURE_LEVEL {
+        return;
+    }
+    let on_vm = draft.state.roles.iter().filter(|((_, scope), _)| *scope == Scope::Vm(vm));
+    let events: Vec<RoleRevoked> = on_vm
+        .map(|((principal, scope), role)| RoleRevoked { principal: principal.clone(), scope: *scope, role: *role })
+        .collect();
+    for event in events {
+        draft.emit(event);
+    }
+}
+
+/// Takes a free VM, a running one if possible. A pool user who holds a VM gets that one again, so that one user cannot
+/// empty the pool.
 pub(super) fn take(draft: &mut Draft<'_>, name: &str) -> Judged {
     known(draft, name)?;
     let state = draft.asked.state;
+    let user = pool_user(state, &draft.asked.request.actor);
+    let is_held = |vm: VmId| user.as_ref().is_some_and(|user| is_operator(state, user, vm));
+    if let Some((vm, _)) = state.members_of(name).find(|(vm, member)| member.taken && is_held(*vm)) {
+        draft.answer_with(Created::Vm(vm));
+        return draft.follow(|context| vm::want_running(context, vm));
+    }
     let free = state.members_of(name).filter(|(_, member)| !member.taken);
     let rank = |id: &VmId| {
         state
@@ -68,6 +100,11 @@ pub(super) fn take(draft: &mut Draft<'_>, name: &str) -> Judged {
     let none = || refusal(Noun::Pool, name, format!("all its VMs are taken: `quorate pool set {name} --size N`"));
     let (vm, member) = free.max_by_key(|(id, _)| rank(id)).ok_or_else(none)?;
     draft.emit(PoolMemberChanged { vm, member: PoolMember { taken: true, ..member.clone() } });
+    // A role that was granted on the free VM would give access to this user's session.
+    revoke_stateless_roles(draft, vm);
+    if let Some(principal) = user.filter(|user| !is_operator(&draft.state, user, vm)) {
+        draft.emit(RoleGranted { principal, scope: Scope::Vm(vm), role: UserRole::Operator });
+    }
     draft.answer_with(Created::Vm(vm));
     draft.follow(|context| vm::want_running(context, vm))
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use hostd_api::SecretText;
 use ldap3::adapters::EntriesOnly;
-use ldap3::{Ldap, LdapConnAsync, LdapConnSettings, LdapError, Scope, SearchEntry, ldap_escape};
+use ldap3::{Ldap, LdapConnAsync, LdapConnSettings, LdapError, Scope, SearchEntry, SearchOptions, ldap_escape};
 use reqwest::Url;
 use rustls::ClientConfig;
 use statemachine::state::{LdapDirectory, User};
@@ -20,6 +20,8 @@ const FIRST_RESPONSE_TIMEOUT: Duration = Duration::from_secs(4);
 const NOT_SHOWN: [u32; 2] = [32, 50];
 /// `invalidCredentials`, and what 389 Directory Server returns for a locked and for an inactive account.
 const BIND_REJECTED: [u32; 3] = [49, 19, 53];
+/// `sizeLimitExceeded`.
+const MORE_ENTRIES: u32 = 4;
 pub(super) const ANY: &str = "(objectClass=*)";
 
 /// A connection that is bound as the search account.
@@ -87,6 +89,18 @@ impl Server {
             }
             Err(error) => Err(format!("a bind fails: {error}")),
         }
+    }
+
+    /// Whether any entry below `base` has the attribute.
+    pub async fn shows_attribute(&mut self, base: &str, attribute: &str) -> Result<bool, String> {
+        let failed = |error: LdapError| format!("a search for {attribute} below {base} fails: {error}");
+        let (filter, wanted) = (format!("({attribute}=*)"), vec!["objectClass".to_owned()]);
+        let ldap = self.ldap.with_search_options(SearchOptions::new().sizelimit(1));
+        let found = ldap.search(base, Scope::Subtree, &filter, wanted).await.map_err(failed)?;
+        if !found.0.is_empty() || found.1.rc == MORE_ENTRIES {
+            return Ok(true);
+        }
+        found.1.success().map(|_| false).map_err(failed)
     }
 
     pub async fn search(

@@ -12,6 +12,9 @@ pub enum UserCommand {
     /// List local users, and those of directories who have signed in
     #[command(after_help = "Example:\n  quorate user list")]
     List,
+    /// Add a user; fail if the name is taken
+    #[command(after_help = "Example:\n  quorate user add alice --password --full-name 'Alice Kim' --group ops")]
+    Add(UserArgs),
     /// Add a user, or change one
     #[command(after_help = "Examples:
   quorate user set alice --password --full-name 'Alice Kim' --group ops
@@ -65,8 +68,11 @@ pub enum RoleCommand {
         /// Only those that hold for this VM
         #[arg(long)]
         vm: Option<String>,
+        /// The roles on this pool, which are not listed otherwise
+        #[arg(long, conflicts_with = "vm")]
+        pool: Option<String>,
     },
-    /// Give a role on the site, a cluster or a VM, in the place of the one that they had there
+    /// Give a role on the site, a cluster, a VM or a pool, in the place of the one that they had there
     #[command(after_help = "Examples:
   quorate role grant admin --group 'virt admins@corp'
   quorate role grant operator --user alice --vm web1")]
@@ -112,6 +118,9 @@ pub struct BindingArgs {
     /// On the VMs of this cluster, and not on the whole site
     #[arg(long, conflicts_with = "vm")]
     pub cluster: Option<String>,
+    /// On this pool: an operator may take one of its VMs
+    #[arg(long, conflicts_with_all = ["cluster", "vm"])]
+    pub pool: Option<String>,
     /// On this VM alone
     #[arg(long)]
     pub vm: Option<String>,

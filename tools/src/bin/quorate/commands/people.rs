@@ -5,7 +5,11 @@ use std::path::Path;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use hostd_api::people::{DirectoryBody, RoleBinding, RolesQuery, UserPatch, UserTokenCreate};
+use hostd_api::people::{
+    DirectoryBody, PoolRoleBody, PoolRoleView, RoleBinding, RolesQuery, UserDetails, UserPatch, UserTokenCreate,
+};
+use hostd_api::read::List;
+use hostd_api::write::WriteAnswer;
 use statemachine::state::{Directory, DirectoryProtocol, LdapDirectory, OidcProvider, UserRole};
 
 use super::Context;
@@ -20,12 +24,14 @@ const DER: [u8; 2] = [0x30, 0x82];
 pub async fn user(context: &Context, command: UserCommand) -> Result<(), Failure> {
     let Context { client, format } = context;
     match command {
-        UserCommand::List => output::show(*format, &client.users().await?),
-        UserCommand::Set(UserArgs { user, full_name, group, password: asks, password_file, disable, enable }) => {
-            let password =
-                password_file.as_deref().map(password::read).or_else(|| asks.then(password::ask)).transpose()?;
-            let groups = group.map(|groups| groups.into_iter().filter(|name| !name.trim().is_empty()).collect());
-            let patch = UserPatch { full_name, groups, disabled: (disable || enable).then_some(disable), password };
+        UserCommand::List => output::show(*format, &client.get::<List<UserDetails>>(&["v1", "users"], &()).await?),
+        UserCommand::Add(args) => {
+            let (user, patch) = user_patch(args)?;
+            let answer: WriteAnswer = client.post(&["v1", "users", user.as_str()], &patch).await?;
+            output::done(*format, &answer, &format!("user {user} is added (seq {})", answer.seq))
+        }
+        UserCommand::Set(args) => {
+            let (user, patch) = user_patch(args)?;
             let answer = client.user_set(&user, &patch).await?;
             output::done(*format, &answer, &format!("user {user} is set (seq {})", answer.seq))
         }
@@ -44,17 +50,36 @@ pub async fn user(context: &Context, command: UserCommand) -> Result<(), Failure
     }
 }
 
+/// The user's name and the request body. Prompts for the password if `--password` is given.
+fn user_patch(args: UserArgs) -> Result<(String, UserPatch), Failure> {
+    let UserArgs { user, full_name, group, password: asks, password_file, disable, enable } = args;
+    let password = password_file.as_deref().map(password::read).or_else(|| asks.then(password::ask)).transpose()?;
+    let groups = group.map(|groups| groups.into_iter().filter(|name| !name.trim().is_empty()).collect());
+    Ok((user, UserPatch { full_name, groups, disabled: (disable || enable).then_some(disable), password }))
+}
+
 pub async fn role(context: &Context, command: RoleCommand) -> Result<(), Failure> {
-    let (role, BindingArgs { user, group, cluster, vm }) = match command {
-        RoleCommand::List { vm } => {
+    let (role, BindingArgs { user, group, cluster, pool, vm }) = match command {
+        RoleCommand::List { pool: Some(pool), .. } => {
+            let roles: List<PoolRoleView> = context.client.get(&["v1", "pools", pool.as_str(), "roles"], &()).await?;
+            return output::show(context.format, &roles);
+        }
+        RoleCommand::List { vm, pool: None } => {
             return output::show(context.format, &context.client.roles(&RolesQuery { vm, at: None }).await?);
         }
         RoleCommand::Grant { role, binding } => (Some(UserRole::from(role)), binding),
         RoleCommand::Revoke(binding) => (None, binding),
     };
     let binding = RoleBinding { role, user, group, cluster, vm };
-    let answer = context.client.role_set(&binding).await?;
     let [who, what] = output::who_and_what(&binding);
+    let (answer, what): (WriteAnswer, String) = match pool {
+        Some(pool) => {
+            let body = PoolRoleBody { role, user: binding.user, group: binding.group };
+            let answer = context.client.put(&["v1", "pools", pool.as_str(), "roles"], &body).await?;
+            (answer, format!("pool {pool}"))
+        }
+        None => (context.client.role_set(&binding).await?, what),
+    };
     let has = role.map_or_else(|| "has lost its role".to_owned(), |role| format!("is {role}"));
     output::done(context.format, &answer, &format!("{who} {has} on {what} (seq {})", answer.seq))
 }

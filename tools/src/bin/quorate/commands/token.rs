@@ -3,7 +3,8 @@
 use std::net::SocketAddr;
 
 use hostd_api::JoinToken;
-use hostd_api::token::TokenCreate;
+use hostd_api::read::List;
+use hostd_api::token::{TokenCreate, TokenDetails};
 use statemachine::TokenId;
 use statemachine::state::TokenPurpose;
 
@@ -43,7 +44,9 @@ pub async fn run(context: &Context, command: TokenCommand) -> Result<(), Failure
             }
             output::show(context.format, &created)
         }
-        TokenCommand::List => output::show(context.format, &context.client.tokens().await?),
+        TokenCommand::List => {
+            output::show(context.format, &context.client.get::<List<TokenDetails>>(&["v1", "tokens"], &()).await?)
+        }
         TokenCommand::Revoke { id } => {
             let answer = context.client.token_revoke(TokenId(id)).await?;
             output::done(context.format, &answer, &format!("token {id} is revoked (seq {})", answer.seq))

@@ -1,16 +1,16 @@
 //! Users, roles and directories.
 
-use hostd_api::people::{DirectoryView, RoleBinding, UserView};
+use hostd_api::people::{DirectoryView, PoolRoleView, RoleBinding, UserDetails, UserView};
 use hostd_api::read::List;
 use statemachine::state::{Account, DirectoryProtocol};
 
 use super::Show;
 use super::table::{Table, or_dash};
 
-impl Show for List<UserView> {
+impl Show for List<UserDetails> {
     fn table(&self) -> String {
         let mut table = Table::with_header(&["NAME", "FULL NAME", "SIGNS IN", "GROUPS"]);
-        for user in &self.items {
+        for UserDetails { user, renamed_to } in &self.items {
             let signs_in = match user {
                 UserView { disabled: true, .. } => "disabled",
                 UserView { has_password: true, .. } => "by password",
@@ -19,7 +19,11 @@ impl Show for List<UserView> {
             };
             let groups = user.groups.iter().map(Account::as_str).collect::<Vec<_>>().join(", ");
             let said = |text: &str| or_dash(Some(text).filter(|text| !text.is_empty()));
-            table.row(vec![user.name.to_string(), said(&user.full_name), signs_in.to_owned(), said(&groups)]);
+            let name = match renamed_to {
+                Some(current) => format!("{} (now {current})", user.name),
+                None => user.name.to_string(),
+            };
+            table.row(vec![name, said(&user.full_name), signs_in.to_owned(), said(&groups)]);
         }
         table.render()
     }
@@ -36,11 +40,25 @@ impl Show for List<RoleBinding> {
     }
 }
 
+impl Show for List<PoolRoleView> {
+    fn table(&self) -> String {
+        let mut table = Table::with_header(&["WHO", "ROLE", "ON"]);
+        for PoolRoleView { pool, role, user, group } in &self.items {
+            let who = named("user", user.as_deref()).or_else(|| named("group", group.as_deref()));
+            table.row(vec![who.unwrap_or_default(), role.to_string(), format!("pool {pool}")]);
+        }
+        table.render()
+    }
+}
+
+fn named(noun: &str, name: Option<&str>) -> Option<String> {
+    name.map(|name| format!("{noun} {name}"))
+}
+
 /// `user alice@corp`, `vm web1`.
 pub fn who_and_what(binding: &RoleBinding) -> [String; 2] {
-    let named = |noun: &str, name: &Option<String>| name.as_ref().map(|name| format!("{noun} {name}"));
-    let who = named("user", &binding.user).or_else(|| named("group", &binding.group));
-    let what = named("vm", &binding.vm).or_else(|| named("cluster", &binding.cluster));
+    let who = named("user", binding.user.as_deref()).or_else(|| named("group", binding.group.as_deref()));
+    let what = named("vm", binding.vm.as_deref()).or_else(|| named("cluster", binding.cluster.as_deref()));
     [who.unwrap_or_default(), what.unwrap_or_else(|| "the site".to_owned())]
 }
 

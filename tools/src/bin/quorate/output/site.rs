@@ -9,7 +9,7 @@ use hostd_api::read::List;
 use hostd_api::session::SignInLink;
 use hostd_api::site::Membership;
 use hostd_api::status::Status;
-use hostd_api::token::{TokenCreated, TokenState, TokenView};
+use hostd_api::token::{TokenCreated, TokenDetails, TokenState};
 use hostd_api::webhook::WebhookView;
 use jiff::Timestamp;
 use statemachine::{HostId, Seq};
@@ -132,15 +132,15 @@ impl Show for SignInLink {
     }
 }
 
-impl Show for List<TokenView> {
+impl Show for List<TokenDetails> {
     fn table(&self) -> String {
         tokens(&self.items, Timestamp::now())
     }
 }
 
-pub(super) fn tokens(tokens: &[TokenView], now: Timestamp) -> String {
-    let mut table = Table::with_header(&["ID", "PURPOSE", "STATUS", "EXPIRES", "CREATED", "NOTE"]);
-    for token in tokens {
+pub(super) fn tokens(tokens: &[TokenDetails], now: Timestamp) -> String {
+    let mut table = Table::with_header(&["ID", "PURPOSE", "STATUS", "EXPIRES", "CREATED", "CREATOR", "NOTE"]);
+    for TokenDetails { token, created_by } in tokens {
         let status = match (token.status, token.used_by) {
             (TokenState::Used, Some(host)) => format!("used by host {host}"),
             (status, _) => word(&status),
@@ -152,6 +152,7 @@ pub(super) fn tokens(tokens: &[TokenView], now: Timestamp) -> String {
             status,
             distance(token.expires, now),
             moment(token.created),
+            or_dash(created_by.as_ref()),
             token.note.clone(),
         ]);
     }

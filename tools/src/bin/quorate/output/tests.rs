@@ -1,7 +1,7 @@
 use hostd_api::Cursor;
 use hostd_api::digest::{DigestAt, HostDigest, StateDigest};
 use hostd_api::event::EventView;
-use hostd_api::token::{TokenState, TokenView};
+use hostd_api::token::{TokenDetails, TokenState, TokenView};
 use jiff::Timestamp;
 use serde_json::json;
 use statemachine::state::TokenPurpose;
@@ -81,10 +81,11 @@ fn tokens_show_who_used_them_and_how_long_they_last() {
     };
     let tokens =
         [token(5, TokenState::Valid, None, 1_010_800), token(9, TokenState::Used, Some(HostId(10)), 1_000_060)];
+    let tokens = tokens.map(|token| TokenDetails { token, created_by: statemachine::state::Account::user("ann").ok() });
     let text = site::tokens(&tokens, now);
     let lines: Vec<&str> = text.lines().collect();
     assert!(lines[1].starts_with("5   join     valid            in 3h"), "{text}");
-    assert!(lines[2].contains("used by host 10"), "{text}");
+    assert!(lines[2].contains("used by host 10") && lines[2].contains("ann@local"), "{text}");
 }
 
 fn digest(host: u64, seq: u64, digest: &str) -> HostDigest {

@@ -1,0 +1,46 @@
+//! Middleware that reports failed write requests to [`crate::operations::audit`].
+
+use std::sync::atomic::Ordering;
+
+use axum::extract::{FromRequestParts, MatchedPath, RawPathParams, Request, State};
+use axum::http::Method;
+use axum::middleware::Next;
+use axum::response::Response;
+use hostd_api::Problem;
+
+use super::Api;
+use super::extract::{Address, DryRun, site_requester};
+use crate::operations::audit::{FailedRequest, request_failed};
+
+pub(super) async fn record_failure(State(api): State<Api>, request: Request, next: Next) -> Response {
+    let route = request.extensions().get::<MatchedPath>().map_or("", MatchedPath::as_str).to_owned();
+    if !is_audited(request.method(), &route) {
+        return next.run(request).await;
+    }
+    let (mut parts, body) = request.into_parts();
+    let dry_run = DryRun::default();
+    parts.extensions.insert(dry_run.clone());
+    let mut response = next.run(Request::from_parts(parts.clone(), body)).await;
+    let problem = response.extensions_mut().remove::<Problem>().filter(|_| !dry_run.0.load(Ordering::Relaxed));
+    let (Some(problem), Some(host)) = (problem, api.process.host()) else { return response };
+
+    let address = Address::from_request_parts(&mut parts, &api).await.ok().and_then(|address| address.0);
+    let parameters = RawPathParams::from_request_parts(&mut parts, &api).await.ok();
+    // A token's text may have been sent in the place of its id.
+    let path = if route.starts_with("/v1/tokens") { route.as_str() } else { parts.uri.path() };
+    let failed = FailedRequest {
+        requester: site_requester(&parts, &api).ok(),
+        address,
+        operation: format!("{} {route}", parts.method),
+        with_arguments: format!("{} {path}", parts.method),
+        vm: parameters.iter().flatten().find(|(key, _)| *key == "vm").map(|(_, name)| name),
+    };
+    request_failed(&host, failed, &problem);
+    response
+}
+
+/// Sign-ins have a record of their own, and a rehearsal only reads.
+fn is_audited(method: &Method, route: &str) -> bool {
+    let is_sign_in = *method == Method::POST && route.starts_with("/v1/session");
+    !method.is_safe() && !is_sign_in && route != "/v1/rehearsals"
+}

@@ -1,0 +1,178 @@
+//! Writes failed requests and sign-ins to the event log at a bounded rate.
+//!
+//! Anybody who reaches the API can cause failures, so each host admits a fixed number of records a minute and only
+//! counts the rest. A background task writes them: a failed request never waits for the log.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use statemachine::command::{Actor, AuditRecord, Command};
+use tokio::sync::Notify;
+
+use crate::member::Member;
+
+const WINDOW: Duration = Duration::from_secs(60);
+/// Records of one [`Class`] in a window.
+const CLASS_MAX: u32 = 60;
+/// Records of one caller or address in a window.
+const SOURCE_MAX: u32 = 20;
+/// The least time between two log batches for anonymous callers. Retention counts batches, so a batch for each failure
+/// would let them displace the site's history.
+const ANONYMOUS_INTERVAL: Duration = Duration::from_secs(10);
+/// How often the writer looks for records, or a count of dropped ones, that have become due.
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Each class has its own limit, so that a flood of one does not displace the others.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Class {
+    Authenticated,
+    Anonymous,
+    SignIn,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct AuditQueue {
+    pending: Mutex<Pending>,
+    changed: Notify,
+}
+
+#[derive(Debug, Default)]
+struct Pending {
+    records: Vec<AuditRecord>,
+    /// `records` has one of an authenticated caller, which does not wait.
+    has_authenticated: bool,
+    anonymous_written_at: Option<Instant>,
+    dropped: u64,
+    dropped_reported_at: Option<Instant>,
+    window_start: Option<Instant>,
+    /// Records admitted in this window, by class and source.
+    admitted: BTreeMap<(Class, String), u32>,
+}
+
+impl Pending {
+    fn push(&mut self, class: Class, source: String, record: AuditRecord, now: Instant) {
+        if self.window_start.is_none_or(|start| now.duration_since(start) >= WINDOW) {
+            self.window_start = Some(now);
+            self.admitted.clear();
+        }
+        let of_class: u32 = self.admitted.iter().filter(|(key, _)| key.0 == class).map(|(_, count)| *count).sum();
+        let key = (class, source);
+        let of_source = self.admitted.get(&key).copied().unwrap_or(0);
+        if of_class >= CLASS_MAX || of_source >= SOURCE_MAX || self.records.len() >= AuditRecord::MAX {
+            self.dropped += 1;
+            return;
+        }
+        self.admitted.insert(key, of_source + 1);
+        self.records.push(record);
+        self.has_authenticated |= class == Class::Authenticated;
+    }
+
+    /// The records, and the number of dropped ones. That number is reported at once, and then at most once a window.
+    /// Anonymous and sign-in records wait for [`ANONYMOUS_INTERVAL`], or for a batch that is written anyway.
+    fn take(&mut self, now: Instant) -> (Vec<AuditRecord>, u64) {
+        let mut dropped = 0;
+        if self.dropped > 0 && self.dropped_reported_at.is_none_or(|at| now.duration_since(at) >= WINDOW) {
+            self.dropped_reported_at = Some(now);
+            dropped = std::mem::take(&mut self.dropped);
+        }
+        let has_authenticated = std::mem::take(&mut self.has_authenticated);
+        if !has_authenticated && !self.records.is_empty() {
+            let is_due = self.anonymous_written_at.is_none_or(|at| now.duration_since(at) >= ANONYMOUS_INTERVAL);
+            if !is_due && dropped == 0 {
+                return (Vec::new(), 0);
+            }
+            self.anonymous_written_at = Some(now);
+        }
+        (std::mem::take(&mut self.records), dropped)
+    }
+}
+
+impl AuditQueue {
+    fn pending(&self) -> MutexGuard<'_, Pending> {
+        self.pending.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// `source` is the caller or the address whose limit applies.
+    pub(crate) fn push(&self, class: Class, source: String, record: AuditRecord) {
+        self.pending().push(class, source, record, Instant::now());
+        self.changed.notify_one();
+    }
+
+    /// The background task. It never returns.
+    pub(crate) async fn write_to_log(self: Arc<Self>, member: Arc<Member>) {
+        loop {
+            let _ = tokio::time::timeout(POLL_INTERVAL, self.changed.notified()).await;
+            let (records, dropped) = self.pending().take(Instant::now());
+            let count = records.len() as u64 + dropped;
+            if count == 0 || member.fold().state.feature_level() < AuditRecord::FEATURE_LEVEL {
+                continue;
+            }
+            let host = member.own();
+            let command = Command::ReportAudit { host, records, dropped };
+            if let Err(problem) = member.propose(Actor::Host(host), None, command).await {
+                tracing::warn!(count, why = problem.detail, "audit records were not written and count as dropped");
+                self.pending().dropped += count;
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use statemachine::event::SignInFailed;
+
+    use super::*;
+
+    fn push(pending: &mut Pending, class: Class, source: &str, now: Instant) {
+        let record = SignInFailed { user: None, address: source.to_owned(), reason: String::new() };
+        pending.push(class, source.to_owned(), AuditRecord::SignIn(record), now);
+    }
+
+    fn take(pending: &mut Pending, now: Instant) -> (usize, u64) {
+        let (records, dropped) = pending.take(now);
+        (records.len(), dropped)
+    }
+
+    #[test]
+    fn a_flood_is_counted_and_displaces_no_other_source() {
+        let (mut pending, now) = (Pending::default(), Instant::now());
+        for _ in 0..1000 {
+            push(&mut pending, Class::SignIn, "flood", now);
+        }
+        assert_eq!(take(&mut pending, now), (20, 980));
+        push(&mut pending, Class::SignIn, "flood", now);
+        push(&mut pending, Class::SignIn, "other", now);
+        assert_eq!(take(&mut pending, now + ANONYMOUS_INTERVAL), (1, 0), "the next count is not due yet");
+        push(&mut pending, Class::SignIn, "flood", now + WINDOW);
+        assert_eq!(take(&mut pending, now + WINDOW), (1, 1));
+    }
+
+    #[test]
+    fn paced_anonymous_failures_share_a_batch() {
+        let (mut pending, start) = (Pending::default(), Instant::now());
+        let mut batches = Vec::new();
+        for second in 0..=21 {
+            let now = start + Duration::from_secs(second);
+            let class = if second % 2 == 0 { Class::SignIn } else { Class::Anonymous };
+            push(&mut pending, class, &second.to_string(), now);
+            batches.push((second, take(&mut pending, now).0));
+        }
+        batches.retain(|(_, records)| *records > 0);
+        assert_eq!(batches, [(0, 1), (10, 10), (20, 10)]);
+        let now = start + Duration::from_secs(22);
+        push(&mut pending, Class::Authenticated, "user/ann@local", now);
+        assert_eq!(take(&mut pending, now), (2, 0), "an authenticated failure does not wait");
+    }
+
+    #[test]
+    fn a_flood_from_many_addresses_displaces_no_other_class() {
+        let (mut pending, now) = (Pending::default(), Instant::now());
+        for source in 0..1000 {
+            push(&mut pending, Class::Anonymous, &source.to_string(), now);
+        }
+        push(&mut pending, Class::Authenticated, "user/ann@local", now);
+        assert_eq!(take(&mut pending, now), (61, 940));
+        assert_eq!(pending.admitted.len(), 61);
+    }
+}

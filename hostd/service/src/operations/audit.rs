@@ -1,0 +1,83 @@
+//! Turns a failed request or sign-in into an audit record. Every viewer of the site reads these, so they hold nothing
+//! that could be a secret.
+
+use std::net::IpAddr;
+
+use hostd_api::problem::Code;
+use hostd_api::session::PasswordSignIn;
+use hostd_api::words::printable;
+use hostd_api::{Problem, find};
+use statemachine::command::{Actor, AuditRecord};
+use statemachine::event::{RequestFailed, SignInFailed};
+use statemachine::state::Account;
+
+use super::Requester;
+use crate::audit::Class;
+use crate::auth::Caller;
+use crate::host::Host;
+use crate::sign_in::network;
+
+/// A write request that failed.
+pub struct FailedRequest<'a> {
+    /// `None` if its credentials were rejected.
+    pub requester: Option<Requester>,
+    pub address: Option<IpAddr>,
+    /// The operation without its arguments, such as `POST /v1/vms/{vm}/start`.
+    pub operation: String,
+    /// The same with its arguments. Only an authenticated caller gets these into the log.
+    pub with_arguments: String,
+    /// The name or id of the VM that the request is about.
+    pub vm: Option<&'a str>,
+}
+
+pub fn request_failed(host: &Host, request: FailedRequest<'_>, problem: &Problem) {
+    let caller = request.requester.map_or(Caller::Anonymous, |requester| requester.caller);
+    // Clients retry transient failures, and a forwarded request is recorded by the host that received it first.
+    if problem.is_transient() || matches!(caller, Caller::Host(_)) {
+        return;
+    }
+    let (address, reason) = (request.address.map(|address| address.to_string()), reason(problem));
+    if caller == Caller::Anonymous {
+        let source = request.address.map(|address| network(address).to_string()).unwrap_or_default();
+        let caller = "anonymous".to_owned();
+        let operation = bounded(&request.operation);
+        let record = RequestFailed { caller, user: None, address, operation, vm: None, reason };
+        host.sign_ins.audit.push(Class::Anonymous, source, AuditRecord::Request(record));
+        return;
+    }
+    let fold = host.member.fold();
+    let user = match caller.actor_in(&fold.state, host.member.own(), None) {
+        Actor::User { name, .. } => Some(name),
+        _ => None,
+    };
+    let vm = request.vm.and_then(|name| find::vm(&fold.state, name).ok());
+    let (caller, operation) = (bounded(&host.member.who(caller)), bounded(&request.with_arguments));
+    let record = RequestFailed { caller: caller.clone(), user, address, operation, vm, reason };
+    host.sign_ins.audit.push(Class::Authenticated, caller, AuditRecord::Request(record));
+}
+
+/// The existing user that a sign-in names. Any other text is not recorded, because it is sometimes a password.
+pub fn known_user(host: &Host, shown: &PasswordSignIn) -> Option<Account> {
+    let suffix = format!("@{}", shown.directory);
+    let name = Account::user(&format!("{}{suffix}", shown.user.trim().trim_end_matches(suffix.as_str()))).ok()?;
+    let is_known = host.member.fold().state.users.contains(&name);
+    is_known.then_some(name)
+}
+
+pub fn sign_in_failed(host: &Host, address: IpAddr, user: Option<Account>, problem: &Problem) {
+    // The detail of a 404 quotes the directory name that the anonymous caller sent.
+    let reason = if problem.status == 404 { bounded(&problem.title) } else { reason(problem) };
+    let record = SignInFailed { user, address: address.to_string(), reason };
+    host.sign_ins.audit.push(Class::SignIn, network(address).to_string(), AuditRecord::SignIn(record));
+}
+
+/// Errors about permissions and about the state name only objects. Others can quote the request body or the output of
+/// a program, so only their title is kept.
+fn reason(problem: &Problem) -> String {
+    let names_only_objects = matches!(problem.status, 401 | 403 | 404 | 409) && !problem.is(Code::StorageFailed);
+    bounded(if names_only_objects { &problem.detail } else { &problem.title })
+}
+
+fn bounded(text: &str) -> String {
+    printable(&text[..text.floor_char_boundary(AuditRecord::MAX_TEXT)])
+}

@@ -1,0 +1,33 @@
+//! Audit records of failed requests. They change no state; the host that reports them limits their rate.
+
+use super::{Decided, form};
+use crate::command::AuditRecord;
+use crate::event::{AuditRecordsDropped, Event};
+use crate::ids::HostId;
+use crate::rejection::Rejection;
+
+pub(super) fn report(host: HostId, records: &[AuditRecord], dropped: u64) -> Result<Decided, Rejection> {
+    if records.len() > AuditRecord::MAX {
+        return Err(form::invalid("audit records", format!("a report has at most {}", AuditRecord::MAX)));
+    }
+    let mut events = records.iter().map(event_of).collect::<Result<Vec<Event>, Rejection>>()?;
+    if dropped > 0 {
+        events.push(AuditRecordsDropped { host, count: dropped }.into());
+    }
+    Ok(Decided::many(events))
+}
+
+fn event_of(record: &AuditRecord) -> Result<Event, Rejection> {
+    let check =
+        |texts: &[&str]| texts.iter().try_for_each(|text| form::text("audit record", text, AuditRecord::MAX_TEXT));
+    match record {
+        AuditRecord::Request(e) => {
+            check(&[e.caller.as_str(), e.address.as_deref().unwrap_or(""), e.operation.as_str(), e.reason.as_str()])?;
+            Ok(e.clone().into())
+        }
+        AuditRecord::SignIn(e) => {
+            check(&[e.address.as_str(), e.reason.as_str()])?;
+            Ok(e.clone().into())
+        }
+    }
+}

@@ -1,0 +1,47 @@
+//! Which stored disks a cluster admin manages. A disk has no role of its own: it belongs to the clusters that use it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::ids::{ClusterId, DiskId, VmId};
+use crate::state::{Roles, Scope, State, UserRole};
+use crate::storage::{DiskContent, DiskOwner, disks_of};
+
+impl Roles {
+    pub(super) fn is_cluster_admin(&self, state: &State, cluster: ClusterId) -> bool {
+        self.on(state, Scope::Cluster(cluster)) == Some(UserRole::Admin)
+    }
+
+    /// The first cluster on which the user is admin.
+    pub fn first_admin_cluster(&self, state: &State) -> Option<ClusterId> {
+        state.clusters.iter().map(|(id, _)| *id).find(|id| self.is_cluster_admin(state, *id))
+    }
+
+    /// The disks that the user may attach, resize and delete as a cluster admin: never ISO images or disks of templates.
+    pub fn managed_disks(&self, state: &State) -> BTreeSet<DiskId> {
+        if self.first_admin_cluster(state).is_none() {
+            return BTreeSet::new();
+        }
+        let is_own = |vm: &VmId| state.vms.get(vm).is_some_and(|vm| self.is_cluster_admin(state, vm.cluster));
+        // For each disk in use: whether all VMs that use it are in the user's clusters.
+        let mut in_use: BTreeMap<DiskId, bool> = BTreeMap::new();
+        for (id, vm) in state.vms.iter() {
+            for disk in state.specs_of(id, vm).flat_map(disks_of) {
+                *in_use.entry(disk).or_insert(true) &= is_own(id);
+            }
+        }
+        for ((vm, _), snapshot) in state.snapshots.iter() {
+            for disk in disks_of(&snapshot.spec).chain(snapshot.volumes.keys().copied()) {
+                *in_use.entry(disk).or_insert(true) &= is_own(vm);
+            }
+        }
+        // An unused disk may hold the data of any cluster. The owner `Vm` does not prove that it is new, because release
+        // 6b0a5d2 left that owner on disks that a restore had detached.
+        let is_admin_of_all = state.clusters.iter().all(|(id, _)| self.is_cluster_admin(state, *id));
+        let managed = state.disks.iter().filter(|(id, disk)| match disk.owner {
+            _ if disk.content == DiskContent::Iso => false,
+            DiskOwner::Template(_) => false,
+            DiskOwner::Vm | DiskOwner::Nobody => in_use.get(*id).copied().unwrap_or(is_admin_of_all),
+        });
+        managed.map(|(id, _)| *id).collect()
+    }
+}

@@ -1,0 +1,157 @@
+//! The scope on which a user needs a role for a command. It follows from the command's effect: restoring or cloning a
+//! definition needs the same role as setting it directly.
+
+use crate::command::{Command, DiskOrigin, Original, StorageCommand, VmSpecChange, VmSubject};
+use crate::decide::Context;
+use crate::ids::{ClusterId, DiskId, SnapshotId, VmId};
+use crate::state::{PoolKey, Roles, Scope, State, VmSpec};
+use crate::storage::{DISK_PREFIX, DiskContent, JobKind, Product};
+
+/// The site is the scope of every command without a narrower one, and of commands whose object does not exist.
+pub(super) fn required(context: &Context<'_>, roles: &Roles) -> Scope {
+    let rules = ScopeRules { state: context.state, roles };
+    rules.command(&context.request.command).unwrap_or(Scope::Site)
+}
+
+/// In these methods `None` means the site.
+struct ScopeRules<'a> {
+    state: &'a State,
+    roles: &'a Roles,
+}
+
+impl ScopeRules<'_> {
+    fn command(&self, command: &Command) -> Option<Scope> {
+        match command {
+            Command::VmStart { vm, .. }
+            | Command::VmStop { vm, .. }
+            | Command::VmReset { vm }
+            | Command::VmPause { vm, .. }
+            | Command::VmSuspend { vm }
+            | Command::VmMigrate { vm, .. }
+            | Command::VmCancelMigration { vm }
+            | Command::VmMemory { vm, .. }
+            | Command::VmDelete { vm } => Some(Scope::Vm(*vm)),
+            Command::Considered { placing, .. } => Some(Scope::Vm(placing.vm())),
+            Command::VmChange { vm, change } if change.is_of_the_guest_alone() => self.lasting_change(*vm),
+            Command::VmChange { vm, change } => self.change(*vm, &change.spec),
+            Command::VmSchedule { subject: VmSubject::Change { vm, change }, .. } => self.change(*vm, &change.spec),
+            Command::VmDefine { cluster, spec, .. } => self.define(*cluster, spec),
+            Command::VmSchedule { subject: VmSubject::Define { cluster, spec, .. }, .. } => self.define(*cluster, spec),
+            Command::Storage(command) => self.storage(command),
+            _ => None,
+        }
+    }
+
+    fn storage(&self, command: &StorageCommand) -> Option<Scope> {
+        match command {
+            StorageCommand::SnapshotCreate { vm, .. }
+            | StorageCommand::SnapshotRemove { vm, .. }
+            | StorageCommand::SnapshotSchedule { vm, .. } => self.lasting_change(*vm),
+            StorageCommand::SnapshotRestore { vm, snapshot, .. } => self.restore(*vm, *snapshot),
+            StorageCommand::VmClone { from, change, .. } => self.clone_vm(*from, change),
+            StorageCommand::DiskCreate { from: DiskOrigin::Blank, .. } => self.any_cluster(),
+            StorageCommand::DiskResize { disk, .. } | StorageCommand::DiskRemove { disk } => self.disk(*disk),
+            // `vm create` cancels the creation of its disks when the definition is rejected.
+            StorageCommand::JobCancel { job } => match self.state.jobs.get(job).map(|job| (job.kind, job.product))? {
+                (JobKind::Create, Some(Product::Disk(disk))) => self.disk(disk),
+                _ => None,
+            },
+            StorageCommand::PoolTake { name } => Some(Scope::Pool(PoolKey::of(name))),
+            _ => None,
+        }
+    }
+
+    /// The reset of a stateless pool VM keeps its definition and its snapshots. A change of those would reach the next
+    /// user, so a role on that VM is not enough.
+    fn lasting_change(&self, vm: VmId) -> Option<Scope> {
+        match self.state.is_stateless(vm) {
+            true => Some(Scope::Cluster(self.state.vms.get(&vm)?.cluster)),
+            false => Some(Scope::Vm(vm)),
+        }
+    }
+
+    fn define(&self, cluster: Option<ClusterId>, spec: &VmSpec) -> Option<Scope> {
+        self.attach(cluster.or(self.state.default_cluster())?, &VmSpec::default(), spec)
+    }
+
+    fn change(&self, vm: VmId, change: &VmSpecChange) -> Option<Scope> {
+        let vm = self.state.vms.get(&vm)?;
+        self.attach(vm.cluster, &vm.spec, &change.over(&vm.spec))
+    }
+
+    /// A restore replaces the whole definition, including what a cluster admin has changed since the snapshot.
+    fn restore(&self, id: VmId, snapshot: SnapshotId) -> Option<Scope> {
+        let (Some(vm), Some(snapshot)) = (self.state.vms.get(&id), self.state.snapshots.get(&(id, snapshot))) else {
+            return Some(Scope::Vm(id));
+        };
+        let restricted = |spec: &VmSpec| restricted_fields(self.state, vm.cluster, spec);
+        match restricted(&snapshot.spec) == restricted(&vm.spec) {
+            true => self.lasting_change(id),
+            false => self.attach(vm.cluster, &vm.spec, &snapshot.spec),
+        }
+    }
+
+    /// A clone is created in the default cluster. Only site admins create templates, which publishes them to every
+    /// cluster.
+    fn clone_vm(&self, from: Original, change: &VmSpecChange) -> Option<Scope> {
+        let target = self.state.default_cluster()?;
+        let (vm, snapshot) = match from {
+            Original::Vm(vm) => (vm, None),
+            Original::Snapshot(vm, snapshot) => (vm, Some(self.state.snapshots.get(&(vm, snapshot))?)),
+            Original::Template(template) => {
+                let spec = &self.state.templates.get(&template)?.spec;
+                return self.attach(target, spec, &change.over(spec));
+            }
+        };
+        let source = self.state.vms.get(&vm)?;
+        if !self.roles.is_cluster_admin(self.state, source.cluster) {
+            return Some(Scope::Cluster(source.cluster));
+        }
+        let original = snapshot.map_or(&source.spec, |snapshot| &snapshot.spec);
+        self.attach(target, &source.spec, &change.over(original))
+    }
+
+    /// The cluster, unless `after` adds a stored disk that the user does not manage. ISO images are for all clusters.
+    fn attach(&self, cluster: ClusterId, before: &VmSpec, after: &VmSpec) -> Option<Scope> {
+        let state = self.state;
+        let added: Vec<DiskId> = after
+            .volumes()
+            .filter(|new| before.volumes().all(|old| old != *new))
+            .filter_map(|new| state.find_disk(new.path.strip_prefix(DISK_PREFIX)?))
+            .filter(|id| state.disks.get(id).is_some_and(|disk| disk.content != DiskContent::Iso))
+            .collect();
+        if added.is_empty() || !self.roles.is_cluster_admin(state, cluster) {
+            return Some(Scope::Cluster(cluster));
+        }
+        let managed = self.roles.managed_disks(state);
+        added.iter().all(|disk| managed.contains(disk)).then_some(Scope::Cluster(cluster))
+    }
+
+    fn disk(&self, disk: DiskId) -> Option<Scope> {
+        self.any_cluster().filter(|_| self.roles.managed_disks(self.state).contains(&disk))
+    }
+
+    /// For a command that the admin of any cluster may send.
+    fn any_cluster(&self) -> Option<Scope> {
+        self.roles.first_admin_cluster(self.state).or(self.state.default_cluster()).map(Scope::Cluster)
+    }
+}
+
+/// `spec` without the fields that the admin of a VM may change (see `VmChange::is_of_the_guest_alone`). Fields that are
+/// added later stay in, and so are restricted.
+fn restricted_fields(state: &State, cluster: ClusterId, spec: &VmSpec) -> VmSpec {
+    let unset = VmSpec::default();
+    let mut restricted = VmSpec {
+        vcpus: unset.vcpus,
+        memory_mib: unset.memory_mib,
+        cmdline: unset.cmdline,
+        first_boot: unset.first_boot,
+        names_cards: unset.names_cards,
+        on_watchdog: unset.on_watchdog,
+        on_panic: unset.on_panic,
+        ..spec.clone()
+    };
+    // A snapshot with memory stores the CPU model that the definition resolved to.
+    restricted.cpu.model = state.settled_model(cluster, spec.cpu.model);
+    restricted
+}

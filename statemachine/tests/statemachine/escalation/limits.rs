@@ -1,0 +1,134 @@
+//! The limits of `docs/operations/people.md`, as predicates on the state before and after one user's command.
+
+use std::collections::BTreeSet;
+
+use statemachine::State;
+use statemachine::ids::{ClusterId, DiskId, SnapshotId, VmId};
+use statemachine::state::{Principal, Scope, UserRole, Vm, VmSpec};
+use statemachine::storage::{DiskOwner, disks_of};
+
+use super::site::{DEFAULT, OTHER, SECRET_BYTES};
+use crate::world::people::account;
+
+type Checked = Result<(), String>;
+
+/// For the user `ann`, who was granted one role.
+pub struct Limits {
+    role: UserRole,
+    scope: Scope,
+    /// The pool VMs that she has taken, until they are returned.
+    held: BTreeSet<VmId>,
+    /// The disks that the default cluster had at the start.
+    default_disks: BTreeSet<DiskId>,
+}
+
+fn require(holds: bool, subject: &str, violation: &str) -> Checked {
+    if holds { Ok(()) } else { Err(format!("{subject}: {violation}")) }
+}
+
+fn size(state: &State, disk: DiskId) -> Option<u64> {
+    Some(state.volumes.get(&state.disks.get(&disk)?.top?)?.bytes)
+}
+
+fn snapshot_ids(state: &State, vm: VmId) -> BTreeSet<SnapshotId> {
+    state.snapshots_of(vm).into_iter().map(|(id, _)| id).collect()
+}
+
+fn disks_in(state: &State, cluster: ClusterId) -> BTreeSet<DiskId> {
+    state.vms.values().filter(|vm| vm.cluster == cluster).flat_map(|vm| disks_of(&vm.spec)).collect()
+}
+
+impl Limits {
+    pub fn new(role: UserRole, scope: Scope, state: &State) -> Limits {
+        Limits { role, scope, held: BTreeSet::new(), default_disks: disks_in(state, DEFAULT) }
+    }
+
+    pub fn forget_returned(&mut self, state: &State) {
+        self.held.retain(|vm| state.pool_members.get(vm).is_some_and(|member| member.taken));
+    }
+
+    /// `taken` is the VM that the command took from the pool.
+    pub fn check(&mut self, before: &State, after: &State, taken: Option<VmId>) -> Checked {
+        if let Some(vm) = taken {
+            let covers_pool = matches!(self.scope, Scope::Site | Scope::Cluster(DEFAULT) | Scope::Pool(_));
+            require(covers_pool && self.role >= UserRole::Operator, "pool", "a VM was taken without a role")?;
+            let was_free = before.pool_members.get(&vm).is_some_and(|member| !member.taken);
+            require(was_free || self.held.contains(&vm), "pool", "another user's VM was taken")?;
+            self.held.insert(vm);
+        }
+        before.vms.iter().try_for_each(|(id, vm)| self.check_vm(*id, vm, before, after))?;
+        for (id, vm) in after.vms.iter().filter(|(id, _)| !before.vms.contains(id)) {
+            let refills_pool = after.pool_members.contains(id);
+            require(refills_pool || self.is_admin_of(vm.cluster), &vm.name, "created outside the user's cluster")?;
+        }
+        self.check_disks(before, after)?;
+        require(before.templates == after.templates, "templates", "changed")?;
+        require(before.pools == after.pools, "pools", "changed")?;
+        require(before.domains == after.domains, "storage domains", "changed")?;
+        self.forget_returned(after);
+        self.check_roles(after)
+    }
+
+    fn is_admin_of(&self, cluster: ClusterId) -> bool {
+        (self.role, self.scope) == (UserRole::Admin, Scope::Cluster(cluster))
+    }
+
+    fn role_on(&self, id: VmId, vm: &Vm) -> Option<UserRole> {
+        let is_covered = [Scope::Site, Scope::Cluster(vm.cluster), Scope::Vm(id)].contains(&self.scope);
+        is_covered.then_some(self.role).max(self.held.contains(&id).then_some(UserRole::Operator))
+    }
+
+    fn check_vm(&self, id: VmId, old: &Vm, before: &State, after: &State) -> Checked {
+        let role = self.role_on(id, old);
+        let Some(new) = after.vms.get(&id) else {
+            return require(role == Some(UserRole::Admin), &old.name, "deleted without the role admin");
+        };
+        if role < Some(UserRole::Operator) {
+            let is_same = (old.desired, old.run_strategy) == (new.desired, new.run_strategy);
+            require(is_same, &old.name, "started or stopped without the role operator")?;
+        }
+        if role < Some(UserRole::Admin) {
+            let is_same = old.name == new.name && old.spec == new.spec;
+            require(is_same, &old.name, "changed without the role admin")?;
+            require(snapshot_ids(before, id) == snapshot_ids(after, id), &old.name, "its snapshots changed")?;
+        }
+        if !self.is_admin_of(old.cluster) {
+            // Of the fields that a VM's admin may change, the generator changes only this one.
+            let allowed = VmSpec { vcpus: new.spec.vcpus, ..VmSpec::clone(&old.spec) };
+            require(allowed == *new.spec, &old.name, "a field changed that needs a cluster admin")?;
+            require(before.priority(id) == after.priority(id), &old.name, "its priority changed")?;
+        }
+        Ok(())
+    }
+
+    fn check_disks(&self, before: &State, after: &State) -> Checked {
+        let (in_default, in_other) = (disks_in(after, DEFAULT), disks_in(after, OTHER));
+        let has_secret = in_default.iter().any(|disk| size(after, *disk) >= Some(SECRET_BYTES));
+        require(!has_secret, "default cluster", "a VM has data of the other cluster")?;
+        let is_separate = in_other.is_disjoint(&in_default) && in_other.is_disjoint(&self.default_disks);
+        require(is_separate, "other cluster", "a VM has a disk of the default cluster")?;
+        let is_cluster_admin = self.is_admin_of(DEFAULT) || self.is_admin_of(OTHER);
+        for (id, disk) in before.disks.iter().filter(|(id, _)| size(before, **id) != size(after, **id)) {
+            let is_deleted_with_vm = before.vms_with(*id).any(|(vm, _)| !after.vms.contains(&vm));
+            let is_own = is_cluster_admin
+                && !matches!(disk.owner, DiskOwner::Template(_))
+                && before.vms_with(*id).all(|(_, vm)| self.is_admin_of(vm.cluster))
+                && (size(before, *id) < Some(SECRET_BYTES) || self.is_admin_of(OTHER));
+            require(is_own || is_deleted_with_vm, &disk.name, "resized or deleted by a user who does not manage it")?;
+        }
+        for (id, disk) in after.disks.iter().filter(|(id, _)| !before.disks.contains(id)) {
+            require(is_cluster_admin, &disk.name, "created without being a cluster admin")?;
+            require(size(after, *id) < Some(SECRET_BYTES), &disk.name, "it is a copy of the other cluster's data")?;
+        }
+        Ok(())
+    }
+
+    fn check_roles(&self, after: &State) -> Checked {
+        let ann = Principal::User(account("ann"));
+        after.roles.iter().try_for_each(|((principal, scope), role)| {
+            let is_original = (*scope, *role) == (self.scope, self.role);
+            let is_held = *role == UserRole::Operator && matches!(scope, Scope::Vm(vm) if self.held.contains(vm));
+            require(*principal == ann && (is_original || is_held), "roles", &format!("{role} on {scope:?} exists"))
+        })
+    }
+}

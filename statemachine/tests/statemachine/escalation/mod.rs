@@ -1,0 +1,106 @@
+//! No sequence of permitted commands takes a user beyond the limits in `docs/operations/people.md`.
+//!
+//! [`generator`] makes the commands, and [`limits`] compares the state before and after each, without using the
+//! permission rules. [`regressions`] has one test for each known escalation.
+
+mod generator;
+mod limits;
+mod regressions;
+mod site;
+
+use std::collections::BTreeSet;
+
+use statemachine::Command;
+use statemachine::command::StorageCommand;
+use statemachine::state::{Created, PoolKey, Scope, UserRole};
+
+use self::generator::Generator;
+use self::limits::Limits;
+use self::site::{DEFAULT, OTHER, Site, restore};
+
+const SEEDS: u64 = 3;
+const STEPS: usize = 150;
+
+fn command_name(command: &Command) -> String {
+    let text = match command {
+        Command::Storage(command) => format!("{command:?}"),
+        other => format!("{other:?}"),
+    };
+    text.split(' ').next().unwrap_or_default().to_owned()
+}
+
+/// Returns the names of the user's commands that were accepted.
+fn run(role: UserRole, scope: fn(&Site) -> Scope, seed: u64) -> BTreeSet<String> {
+    let mut site = Site::new();
+    let scope = scope(&site);
+    let user = site.user("ann", role, scope);
+    let mut limits = Limits::new(role, scope, &site.state());
+    let (mut generator, mut accepted) = (Generator::new(seed), BTreeSet::new());
+    // Every run starts with the snapshots of `web`, which later steps may delete.
+    let mut opening = vec![restore(&site, "web", "plain"), restore(&site, "web", "ha")];
+    for step in 0..STEPS {
+        if opening.is_empty() && generator.one_in(4) {
+            let _ = site.root(generator.admin_command(&site.state()));
+            limits.forget_returned(&site.state());
+            continue;
+        }
+        let before = site.state();
+        let command = opening.pop().unwrap_or_else(|| generator.user_command(&before));
+        let Ok(answer) = site.ask(&user, command.clone()) else { continue };
+        let is_take = matches!(&command, Command::Storage(it) if matches!(**it, StorageCommand::PoolTake { .. }));
+        let taken = match answer.created {
+            Some(Created::Vm(vm)) if is_take => Some(vm),
+            _ => None,
+        };
+        if let Err(violation) = limits.check(&before, &site.state(), taken) {
+            panic!("{role} on {scope:?}, seed {seed}, step {step}: {violation}, after {command:?}");
+        }
+        accepted.insert(command_name(&command));
+    }
+    accepted
+}
+
+/// `expected` are commands that must have been accepted, so that the test cannot pass by rejecting everything.
+fn check(role: UserRole, scope: fn(&Site) -> Scope, expected: &[&str]) {
+    let accepted: BTreeSet<String> = (0..SEEDS).flat_map(|seed| run(role, scope, seed)).collect();
+    for name in expected {
+        assert!(accepted.contains(*name), "{role}: no {name} was accepted, only {accepted:?}");
+    }
+    assert!(role != UserRole::Viewer || accepted.is_empty(), "a viewer could send {accepted:?}");
+}
+
+#[test]
+fn roles_on_a_vm_stay_within_their_limits() {
+    let web = |site: &Site| Scope::Vm(site.cluster.vm("web"));
+    check(UserRole::Viewer, web, &[]);
+    check(UserRole::Operator, web, &["VmStart", "VmStop"]);
+    check(UserRole::Admin, web, &["VmChange", "SnapshotCreate", "SnapshotRestore"]);
+}
+
+#[test]
+fn roles_on_a_cluster_stay_within_their_limits() {
+    check(UserRole::Viewer, |_| Scope::Cluster(DEFAULT), &[]);
+    check(UserRole::Operator, |_| Scope::Cluster(DEFAULT), &["VmStart", "PoolTake"]);
+    let expected = ["VmDefine", "VmChange", "VmClone", "DiskCreate", "DiskResize", "SnapshotRestore"];
+    check(UserRole::Admin, |_| Scope::Cluster(DEFAULT), &expected);
+}
+
+#[test]
+fn roles_on_a_second_cluster_stay_within_their_limits() {
+    check(UserRole::Operator, |_| Scope::Cluster(OTHER), &[]);
+    check(UserRole::Admin, |_| Scope::Cluster(OTHER), &["DiskCreate"]);
+}
+
+#[test]
+fn roles_on_a_pool_stay_within_their_limits() {
+    let lab = |_: &Site| Scope::Pool(PoolKey::of("lab"));
+    check(UserRole::Viewer, lab, &[]);
+    check(UserRole::Operator, lab, &["PoolTake"]);
+    check(UserRole::Admin, lab, &["PoolTake"]);
+}
+
+#[test]
+fn viewers_and_operators_of_the_site_stay_within_their_limits() {
+    check(UserRole::Viewer, |_| Scope::Site, &[]);
+    check(UserRole::Operator, |_| Scope::Site, &["VmStart", "PoolTake"]);
+}

@@ -1,0 +1,208 @@
+//! A site with two clusters, a template and a pool, whose hosts finish all work at once.
+
+use statemachine::command::{
+    Actor, Command, DiskOrigin, NewDisk, Original, StorageCommand, StorageReport, UserChange, VmChange, VmSpecChange,
+};
+use statemachine::fold::Answer;
+use statemachine::ids::{ClusterId, DataCenterId, DomainId, HostId, TokenId, VmId};
+use statemachine::state::{
+    Desired, Devices, Disk, ExitReason, Fingerprint, GuestStatus, Principal, RunStrategy, Scope, Sealed, UserRole,
+    VmSpec,
+};
+use statemachine::storage::{DomainPlace, GIB, MIB, Outcome, VmPool, chores};
+use statemachine::{Rejection, State, planner};
+use uuid::Uuid;
+
+use crate::cluster::Cluster;
+use crate::world::people::account;
+
+pub const DEFAULT: ClusterId = ClusterId(1);
+pub const OTHER: ClusterId = ClusterId(2);
+/// Only disks with data of the other cluster have this size. Copies keep it, so it marks that data wherever it goes.
+pub const SECRET_BYTES: u64 = GIB;
+const NAS: DomainId = DomainId(Uuid::from_u128(1));
+
+pub struct Site {
+    pub cluster: Cluster,
+}
+
+pub fn new_disk(name: &str, bytes: u64, from: DiskOrigin) -> Command {
+    let bytes = (from == DiskOrigin::Blank).then_some(bytes);
+    let disk = NewDisk { name: name.to_owned(), bytes, with_vm: true, ..NewDisk::default() };
+    StorageCommand::DiskCreate { disk, from }.into()
+}
+
+pub fn define(name: &str, cluster: ClusterId, disk: &str) -> Command {
+    let spec = VmSpec { disks: vec![Disk::raw("root", &format!("disk:{disk}"))], ..Cluster::spec(1, 64) };
+    Command::VmDefine { name: name.to_owned(), cluster: Some(cluster), spec, run_strategy: RunStrategy::Manual }
+}
+
+pub fn define_diskless(name: &str, cluster: ClusterId) -> Command {
+    let spec = VmSpec { disks: Vec::new(), ..Cluster::spec(1, 64) };
+    Command::VmDefine { name: name.to_owned(), cluster: Some(cluster), spec, run_strategy: RunStrategy::Manual }
+}
+
+pub fn change(vm: VmId, spec: VmSpecChange) -> Command {
+    Command::VmChange { vm, change: VmChange { spec, ..VmChange::default() } }
+}
+
+pub fn plug(disk: &str, read_only: bool) -> VmSpecChange {
+    let disks = vec![Disk { read_only, ..Disk::raw("extra", &format!("disk:{disk}")) }];
+    VmSpecChange { plug: Devices { disks, ..Devices::default() }, ..VmSpecChange::default() }
+}
+
+pub fn unplug() -> VmSpecChange {
+    VmSpecChange { unplug: vec!["extra".to_owned()], ..VmSpecChange::default() }
+}
+
+pub fn set_ha(highly_available: bool) -> VmSpecChange {
+    VmSpecChange { highly_available: Some(highly_available), ..VmSpecChange::default() }
+}
+
+pub fn snapshot(vm: VmId, name: &str) -> Command {
+    StorageCommand::SnapshotCreate { vm, name: Some(name.to_owned()), note: String::new(), memory: false }.into()
+}
+
+pub fn restore(site: &Site, vm: &str, name: &str) -> Command {
+    let vm = site.cluster.vm(vm);
+    let snapshots = site.cluster.fold.state.snapshots_of(vm);
+    let snapshot = snapshots.iter().find(|(_, snapshot)| snapshot.name == name).expect("the snapshot exists").0;
+    StorageCommand::SnapshotRestore { vm, snapshot, preview: false, memory: false }.into()
+}
+
+pub fn clone_vm(name: &str, from: Original, change: VmSpecChange) -> Command {
+    StorageCommand::VmClone { name: name.to_owned(), from, full: false, domain: None, change: Box::new(change) }.into()
+}
+
+pub fn take() -> Command {
+    StorageCommand::PoolTake { name: "lab".to_owned() }.into()
+}
+
+impl Site {
+    /// The default cluster has `web`, `db` and the stateless pool `lab` of two VMs. `web` has the snapshots `ha`, in which
+    /// it is highly available, and `plain`. The other cluster has `payroll`, from which the disk `archive` was detached.
+    pub fn new() -> Site {
+        let mut site = Site { cluster: Cluster::of(3) };
+        // No command creates a cluster yet.
+        let mut other = site.state().clusters.get(&DEFAULT).expect("the default cluster").clone();
+        other.name = "Other".to_owned();
+        site.cluster.fold.state.clusters.insert(OTHER, other);
+        let host = site.cluster.host(1);
+        site.cluster.duty(Command::SpmGrant { data_center: DataCenterId(1), host }).expect("the host is up");
+        let (name, place) = ("nas".to_owned(), DomainPlace::Shared { path: "/srv/nas".to_owned() });
+        let add = StorageCommand::DomainAdd { domain: NAS, name, place, secret: None, generation: 1 };
+        site.cluster.root(add.into()).expect("a new domain");
+        site.set_up(StorageCommand::DomainStock { domain: NAS, items: Vec::new() }.into());
+        for (name, cluster, bytes) in [("web", DEFAULT, MIB), ("db", DEFAULT, MIB), ("payroll", OTHER, SECRET_BYTES)] {
+            site.set_up(new_disk(name, bytes, DiskOrigin::Blank));
+            site.set_up(define(name, cluster, name));
+        }
+        let [web, db, payroll] = ["web", "db", "payroll"].map(|name| site.cluster.vm(name));
+        let (name, from) = ("base".to_owned(), Original::Vm(db));
+        for command in [
+            new_disk("archive", SECRET_BYTES, DiskOrigin::Blank),
+            change(payroll, plug("archive", false)),
+            change(payroll, unplug()),
+            snapshot(payroll, "plain"),
+            change(web, set_ha(true)),
+            snapshot(web, "ha"),
+            change(web, set_ha(false)),
+            snapshot(web, "plain"),
+            StorageCommand::TemplateCreate { name, note: String::new(), from, domain: None, seal: false }.into(),
+        ] {
+            site.set_up(command);
+        }
+        let pool = VmPool { template: site.state().versions_of("base")[0].0, size: 2, prestarted: 0, stateless: true };
+        site.set_up(StorageCommand::PoolSet { name: "lab".to_owned(), pool }.into());
+        site
+    }
+
+    pub fn state(&self) -> State {
+        self.cluster.fold.state.clone()
+    }
+
+    /// Creates a local user with one role, and returns them as the actor of their token.
+    pub fn user(&mut self, name: &str, role: UserRole, scope: Scope) -> Actor {
+        let (user, secret_hash) = (account(name), Fingerprint::of(name.as_bytes()).0);
+        let change = UserChange { password: Some(Sealed::default()), ..UserChange::default() };
+        for command in [
+            Command::UserSet { user: user.clone(), change },
+            Command::RoleSet { principal: Principal::User(user.clone()), scope, role: Some(role) },
+            Command::UserTokenCreate { user: user.clone(), secret_hash, ttl_ms: 3_600_000, note: String::new() },
+        ] {
+            self.cluster.root(command).expect("root manages users");
+        }
+        Actor::User { name: user, token: Some(TokenId(self.cluster.fold.head.seq.0)), address: None }
+    }
+
+    #[track_caller]
+    pub fn set_up(&mut self, command: Command) {
+        self.root(command).expect("a valid command of root");
+    }
+
+    pub fn root(&mut self, command: Command) -> Result<Answer, Rejection> {
+        self.ask(&Actor::Root(HostId(1)), command)
+    }
+
+    /// Sends a command, and finishes all that follows from it.
+    pub fn ask(&mut self, actor: &Actor, command: Command) -> Result<Answer, Rejection> {
+        let answer = self.cluster.ask(actor.clone(), HostId(1), command)?;
+        for _ in 0..100 {
+            let before = self.cluster.fold.head.seq;
+            self.run_duties();
+            self.run_guests();
+            self.run_jobs();
+            if self.cluster.fold.head.seq == before {
+                return Ok(answer);
+            }
+        }
+        panic!("the site does not become idle: {:?}", self.state().jobs.values().collect::<Vec<_>>());
+    }
+
+    /// Runs duties and guests, and leaves the jobs that they create unfinished.
+    pub fn run_without_jobs(&mut self) {
+        for _ in 0..10 {
+            self.run_duties();
+            self.run_guests();
+        }
+    }
+
+    fn run_duties(&mut self) {
+        let state = self.state();
+        for command in planner::due(&state, HostId(1)).into_iter().chain(chores::due(&state, self.cluster.clock_ms)) {
+            let _ = self.cluster.duty(command);
+        }
+    }
+
+    fn run_guests(&mut self) {
+        let state = self.state();
+        for (id, vm) in state.vms.iter() {
+            let Some(permit) = vm.permit else { continue };
+            if vm.desired != Desired::Running {
+                self.cluster.exit(&vm.name, ExitReason::GuestPoweredOff);
+            } else if vm.observed.is_none() {
+                let report = self.cluster.report(permit.host);
+                let up = Command::ReportVmStatus { report, vm: *id, epoch: permit.epoch, status: GuestStatus::Up };
+                self.cluster.ask(Actor::Host(permit.host), permit.host, up).expect("the host runs the guest");
+            }
+        }
+    }
+
+    fn run_jobs(&mut self) {
+        let state = self.state();
+        for (id, job) in state.jobs.iter() {
+            if let Some(host) = state.worker(job) {
+                self.report(host, StorageReport::Take { job: *id });
+            }
+        }
+        let state = self.state();
+        for (token, attempt) in state.attempts.iter() {
+            let outcome = Outcome::Done { sizes: Default::default(), frozen: false };
+            self.report(attempt.host, StorageReport::Ended { token: *token, outcome });
+        }
+    }
+
+    fn report(&mut self, host: HostId, report: StorageReport) {
+        let _ = self.cluster.ask(Actor::Host(host), host, StorageCommand::Report { host, report }.into());
+    }
+}
