@@ -200,7 +200,7 @@ fn with_kvm_an_orderly_stop_of_hostd_does_not_cut_the_power() {
 }
 
 #[test]
-fn with_kvm_every_view_says_that_a_vm_is_not_protected() {
+fn with_kvm_every_view_reports_that_a_vm_is_not_protected() {
     let folder = Folder::new();
     let (n1, n2) = two_hosts_with_vms(&folder);
     let metric = || {

@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn disabled_and_expired_accounts_are_told_from_locked_out_ones() {
+    fn disabled_and_expired_accounts_are_distinguished_from_locked_out_ones() {
         // 2021-01-01T00:00:00Z, which is 132539328000000000 in Active Directory.
         let now_ms = 1_609_459_200_000;
         for (attribute, value, expected) in [

@@ -1,0 +1,102 @@
+//! What is predicted for a VM before its host is lost, and when a fence device is not used.
+
+use statemachine::fencing::protection::{Gap, Protection};
+
+use super::*;
+
+fn report_service(cluster: &mut Cluster, host: HostId, is_stopped: bool) {
+    let boot = cluster.report(host).boot;
+    cluster.ask(Actor::Host(host), host, Command::ReportService { host, boot, is_stopped }).expect("its own boot");
+}
+
+#[test]
+fn the_power_is_not_cut_where_that_does_harm_and_a_lease_is_enough() {
+    fn plain_guest(cluster: &mut Cluster, home: HostId) {
+        cluster.root(Cluster::define("web", 1, 64, RunStrategy::Manual)).expect("a definition");
+        starts(cluster, "web", home);
+    }
+    let cases: [(&str, ReleaseClass, bool, Hinder); 7] = [
+        ("only HA guests", ReleaseClass::Lease, true, |_, _| {}),
+        ("a plain guest", ReleaseClass::Lease, false, plain_guest),
+        ("an orderly stop", ReleaseClass::Lease, false, |cluster, home| report_service(cluster, home, true)),
+        ("hostd started again", ReleaseClass::Lease, true, |cluster, home| {
+            report_service(cluster, home, true);
+            report_service(cluster, home, false);
+        }),
+        ("no watchdog", ReleaseClass::Lease, true, |cluster, home| {
+            plain_guest(cluster, home);
+            change(cluster, home, |facts| facts.watchdog_timeout_ms = None);
+        }),
+        ("class power and a plain guest", ReleaseClass::Power, true, plain_guest),
+        ("class power and an orderly stop", ReleaseClass::Power, true, |cluster, home| {
+            report_service(cluster, home, true)
+        }),
+    ];
+    for (case, class, is_cut, prepare) in cases {
+        let (mut cluster, home) = site_with_guest(class);
+        has_device(&mut cluster, home);
+        prepare(&mut cluster, home);
+        assert_eq!(fencing::outlook(&cluster.fold.state, home).contains("ipmi switches it off"), is_cut, "{case}");
+        let lost_at = lose(&mut cluster, home);
+        assert_eq!(action_due(&cluster, home), is_cut.then_some(PowerAction::Off), "{case}");
+        if !is_cut {
+            fence(&mut cluster, home, lost_at).expect("its leases are over");
+            cluster.run_duties();
+            assert_ne!(cluster.permit("db").host, home, "{case}");
+            assert!(cluster.fold.state.power_orders.is_empty(), "{case}");
+        }
+    }
+}
+
+fn gaps_of_db(cluster: &Cluster, voters: &[HostId]) -> Vec<Gap> {
+    let (_, vm) = cluster.fold.state.vm_by_name("db").expect("defined");
+    Protection::new(&cluster.fold.state, voters).gaps(vm)
+}
+
+#[test]
+fn a_failing_device_protects_nothing_until_it_works_or_is_changed() {
+    let (mut cluster, home) = site_with_power_guest();
+    has_device(&mut cluster, home);
+    let set_failing = |cluster: &mut Cluster, is_failing| {
+        let health = Command::FenceDeviceHealth { host: home, device: Box::new(device("ip")), is_failing };
+        cluster.duty(health).expect("the current definition");
+    };
+    set_failing(&mut cluster, true);
+    let gaps = gaps_of_db(&cluster, &[]);
+    assert!(
+        matches!(&gaps[..], [Gap::NoFencing { why, .. }] if why.contains("ipmi failed its last check")),
+        "{gaps:?}"
+    );
+    let outlook = Protection::new(&cluster.fold.state, &[]).outlook(home);
+    assert!(!outlook.contains("switches it off") && outlook.contains("not protected: db"), "{outlook}");
+    set_failing(&mut cluster, false);
+    assert_eq!(gaps_of_db(&cluster, &[]), []);
+    set_failing(&mut cluster, true);
+    add_verified(&mut cluster, home, &device("plug"));
+    assert_eq!(gaps_of_db(&cluster, &[]), []);
+}
+
+#[test]
+fn a_vm_is_not_protected_on_a_host_that_the_quorum_depends_on() {
+    let (mut cluster, home) = site_with_guest(ReleaseClass::Lease);
+    let voters = [0, 1, 2].map(|index| cluster.host(index));
+    let no_quorum = || Gap::NoQuorum { host: "host3".to_owned() };
+    assert_eq!(gaps_of_db(&cluster, &voters), []);
+    assert_eq!(gaps_of_db(&cluster, &[home]), [no_quorum()]);
+    let outlook = Protection::new(&cluster.fold.state, &[home]).outlook(home);
+    assert!(outlook.starts_with("when it is lost, no guest restarts") && outlook.contains("--witness"), "{outlook}");
+    lose(&mut cluster, voters[1]);
+    assert_eq!(gaps_of_db(&cluster, &voters).first(), Some(&no_quorum()));
+}
+
+#[test]
+fn no_failover_is_promised_for_a_loss_that_would_silence_half_of_the_hosts() {
+    let mut cluster = site(4);
+    let (home, other) = (cluster.host(2), cluster.host(3));
+    cluster.root(Cluster::define_ha("db", 1, 64)).expect("a definition");
+    starts(&mut cluster, "db", home);
+    lose(&mut cluster, other);
+    assert!(matches!(gaps_of_db(&cluster, &[])[..], [Gap::NoFencing { .. }]));
+    let outlook = Protection::new(&cluster.fold.state, &[]).outlook(home);
+    assert!(outlook.contains("2 of 4 hosts are silent"), "{outlook}");
+}
