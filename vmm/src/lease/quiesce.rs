@@ -2,7 +2,7 @@
 //! file is closed. After that no write of this process can reach a shared disk any more (docs/design/hazards.md,
 //! *late write*).
 //!
-//! The order is fixed and belongs to the lease thread: [`DiskGate::close`], [`Quiesce::cancel_and_drain`],
+//! The order is fixed and belongs to the lease thread: [`DiskGate::close`], [`Quiesce::drain_at_expiry`],
 //! [`Quiesce::close`]; and back: [`Quiesce::want_file`], [`Quiesce::reopen`], [`DiskGate::open`].
 
 use std::sync::Arc;
@@ -48,6 +48,12 @@ pub trait Quiesce: Send + Sync {
     /// The gate is closed before this is called, so nothing new can be submitted meanwhile.
     fn cancel_and_drain(&self, until: Instant) -> Result<Drained, QuiesceError>;
 
+    /// The drain at the end of a lease. It also succeeds if storage fails to write data that only this process holds:
+    /// the disk then stays open, and writes nothing until [`reopen`](Self::reopen).
+    fn drain_at_expiry(&self, until: Instant) -> Result<Drained, QuiesceError> {
+        self.cancel_and_drain(until)
+    }
+
     /// Closes the disk's file, and lets go of it. Only after a successful drain.
     fn close(&self);
 
@@ -57,7 +63,7 @@ pub trait Quiesce: Send + Sync {
     /// Asks for the file to be handed over. Does not wait.
     fn want_file(&self);
 
-    /// Opens the file again. Requests that were cancelled or arrived meanwhile are submitted once the gate is open.
+    /// Opens the file again, if it was closed. Requests that were cancelled or arrived meanwhile are submitted once the gate is open.
     fn reopen(&self) -> Result<(), QuiesceError>;
 }
 

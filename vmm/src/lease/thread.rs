@@ -119,7 +119,7 @@ impl Lease {
             std::thread::sleep(PAUSE);
         }
         for disk in disks {
-            disk.cancel_and_drain(until).map_err(|e| e.to_string())?;
+            disk.drain_at_expiry(until).map_err(|e| e.to_string())?;
         }
         Ok(())
     }

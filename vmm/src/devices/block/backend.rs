@@ -47,6 +47,11 @@ pub trait Backend: Send {
     /// How it works, for the log.
     fn name(&self) -> &'static str;
 
+    /// Whether a failed [`Io::Settle`] leaves unwritten data only in this process, and none in the page cache.
+    fn caches_only_in_process(&self) -> bool {
+        false
+    }
+
     /// Readable when [`reap`](Self::reap) finds something.
     fn completions(&self) -> &EventFd;
 

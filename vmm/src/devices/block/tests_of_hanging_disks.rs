@@ -14,7 +14,7 @@ use vmm_sys_util::eventfd::{EFD_NONBLOCK, EventFd};
 use super::backend::{Backend, Completion, Io, Token};
 use super::tests::{DISK_BYTES, Guest, NO_ANSWER, OK, guest_on, guest_with, pattern};
 use super::uring::Uring;
-use crate::lease::quiesce::{Quiesce, QuiesceError};
+use crate::lease::quiesce::{Drained, Quiesce, QuiesceError};
 use crate::sync::locked;
 use crate::virtio::testing::{Buffer, PATIENCE};
 
@@ -32,6 +32,8 @@ struct Held {
     /// Requests that the kernel would give back when asked.
     cancellable: bool,
     closed: bool,
+    /// Behaves like a qcow2 image on a file with O_DIRECT.
+    caches_only_in_process: bool,
 }
 
 pub(crate) struct Remote {
@@ -49,6 +51,9 @@ pub(crate) fn hanging() -> (Box<Hanging>, Remote) {
 impl Backend for Hanging {
     fn name(&self) -> &'static str {
         "hanging"
+    }
+    fn caches_only_in_process(&self) -> bool {
+        locked(&self.shared).caches_only_in_process
     }
     fn completions(&self) -> &EventFd {
         &self.completions
@@ -106,6 +111,14 @@ impl Remote {
         self.completions.write(1).unwrap();
     }
 
+    /// Ends every held request with EIO.
+    fn fail(&self) {
+        let mut held = locked(&self.shared);
+        let all = std::mem::take(&mut held.requests);
+        held.ended.extend(all.into_iter().map(|(token, ..)| Completion { token, result: -i64::from(libc::EIO) }));
+        self.completions.write(1).unwrap();
+    }
+
     pub(crate) fn wait_held(&self, count: usize) {
         let until = Instant::now() + PATIENCE;
         while self.held() != count {
@@ -156,6 +169,67 @@ fn a_disk_that_gives_nothing_back_is_not_drained_at_the_deadline() {
     again.join().unwrap().unwrap();
     guest.handle.close();
     assert!(locked(&remote.shared).closed);
+}
+
+/// The lease of a guest with an unflushed write expires, and storage fails the flush.
+fn expire_with_failed_flush(caches_only_in_process: bool) -> (Guest, Remote, Result<Drained, QuiesceError>) {
+    let (mut guest, remote) = hung_guest();
+    locked(&remote.shared).caches_only_in_process = caches_only_in_process;
+    let at = guest.driver.buffer(&[1; 512]);
+    guest.ask(VIRTIO_BLK_T_OUT, 0, &[Buffer::Out(at, 512)]);
+    remote.wait_held(1);
+    remote.finish();
+    guest.gate.close();
+    let handle = guest.handle.clone();
+    let until = if caches_only_in_process { guest.soon() } else { Instant::now() + Duration::from_millis(300) };
+    let drain = std::thread::spawn(move || handle.drain_at_expiry(until));
+    remote.wait_flush();
+    remote.fail();
+    let drained = drain.join().unwrap();
+    (guest, remote, drained)
+}
+
+#[test]
+fn an_image_whose_metadata_cannot_be_written_at_expiry_is_frozen_and_resumes() {
+    let (guest, remote, drained) = expire_with_failed_flush(true);
+    drained.unwrap();
+    guest.handle.close();
+    assert!(!locked(&remote.shared).closed, "closing would drop the cached metadata");
+
+    // The drain at VM shutdown must neither write to the frozen disk nor report it as flushed.
+    guest.handle.cancel_and_drain(Instant::now() + Duration::from_millis(100)).unwrap_err();
+    assert_eq!(remote.held(), 0);
+
+    guest.handle.reopen().unwrap();
+    assert!(!locked(&remote.shared).closed);
+    let (handle, until) = (guest.handle.clone(), guest.soon());
+    let drain = std::thread::spawn(move || handle.cancel_and_drain(until));
+    remote.wait_flush();
+    remote.finish();
+    drain.join().unwrap().unwrap();
+}
+
+#[test]
+fn a_disk_with_dirty_pages_is_not_quiesced_by_a_failed_flush() {
+    let (_guest, _remote, drained) = expire_with_failed_flush(false);
+    assert!(drained.is_err(), "the kernel would write the pages later");
+}
+
+#[test]
+fn a_lease_that_is_renewed_during_the_drain_keeps_the_requests_in_flight() {
+    let (mut guest, remote) = hung_guest();
+    let at = guest.driver.buffer(&[1; 512]);
+    guest.ask(VIRTIO_BLK_T_OUT, 0, &[Buffer::Out(at, 512)]);
+    remote.wait_held(1);
+    guest.gate.close();
+    guest.handle.drain_at_expiry(Instant::now() + Duration::from_millis(50)).unwrap_err();
+
+    guest.handle.reopen().unwrap();
+    assert!(!locked(&remote.shared).closed, "the backend with the request was replaced");
+    guest.gate.open();
+    remote.finish();
+    let metrics = guest.handle.metrics();
+    guest.driver.wait("the write", |_| metrics.writes.get() == 1);
 }
 
 #[test]

@@ -49,6 +49,22 @@ pub(super) struct Setup {
     pub pending: Vec<Request>,
 }
 
+/// Why a disk is drained.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Purpose {
+    /// Everything that the guest wrote must be in the file.
+    Flush,
+    /// Nothing may reach the file later; a frozen disk is enough.
+    LeaseExpiry,
+}
+
+/// The result of [`Command::Close`].
+pub(super) enum Closed {
+    Yes,
+    Frozen,
+    Busy,
+}
+
 pub(super) enum Command {
     Activate(Box<Setup>),
     /// The reset with this number.
@@ -57,8 +73,11 @@ pub(super) enum Command {
     Drain {
         until: Instant,
         answer: Sender<Drained>,
+        purpose: Purpose,
     },
-    Close(Sender<bool>),
+    Close(Sender<Closed>),
+    /// The response is whether the file is still open.
+    Resume(Sender<bool>),
     Open {
         backend: Box<dyn Backend>,
         direct: Option<usize>,
@@ -187,7 +206,7 @@ struct DiskThread {
     link: std::sync::Weak<Link>,
     active: Option<Active>,
     /// Who waits for a drain: the lease, the end of the machine and an unplug may meet.
-    drains: Vec<(Instant, Sender<Drained>)>,
+    drains: Vec<(Instant, Sender<Drained>, Purpose)>,
     /// A reset that waits for the kernel.
     reset: Option<u64>,
     /// Who waits for the end.
@@ -207,7 +226,7 @@ impl DiskThread {
             }
             let reaped = self.engine.reap(self.started.elapsed());
             self.judge(reaped);
-            self.drains.retain(|(until, _)| until.elapsed() < AFTER_DEADLINE);
+            self.drains.retain(|(until, ..)| until.elapsed() < AFTER_DEADLINE);
             // A disk that leaves its guest is drained while the gate is open for the others: it begins nothing before it has answered.
             let served =
                 if self.drains.is_empty() { self.engine.serve(self.started.elapsed()) } else { Ok(Served::Stalled) };
@@ -280,12 +299,23 @@ impl DiskThread {
                 self.engine.reset();
                 self.reset = Some(number);
             }
-            Command::Drain { until, answer } => {
-                self.engine.begin_drain();
-                self.drains.push((until, answer));
+            Command::Drain { until, answer, purpose } => {
+                match purpose {
+                    Purpose::Flush => self.engine.begin_drain(),
+                    Purpose::LeaseExpiry => self.engine.begin_lease_drain(),
+                }
+                self.drains.push((until, answer, purpose));
+            }
+            Command::Resume(answer) => {
+                self.drains.retain(|(.., purpose)| *purpose != Purpose::LeaseExpiry);
+                let _ = answer.send(self.engine.resume());
             }
             Command::Close(answer) => {
-                let closed = self.engine.close();
+                let closed = match self.engine.close() {
+                    true => Closed::Yes,
+                    false if self.engine.is_frozen() => Closed::Frozen,
+                    false => Closed::Busy,
+                };
                 // Nobody there: the caller has given up waiting.
                 let _ = answer.send(closed);
             }
@@ -321,9 +351,13 @@ impl DiskThread {
 
     fn answer_those_who_wait(&mut self) {
         if let Some(drain) = self.engine.drained() {
-            for (_, answer) in self.drains.drain(..) {
+            for (_, answer, _) in self.drains.drain(..) {
                 // Nobody there: the caller has given up waiting.
                 let _ = answer.send(Drained { completed: drain.completed, cancelled: drain.cancelled });
+            }
+        } else if self.engine.is_frozen() {
+            for (_, answer, _) in self.drains.extract_if(.., |(.., purpose)| *purpose == Purpose::LeaseExpiry) {
+                let _ = answer.send(Drained::default());
             }
         }
         if self.engine.in_flight() == 0
@@ -410,12 +444,10 @@ impl BlockHandle {
     fn no_answer(&self) -> QuiesceError {
         QuiesceError::NoAnswer { disk: self.name.clone() }
     }
-}
 
-impl Quiesce for BlockHandle {
-    fn cancel_and_drain(&self, until: Instant) -> Result<Drained, QuiesceError> {
+    fn drain(&self, until: Instant, purpose: Purpose) -> Result<Drained, QuiesceError> {
         let (answer, drained) = channel();
-        let sent = self.link.send(Command::Drain { until, answer });
+        let sent = self.link.send(Command::Drain { until, answer, purpose });
         match drained.recv_timeout(until.saturating_duration_since(Instant::now())) {
             Ok(drained) => Ok(drained),
             // A disk that was unplugged meanwhile is as quiet as one can be.
@@ -429,14 +461,34 @@ impl Quiesce for BlockHandle {
         }
     }
 
+    /// Ends a lease drain, and returns whether the file is still open.
+    fn resume(&self) -> Result<bool, QuiesceError> {
+        let (answer, is_open) = channel();
+        self.link.send(Command::Resume(answer)).map_err(|_| self.no_answer())?;
+        is_open.recv_timeout(ANSWER).map_err(|_| self.no_answer())
+    }
+}
+
+impl Quiesce for BlockHandle {
+    fn cancel_and_drain(&self, until: Instant) -> Result<Drained, QuiesceError> {
+        self.drain(until, Purpose::Flush)
+    }
+
+    fn drain_at_expiry(&self, until: Instant) -> Result<Drained, QuiesceError> {
+        self.drain(until, Purpose::LeaseExpiry)
+    }
+
     fn close(&self) {
         let (answer, closed) = channel();
         if self.link.send(Command::Close(answer)).is_err() {
             return;
         }
         match closed.recv_timeout(ANSWER) {
-            Ok(true) => self.files.let_go(),
-            Ok(false) => {
+            Ok(Closed::Yes) => self.files.let_go(),
+            Ok(Closed::Frozen) => {
+                tracing::warn!(disk = %self.name, "storage failed to write the image's metadata: it is kept in memory");
+            }
+            Ok(Closed::Busy) => {
                 tracing::error!(disk = %self.name, "the disk was not closed: it has requests in the kernel");
             }
             Err(_) => {
@@ -456,6 +508,11 @@ impl Quiesce for BlockHandle {
     fn reopen(&self) -> Result<(), QuiesceError> {
         // The guest has no such disk any more.
         if self.has_ended() {
+            return Ok(());
+        }
+        // A disk that did not drain in time is still open. Opening it again would drop its requests in the kernel and
+        // its cached qcow2 metadata, and with them writes that the guest has seen complete.
+        if self.resume()? {
             return Ok(());
         }
         let (config, facts) = locked(&self.known).clone();

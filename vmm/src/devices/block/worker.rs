@@ -20,6 +20,11 @@ pub trait Medium: Send + Sync + 'static {
     /// How it works, for the log.
     fn name(&self) -> &'static str;
 
+    /// See [`Backend::caches_only_in_process`].
+    fn caches_only_in_process(&self) -> bool {
+        false
+    }
+
     /// Bytes transferred, or the negative error number. The buffers are valid until it returns.
     fn carry_out(&self, work: &Work) -> i64;
 }
@@ -156,6 +161,10 @@ impl Medium for File {
 impl<M: Medium> Backend for Workers<M> {
     fn name(&self) -> &'static str {
         self.shared.medium.name()
+    }
+
+    fn caches_only_in_process(&self) -> bool {
+        self.shared.medium.caches_only_in_process()
     }
 
     fn completions(&self) -> &EventFd {

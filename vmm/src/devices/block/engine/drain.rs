@@ -14,7 +14,43 @@ pub struct Drain {
     pub(super) flush_failed: bool,
 }
 
+/// What the end of the guest's lease has done to the disk.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Expiry {
+    None,
+    Draining,
+    /// Storage failed the write of cached qcow2 metadata. The image stays open, because the guest needs that metadata
+    /// if it resumes, and nothing is written, because another host may own the disk by now.
+    Frozen,
+}
+
 impl Engine {
+    /// Like [`begin_drain`](Self::begin_drain), but the drain may end with a frozen disk.
+    pub(in crate::devices::block) fn begin_lease_drain(&mut self) {
+        if self.expiry == Expiry::None {
+            self.expiry = Expiry::Draining;
+        }
+        self.begin_drain();
+    }
+
+    /// Called when the flush of a drain has ended.
+    pub(super) fn freeze_if_unsettled(&mut self) {
+        let is_safe = self.backend().is_some_and(|backend| backend.caches_only_in_process());
+        if self.expiry == Expiry::Draining && self.dirty && self.in_flight == 0 && is_safe {
+            self.expiry = Expiry::Frozen;
+        }
+    }
+
+    pub(in crate::devices::block) fn is_frozen(&self) -> bool {
+        self.expiry == Expiry::Frozen
+    }
+
+    /// The lease is valid again. Returns whether the file is still open.
+    pub(in crate::devices::block) fn resume(&mut self) -> bool {
+        self.expiry = Expiry::None;
+        self.open.is_some()
+    }
+
     /// Asks the kernel for everything back.
     pub(super) fn cancel(&mut self) {
         let tokens: Vec<Token> = self
@@ -48,7 +84,7 @@ impl Engine {
         let Some(drain) = self.draining.as_mut() else {
             return;
         };
-        if self.in_flight > 0 || !self.dirty || drain.flushing || drain.flush_failed {
+        if self.in_flight > 0 || !self.dirty || drain.flushing || drain.flush_failed || self.expiry == Expiry::Frozen {
             return;
         }
         let Some(open) = self.open.as_mut() else {

@@ -18,8 +18,8 @@ use std::time::Duration;
 
 use vmm_control::{DiskBus, DiskFault, OnError};
 
-use self::drain::DRAIN_FLUSH;
 pub use self::drain::Drain;
+use self::drain::{DRAIN_FLUSH, Expiry};
 pub use self::saved::Standing;
 use super::backend::{Backend, Completion, Io, Token};
 use super::config::{BlockConfig, Geometry, MAX_REQUEST_BYTES, QUEUE_SIZE};
@@ -67,6 +67,7 @@ pub struct Engine {
     /// Written through the page cache since the last flush.
     dirty: bool,
     draining: Option<Drain>,
+    expiry: Expiry,
     /// When it was driven last.
     now: Duration,
 }
@@ -106,6 +107,7 @@ impl Engine {
             bounce_bytes: 0,
             dirty: false,
             draining: None,
+            expiry: Expiry::None,
             now: Duration::ZERO,
         }
     }
@@ -113,6 +115,7 @@ impl Engine {
     /// Work goes to `backend` from now on.
     pub fn open(&mut self, backend: Box<dyn Backend>, direct: Option<usize>) {
         self.draining = None;
+        self.expiry = Expiry::None;
         self.open = Some(Open { backend, direct });
         // Requests that wait were laid out for the old file's alignment.
         for slot in self.waiting() {
@@ -125,9 +128,9 @@ impl Engine {
         std::mem::replace(&mut self.disk.capacity_sectors, sectors) != sectors
     }
 
-    /// Closes the file. Refused while the kernel has requests.
+    /// Closes the file, unless the kernel has requests or the disk is frozen.
     pub fn close(&mut self) -> bool {
-        if self.in_flight == 0 {
+        if self.in_flight == 0 && !self.is_frozen() {
             self.open = None;
         }
         self.open.is_none()
@@ -376,6 +379,7 @@ impl Engine {
                 drain.flush_failed = completion.result < 0;
             }
             self.dirty &= completion.result < 0;
+            self.freeze_if_unsettled();
             return Ok(());
         }
         let slot = completion.token as usize;

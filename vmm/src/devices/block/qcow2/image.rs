@@ -291,6 +291,10 @@ impl Medium for Image {
         "qcow2 on worker threads"
     }
 
+    fn caches_only_in_process(&self) -> bool {
+        self.file.is_direct()
+    }
+
     fn carry_out(&self, work: &Work) -> i64 {
         let result = match work {
             Work::Read { offset, buffers } => self.read_into(*offset, &buffers.0),

@@ -66,6 +66,10 @@ impl ImageFile {
         })
     }
 
+    pub(super) fn is_direct(&self) -> bool {
+        self.align > 1
+    }
+
     /// No write of this process reaches the file any more, whatever is still in memory.
     pub fn fence(&self) {
         self.fenced.store(true, Ordering::SeqCst);
