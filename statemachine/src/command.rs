@@ -521,6 +521,13 @@ pub enum Command {
         user: Account,
         change: UserChange,
     },
+    /// The running guest qualifies for this release class: for `lease`, its vmm has a deadline and the watchdog follows it.
+    ReportVmReleaseClass {
+        report: ReportId,
+        vm: VmId,
+        epoch: Epoch,
+        release: crate::state::ReleaseClass,
+    },
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -618,6 +625,7 @@ impl Command {
             Command::DirectoryUserSync { .. } => crate::state::DirectoryEntry::FEATURE_LEVEL,
             Command::ReportAudit { .. } => AuditRecord::FEATURE_LEVEL,
             Command::UserAdd { .. } => 12,
+            Command::ReportVmReleaseClass { .. } => crate::state::Permit::CHANGE_LEVEL,
             // Every release can decode these.
             Command::SiteInit { .. }
             | Command::TokenRevoke { .. }

@@ -359,6 +359,8 @@ events! {
     164 SignInFailed level 12 { user: Option<Account>, address: String, reason: String }
     /// This many failed requests and sign-ins on the host were not recorded.
     165 AuditRecordsDropped level 12 { host: HostId, count: u64 }
+    /// HA took effect for a running guest: the permit of this epoch has this release class from now on.
+    166 VmPermitChanged level 12 { vm: VmId, epoch: Epoch, host: HostId, counter: u64, release: ReleaseClass }
 }
 
 /// What proved that an epoch runs no more (invariant R2).
@@ -462,6 +464,7 @@ impl Event {
             Event::VmObservedStatus(e) => vec![vm(&e.vm), host(&e.host)],
             Event::VmObservedExit(e) => vec![vm(&e.vm), host(&e.host)],
             Event::VmObservedGuest(e) => vec![vm(&e.vm), host(&e.host)],
+            Event::VmPermitChanged(e) => vec![vm(&e.vm), host(&e.host)],
             Event::VmObservedDiskFault(e) => vec![vm(&e.vm), host(&e.host)],
             Event::VmDesiredPause(e) => vec![vm(&e.vm)],
             Event::VmDesiredDevices(e) => vec![vm(&e.vm)],

@@ -325,9 +325,8 @@ fn prepare(
         cdroms: Arc::clone(&cdroms),
         screen: config.firmware.is_some().then(|| Arc::clone(&screen)),
     });
-    if deadline.is_some() {
-        lease::thread::start(Arc::clone(&lease))?;
-    }
+    // Also without a deadline: the control thread, which may set one later, is not allowed to start this thread.
+    lease::thread::start(Arc::clone(&lease))?;
     let clock = Arc::new(Mutex::new(RealTimeClock::ahead_by(i64::from(config.clock_offset_minutes) * 60)));
     if config.machine.has_firmware() {
         rtc::timer::start(&clock, &gate)?;

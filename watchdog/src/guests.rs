@@ -92,6 +92,9 @@ impl Guests {
     }
 
     /// Takes in those that are new. Must be called on a runtime.
+    ///
+    /// A configuration without a lease is read again at each call: hostd rewrites it when HA is enabled for a running guest,
+    /// and relies on a call before each ping of the device (docs/design/permits.md, *Enabling HA for a running guest*).
     pub fn look(&self) {
         let Ok(entries) = std::fs::read_dir(&self.directory) else { return };
         for entry in entries.flatten() {
@@ -209,6 +212,18 @@ mod tests {
             assert!(begun.elapsed() < Duration::from_secs(30), "{what}");
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
+    }
+
+    #[tokio::test]
+    async fn a_running_guest_is_followed_once_its_configuration_has_a_lease() {
+        let run_dir = tempfile::tempdir().unwrap();
+        guest(run_dir.path(), "web", "operator", Vec::new());
+        let guests = Guests::of(run_dir.path());
+        guests.look();
+        assert!(!guests.any_may_run());
+        std::fs::write(run_dir.path().join("vm/web/config.json"), r#"{"name":"web","release":"lease"}"#).unwrap();
+        guests.look();
+        assert!(guests.any_may_run());
     }
 
     #[tokio::test]

@@ -136,6 +136,7 @@ pub(crate) fn event(mut event: Event) -> Event {
         | Event::VmDesiredReset(_)
         | Event::VmPlaced(_)
         | Event::VmPermitGranted(_)
+        | Event::VmPermitChanged(_)
         | Event::VmPermitReleased(_)
         | Event::VmObservedStatus(_)
         | Event::VmObservedExit(_)

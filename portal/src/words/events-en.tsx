@@ -136,6 +136,7 @@ export const eventsInEnglish = sentences({
   ),
   VmDesiredReset: ({ vm }) => <>VM {vm} is to be reset</>,
   VmPlaced: ({ vm }) => <>a host was chosen for {vm}</>,
+  VmPermitChanged: ({ vm }) => <>the release class of running VM {vm} changed</>,
   VmPermitGranted: ({ vm, host }) => (
     <>
       {vm} may run on {host}

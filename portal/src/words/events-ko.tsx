@@ -153,6 +153,7 @@ export const eventsInKorean = sentences({
   ),
   VmDesiredReset: ({ vm }) => <>{vm} 가상 머신 재설정 요청</>,
   VmPlaced: ({ vm }) => <>{vm} 가상 머신의 호스트를 정함</>,
+  VmPermitChanged: ({ vm }) => <>실행 중인 {vm} 가상 머신의 해제 방식 변경</>,
   VmPermitGranted: ({ vm, host }) => (
     <>
       {vm} 가상 머신은 {host} 호스트에서 실행

@@ -41,7 +41,7 @@ const REASONS: readonly (readonly [RegExp, string])[] = [
   [/\bwhen it is lost, no guest restarts elsewhere/g, "어떤 게스트도 다른 호스트에서 다시 시작되지 않습니다"],
   [/\bno other host of the cluster is up and takes guests/g, "클러스터에 게스트를 받을 다른 호스트가 없습니다"],
   [/\bthe site has no quorum without host ([\w.-]+)/g, "$1 호스트가 없으면 정족수가 부족합니다"],
-  [/\bHA takes effect at the next start; stop and start the VM/g, "고가용성은 다음 시작부터 적용됩니다. 가상 머신을 껐다 켜십시오"],
+  [/\bHA is not active for the running guest yet; if this persists, finish any upgrade, then migrate or restart the VM/g, "실행 중인 게스트에 고가용성이 아직 적용되지 않았습니다. 이 상태가 계속되면 업그레이드를 마친 뒤 가상 머신을 마이그레이션하거나 껐다 켜십시오"],
   [/\bhost (\S+) cannot be fenced/g, "$1 호스트를 펜싱할 수 없습니다"],
   [/; not protected: /g, "; 보호되지 않음: "],
   [/; not verified: /g, "; 검증되지 않은 장치: "],

@@ -85,6 +85,7 @@ export type EventKind =
   | "VmDesiredReset"
   | "VmPlaced"
   | "VmPermitGranted"
+  | "VmPermitChanged"
   | "VmPermitReleased"
   | "VmObservedStatus"
   | "VmObservedExit"

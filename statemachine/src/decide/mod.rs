@@ -180,6 +180,9 @@ fn judge(context: &Context<'_>) -> Result<Decided, Rejection> {
             vm::report_exited(context, report, *vm, *epoch, *reason, detail)
         }
         Command::ReportVmGuest { report, vm, epoch, facts } => vm::report_guest(context, report, *vm, *epoch, facts),
+        Command::ReportVmReleaseClass { report, vm, epoch, release } => {
+            vm::report_release_class(context, report, *vm, *epoch, *release)
+        }
         Command::ReportVmDiskFault { report, vm, epoch, fault } => {
             vm::report_disk_fault(context, report, *vm, *epoch, fault.as_ref())
         }

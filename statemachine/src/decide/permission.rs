@@ -85,6 +85,7 @@ impl Role {
             | Command::ReportVmStatus { report, .. }
             | Command::ReportVmExited { report, .. }
             | Command::ReportVmGuest { report, .. }
+            | Command::ReportVmReleaseClass { report, .. }
             | Command::ReportVmDiskFault { report, .. }
             | Command::ReportVmDevice { report, .. }
             | Command::ReportProcessor { report, .. }

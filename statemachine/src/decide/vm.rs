@@ -8,14 +8,14 @@ use super::{Context, Decided, affinity, devices, form, migration, suspension};
 use crate::command::{ReportId, VmChange, VmSchedulingChange, VmSubject};
 use crate::event::{
     Event, ReleaseEvidence, VmDefined, VmDeleted, VmDesiredChanged, VmDesiredPause, VmDesiredReset,
-    VmObservedDiskFault, VmObservedExit, VmObservedGuest, VmObservedStatus, VmObservedUnwell, VmPermitGranted,
-    VmPlaced, VmRenamed, VmRunStrategyChanged, VmSpecChanged,
+    VmObservedDiskFault, VmObservedExit, VmObservedGuest, VmObservedStatus, VmObservedUnwell, VmPermitChanged,
+    VmPermitGranted, VmPlaced, VmRenamed, VmRunStrategyChanged, VmSpecChanged,
 };
 use crate::ids::{self, ClusterId, Epoch, HostId, VmId};
 use crate::rejection::{Noun, Rejection};
 use crate::state::{
-    AbortReason, Created, Desired, DiskFault, ExitReason, GuestFacts, GuestStatus, Nic, RunStrategy, StopMode, Vm,
-    VmSpec, Volume,
+    AbortReason, Created, Desired, DiskFault, ExitReason, GuestFacts, GuestStatus, Liveness, Nic, ReleaseClass,
+    RunStrategy, StopMode, Vm, VmSpec, Volume,
 };
 use crate::storage::{Step, Then, disks_of};
 
@@ -373,6 +373,31 @@ pub(super) fn report_disk_fault(
     }
     let (host, counter) = (report.host, report.counter);
     Ok(Decided::one(VmObservedDiskFault { vm, epoch, host, counter, fault: fault.cloned() }))
+}
+
+/// The host reports that its running guest qualifies for the release class `release`.
+pub(super) fn report_release_class(
+    context: &Context<'_>,
+    report: &ReportId,
+    vm: VmId,
+    epoch: Epoch,
+    release: ReleaseClass,
+) -> Result<Decided, Rejection> {
+    let known = context.reported_vm(report, vm, epoch)?;
+    let Some(permit) = known.permit.filter(|permit| permit.release != release) else { return Ok(Decided::nothing()) };
+    // An armed lease is recorded even if HA was disabled meanwhile, because the guest now pauses when it expires.
+    let applies = release == ReleaseClass::Lease || release == known.spec.release_class();
+    if !applies || !permit.can_change_to(release) {
+        return Err(wrong_state(known, "its permit cannot change to this release class; stop and start the VM"));
+    }
+    if !context.state.can_change_permit(vm) {
+        return Err(wrong_state(known, "its release class cannot change during a migration, suspend or resume"));
+    }
+    // The evidence against a lost host is chosen for the classes that its permits had at the loss.
+    if context.host(report.host)?.liveness != Liveness::Alive {
+        return Err(wrong_state(known, "its release class cannot change until its host responds again"));
+    }
+    Ok(Decided::one(VmPermitChanged { vm, epoch, host: report.host, counter: report.counter, release }))
 }
 
 pub(super) fn report_exited(

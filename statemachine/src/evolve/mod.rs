@@ -141,6 +141,7 @@ pub fn evolve(state: &mut State, event: &Event, at: At) {
         // What follows from it stands beside it.
         Event::VmObservedUnwell(_) => {}
         Event::VmObservedGuest(e) => vm::observed_guest(state, e),
+        Event::VmPermitChanged(e) => vm::permit_changed(state, e),
         Event::VmObservedDiskFault(e) => devices::observed_disk_fault(state, e),
         Event::VmObservedDevice(e) => devices::observed(state, e),
 

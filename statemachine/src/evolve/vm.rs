@@ -106,6 +106,20 @@ pub(super) fn permit_granted(state: &mut State, e: &event::VmPermitGranted, at: 
     usage::take(state, e.host, &spec);
 }
 
+pub(super) fn permit_changed(state: &mut State, e: &event::VmPermitChanged) {
+    host::heard(state, e.host, e.counter);
+    state.vms.update(&e.vm, |vm| {
+        let Some(permit) = vm.permit.as_mut().filter(|permit| permit.epoch == e.epoch) else { return };
+        permit.release = e.release;
+        // The HA settings of the definition are in effect now, so they no longer count as a pending change.
+        if let Some(granted) = vm.granted_spec.as_mut().filter(|_| vm.spec.release_class() == e.release) {
+            let granted = Arc::make_mut(granted);
+            granted.highly_available = vm.spec.highly_available;
+            granted.release = vm.spec.release;
+        }
+    });
+}
+
 /// What a guest that starts now is made of: its definition, with the processor that it gets in its cluster.
 fn settled_spec(state: &State, vm: VmId) -> Option<Arc<VmSpec>> {
     let Vm { cluster, spec, .. } = state.vms.get(&vm)?;

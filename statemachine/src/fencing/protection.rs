@@ -18,7 +18,8 @@ use crate::storage::disks_of;
 #[non_exhaustive]
 pub enum Gap {
     NotHighlyAvailable,
-    /// HA was enabled after the guest started, so its process has no lease.
+    /// HA was enabled after the guest started, and its host has not changed the permit yet. That takes a few seconds,
+    /// but needs feature level 12 and a vmm that can arm a lease.
     StartedWithoutHa,
     /// Nothing produces evidence for the release class `storage`.
     StorageClass,
@@ -44,7 +45,7 @@ impl fmt::Display for Gap {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Gap::NotHighlyAvailable => f.write_str("it is not highly available"),
-            Gap::StartedWithoutHa => f.write_str("HA takes effect at the next start; stop and start the VM"),
+            Gap::StartedWithoutHa => f.write_str("HA is not active for the running guest yet; if this persists, finish any upgrade, then migrate or restart the VM"),
             Gap::StorageClass => f.write_str("release class `storage` is not implemented"),
             Gap::LocalDisk { disk, host } => {
                 write!(f, "disk {disk} is on the local storage of host {host}; run `quorate disk move {disk} DOMAIN`")

@@ -15,6 +15,7 @@ mod image;
 mod loss;
 mod migration;
 mod people;
+mod permit_change;
 mod plugs;
 mod power;
 mod probe;

@@ -18,6 +18,7 @@ mod host_life;
 mod machine_rules;
 mod migration_rules;
 mod people_rules;
+mod permit_change_rules;
 mod placement_rules;
 mod random_commands;
 mod rehearsal;

@@ -133,6 +133,7 @@ fn samples(cluster: &mut Cluster, host: HostId) -> Vec<Command> {
         Command::ReportVmStatus { report, vm, epoch, status: GuestStatus::Up },
         Command::ReportVmExited { report, vm, epoch, reason: ExitReason::Lost, detail: text() },
         Command::ReportVmGuest { report, vm, epoch, facts: GuestFacts::default().into() },
+        Command::ReportVmReleaseClass { report, vm, epoch, release: ReleaseClass::Lease },
         Command::ReportVmDiskFault { report, vm, epoch, fault: None },
         Command::ReportVmDevice { report, vm, epoch, device: text(), word: DeviceReport::Plugged },
         Command::ReportMigrationProgress { report, vm, migration, progress: MigrationProgress::default() },

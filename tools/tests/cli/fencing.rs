@@ -222,9 +222,6 @@ fn with_kvm_every_view_reports_that_a_vm_is_not_protected() {
     until("the VM is exported as protected", || metric() == "1");
     assert_eq!(n1.json("rehearse host-loss n2")["vms"][0]["to"], "n1");
 
-    n1.ok("vm start web --host n2 --wait");
-    assert!(n1.warnings("vm change web --ha true").contains("HA takes effect at the next start"));
-
     drop(bmc);
     n1.try_to("fencing test n2").expect_err("the BMC is gone");
     until("the VM is exported as unprotected again", || metric() == "0");

@@ -1,6 +1,7 @@
 //! The built programs as users run them: real hostd processes on loopback, driven by `quorate`.
 
 mod compat;
+mod enable_ha;
 mod fencing;
 mod history;
 mod import;

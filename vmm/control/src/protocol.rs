@@ -76,8 +76,10 @@ use crate::{DeviceStatus, DiskConfig, NicConfig};
 /// `balloon_set`; `plug_disk`, `plug_nic`, `unplug`, `set_link`, `not_found`, `devices`, and the `slot` of a configuration's disks and
 /// network cards. 4: `live`, which an older one ignores: it stops the guest at once. 5: `disk_files`, `files_wanted`. 6: `set_medium`,
 /// `media`, `ejected`, `screen_attach`, `screen_goes_on`, `picture_attach`. 7: `close_disks`, `stage_disk`, `open_disks`, `switch`,
-/// `written`. 8: `start_dirty_log`, `take_dirty_ranges`, `stop_dirty_log`.
-pub const PROTOCOL_VERSION: u32 = 8;
+/// `written`. 8: `start_dirty_log`, `take_dirty_ranges`, `stop_dirty_log`. 9: `arm_lease`.
+pub const PROTOCOL_VERSION: u32 = 9;
+/// The first protocol version with [`Call::ArmLease`].
+pub const ARM_LEASE_VERSION: u32 = 9;
 /// The most ranges in a response to [`Call::TakeDirtyRanges`], so that it fits in a line.
 pub const MAX_DIRTY_RANGES: usize = 1024;
 /// The longest line in either direction, with its end.
@@ -224,6 +226,12 @@ pub enum Call {
     StopDirtyLog {
         disk: String,
         session: u64,
+    },
+    /// Gives a guest that was started without a lease its first deadline. The lease lasts until the process ends. For a
+    /// guest that has a lease, this is the same as [`Call::Confirm`].
+    ArmLease {
+        epoch: u64,
+        deadline_ns: u64,
     },
 }
 

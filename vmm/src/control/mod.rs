@@ -34,7 +34,7 @@ use crate::devices::legacy::serial::SerialPort;
 use crate::event_notifier::EventNotifier;
 use crate::incident::Incidents;
 use crate::io_stop::IoStop;
-use crate::lease::{self, ConfirmError, Lease, LeaseChange, Phase};
+use crate::lease::{self, ConfirmError, GrantError, Lease, LeaseChange, Phase};
 use crate::machine::cdroms::Cdroms;
 use crate::machine::device_manager::DeviceManager;
 use crate::machine::{Ending, Endings, FixedHandles, Machine};
@@ -257,6 +257,10 @@ impl Control {
                 Ok(deadline_ns) => Reply::ok(id, json!({ "deadline_ns": deadline_ns })),
                 Err(error) => Reply::error(id, code_of(error), error.to_string()),
             },
+            Call::ArmLease { epoch, deadline_ns } => match self.arm_lease(running, epoch, deadline_ns) {
+                Ok(deadline_ns) => Reply::ok(id, json!({ "deadline_ns": deadline_ns })),
+                Err((code, message)) => Reply::error(id, code, message),
+            },
             Call::Pause => {
                 running.gate.shut(Stop::Requested);
                 self.notify(Notice::Paused { reason: PauseReason::Requested, quiesced: false });
@@ -357,6 +361,14 @@ impl Control {
             },
         };
         Answer::Reply(reply)
+    }
+
+    fn arm_lease(&self, running: &Running, epoch: u64, deadline_ns: u64) -> Result<u64, (ErrorCode, String)> {
+        self.may_change(running).map_err(|message| (ErrorCode::NotNow, message.to_owned()))?;
+        running.lease.arm(epoch, deadline_ns).map_err(|error| match error {
+            GrantError::Deadline(error) => (code_of(error), error.to_string()),
+            GrantError::Timer(error) => (ErrorCode::Failed, format!("cannot arm the lease timers: {error}")),
+        })
     }
 
     fn order(&self, running: &Running, order: RunOrder) -> Result<(), (ErrorCode, String)> {

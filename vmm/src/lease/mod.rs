@@ -7,6 +7,8 @@
 //! - the lease thread ([`thread`]) makes the disks quiet, and opens them again;
 //! - the control thread extends the deadline ([`Lease::confirm`]).
 //!
+//! Every guest has the thread and the timers, so that a guest without a deadline can get one while it runs (`Lease::arm`).
+//!
 //! ```text
 //!            deadline                 drained, closed
 //!   Valid ------------> Expired --------------------> Quiesced
@@ -69,7 +71,7 @@ pub fn check_deadline(deadline_ns: u64) -> Result<(), ConfirmError> {
     Ok(())
 }
 
-/// Why a guest from elsewhere cannot have its permit.
+/// Why a guest cannot get its first deadline.
 #[derive(Debug, thiserror::Error)]
 pub enum GrantError {
     #[error(transparent)]
@@ -169,11 +171,31 @@ impl Lease {
     /// Names the permit of a guest that came from elsewhere, with its first deadline if it has a lease. Before its first instruction here.
     pub fn grant(&self, epoch: u64, deadline_ns: Option<u64>) -> Result<(), GrantError> {
         if let Some(deadline_ns) = deadline_ns {
-            check_deadline(deadline_ns)?;
-            self.arm_timer(deadline_ns)?;
-            self.deadline_ns.store(deadline_ns, Ordering::SeqCst);
+            self.set_first_deadline(deadline_ns)?;
         }
         self.epoch.store(epoch, Ordering::SeqCst);
+        Ok(())
+    }
+
+    /// Gives a running guest a lease, or extends the one that it has. Returns the deadline. Control thread only.
+    pub(crate) fn arm(&self, epoch: u64, deadline_ns: u64) -> Result<u64, GrantError> {
+        match self.try_confirm(epoch, deadline_ns) {
+            Err(ConfirmError::NoLease) => self.set_first_deadline(deadline_ns).map(|()| deadline_ns),
+            extended => extended.map_err(GrantError::from),
+        }
+    }
+
+    /// Sets the deadline only if every timer can be armed: a visible deadline means that the guest will stop.
+    fn set_first_deadline(&self, deadline_ns: u64) -> Result<(), GrantError> {
+        let state = self.state();
+        check_deadline(deadline_ns)?;
+        // The deadline is stored first, because a timer may fire at once and fires only once.
+        let previous = self.deadline_ns.swap(deadline_ns, Ordering::SeqCst);
+        let vcpus = state.timers.iter().filter_map(Weak::upgrade).try_for_each(|timer| timer.arm(deadline_ns));
+        if let Err(error) = vcpus.and_then(|()| self.arm_timer(deadline_ns)) {
+            self.deadline_ns.store(previous, Ordering::SeqCst);
+            return Err(error.into());
+        }
         Ok(())
     }
 
@@ -206,16 +228,16 @@ impl Lease {
         Ok(())
     }
 
-    /// Gives the calling vCPU thread its timer, to be kept while it runs. `None` when there is no deadline.
+    /// Gives the calling vCPU thread its timer, to be kept while it runs. Never `None`: without a deadline, the timer
+    /// stays disarmed until the guest gets one.
     pub fn watch_this_thread(&self) -> io::Result<Option<Arc<KickTimer>>> {
         // Under the lock, so that an extension meets either the old list or the new deadline.
         let mut state = self.state();
         let deadline_ns = self.deadline();
-        if deadline_ns == NEVER {
-            return Ok(None);
-        }
         let timer = Arc::new(KickTimer::new(ThreadId::current())?);
-        timer.arm(deadline_ns)?;
+        if deadline_ns != NEVER {
+            timer.arm(deadline_ns)?;
+        }
         state.timers.retain(|t| t.strong_count() > 0);
         state.timers.push(Arc::downgrade(&timer));
         Ok(Some(timer))

@@ -7,7 +7,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use super::quiesce::{DiskGate, Drained, Quiesce, QuiesceError};
-use super::{ConfirmError, Lease, LeaseChange, Phase, thread};
+use super::{ConfirmError, GrantError, Lease, LeaseChange, Phase, thread};
 use crate::cpu::gate::{RunGate, Stop};
 use crate::sys::boottime_ns;
 
@@ -272,5 +272,26 @@ fn a_guest_of_another_class_never_stops() {
     guest.lease.expire();
     assert_eq!(guest.lease.phase(), Phase::Valid);
     assert_eq!(guest.confirm(SECOND_NS), Err(ConfirmError::NoLease));
-    assert!(guest.lease.watch_this_thread().unwrap().is_none());
+}
+
+#[test]
+fn a_lease_that_is_armed_later_expires_and_closes_the_disks() {
+    let disk = FakeDisk::opened();
+    let guest = Guest::new(None, std::slice::from_ref(&disk));
+    let wrong = guest.lease.arm(EPOCH + 1, boottime_ns() + 10 * SECOND_NS);
+    assert!(matches!(wrong, Err(GrantError::Deadline(ConfirmError::WrongEpoch { .. }))), "{wrong:?}");
+    let past = guest.lease.arm(EPOCH, 1);
+    assert!(matches!(past, Err(GrantError::Deadline(ConfirmError::Passed { .. }))), "{past:?}");
+    assert_eq!(guest.lease.deadline_ns(), None);
+
+    // On a busy machine, a short deadline can pass before the call.
+    assert!((0..100).any(|_| guest.lease.arm(EPOCH, boottime_ns() + SOON_NS).is_ok()));
+    assert_eq!((guest.next(), guest.next()), (LeaseChange::Expired, LeaseChange::Quiesced));
+    assert!(!disk.is_open());
+
+    // hostd repeats the call if it lost the response.
+    let later = boottime_ns() + 10 * SECOND_NS;
+    assert_eq!(guest.lease.arm(EPOCH, later).unwrap(), later);
+    assert_eq!(guest.next(), LeaseChange::Resumed);
+    assert!(disk.is_open());
 }

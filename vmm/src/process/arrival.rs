@@ -7,7 +7,6 @@ use vmm_control::{ExitReason, Notice};
 use super::{Outcome, Prepared, mark};
 use crate::cpu::gate::Stop;
 use crate::devices::net::announce;
-use crate::lease;
 use crate::machine::{self, Beginning, Machine, MachineError};
 use crate::saved::incoming::{Incoming, RunOrder};
 
@@ -56,9 +55,6 @@ fn permit(prepared: &Prepared, incoming: &Incoming, machine: &Machine, order: &R
     let lease = &prepared.context.lease;
     let failed = |error: &(dyn std::error::Error + 'static)| Outcome::not_started(ExitReason::StartFailed, error);
     lease.grant(order.epoch, order.deadline_ns).map_err(|error| failed(&error))?;
-    if order.deadline_ns.is_some() {
-        lease::thread::start(Arc::clone(lease)).map_err(|error| failed(&error))?;
-    }
     if !prepared.context.devices.wait_for_files(|| incoming.has_ended()) {
         return Err(not_wanted());
     }

@@ -13,10 +13,12 @@ use statemachine::ids::{Epoch, MigrationId, VmId};
 use statemachine::state::{DiskFault, GuestFacts, GuestStatus, MigrationProgress, ReleaseClass};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, MissedTickBehavior};
+use vmm_control::protocol::ARM_LEASE_VERSION;
 use vmm_control::{Call, DeviceState, IncomingState, Notice, PauseReason, RunState, SaveState, SaveStatus, Status};
 
 use super::adopt::{self, Found};
 use super::launcher::Launcher;
+use super::lease_watch::LeaseWatch;
 use super::plan::{Ended, Order};
 use super::run_dir::RunDir;
 use super::vmm_client::{ClientError, VmmClient, raw_stream};
@@ -73,6 +75,10 @@ pub enum Told {
         /// The epochs of its VM that are marked, read when nothing of it was left.
         marked: Vec<Epoch>,
     },
+    /// The process was started without a lease and has one now, which must be extended from here on.
+    LeaseArmed,
+    /// quorate-watchdog enforces the lease of the guest, so its permit may have the class `lease`.
+    LeaseWatched,
 }
 
 /// A guest as its vmm describes it.
@@ -165,8 +171,12 @@ pub struct GuestTask {
     release: ReleaseClass,
     /// It comes by this migration; then `epoch` is that number until it runs.
     incoming: Option<MigrationId>,
-    /// Its files name another permit than the one that it runs under.
+    /// Its files name another permit or release class than the one that it runs under.
     unsettled: bool,
+    lease_watch: LeaseWatch,
+    /// The protocol version of its vmm; 0 until the first `hello`.
+    protocol: u32,
+    warned_of_old_vmm: bool,
     launcher: Launcher,
     orders: mpsc::Receiver<Order>,
     told: mpsc::Sender<(VmId, Epoch, Told)>,
@@ -233,7 +243,19 @@ impl GuestTask {
         told: mpsc::Sender<(VmId, Epoch, Told)>,
     ) -> GuestTask {
         let Attended { vm, epoch, release, incoming } = who;
-        GuestTask { vm, epoch, release, incoming, unsettled: incoming.is_some(), launcher, orders, told }
+        GuestTask {
+            vm,
+            epoch,
+            release,
+            incoming,
+            unsettled: incoming.is_some(),
+            lease_watch: LeaseWatch::default(),
+            protocol: 0,
+            warned_of_old_vmm: false,
+            launcher,
+            orders,
+            told,
+        }
     }
 
     pub async fn run(mut self) {
@@ -329,6 +351,7 @@ impl GuestTask {
             let who = format!("it is vm {} epoch {}", hello.vm, hello.epoch);
             return Ok(Err(ClientError::Nonsense(who)));
         }
+        self.protocol = hello.protocol;
         if !same {
             let runs = Epoch(hello.epoch);
             self.tell(Told::RunsAs(runs)).await?;
@@ -351,7 +374,17 @@ impl GuestTask {
                 {
                     return Ok(Err(error));
                 }
+                // The status decides, not the response to `arm_lease`: an earlier hostd may have made that call.
+                if status.deadline_ns.is_some() && self.release != ReleaseClass::Lease {
+                    self.release = ReleaseClass::Lease;
+                    self.unsettled = true;
+                    self.tell(Told::LeaseArmed).await?;
+                }
                 self.settle(&status).await;
+                let recorded = status.deadline_ns.filter(|_| !self.unsettled).map(Boottime::from_ns);
+                if recorded.is_some_and(|deadline| self.lease_watch.becomes_watched(deadline, Boottime::now())) {
+                    self.tell(Told::LeaseWatched).await?;
+                }
                 line.see(&status);
                 self.tell(Told::Seen(Seen::of(&status, client.pid()))).await?;
                 Ok(Ok(()))
@@ -369,6 +402,16 @@ impl GuestTask {
     ) -> Result<Result<(), ClientError>, AgentGone> {
         let call = match order {
             Order::Confirm { deadline } => Call::Confirm { epoch: self.epoch.0, deadline_ns: deadline.as_ns() },
+            Order::ArmLease { .. } if self.protocol < ARM_LEASE_VERSION => {
+                if !std::mem::replace(&mut self.warned_of_old_vmm, true) {
+                    tracing::warn!(
+                        vm = %self.vm,
+                        "cannot enable HA for the running guest: its vmm is too old; migrate the VM, or stop and start it"
+                    );
+                }
+                return Ok(Ok(()));
+            }
+            Order::ArmLease { deadline } => Call::ArmLease { epoch: self.epoch.0, deadline_ns: deadline.as_ns() },
             Order::PowerButton => Call::PowerButton,
             Order::PowerOff => Call::PowerOff,
             Order::Reset { id } => Call::Reset { id: id.0 },
@@ -395,7 +438,14 @@ impl GuestTask {
             }
         }
         if done.is_ok()
-            && matches!(order, Order::Confirm { .. } | Order::Pause | Order::Resume { .. } | Order::GoOn { .. })
+            && matches!(
+                order,
+                Order::Confirm { .. }
+                    | Order::ArmLease { .. }
+                    | Order::Pause
+                    | Order::Resume { .. }
+                    | Order::GoOn { .. }
+            )
         {
             // It may run now, or no longer.
             return self.look(client, line).await;
@@ -403,7 +453,7 @@ impl GuestTask {
         Ok(done)
     }
 
-    /// Has the files of a guest that was taken in name the permit that it runs under, once it does.
+    /// Rewrites the configuration of a guest that was taken in, or got a lease, with its current permit and class.
     async fn settle(&mut self, status: &Status) {
         if !self.unsettled || self.incoming.is_some() {
             return;
@@ -414,10 +464,10 @@ impl GuestTask {
         match settled {
             Ok(Ok(())) => self.unsettled = false,
             Ok(Err(error)) => {
-                tracing::warn!(vm = %self.vm, "the files of a guest that came here are not in order: {error}")
+                tracing::warn!(vm = %self.vm, "cannot update the configuration of the running guest: {error}")
             }
             Err(error) => {
-                tracing::warn!(vm = %self.vm, "the files of a guest that came here were not put in order: {error}")
+                tracing::warn!(vm = %self.vm, "the update of the guest's configuration did not finish: {error}")
             }
         }
     }

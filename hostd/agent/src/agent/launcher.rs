@@ -12,7 +12,7 @@ use std::process::{Command, Stdio};
 use std::sync::Arc;
 
 use statemachine::ids::{Epoch, MigrationId, VmId};
-use statemachine::state::VmSpec;
+use statemachine::state::{ReleaseClass, VmSpec};
 use thiserror::Error;
 use vmm_control::config::MAX_MTU;
 use vmm_control::{LeaseConfig, VmmConfig};
@@ -158,13 +158,20 @@ impl Launcher {
         self.spawn(identity, &run_dir, user, (&group, bounds(spec)?), &lock, &taps)
     }
 
-    /// A guest that came from elsewhere runs under its permit now: its files say so, as those of one that was started here.
+    /// Records the permit and the lease of a guest that came from elsewhere, or got a lease while running, in its configuration.
     pub fn settle(&self, vm: VmId, epoch: Epoch, deadline: Option<Boottime>) -> Result<(), RunDirError> {
         let run_dir = RunDir::of(&self.vms_dir, vm);
-        let Some(mut config) = run_dir.config() else { return Ok(()) };
+        let Some(mut config) = run_dir.config() else {
+            let source = io::Error::other("the file is missing or invalid");
+            return Err(RunDirError::Io { operation: "read", path: run_dir.config_file(), source });
+        };
         config.epoch = epoch.0;
         config.started_marker = self.marks.path(vm, epoch);
         config.lease = deadline.map(|deadline| LeaseConfig { deadline_boottime_ns: deadline.as_ns() });
+        // quorate-watchdog and the next hostd read the class from this file.
+        if deadline.is_some() {
+            config.release = ReleaseClass::Lease;
+        }
         run_dir.settle(&config)
     }
 

@@ -25,6 +25,7 @@ pub mod guest;
 pub mod guest_files;
 pub mod launcher;
 pub(crate) mod lease_grace;
+mod lease_watch;
 pub mod load;
 mod machine;
 pub mod marks;

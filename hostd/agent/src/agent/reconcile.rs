@@ -20,7 +20,7 @@ use super::GuestView;
 use super::adopt::Found;
 use super::guest::{self, Attended, Seen};
 use super::load::Load;
-use super::plan::{self, Action, Device, Ended, Feeding, Guest, Order, Outgoing, Phase, StopTimers, View};
+use super::plan::{self, Action, Device, Ended, Feeding, Guest, News, Order, Outgoing, Phase, StopTimers, View};
 use super::reports::{self, Owed, Reports, Subject};
 use super::work::{Looked, Processes, Worked};
 use crate::cluster::Cluster;
@@ -54,6 +54,8 @@ struct Line {
     seen: Option<Seen>,
     /// When the progress of its migration last became news.
     progress_told: Option<Boottime>,
+    /// Set by [`guest::Told::LeaseWatched`].
+    is_lease_watched: bool,
 }
 
 struct Loop {
@@ -209,6 +211,9 @@ impl Loop {
                 Action::Forget { vm, .. } => self.forget(vm, fold.state.vms.contains(&vm)),
                 // A guest whose files are being looked at is not reported on until that is done.
                 Action::Report { vm, .. } if self.busy.contains(&vm) => {}
+                // Lease expiry proves nothing about a guest that the watchdog does not know.
+                Action::Report { vm, news: News::ReleaseClass(ReleaseClass::Lease), .. }
+                    if !self.lines.get(&vm).is_some_and(|line| line.is_lease_watched) => {}
                 Action::Report { vm, epoch, news } => owed.push(Owed { vm, epoch, news }),
             }
         }
@@ -489,7 +494,7 @@ impl Loop {
         let Some(guest) = self.guests.get(&vm) else { return };
         let who = Attended { vm, epoch, release: guest.release, incoming: guest.incoming };
         let (sender, orders) = mpsc::channel(guest::ORDERS_MAX);
-        self.lines.insert(vm, Line { orders: sender, seen: None, progress_told: None });
+        self.lines.insert(vm, Line { orders: sender, seen: None, progress_told: None, is_lease_watched: false });
         tasks::spawn_job("vm-monitor", self.own.processes.attend(who, orders, self.told.clone()));
     }
 
@@ -585,6 +590,15 @@ impl Loop {
                 }
                 let refusal = refusal.map(|words| text::one_line(&words, DeviceReport::MAX_WORDS));
                 guest.drives.entry(drive).or_default().answered(image, refusal);
+            }
+            guest::Told::LeaseArmed => {
+                tracing::info!(%vm, %epoch, "the running guest has a lease now");
+                guest.release = ReleaseClass::Lease;
+            }
+            guest::Told::LeaseWatched => {
+                if let Some(line) = self.lines.get_mut(&vm) {
+                    line.is_lease_watched = true;
+                }
             }
             guest::Told::Facts(facts) => guest.facts = Some(facts),
             guest::Told::Undone(_) => {

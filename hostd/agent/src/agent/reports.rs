@@ -55,6 +55,7 @@ impl Owed {
             News::Device(device, word) => Command::ReportVmDevice { report, vm, epoch, device, word },
             News::DiskFault(fault) => Command::ReportVmDiskFault { report, vm, epoch, fault },
             News::Facts(facts) => Command::ReportVmGuest { report, vm, epoch, facts },
+            News::ReleaseClass(release) => Command::ReportVmReleaseClass { report, vm, epoch, release },
         }
     }
 }

@@ -302,6 +302,10 @@ impl World {
                 let spm = state.data_centers.get(&data_center).and_then(|dc| dc.spm).map_or(any_host, |spm| spm.host);
                 (Actor::Host(spm), spm, Command::SpmRelease { data_center })
             }
+            40 if b.is_multiple_of(5) => (Actor::Host(holder), holder, {
+                let release = statemachine::state::ReleaseClass::Lease;
+                Command::ReportVmReleaseClass { report: holder_report, vm: about, epoch, release }
+            }),
             40 if b.is_multiple_of(3) => (Actor::Host(holder), holder, {
                 let what = ["no space", "I/O error"][usize::from(b % 2)].to_owned();
                 let fault = DiskFault { disk: "root".to_owned(), what, no_space: b.is_multiple_of(2) };

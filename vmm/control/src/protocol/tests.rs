@@ -6,6 +6,7 @@ fn requests_survive_the_wire() {
         Call::Hello,
         Call::Status,
         Call::Confirm { epoch: 4, deadline_ns: u64::MAX },
+        Call::ArmLease { epoch: 4, deadline_ns: 1 },
         Call::Reset { id: 9 },
         Call::GoOn { migration: 7 },
         Call::BalloonSet { bytes: 1 << 40 },

@@ -132,6 +132,29 @@ fn a_guest_stops_at_the_end_of_its_lease_and_goes_on_when_confirmed() {
 }
 
 #[test]
+fn a_guest_that_gets_a_lease_while_running_pauses_at_the_deadline() {
+    let mut vm = TestVm::new("counter");
+    vm.start().wait_console("up");
+    let mut client = vm.client();
+    assert_eq!(client.status().deadline_ns, None);
+
+    let deadline_ns = wait_for("a deadline that has not passed on arrival", || {
+        let deadline_ns = boottime_ns() + SECOND_NS / 2;
+        client.ask(Call::ArmLease { epoch: 41, deadline_ns }).error.is_none().then_some(deadline_ns)
+    });
+    client.wait_notice(|n| *n == Notice::Paused { reason: PauseReason::LeaseExpired, quiesced: true });
+    let status = client.status();
+    assert_eq!(status.run, RunState::Paused { reason: PauseReason::LeaseExpired });
+    assert_eq!(status.deadline_ns, Some(deadline_ns));
+
+    client.forget_notices();
+    client.ask(Call::Confirm { epoch: 41, deadline_ns: boottime_ns() + 10 * SECOND_NS });
+    client.wait_notice(|n| *n == Notice::Resumed);
+    let before = vm.console().len();
+    wait_for("the guest to resume", || (vm.console().len() > before).then_some(()));
+}
+
+#[test]
 fn a_guest_without_a_lease_refuses_one() {
     let mut vm = TestVm::new("counter");
     vm.start();

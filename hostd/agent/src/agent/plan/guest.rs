@@ -105,6 +105,7 @@ pub struct Guest {
     /// The permit that its process runs it under. Of a process that takes in a guest, the number of the migration in its place: the seq
     /// of a batch like it, and so no epoch of any guest.
     pub epoch: Epoch,
+    /// `Lease` if its process has a lease. That precedes the change of the permit when HA is enabled while it runs.
     pub release: ReleaseClass,
     pub phase: Phase,
     /// The newest deadline that was handed to its process.
@@ -285,7 +286,7 @@ impl Guest {
     pub fn note(&mut self, order: Order, desired_at: Seq, now: Boottime) {
         let stopping = || Stopping::new(desired_at);
         match order {
-            Order::Confirm { deadline } => self.confirmed = Some(deadline),
+            Order::Confirm { deadline } | Order::ArmLease { deadline } => self.confirmed = Some(deadline),
             Order::Reset { id } => self.reset = Some(id),
             Order::Run { deadline, .. } => {
                 self.nudged = Some(now);
@@ -345,4 +346,8 @@ pub enum Order {
         mib: u64,
     },
     Kill,
+    /// Gives a guest that runs without a lease its first deadline.
+    ArmLease {
+        deadline: Boottime,
+    },
 }

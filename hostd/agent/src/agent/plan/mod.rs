@@ -7,6 +7,7 @@
 //!   ([`ConfirmedGrant::allows`]: R4; docs/design/hazards.md, *old permit*), no guest of that VM in any form, and an
 //!   epoch that was never marked.
 //! - **Confirm** (extend or resume) needs the same grant, and goes to `lease` guests alone.
+//! - **Enabling HA** for a running guest arms its lease first, and changes its permit afterwards ([`release_class`]).
 //! - **End** what is superseded: a guest whose epoch is not the permit, once applied state has reached that epoch.
 //! - **An exit is reported** only of a guest that the shell found gone: lock free and control group empty. The shell marks the
 //!   epoch first, so no epoch is ever started after its exit was reported.
@@ -20,6 +21,7 @@ mod files;
 mod guest;
 mod media;
 mod moving;
+mod release_class;
 mod standstill;
 mod suspending;
 
@@ -72,6 +74,8 @@ pub enum News {
     Device(String, DeviceReport),
     MigrationProgress(MigrationId, MigrationProgress),
     Facts(Arc<GuestFacts>),
+    /// The guest qualifies for this class, which its permit does not have yet.
+    ReleaseClass(ReleaseClass),
 }
 
 /// What news are about; of each kind, one report is under way at a time.
@@ -87,6 +91,7 @@ pub enum NewsKind {
     Device,
     MigrationProgress,
     Facts,
+    ReleaseClass,
 }
 
 impl News {
@@ -102,6 +107,7 @@ impl News {
             News::DiskFault(_) => NewsKind::DiskFault,
             News::Device(..) => NewsKind::Device,
             News::Facts(_) => NewsKind::Facts,
+            News::ReleaseClass(_) => NewsKind::ReleaseClass,
         }
     }
 }
@@ -236,6 +242,12 @@ impl View<'_> {
         self.grant.filter(|grant| self.is_watched && grant.allows(epoch, self.fold.head.seq, self.now))
     }
 
+    /// The deadline of the current grant, if it allows this guest and was not sent to its process yet.
+    fn new_deadline(&self, guest: &Guest) -> Option<Boottime> {
+        let deadline = self.allows(guest.epoch)?.deadline;
+        guest.confirmed.is_none_or(|confirmed| confirmed < deadline).then_some(deadline)
+    }
+
     /// Applied state has reached the permit of this epoch, so that its absence means that it is over.
     fn has_reached(&self, epoch: Epoch) -> bool {
         self.fold.head.seq >= Seq::from(epoch)
@@ -320,10 +332,9 @@ fn tend(view: &View<'_>, vm: VmId, known: &Vm, guest: &Guest, actions: &mut Vec<
     let epoch = guest.epoch;
     let order = |order| Action::Order { vm, epoch, order, desired_at: known.desired_at };
     if guest.release == ReleaseClass::Lease {
-        let newer = |grant: &&ConfirmedGrant| guest.confirmed.is_none_or(|confirmed| confirmed < grant.deadline);
-        let confirm = view.allows(epoch).filter(newer).map(|grant| Order::Confirm { deadline: grant.deadline });
-        actions.extend(confirm.map(order));
+        actions.extend(view.new_deadline(guest).map(|deadline| order(Order::Confirm { deadline })));
     }
+    actions.extend(release_class::next_step(view, vm, known, guest));
     match view.desired(vm, known) {
         Desired::Running => {
             let asked = known.reset_at.filter(|at| *at > Seq::from(epoch));

@@ -14,6 +14,8 @@ mod media_stories;
 mod moving_stories;
 #[path = "property_tests.rs"]
 mod property;
+#[path = "release_class_tests.rs"]
+mod release_class_tests;
 #[path = "standstill_tests.rs"]
 mod standstill;
 #[path = "suspending_tests.rs"]

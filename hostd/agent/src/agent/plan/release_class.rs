@@ -1,0 +1,25 @@
+//! Enables HA for a running guest (docs/design/permits.md, *Enabling HA for a running guest*).
+//!
+//! A permit of class `lease` lets the leader restart the VM elsewhere after a timeout, so the process gets its lease
+//! first. The class `power` needs nothing from the process.
+
+use statemachine::ids::VmId;
+use statemachine::state::{ReleaseClass, Vm};
+
+use super::guest::{Guest, Order, Phase};
+use super::{Action, News, View};
+
+pub(super) fn next_step(view: &View<'_>, vm: VmId, known: &Vm, guest: &Guest) -> Option<Action> {
+    let (epoch, has_lease) = (guest.epoch, guest.release == ReleaseClass::Lease);
+    // A lease cannot be disarmed, so it is reported even if the definition has changed again.
+    let class = if has_lease { ReleaseClass::Lease } else { known.spec.release_class() };
+    let is_alive = matches!(guest.phase, Phase::Alive { .. });
+    if !is_alive || !known.permit?.can_change_to(class) || !view.fold.state.can_change_permit(vm) {
+        return None;
+    }
+    if class == ReleaseClass::Lease && !has_lease {
+        let order = Order::ArmLease { deadline: view.new_deadline(guest)? };
+        return Some(Action::Order { vm, epoch, order, desired_at: known.desired_at });
+    }
+    Some(Action::Report { vm, epoch, news: News::ReleaseClass(class) })
+}
