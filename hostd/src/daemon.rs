@@ -204,14 +204,21 @@ impl Daemon {
         let host = self.host().ok_or_else(|| Problem::new(Code::Uninitialised, "this host belongs to no site"))?;
         let member = &host.member;
         let own = member.own();
-        let command = Command::HostRemove { host: own };
-        // The rules first: a leader that may not leave must not give up its lead for nothing.
-        let request = Request { actor: Actor::Root(own), origin: own, idempotency: None, command: command.clone() };
-        if let Decision::Rejected(rejection) = member.fold().decide(&request, member.now_ms()) {
-            return Err(Problem::from(&rejection));
-        }
-        member.hand_over().await;
-        let answer = member.propose(Actor::Root(own), None, command).await?;
+        let removed_at = member.fold().state.removed_hosts.get(&own).copied();
+        let answer = match removed_at {
+            // After `host remove` on another host, only the local state is left.
+            Some(seq) => Answer { seq, created: None },
+            None => {
+                let command = Command::HostRemove { host: own };
+                // The rules first: a leader that may not leave must not give up its lead for nothing.
+                let request = Request { actor: Actor::Root(own), origin: own, idempotency: None, command: command.clone() };
+                if let Decision::Rejected(rejection) = member.fold().decide(&request, member.now_ms()) {
+                    return Err(Problem::from(&rejection));
+                }
+                member.hand_over().await;
+                member.propose(Actor::Root(own), None, command).await?
+            }
+        };
         tracing::info!(seq = %answer.seq, "this host left its site");
         let name = format!("left-{}-{}", member.site(), answer.seq);
         host.stop().await;

@@ -521,6 +521,12 @@ pub enum Command {
         user: Account,
         change: UserChange,
     },
+    /// The host is about to suspend its watchdog for the `fencing disarm` at `disarmed_at`, or has resumed it since.
+    ReportWatchdog {
+        host: HostId,
+        disarmed_at: Seq,
+        is_suspended: bool,
+    },
     /// The running guest qualifies for this release class: for `lease`, its vmm has a deadline and the watchdog follows it.
     ReportVmReleaseClass {
         report: ReportId,
@@ -622,6 +628,7 @@ impl Command {
             Command::Storage(command) => command.feature_level(),
             Command::FenceDeviceCheck { .. } | Command::FenceDeviceHealth { .. } => FenceDeviceChecks::FEATURE_LEVEL,
             Command::ReportService { .. } => Host::WITNESS_LEVEL,
+            Command::ReportWatchdog { .. } => crate::fencing::WATCHDOG_SUSPENSION_LEVEL,
             Command::DirectoryUserSync { .. } => crate::state::DirectoryEntry::FEATURE_LEVEL,
             Command::ReportAudit { .. } => AuditRecord::FEATURE_LEVEL,
             Command::UserAdd { .. } => 12,

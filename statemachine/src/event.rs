@@ -342,6 +342,8 @@ events! {
     127 FenceDeviceHealthChanged level 12 { host: HostId, device: String, is_failing: bool }
     /// hostd stopped in an orderly way and left its guests running, or started again.
     128 HostServiceChanged level 12 { host: HostId, is_stopped: bool }
+    /// The host suspended its watchdog's reset because fencing is disarmed, or resumed it.
+    169 HostWatchdogChanged level 12 { host: HostId, is_suspended: bool }
 
     /// The VM's disks were rolled back or imported, so its guest gets this VM generation ID from its next start or resume.
     150 VmGenerationChanged level 12 { vm: VmId, generation: uuid::Uuid }
@@ -478,6 +480,7 @@ impl Event {
             Event::FenceDeviceChecked(e) => vec![host(&e.host)],
             Event::FenceDeviceHealthChanged(e) => vec![host(&e.host)],
             Event::HostServiceChanged(e) => vec![host(&e.host)],
+            Event::HostWatchdogChanged(e) => vec![host(&e.host)],
             Event::FenceDevicesChanged(e) => vec![host(&e.host)],
             Event::HostPowerOrdered(e) => vec![host(&e.host), host(&e.by)],
             Event::HostPowerAnswered(e) => vec![host(&e.host)],

@@ -110,7 +110,7 @@ pub enum Rejection {
     #[error("epoch {epoch} is not the current permit of vm {name}; the report was dropped")]
     StaleEpoch { name: String, epoch: Epoch },
     #[error(
-        "host {name} was removed from this site at seq {at}; to use the machine again, wipe its state and join it with a new token"
+        "host {name} was removed from this site at seq {at}; to use the machine again, run `quorate leave` there and join it with a new token"
     )]
     HostRemoved { name: String, at: Seq },
     #[error(

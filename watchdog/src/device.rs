@@ -78,6 +78,12 @@ impl Device {
         Ok(device)
     }
 
+    /// A regular file in place of the device.
+    #[cfg(test)]
+    pub(crate) fn mock(path: &Path) -> Device {
+        Device { file: File::create(path).unwrap(), path: path.to_owned(), resets: false }
+    }
+
     pub fn path(&self) -> &Path {
         &self.path
     }
@@ -111,7 +117,7 @@ mod tests {
     fn whatever_closes_it_disarms_it() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let said = || std::fs::read(file.path()).unwrap();
-        let open = || Device { file: File::create(file.path()).unwrap(), path: file.path().to_owned(), resets: false };
+        let open = || Device::mock(file.path());
         let mut device = open();
         device.feed().unwrap();
         drop(device);

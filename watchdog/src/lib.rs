@@ -13,12 +13,14 @@
 //! - [`device`]: finds, arms and feeds the watchdog.
 //! - `driver`: sets the timeout and pretimeout, with the quirks of individual drivers.
 //! - [`guests`]: those who live on a lease here, and whether they obey.
+//! - [`suspension`]: no reset while fencing is disarmed.
 //! - [`watch`]: the loop.
 //! - [`Word`]: what hostd is told, a line of JSON on a socket, and again when it changes.
 
 pub mod device;
 mod driver;
 pub mod guests;
+pub mod suspension;
 pub mod watch;
 
 use std::path::{Path, PathBuf};

@@ -13,6 +13,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::device::{Device, TIMEOUT};
 use crate::guests::Guests;
+use crate::suspension::Suspension;
 use crate::{Word, socket};
 
 const FEED_EVERY: Duration = Duration::from_secs(1);
@@ -34,11 +35,16 @@ impl Watch {
         let (tell, word) = watch::channel(Word::Unarmed { why: "no host of a site has asked yet".to_owned() });
         let (asked, mut questions) = watch::channel(());
         let listener = listen(&self.run_dir)?;
+        let suspension = Suspension::new(&self.run_dir);
+        if let Err(error) = suspension.announce_support() {
+            let path = suspension.marker();
+            tracing::error!(path = %path.display(), "cannot create the marker's directory, so `fencing disarm` does not prevent a reset: {error}");
+        }
         tokio::spawn(answer(listener, word, asked));
 
         let mut device: Option<Device> = None;
         let mut arm_at = Instant::now();
-        let (mut is_asked, mut starves) = (false, false);
+        let (mut is_asked, mut status) = (false, Status::Healthy);
         let mut every = tokio::time::interval(FEED_EVERY);
         every.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
@@ -56,23 +62,7 @@ impl Watch {
                 device = self.arm(&tell);
             }
             let Some(device) = &mut device else { continue };
-            let disobedient = guests.disobedient();
-            device.let_it_reset(disobedient.is_some());
-            match disobedient {
-                Some(guest) if !std::mem::replace(&mut starves, true) => {
-                    tracing::error!(
-                        guest,
-                        "the guest runs on after its lease ended; the watchdog is not fed and resets this host"
-                    );
-                }
-                Some(_) => {}
-                None => {
-                    starves = false;
-                    if let Err(error) = device.feed() {
-                        tracing::error!(device = %device.path().display(), "the watchdog cannot be fed: {error}");
-                    }
-                }
-            }
+            status = ping_or_expire(device, guests.disobedient(), &suspension, status);
         }
     }
 
@@ -91,6 +81,43 @@ impl Watch {
         tell.send_replace(word);
         device
     }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Status {
+    Healthy,
+    /// A guest has overrun its lease, and the reset is suspended.
+    Tolerating,
+    Expiring,
+}
+
+/// Pings the device, unless a guest has overrun its lease and the reset is not suspended. Logs a change from `previous`.
+fn ping_or_expire(device: &mut Device, overdue: Option<String>, suspension: &Suspension, previous: Status) -> Status {
+    let status = match overdue {
+        None => Status::Healthy,
+        Some(_) if suspension.is_active() => Status::Tolerating,
+        Some(_) => Status::Expiring,
+    };
+    match (overdue.filter(|_| status != previous), status) {
+        (Some(guest), Status::Tolerating) => {
+            tracing::warn!(guest, "the guest is not quiesced after its lease ended; no reset, as fencing is disarmed");
+        }
+        (Some(guest), _) => {
+            tracing::error!(
+                guest,
+                "the guest runs on after its lease ended; the watchdog is not fed and resets this host"
+            );
+        }
+        (None, _) => {}
+    }
+    device.let_it_reset(status == Status::Expiring);
+    if status == Status::Expiring {
+        return status;
+    }
+    if let Err(error) = device.feed() {
+        tracing::error!(device = %device.path().display(), "the watchdog cannot be fed: {error}");
+    }
+    status
 }
 
 /// Root's alone: whoever connects can have this host reset when this process ends.
@@ -144,6 +171,23 @@ mod tests {
 
     use super::*;
 
+    #[test]
+    fn an_overdue_guest_stops_the_pings_unless_the_reset_is_suspended() {
+        let run_dir = tempfile::tempdir().unwrap();
+        let (path, suspension) = (run_dir.path().join("device"), Suspension::new(run_dir.path()));
+        suspension.announce_support().unwrap();
+        // One iteration of the loop, and then the end of the process: "\n" is a ping, and "V" disarms the device.
+        let written = |overdue: Option<&str>| {
+            ping_or_expire(&mut Device::mock(&path), overdue.map(str::to_owned), &suspension, Status::Healthy);
+            std::fs::read_to_string(&path).unwrap()
+        };
+        assert_eq!([written(None), written(Some("db"))], ["\nV", ""]);
+        suspension.activate().unwrap();
+        assert_eq!([written(None), written(Some("db"))], ["\nV", "\nV"]);
+        suspension.deactivate().unwrap();
+        assert_eq!(written(Some("db")), "");
+    }
+
     #[tokio::test]
     async fn hostd_is_told_why_nobody_watches() {
         let run_dir = tempfile::tempdir().unwrap();
@@ -171,6 +215,7 @@ mod tests {
             }
         };
         assert!(why.contains("Inappropriate ioctl"), "{why}");
+        assert!(Suspension::new(run_dir.path()).is_supported());
         stop.cancel();
         running.await.unwrap().unwrap();
         assert_eq!(std::fs::read(device).unwrap(), b"V", "it was disarmed");

@@ -82,7 +82,7 @@ pub enum Refusal {
     #[error("the token {id} may start, stop and move VMs, and no more; ask for one of an administrator")]
     Operator { id: TokenId },
     #[error(
-        "host {host} was removed from this site at seq {at}; to use the machine again, wipe its state and join it with a new token"
+        "host {host} was removed from this site at seq {at}; to use the machine again, run `quorate leave` there and join it with a new token"
     )]
     Removed { host: HostId, at: Seq },
     #[error("a host may not ask this; use the host's Unix socket, or an API token")]

@@ -14,12 +14,15 @@ use consensus::transport::{PeerKind, Refusal};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use statemachine::HostId;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::peer::kind;
 
 const ASK_EVERY: Duration = Duration::from_secs(2);
 const ANSWER_WITHIN: Duration = Duration::from_secs(3);
+/// Other hosts reject a removed host, which therefore relies on a confirmation of at most this age.
+const CONFIRMATION_MAX_AGE: Duration = Duration::from_secs(30);
 /// The body of a request that only checks whether the key is there. An empty body requests the key.
 const HAS_KEY: &[u8] = b"has-key";
 
@@ -111,12 +114,16 @@ impl Authority {
     /// Keeps file and vote together until cancelled.
     pub async fn keep(self, cancel: CancellationToken) {
         let mut leadership = self.node.leadership();
+        let mut copy_confirmed_at = None;
         loop {
             leadership.borrow_and_update();
             if let Err(error) = self.reconcile().await {
                 tracing::error!(%error, "the authority's key file cannot be kept");
             }
             self.node.set_may_vote_alone(self.has_key());
+            if let Some(Err(error)) = cancel.run_until_cancelled(self.delete_after_removal(&mut copy_confirmed_at)).await {
+                tracing::error!(%error, "cannot delete the CA key of this removed host");
+            }
             tokio::select! {
                 () = cancel.cancelled() => return,
                 () = tokio::time::sleep(ASK_EVERY) => {}
@@ -136,11 +143,36 @@ impl Authority {
                     return Ok(());
                 }
                 tracing::info!("this host is no voter any more: the authority's key is deleted");
-                let path = self.key_path();
-                std::fs::remove_file(&path).map_err(|source| PkiError::File { operation: "remove", path, source })
+                self.delete_key()
             }
             _ => Ok(()),
         }
+    }
+
+    /// Tracks when another voter last confirmed its copy, so that a removal never deletes the only one.
+    async fn delete_after_removal(&self, confirmed_at: &mut Option<Instant>) -> Result<(), PkiError> {
+        // Earlier releases respond to `HAS_KEY` with the key itself.
+        if !self.has_key() || self.node.fold().state.feature_level() < statemachine::state::Host::WITNESS_LEVEL {
+            return Ok(());
+        }
+        let status = self.node.status();
+        if !self.node.fold().state.removed_hosts.contains(&status.host) {
+            let others: Vec<HostId> = status.voters.iter().copied().filter(|voter| *voter != status.host).collect();
+            if self.is_kept_by_any(&others).await {
+                *confirmed_at = Some(Instant::now());
+            }
+            return Ok(());
+        }
+        if confirmed_at.is_none_or(|at| at.elapsed() > CONFIRMATION_MAX_AGE) {
+            return Ok(());
+        }
+        tracing::info!("this host was removed from its site: the CA key is deleted");
+        self.delete_key()
+    }
+
+    fn delete_key(&self) -> Result<(), PkiError> {
+        let path = self.key_path();
+        std::fs::remove_file(&path).map_err(|source| PkiError::File { operation: "remove", path, source })
     }
 
     async fn is_kept_by_any(&self, voters: &[HostId]) -> bool {

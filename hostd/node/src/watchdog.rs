@@ -1,6 +1,8 @@
 //! Who watches over the leases of this host: `quorate-watchdog`, a process of its own (crate `watchdog`, docs/adr/0022). hostd asks it on a socket, and
 //! stays connected: whatever it says becomes a fact of this host, and where the log still says otherwise, no guest starts or goes on.
 
+pub mod suspension;
+
 use std::path::PathBuf;
 use std::time::Duration;
 

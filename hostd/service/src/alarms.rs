@@ -28,11 +28,14 @@ pub fn messages(host: &Host) -> Vec<Message> {
     let (own, fold, raft) = (member.own(), member.fold(), member.node().metrics());
     if let Some(at) = fold.state.removed_hosts.get(&own) {
         let text = format!(
-            "this host was removed from its site at seq {at}; to use the machine again, stop hostd, wipe its state and join it with a new token"
+            "this host was removed from its site at seq {at}; to use the machine again, run `quorate leave` here and join it with a new token"
         );
         alarms.push(Message::new("host-removed", [("seq", at.to_string())], text));
-    }
-    if !raft.has_leader {
+        if member.authority().has_key() {
+            let text = "this removed host still has the site's CA key; check that a voter has identity/ca.key, then delete it here";
+            alarms.push(Message::new("ca-key-left", [], text));
+        }
+    } else if !raft.has_leader {
         let port = member.configured().1.rsplit(':').next().unwrap_or_default();
         let text = format!(
             "no leader is known: writes wait until a majority of the voters is up and connected; if they are, see that udp port {port} is open \

@@ -119,6 +119,9 @@ impl Host {
         let upgrades = Upgrades { command: config.upgrade.command.clone(), directory: config.upgrade_dir(), boot };
         let upgrades = upgrades.obey(cluster.clone(), lease.grant());
         tasks::spawn("upgrade", shutdown, upgrades);
+        let suspension = ::watchdog::suspension::Suspension::new(&config.run_dir);
+        let suspending = watchdog::suspension::reconcile(cluster.clone(), lease.grant(), suspension);
+        tasks::spawn("watchdog-suspension", shutdown, suspending);
         let dialer = Arc::new(HttpsDialer { member: member.clone(), channels: config.migration.connections });
         let agent = agent::spawn(agent_config, dialer, cluster.clone(), facts, lease.grant(), publish).await;
         let agent = Arc::new(agent.inspect_err(|_| {

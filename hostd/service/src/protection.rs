@@ -3,9 +3,11 @@
 use std::collections::BTreeMap;
 
 use hostd_api::rows::Message;
-use statemachine::fencing::protection::{Gap, Protection, single_voter_warning};
-use statemachine::state::Vm;
-use statemachine::{HostId, State};
+use statemachine::fencing::protection::{
+    Gap, Protection, WATCHDOG_ALARM_PREFIX, remaining_voters, single_voter_warning,
+};
+use statemachine::state::{Liveness, Vm};
+use statemachine::{HostId, State, fencing};
 
 const ALARMS_MAX: usize = 10;
 const NAMES_MAX: usize = 3;
@@ -33,7 +35,7 @@ pub(crate) fn warnings(state: &State, voters: &[HostId], vm: &Vm) -> Vec<Message
     warnings.chain(protection.single_voter().map(single_voter)).collect()
 }
 
-/// One alarm for each host and cause. Disarmed fencing has an alarm of its own.
+/// One alarm for each host and cause, then those for voters and watchdogs. Disarmed fencing has an alarm of its own.
 pub(crate) fn alarms(state: &State, voters: &[HostId]) -> Vec<Message> {
     let protection = Protection::new(state, voters);
     let mut groups: BTreeMap<(HostId, String), Vec<&str>> = BTreeMap::new();
@@ -54,7 +56,32 @@ pub(crate) fn alarms(state: &State, voters: &[HostId]) -> Vec<Message> {
         Some(Message::new("ha-unprotected-on-host", params, text))
     });
     let is_relied_on = || state.vms.values().any(|vm| vm.spec.highly_available && vm.permit.is_some());
-    alarms.chain(protection.single_voter().filter(|_| is_relied_on()).map(single_voter)).collect()
+    let alarms = alarms.chain(protection.single_voter().filter(|_| is_relied_on()).map(single_voter));
+    alarms.chain(lost_voters(state, voters)).chain(enforcing_watchdogs(state)).collect()
+}
+
+/// A lost voter has no other alarm if it runs no guests, as a witness never does.
+fn lost_voters(state: &State, voters: &[HostId]) -> Vec<Message> {
+    let (up, all) = (remaining_voters(state, voters, &[]), voters.len());
+    let lost = voters.iter().filter_map(|id| state.hosts.get(id)).filter(|host| host.liveness == Liveness::Unreachable);
+    let alarms = lost.map(|host| {
+        let name = &host.name;
+        let text = format!(
+            "voter {name} is unreachable: {up} of {all} voters are up, and the quorum is {}; bring it back, or replace it",
+            all / 2 + 1
+        );
+        Message::new("voter-lost", [("host", name.clone()), ("up", up.to_string()), ("voters", all.to_string())], text)
+    });
+    alarms.collect()
+}
+
+fn enforcing_watchdogs(state: &State) -> Option<Message> {
+    let hosts = Some(fencing::enforcing_hosts(state).join(", ")).filter(|hosts| !hosts.is_empty())?;
+    let text = format!(
+        "{WATCHDOG_ALARM_PREFIX} {hosts}; a quorate-watchdog process of an older release cannot be suspended, and is \
+         replaced when its host reboots"
+    );
+    Some(Message::new("watchdog-not-suspended", [("hosts", hosts)], text))
 }
 
 fn single_voter(voter: &str) -> Message {

@@ -138,6 +138,7 @@ fn set_usage(metrics: &Metrics, sample: &Sample) {
 }
 
 fn set_hosts(metrics: &Metrics, own: HostId, state: &State) {
+    metrics.fence_watchdog_suspended.set(i64::from(state.suspended_watchdogs.contains(&own)));
     for gauge in [&metrics.hosts, &metrics.host_count] {
         set_all(gauge, state.hosts.values().map(|host| host_status(host).to_string()));
     }

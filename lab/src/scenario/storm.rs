@@ -74,8 +74,11 @@ pub async fn tell(stage: &mut Stage) -> Result<()> {
     let status = stage.quorate(asker, &["status"]).await?;
     ensure!(status.contains("quorate fencing arm"), "`quorate status` does not say what to do");
     stage.quorate(asker, &["fencing", "arm"]).await?;
+    let status = stage.quorate(asker, &["status"]).await?;
+    ensure!(status.contains("its watchdog is suspended"), "lease expiry fences a host whose watchdog is suspended");
+    stage.quorate(asker, &["host", "fence", &waits.to_string(), "--is-off"]).await?;
     let placed_s = placed_elsewhere(stage, asker, kept, waits).await?;
-    table.seconds("armed again: the guest of the lost host is started elsewhere after", placed_s, "at once");
+    table.seconds("armed again and confirmed off: the guest of the lost host is started elsewhere after", placed_s, "at once");
     table.print();
     Ok(())
 }

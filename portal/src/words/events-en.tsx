@@ -90,6 +90,11 @@ export const eventsInEnglish = sentences({
       Fence device {text("device")} of host {host} {text("is_failing") === "true" ? "failed its check" : "works again"}
     </>
   ),
+  HostWatchdogChanged: ({ host, text }) => (
+    <>
+      Watchdog of host {host} {text("is_suspended") === "true" ? "suspended" : "resumed"}
+    </>
+  ),
   HostServiceChanged: ({ host, text }) => (
     <>
       hostd on host {host} {text("is_stopped") === "true" ? "stopped" : "started"}

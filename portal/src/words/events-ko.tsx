@@ -107,6 +107,11 @@ export const eventsInKorean = sentences({
       {host} 호스트의 {text("device")} 전원 차단 장치 {text("is_failing") === "true" ? "점검 실패" : "복구됨"}
     </>
   ),
+  HostWatchdogChanged: ({ host, text }) => (
+    <>
+      {host} 호스트의 워치독 {text("is_suspended") === "true" ? "일시 중지됨" : "재개됨"}
+    </>
+  ),
   HostServiceChanged: ({ host, text }) => (
     <>
       {host} 호스트의 hostd {text("is_stopped") === "true" ? "중지됨" : "시작됨"}

@@ -37,7 +37,7 @@ export const messagesInKorean: MessageWords = {
     `${vm} 가상 머신이 계속 끝납니다${detail(why)}. 원인이 해결될 때까지 점점 드물게 시작합니다: \`quorate vm show ${vm}\``,
   "host-lost": ({ host, outlook }) => `${host} 호스트가 응답하지 않습니다: ${outlook}`,
   "host-keeps-guests": ({ vm, why }) => `${vm} 가상 머신이 떠나지 못합니다${detail(why)}.`,
-  "host-removed": () => "이 호스트는 사이트에서 제거되었습니다. 다시 쓰려면 hostd를 멈추고 상태를 지운 뒤 새 토큰으로 참여시키십시오.",
+  "host-removed": () => "이 호스트는 사이트에서 제거되었습니다. 다시 쓰려면 `quorate leave`를 실행한 뒤 새 토큰으로 참여시키십시오.",
   "host-runs-no-guest": ({ why }) => `이 호스트는 게스트를 실행할 수 없습니다${detail(why)}.`,
   "host-misnamed": ({ host, key, configured, known }) =>
     `hostd.toml의 ${key} 값은 ${configured}, 사이트가 아는 값은 ${known} 입니다. 맞추려면: \`quorate host set ${host} --${key} ${configured}\``,
@@ -45,6 +45,12 @@ export const messagesInKorean: MessageWords = {
     `리더가 없습니다. 투표 호스트의 과반수가 연결될 때까지 변경할 수 없습니다. 모두 켜져 있다면 호스트 사이의 UDP ${port} 포트가 양방향으로 열려 있는지 확인하십시오.`,
   "disk-nearly-full": ({ directory, free_mib, total_mib }) =>
     `${directory} 디스크에 ${total_mib} MiB 중 ${free_mib} MiB만 남았습니다. 가득 차면 hostd가 멈춥니다: \`du -xh ${directory} | sort -h\``,
+  "ca-key-left": () =>
+    "제거된 이 호스트에 사이트의 CA 키가 남아 있습니다. 투표 호스트에 identity/ca.key가 있는지 확인한 뒤 여기서 지우십시오.",
+  "voter-lost": ({ host, up, voters }) =>
+    `투표 호스트 ${host}에 연결할 수 없습니다. 투표 호스트 ${voters}대 중 ${up}대가 동작 중입니다. 복구하거나 교체하십시오.`,
+  "watchdog-not-suspended": ({ hosts }) =>
+    `격리가 꺼져 있지만 워치독이 아직 ${hosts} 호스트를 재시작할 수 있습니다. 이전 릴리스의 quorate-watchdog은 호스트를 재부팅해야 교체됩니다.`,
   "fencing-disarmed": ({ seq }) =>
     `${seq}번부터 격리가 꺼져 있어, 잃은 호스트의 게스트가 기다립니다. 작업이 끝나면: \`quorate fencing arm\``,
   "fence-device-fails": ({ host, device, why }) =>

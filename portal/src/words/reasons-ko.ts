@@ -3,6 +3,7 @@
 const REASONS: readonly (readonly [RegExp, string])[] = [
   // Of a host that could not take a VM. Longer sentences come before those within them.
   [/\bthe cluster is in maintenance and starts highly available VMs only\b/g, "클러스터가 유지 보수 중이라 고가용성 가상 머신만 시작"],
+  [/\bit is a witness, but only a learner now: it does not vote, and runs no guests/g, "감시 호스트이지만 지금은 투표하지 않습니다"],
   [/\bit is a witness: it votes, and runs no guests/g, "감시 호스트입니다. 투표만 하고 게스트는 실행하지 않습니다"],
   [/\bis a witness\b/g, "감시 호스트"],
   [/\bshuts down\b/g, "종료 중"],
@@ -46,6 +47,8 @@ const REASONS: readonly (readonly [RegExp, string])[] = [
   [/; not protected: /g, "; 보호되지 않음: "],
   [/; not verified: /g, "; 검증되지 않은 장치: "],
   [/\bwhen it is lost, its guests wait for a person's word/g, "가상 머신은 관리자의 확인을 기다립니다"],
+  [/\bits watchdog is suspended since fencing was disarmed/g, "격리를 끈 뒤로 워치독이 일시 중지되어 있습니다"],
+  [/\bhost (\S+) has not resumed its watchdog yet, which takes 12 s after/g, "$1 호스트의 워치독이 아직 재개되지 않았습니다. 다음 명령 뒤 12초가 걸립니다:"],
   [/\bit has no watchdog that would reset it/g, "호스트를 재시작할 워치독이 없습니다"],
   [/\bits clock may stand still while it does not run, as that of a virtual machine/g, "가상 머신처럼 멈춘 동안 시계도 멈출 수 있습니다"],
   // Of who asks.

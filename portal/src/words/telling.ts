@@ -66,6 +66,7 @@ export type EventKind =
   | "FenceDeviceChecked"
   | "FenceDeviceHealthChanged"
   | "HostServiceChanged"
+  | "HostWatchdogChanged"
   | "HostPowerOrdered"
   | "HostPowerAnswered"
   | "HostLabelsChanged"

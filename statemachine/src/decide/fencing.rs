@@ -2,7 +2,9 @@
 
 use super::recover::EVENTS_MAX;
 use super::{Context, Decided};
-use crate::event::{Event, FencingSwitched, HostFenced, ReleaseEvidence, SpmReleased, VmObservedExit};
+use crate::event::{
+    Event, FencingSwitched, HostFenced, HostWatchdogChanged, ReleaseEvidence, SpmReleased, VmObservedExit,
+};
 use crate::fencing;
 use crate::ids::{HostId, Seq};
 use crate::rejection::Rejection;
@@ -53,6 +55,25 @@ pub(super) fn switch(context: &Context<'_>, armed: bool) -> Result<Decided, Reje
     match context.state.disarmed.is_empty() == armed {
         true => Ok(Decided::nothing()),
         false => Ok(Decided::one(FencingSwitched { armed })),
+    }
+}
+
+/// A report names its `fencing disarm`, so that one that was delayed cannot end a later suspension.
+pub(super) fn report_watchdog(
+    context: &Context<'_>,
+    host: HostId,
+    disarmed_at: Seq,
+    is_suspended: bool,
+) -> Result<Decided, Rejection> {
+    context.host(host)?;
+    if is_suspended != (fencing::watchdog_suspension(context.state) == Some(disarmed_at)) {
+        return Err(Rejection::StaleReport);
+    }
+    match (is_suspended, context.state.suspended_watchdogs.get(&host).copied()) {
+        (true, Some(recorded)) if recorded == disarmed_at => Ok(Decided::nothing()),
+        (false, None) => Ok(Decided::nothing()),
+        (false, Some(recorded)) if recorded != disarmed_at => Err(Rejection::StaleReport),
+        _ => Ok(Decided::one(HostWatchdogChanged { host, is_suspended })),
     }
 }
 

@@ -145,6 +145,9 @@ fn judge(context: &Context<'_>) -> Result<Decided, Rejection> {
         Command::HostFence { host, lost_at, evidence } => fencing::fence(context, *host, *lost_at, *evidence),
         Command::HostConfirmOff { host } => fencing::confirm_off(context, *host),
         Command::FencingSwitch { armed } => fencing::switch(context, *armed),
+        Command::ReportWatchdog { host, disarmed_at, is_suspended } => {
+            fencing::report_watchdog(context, *host, *disarmed_at, *is_suspended)
+        }
         Command::FenceDeviceSet { host, device } => power::set_device(context, *host, device),
         Command::FenceDeviceRemove { host, name } => power::remove_device(context, *host, name),
         Command::FenceDeviceCheck { host, device, power } => power::record_check(context, *host, device, *power),

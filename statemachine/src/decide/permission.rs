@@ -98,6 +98,7 @@ impl Role {
             | Command::ReportSuspensionFailed { report, .. } => self == Role::Host(report.host),
             Command::HostShutDown { host, .. }
             | Command::ReportAudit { host, .. }
+            | Command::ReportWatchdog { host, .. }
             | Command::ReportService { host, .. } => self == Role::Host(*host),
             Command::ReportPower { by, .. } => self == Role::Host(*by),
             Command::ReportUpgrade { host, .. } => self == Role::Host(*host),

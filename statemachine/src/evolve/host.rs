@@ -199,6 +199,7 @@ pub(super) fn removed(state: &mut State, e: &event::HostRemoved, at: At) {
     state.fence_device_checks.remove(&e.host);
     state.failing_fence_devices.remove(&e.host);
     state.stopped_services.remove(&e.host);
+    state.suspended_watchdogs.remove(&e.host);
     state.host_labels.remove(&e.host);
     state.busy_hosts.remove(&e.host);
     affinity::forget_host(state, e.host);

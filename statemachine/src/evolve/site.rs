@@ -51,6 +51,14 @@ pub(super) fn fencing_switched(state: &mut State, e: &event::FencingSwitched, at
     }
 }
 
+pub(super) fn watchdog_changed(state: &mut State, e: &event::HostWatchdogChanged) {
+    let disarmed_at = state.disarmed.values().next().copied().unwrap_or(Seq::ZERO);
+    match e.is_suspended {
+        true => state.suspended_watchdogs.insert(e.host, disarmed_at),
+        false => drop(state.suspended_watchdogs.remove(&e.host)),
+    }
+}
+
 /// Without hosts an upgrade ends: whoever is at it goes on, and what is gone is not waited for.
 pub(super) fn upgrade_ordered(state: &mut State, e: &event::SiteUpgradeOrdered) {
     let State { upgrades, hosts, .. } = state;

@@ -11,14 +11,15 @@ pub(crate) use self::verification::working_devices;
 pub use self::verification::{changes_record, devices_for, no_verified_device, reported_power, verifies_devices};
 use self::verification::{failing_devices, is_evidence, unverified_devices, verified_devices};
 use crate::event::ReleaseEvidence;
-use crate::ids::HostId;
+use crate::ids::{HostId, Seq};
 use crate::state::{FenceDevice, Host, Liveness, Loss, PowerAction, PowerOrder, PowerOutcome, ReleaseClass, State};
 use crate::view::is_up;
 
 /// Why the silence of this host proves nothing, however long it lasts. `None`: its guests with a lease stop by themselves, and where one
 /// does not, its watchdog resets it.
 pub fn lease_obstacle(state: &State, host: HostId) -> Option<String> {
-    state.hosts.get(&host).and_then(unfit).or_else(|| disarmed(state)).or_else(|| storm_with(state, None))
+    let obstacle = state.hosts.get(&host).and_then(unfit).or_else(|| disarmed(state));
+    obstacle.or_else(|| suspended_watchdog(state, host)).or_else(|| storm_with(state, None))
 }
 
 /// [`lease_obstacle`] as it would be once this host is lost too.
@@ -38,6 +39,29 @@ fn unfit(host: &Host) -> Option<String> {
 pub(crate) fn disarmed(state: &State) -> Option<String> {
     let since = state.disarmed.values().next()?;
     Some(format!("fencing is disarmed since seq {since}; `quorate fencing arm` ends that"))
+}
+
+/// The feature level from which hosts suspend their watchdogs while fencing is disarmed.
+pub(crate) const WATCHDOG_SUSPENSION_LEVEL: u32 = 12;
+
+/// The seq of the `fencing disarm` for which hosts are to suspend their watchdogs now.
+pub fn watchdog_suspension(state: &State) -> Option<Seq> {
+    state.disarmed.values().next().copied().filter(|_| state.feature_level() >= WATCHDOG_SUSPENSION_LEVEL)
+}
+
+/// The names of the reachable hosts that are to suspend their watchdogs and have not done so.
+pub fn enforcing_hosts(state: &State) -> Vec<&str> {
+    let Some(disarmed_at) = watchdog_suspension(state) else { return Vec::new() };
+    let enforcing = state.hosts.iter().filter(|(id, host)| {
+        let may_reset = host.facts.watchdog_timeout_ms.is_some() && !host.is_witness();
+        may_reset && host.liveness != Liveness::Unreachable && state.suspended_watchdogs.get(*id) != Some(&disarmed_at)
+    });
+    enforcing.map(|(_, host)| host.name.as_str()).collect()
+}
+
+/// A host that is cut off does not learn that fencing was armed again.
+fn suspended_watchdog(state: &State, host: HostId) -> Option<String> {
+    state.suspended_watchdogs.contains(&host).then(|| "its watchdog is suspended since fencing was disarmed".to_owned())
 }
 
 /// Where half of the hosts are silent, it is more likely that the network failed than that they did: guests that stand still for want of a

@@ -34,6 +34,10 @@ pub enum Gap {
         host: String,
     },
     Disarmed,
+    /// Fencing is armed again, and the host has not confirmed that its watchdog enforces leases.
+    WatchdogSuspended {
+        host: String,
+    },
     /// Neither lease expiry nor a fence device would prove that the guest has stopped.
     NoFencing {
         host: String,
@@ -54,6 +58,9 @@ impl fmt::Display for Gap {
             Gap::StorageUnreachable => f.write_str("no other host reaches its storage; see `quorate storage list`"),
             Gap::NoQuorum { host } => write!(f, "the site has no quorum without host {host}"),
             Gap::Disarmed => f.write_str("fencing is disarmed; run `quorate fencing arm`"),
+            Gap::WatchdogSuspended { host } => {
+                write!(f, "host {host} has not resumed its watchdog yet, which takes 12 s after `quorate fencing arm`")
+            }
             Gap::NoFencing { host, why } => write!(f, "host {host} cannot be fenced: {why}"),
         }
     }
@@ -129,7 +136,10 @@ impl<'a> Protection<'a> {
     pub fn outlook(&self, id: HostId) -> String {
         let state = self.state;
         if state.hosts.get(&id).is_some_and(|host| host.is_witness()) {
-            return "it is a witness: it votes, and runs no guests".to_owned();
+            return match self.voters.is_empty() || self.voters.contains(&id) {
+                true => "it is a witness: it votes, and runs no guests".to_owned(),
+                false => "it is a witness, but only a learner now: it does not vote, and runs no guests".to_owned(),
+            };
         }
         if is_lost(state, id) {
             return super::outlook(state, id);
@@ -207,10 +217,15 @@ impl<'a> Protection<'a> {
                 false => "add a fence device with `quorate fencing add`".to_owned(),
             };
             gaps.push(Gap::NoFencing { host: host.name.clone(), why: format!("{why}; {devices}") });
+        } else if !has_device && state.disarmed.is_empty() && state.suspended_watchdogs.contains(&id) {
+            gaps.push(Gap::WatchdogSuspended { host: host.name.clone() });
         }
         gaps
     }
 }
+
+/// The start of the alarm for [`super::enforcing_hosts`]. `quorate fencing disarm` waits until that alarm is gone.
+pub const WATCHDOG_ALARM_PREFIX: &str = "fencing is disarmed, but the watchdog can still reset";
 
 /// What a site with this single voter cannot survive, and the next step.
 pub fn single_voter_warning(voter: &str) -> String {

@@ -204,4 +204,6 @@ maps! {
     TokenCreator: token_creators as "token_creator", TokenId => Account;
     /// The entries of users in their directories. Level 12.
     DirectoryEntry: directory_entries as "directory_entry", Account => DirectoryEntry;
+    /// Hosts whose watchdog may be suspended, with the seq of the `fencing disarm`. Level 12.
+    SuspendedWatchdog: suspended_watchdogs as "suspended_watchdog", HostId => Seq;
 }

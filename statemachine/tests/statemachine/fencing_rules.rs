@@ -1,5 +1,6 @@
 //! What becomes of the guests of hosts that are lost. One story each.
 
+mod disarm;
 mod protection;
 
 use statemachine::command::{Actor, Command};

@@ -175,6 +175,7 @@ fn samples() -> Vec<Event> {
         FenceDeviceChecked { host, device: text(), power: PowerAction::On }.into(),
         FenceDeviceHealthChanged { host, device: text(), is_failing: true }.into(),
         HostServiceChanged { host, is_stopped: true }.into(),
+        HostWatchdogChanged { host, is_suspended: true }.into(),
         HostPowerOrdered { host, action: PowerAction::Off, by: HostId(5), asked: true }.into(),
         HostPowerAnswered { host, order: Seq(41), outcome: PowerOutcome::Failed(text()) }.into(),
         AffinityGroupDefined {

@@ -85,6 +85,7 @@ fn samples(cluster: &mut Cluster, host: HostId) -> Vec<Command> {
         Command::FenceDeviceSet { host, device: device.clone() },
         Command::FenceDeviceHealth { host, device: device.clone(), is_failing: true },
         Command::ReportService { host, boot, is_stopped: true },
+        Command::ReportWatchdog { host, disarmed_at: Seq(1), is_suspended: true },
         Command::FenceDeviceCheck { host, device, power: PowerAction::On },
         Command::FenceDeviceRemove { host, name: text() },
         Command::HostPower { host, action: PowerAction::On, by: None },

@@ -11,4 +11,5 @@ mod recovery;
 mod site;
 mod storage;
 mod supervision;
+mod disarm;
 mod witness;

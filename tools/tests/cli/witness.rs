@@ -67,6 +67,24 @@ fn a_witness_gets_no_key_and_no_storage_and_can_recover_the_site() {
 }
 
 #[test]
+fn a_removed_voter_deletes_the_ca_key_and_rejoins_after_leave() {
+    let folder = Folder::new();
+    let (n1, n2, n3) = (folder.site("n1"), folder.host("n2"), folder.host("n3"));
+    let join = |host: &Host| host.ok(&format!("join --wait {}", n1.ok("token create")));
+    join(&n2);
+    join(&n3);
+    until("n3 has the CA key", || has_ca_key(&folder, "n3"));
+    n1.ok("host maintenance n3 --wait");
+    n1.ok("host remove n3");
+    until("n3 knows of its removal", || n3.ok("status").contains("run `quorate leave`"));
+    until("n3 has deleted the CA key", || !has_ca_key(&folder, "n3"));
+    assert!(!n3.ok("status").contains("no leader is known"));
+    n3.ok("leave");
+    join(&n3);
+    assert_eq!(n1.names("host"), ["n1", "n2", "n3"]);
+}
+
+#[test]
 fn with_kvm_two_hosts_and_a_witness_survive_the_loss_of_each() {
     let folder = Folder::new();
     let mut hosts = ["n1", "n2"].map(|name| folder.host_without_cgroups(name));
@@ -96,6 +114,7 @@ fn with_kvm_two_hosts_and_a_witness_survive_the_loss_of_each() {
     let epoch = db(&witness)["epoch"].take();
     witness.kill();
     until("the witness is lost", || hosts[0].json("host show w")["item"]["status"] == "NonResponsive");
+    assert!(hosts[0].ok("status").contains("voter w is unreachable: 2 of 3 voters are up"));
     hosts[1].ok("vm create web --kernel /boot/vmlinuz");
     assert!(hosts[0].warnings("host maintenance n2 --wait").contains("no quorum while host n2 is down"));
     assert_eq!((db(&hosts[1])["epoch"].take(), db(&hosts[1])["status"].take()), (epoch, json!("Up")));

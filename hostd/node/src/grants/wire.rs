@@ -56,7 +56,7 @@ pub enum Refusal {
     NotReady,
     #[error("the leader is declaring this host lost, or has; it is asked again once its recovery is in the log")]
     NoGrant,
-    #[error("this host was removed from the site; wipe its state directory and join again with a new token")]
+    #[error("this host was removed from the site; run `quorate leave` and join again with a new token")]
     Removed,
     #[error("this host does not belong to the site")]
     Unknown,

@@ -122,6 +122,7 @@ metrics! {
     fence_recovered: IntCounter = "quorate_fence_recovered_total", "Silent hosts that came back to this leader.";
     fence_fenced: IntCounter = "quorate_fence_fenced_total", "Lost hosts whose guests this leader let start elsewhere.";
     fence_watchdog_armed: IntGauge = "quorate_fence_watchdog_armed", "Whether this host feeds an armed watchdog. 1 is yes.";
+    fence_watchdog_suspended: IntGauge = "quorate_fence_watchdog_suspended", "Whether `fencing disarm` has suspended the watchdog of this host. 1 is yes.";
 
     // -- the API
     http_requests: IntCounterVec["method", "route", "status"] = "quorate_http_requests_total", "Requests that the API answered.";

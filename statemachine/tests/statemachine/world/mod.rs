@@ -423,6 +423,11 @@ fn fencing_step(state: &State, step: &Step, any_host: HostId) -> (Actor, HostId,
         let report = Command::ReportService { host, boot: known.facts.boot, is_stopped: b.is_multiple_of(2) };
         return (Actor::Host(host), host, report);
     }
+    let disarmed = state.disarmed.values().next();
+    if let Some(seq) = disarmed.or(state.suspended_watchdogs.get(&host)).filter(|_| a.is_multiple_of(7)) {
+        let report = Command::ReportWatchdog { host, disarmed_at: *seq, is_suspended: disarmed.is_some() };
+        return (Actor::Host(host), host, report);
+    }
     let at_it = state.upgrades.iter().find_map(|(host, upgrade)| match upgrade.step {
         UpgradeStep::UnderWay { order, .. } => Some((*host, order)),
         _ => None,

@@ -2,9 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use hostd_api::host::{DeviceAnswer, FenceDeviceBody, PowerRequest};
 use hostd_api::site::SitePatch;
+use statemachine::fencing::protection::WATCHDOG_ALARM_PREFIX;
 use statemachine::state::{PowerAction, PowerOutcome};
 use tools::client::ClientError;
 
@@ -32,9 +34,28 @@ pub async fn run(context: &Context, command: FencingCommand) -> Result<(), Failu
     }
 }
 
+const SUSPENSION_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// Warns of hosts that do not suspend their watchdogs. Fencing is disarmed either way, so the command succeeds.
+async fn wait_for_watchdogs(context: &Context) {
+    let client = &context.client;
+    let poll = || async move {
+        let alarms = client.status().await?.member.map(|member| member.alarms).unwrap_or_default();
+        let alarm = alarms.into_iter().find(|alarm| alarm.starts_with(WATCHDOG_ALARM_PREFIX));
+        Ok(alarm.map_or(Look::Done(()), Look::NotYet))
+    };
+    let limit = Wait { wait: true, timeout: SUSPENSION_TIMEOUT };
+    if let Err(failure) = wait::until(context.format, limit, "the watchdogs", poll).await {
+        output::warn(&failure.to_string());
+    }
+}
+
 async fn switch(context: &Context, armed: bool) -> Result<(), Failure> {
     let patch = SitePatch { fencing_armed: Some(armed), ..SitePatch::default() };
     let answer = context.client.site_change(&patch).await?;
+    if !armed {
+        wait_for_watchdogs(context).await;
+    }
     let words = match armed {
         true => "fencing is armed: guests of lost hosts start elsewhere",
         false => "fencing is disarmed: guests of lost hosts wait, until `quorate fencing arm`",
