@@ -6,6 +6,7 @@
 //! - [`cluster`]: the interface to consensus. [`peer`]: requests between hosts. [`past`]: the state at an earlier seq.
 //! - [`member`]: proposals and reads. [`auth`]: authentication of callers. [`placing`]: preflight checks before a placement.
 //! - [`authority`]: the CA key. [`admit`]: the leader's side of a join. [`known_peers`]: the hosts to connect to first.
+//! - [`address_report`]: hosts that run under another address than the log has.
 //! - [`certificates`], [`renewal`]: this host's certificates and their renewal.
 //! - [`lease`]: this host's heartbeats. [`grants`]: the leader's side of leases. [`watchdog`]: the watchdog's status.
 //! - [`power`]: fence devices and encrypted secrets. [`duties`]: the leader's tasks. [`upgrade`]: rolling upgrades.
@@ -16,6 +17,7 @@
 #![allow(clippy::result_large_err)]
 #![cfg_attr(not(test), warn(unused_crate_dependencies))]
 
+pub mod address_report;
 pub mod admit;
 pub mod auth;
 pub mod authority;

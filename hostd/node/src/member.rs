@@ -50,6 +50,7 @@ pub struct Member {
     pub metrics: Arc<Metrics>,
     /// Name and address by `hostd.toml`.
     configured: (String, String),
+    pub(crate) reported_addresses: known_peers::ReportedAddresses,
     data_dir: PathBuf,
     cancel: CancellationToken,
 }
@@ -97,6 +98,7 @@ impl Member {
             identity,
             metrics,
             configured: (config.name.clone(), config.address.to_string()),
+            reported_addresses: known_peers::ReportedAddresses::default(),
             data_dir: config.data_dir.clone(),
             cancel,
         };

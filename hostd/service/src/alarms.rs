@@ -4,6 +4,7 @@ use std::path::Path;
 
 use consensus::node::NodeMetrics;
 use hostd_api::rows::Message;
+use hostd_node::address_report;
 use statemachine::{Fold, fencing, scheduler};
 
 use crate::host::Host;
@@ -45,6 +46,8 @@ pub fn messages(host: &Host) -> Vec<Message> {
     }
     alarms.extend(short_of_room(member.data_dir()));
     alarms.extend(unlike_the_log(member, &fold));
+    let others = fold.state.hosts.iter().map(|(id, _)| *id).filter(|id| *id != own);
+    alarms.extend(others.filter_map(|id| address_report::alarm(member, &fold.state, id)).take(GUESTS_SHOWN));
     alarms.extend(lost_hosts(&fold));
     let (voters, is_witness) = (member.raft().voters, fold.state.is_witness(own));
     alarms.extend(protection::alarms(&fold.state, &voters));

@@ -12,6 +12,7 @@ use consensus::store::event_store::EventStore;
 use consensus::tasks;
 use consensus::transport::PeerKind;
 use hostd_api::chart::HistoryQuestion;
+use hostd_node::address_report::{self, AddressHandler};
 use storage::volumes::Volumes;
 use thiserror::Error;
 use tokio::sync::watch;
@@ -104,6 +105,7 @@ impl Host {
         tasks::spawn_graceful("certificate-renewal", shutdown, renewal::keep(Arc::downgrade(&member), grants.clone()));
         tasks::spawn("power-fencing", shutdown, power::obey(cluster.clone(), Arc::new(Agents::default())));
 
+        tasks::spawn("address-report", shutdown, address_report::run(member.clone()));
         let checks = Arc::new(Checks::default());
         tasks::spawn("fence-device-checks", shutdown, checks::keep(Arc::downgrade(&member), checks.clone()));
 
@@ -202,6 +204,7 @@ fn router(config: &Config, member: &Arc<Member>, grants: &Arc<Grants>, able: &Ar
     let heartbeats: Arc<dyn PeerHandler> = Arc::new(grants::HeartbeatHandler(grants.clone()));
     Router::new()
         .route(HEARTBEAT, heartbeats)
+        .route(kind::ADDRESS, Arc::new(AddressHandler(weak.clone())))
         .route(kind::MAY_RUN, Arc::new(AbleHandler(able.clone())))
         .route(kind::JOIN, Arc::new(JoinHandler(weak.clone())))
         .route(kind::SECRETS, Arc::new(SecretsHandler(weak.clone())))

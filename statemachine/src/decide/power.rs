@@ -4,16 +4,21 @@ use super::{Context, Decided, form};
 use crate::event::{
     FenceDeviceChecked, FenceDeviceHealthChanged, FenceDevicesChanged, HostPowerAnswered, HostPowerOrdered,
 };
-use crate::fencing;
+use crate::fencing::{self, kdump};
 use crate::ids::{HostId, Seq};
 use crate::rejection::Rejection;
-use crate::state::{FenceDevice, Liveness, PowerAction, PowerOutcome};
+use crate::state::{FenceDevice, FenceDeviceChecks, Liveness, PowerAction, PowerOutcome};
 
 pub(super) fn set_device(context: &Context<'_>, host: HostId, device: &FenceDevice) -> Result<Decided, Rejection> {
     context.host(host)?;
     check(device)?;
-    reject_device_of_another_host(context, host, device)?;
-    reject_plug_of_disqualified_device(context, host, device)?;
+    reject_name_of_another_host(context, host, device)?;
+    if device.agent == kdump::AGENT {
+        check_kdump(context, host, device)?;
+    } else {
+        reject_device_of_another_host(context, host, device)?;
+        reject_plug_of_disqualified_device(context, host, device)?;
+    }
     let known = context.state.fence_devices.get(&host).cloned().unwrap_or_default();
     let mut devices: Vec<FenceDevice> = known.into_iter().filter(|it| it.name != device.name).collect();
     if devices.len() >= FenceDevice::MAX {
@@ -22,6 +27,34 @@ pub(super) fn set_device(context: &Context<'_>, host: HostId, device: &FenceDevi
     devices.push(device.clone());
     devices.sort_by(|a, b| (a.order, &a.name).cmp(&(b.order, &b.name)));
     Ok(Decided::one(FenceDevicesChanged { host, devices }))
+}
+
+/// Earlier releases would use `fence_kdump` as a power device.
+fn check_kdump(context: &Context<'_>, host: HostId, device: &FenceDevice) -> Result<(), Rejection> {
+    if !fencing::verifies_devices(context.state) {
+        let (needed, level) = (FenceDeviceChecks::FEATURE_LEVEL, context.state.feature_level());
+        return Err(Rejection::FeatureLevel { needed, level });
+    }
+    if let Some(other) = kdump::device(context.state, host).filter(|other| other.name != device.name) {
+        let why = format!("the host has the kdump device {} already; use that name to change it", other.name);
+        return Err(form::invalid("fence device", why));
+    }
+    if !device.secrets.is_empty() {
+        return Err(form::invalid("secrets", "fence_kdump takes none; use --option"));
+    }
+    kdump::Timeouts::of(device).map(drop).map_err(|why| form::invalid("options", why))
+}
+
+/// Such a device passes verification, because the other host is on.
+fn reject_name_of_another_host(context: &Context<'_>, host: HostId, device: &FenceDevice) -> Result<(), Rejection> {
+    let Some((value, other)) = fencing::Target::of(device).other_host(context.state, host) else { return Ok(()) };
+    let why = format!(
+        "{value} is the name or an address of host {}, not of host {}; correct the address or plug, or, if the \
+         outlet is only labelled wrongly, give its number",
+        context.host(other)?.name,
+        context.host(host)?.name
+    );
+    Err(form::invalid("fence device", why))
 }
 
 /// A copied definition passes verification, because the other host is on, and then switches that host off.
@@ -78,15 +111,20 @@ pub(super) fn remove_device(context: &Context<'_>, host: HostId, name: &str) -> 
 }
 
 /// A result for a device that was changed or removed during the check is stale.
+fn reject_stale_result(context: &Context<'_>, host: HostId, device: &FenceDevice) -> Result<(), Rejection> {
+    match context.state.fence_devices.get(&host).is_some_and(|devices| devices.contains(device)) {
+        true => Ok(()),
+        false => Err(Rejection::StaleReport),
+    }
+}
+
 pub(super) fn record_check(
     context: &Context<'_>,
     host: HostId,
     device: &FenceDevice,
     power: PowerAction,
 ) -> Result<Decided, Rejection> {
-    if !context.state.fence_devices.get(&host).is_some_and(|devices| devices.contains(device)) {
-        return Err(Rejection::StaleReport);
-    }
+    reject_stale_result(context, host, device)?;
     match fencing::changes_record(fencing::reported_power(context.state, host, &device.name), power) {
         true => Ok(Decided::one(FenceDeviceChecked { host, device: device.name.clone(), power })),
         false => Ok(Decided::nothing()),
@@ -100,9 +138,7 @@ pub(super) fn record_health(
     device: &FenceDevice,
     is_failing: bool,
 ) -> Result<Decided, Rejection> {
-    if !context.state.fence_devices.get(&host).is_some_and(|devices| devices.contains(device)) {
-        return Err(Rejection::StaleReport);
-    }
+    reject_stale_result(context, host, device)?;
     match fencing::is_failing(context.state, host, &device.name) == is_failing {
         true => Ok(Decided::nothing()),
         false => Ok(Decided::one(FenceDeviceHealthChanged { host, device: device.name.clone(), is_failing })),
@@ -134,6 +170,10 @@ fn check(device: &FenceDevice) -> Result<(), Rejection> {
             return Err(form::invalid("options", format!("{key} is not taken: {why}")));
         }
     }
+    if let Some((first, second)) = fencing::Target::conflicting_options(device) {
+        let why = format!("{first} and {second} are the same option, with different values; give only one of them");
+        return Err(form::invalid("options", why));
+    }
     if let Some(key) = options.keys().find(|key| key.contains("passw")) {
         return Err(form::invalid(
             "options",
@@ -147,14 +187,13 @@ fn check(device: &FenceDevice) -> Result<(), Rejection> {
     }
 }
 
-/// Programs of the fence-agents that cut a host from its storage, or only listen.
-const CUT_STORAGE: [&str; 10] = [
+/// Programs of the fence-agents that cut a host from its storage, or switch nothing.
+const CUT_STORAGE: [&str; 9] = [
     "fence_ack_manual",
     "fence_brocade",
     "fence_cisco_mds",
     "fence_dummy",
     "fence_ifmib",
-    "fence_kdump",
     "fence_mpath",
     "fence_na",
     "fence_sanbox2",

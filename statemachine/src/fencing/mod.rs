@@ -1,6 +1,7 @@
 //! What the site can know of a host that does not answer: whether a proof is to be had that its guests run no more, and what is missing
 //! for one. The rules (`decide`), the leader's duties (`planner`) and clock, and the sentences that people read all ask here.
 
+pub mod kdump;
 pub mod protection;
 mod target;
 mod verification;
@@ -187,7 +188,7 @@ pub fn power_due(state: &State, host: HostId) -> Option<(PowerAction, HostId)> {
 pub fn outlook(state: &State, id: HostId) -> String {
     let held = state.permits_on(id).filter(|(_, _, permit)| permit.release == ReleaseClass::Storage);
     let held: Vec<&str> = held.map(|(_, vm, _)| vm.name.as_str()).collect();
-    let outlook = general_outlook(state, id);
+    let outlook = general_outlook(state, id) + &kdump::outlook(state, id);
     let which = match held[..] {
         [] => return outlook,
         [name] => name.to_owned(),

@@ -1,8 +1,10 @@
 //! Which machine or outlets a fence device controls, as far as its options show.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, SocketAddr};
 
-use crate::state::FenceDevice;
+use crate::ids::HostId;
+use crate::state::{FenceDevice, State};
 
 /// Options of the fence agents that say how to reach a device, not which one. An unknown option is taken to select.
 const TUNING: [&str; 15] = [
@@ -50,6 +52,39 @@ impl<'a> Target<'a> {
         let shares_plug = self.plugs.iter().any(|plug| other.plugs.contains(plug));
         self.agent == other.agent && self.selectors == other.selectors && (is_whole_device || shares_plug)
     }
+
+    /// An option value that is the name or an address of another host of the site, and that host.
+    pub(crate) fn other_host(&self, state: &State, owner: HostId) -> Option<(&'a str, HostId)> {
+        // With a plug or a port, the address may be that of a hypervisor or a proxy that serves several machines.
+        let is_whole_device = self.plugs.is_empty() && self.selectors.len() == 1;
+        let address = self.selectors.get("ip").filter(|_| is_whole_device);
+        let names = ["uuid", "nodename"].into_iter().filter_map(|key| self.selectors.get(key));
+        let values = self.plugs.iter().chain(names).chain(address).copied();
+        // A number is an outlet, and several hosts can have one address, such as that of libvirt's default bridge.
+        let mut values = values.filter(|value| value.parse::<u32>().is_err() && !identifies(state, owner, value));
+        values.find_map(|value| {
+            let (host, _) = state.hosts.iter().find(|(host, _)| identifies(state, **host, value))?;
+            Some((value, *host))
+        })
+    }
+
+    /// Two names of one option that have different values. The agent would use only one of them.
+    pub(crate) fn conflicting_options(device: &FenceDevice) -> Option<(&str, &str)> {
+        let mut seen = BTreeMap::new();
+        device.options.iter().find_map(|(key, value)| {
+            let (first_key, first_value) = seen.insert(canonical_name(key), (key, value))?;
+            (first_value != value).then_some((first_key.as_str(), key.as_str()))
+        })
+    }
+}
+
+/// Whether the value is the host's name, its address in the site, or an address of one of its NICs.
+fn identifies(state: &State, id: HostId, value: &str) -> bool {
+    let Some(host) = state.hosts.get(&id) else { return false };
+    let Ok(ip) = value.parse::<IpAddr>() else { return host.name.eq_ignore_ascii_case(value) };
+    let nics = state.machines.get(&id).into_iter().flat_map(|machine| &machine.nics);
+    host.address.parse::<SocketAddr>().is_ok_and(|address| address.ip() == ip)
+        || nics.flat_map(|nic| &nic.addresses).any(|network| network.addr() == ip)
 }
 
 /// The agents accept `-` for `_`, and older names of some options.

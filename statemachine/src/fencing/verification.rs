@@ -3,6 +3,7 @@
 //! A device that points at another, powered-off machine reports `off` exactly as the device of a host that lost power
 //! does. The two can be distinguished only beforehand, so a device counts once it has reported the running host as on.
 
+use super::kdump;
 use crate::ids::HostId;
 use crate::state::{FenceDevice, FenceDeviceChecks, PowerAction, PowerOrder, State};
 
@@ -23,13 +24,18 @@ pub fn changes_record(recorded: Option<PowerAction>, result: PowerAction) -> boo
     recorded != Some(PowerAction::Off) && recorded != Some(result)
 }
 
+/// The devices that switch the host's power.
+fn power_devices(state: &State, host: HostId) -> impl Iterator<Item = &FenceDevice> {
+    state.fence_devices.get(&host).into_iter().flatten().filter(|device| device.agent != kdump::AGENT)
+}
+
 /// The devices of every level (equal `order`) whose members all pass `accept`. Part of a level is useless: a host with
 /// two power supplies keeps running on either.
 fn whole_levels(state: &State, host: HostId, accept: impl Fn(Option<PowerAction>) -> bool) -> Vec<&FenceDevice> {
-    let devices = state.fence_devices.get(&host).map_or(&[][..], Vec::as_slice);
+    let devices = || power_devices(state, host);
     let is_accepted = |device: &FenceDevice| accept(reported_power(state, host, &device.name));
-    let level_is_accepted = |order: u8| devices.iter().filter(|device| device.order == order).all(is_accepted);
-    devices.iter().filter(|device| level_is_accepted(device.order)).collect()
+    let level_is_accepted = |order: u8| devices().filter(|device| device.order == order).all(is_accepted);
+    devices().filter(|device| level_is_accepted(device.order)).collect()
 }
 
 pub(super) fn verified_devices(state: &State, host: HostId) -> Vec<&FenceDevice> {
@@ -75,8 +81,8 @@ pub(super) fn is_evidence(state: &State, host: HostId, order: &PowerOrder) -> bo
 
 /// Why each of the host's devices that is not verified is not, as one phrase.
 pub(super) fn unverified_devices(state: &State, host: HostId) -> Option<String> {
-    let devices = state.fence_devices.get(&host).filter(|_| verifies_devices(state))?;
-    let problems = devices.iter().filter_map(|device| match reported_power(state, host, &device.name) {
+    let devices = power_devices(state, host).filter(|_| verifies_devices(state));
+    let problems = devices.filter_map(|device| match reported_power(state, host, &device.name) {
         Some(PowerAction::On) => None,
         Some(PowerAction::Off) => Some(format!("{} reported the running host as off", device.name)),
         None => Some(format!("{} has not reported the running host as on yet", device.name)),
@@ -86,6 +92,9 @@ pub(super) fn unverified_devices(state: &State, host: HostId) -> Option<String> 
 
 /// Why no fence device of this host can fence it, and the next step.
 pub fn no_verified_device(state: &State, host: HostId) -> String {
+    if power_devices(state, host).next().is_none() {
+        return "it has no fence device that switches its power; add one with `quorate fencing add`".to_owned();
+    }
     let name = state.hosts.get(&host).map_or("", |host| host.name.as_str());
     let problems = unverified_devices(state, host).unwrap_or_default();
     let checks = state.fence_device_checks.get(&host);

@@ -1,6 +1,7 @@
 //! What becomes of the guests of hosts that are lost. One story each.
 
 mod disarm;
+mod definitions;
 mod protection;
 
 use statemachine::command::{Actor, Command};

@@ -3,9 +3,12 @@
 use std::fs;
 use std::process::{Child, Command, Stdio};
 
+use statemachine::state::PowerAction;
+
 use crate::site::{Folder, Host, reserve_port, until};
 
 const PASSWORD: &str = "bmc-s3cret";
+const KDUMP_SENDER: &str = "/usr/libexec/fence-agents/fence_kdump_send";
 
 struct Bmc {
     process: Child,
@@ -125,6 +128,8 @@ fn mistakes_in_a_definition_are_named() {
     // Without an address the agent contacts nothing.
     host.ok(&format!("{add} --option power-timeout=60 --option lanplus=Yes --option login_timeout=5"));
     host.refuses("fencing test n1", "fence address");
+    let missing = host.command("fencing remove n1 pdu").output().unwrap();
+    assert_eq!(missing.status.code(), Some(3), "{}", String::from_utf8_lossy(&missing.stderr));
 }
 
 #[test]
@@ -227,4 +232,66 @@ fn with_kvm_every_view_reports_that_a_vm_is_not_protected() {
     until("the VM is exported as unprotected again", || metric() == "0");
     assert!(n2.ok("status").contains("bmc failed its last check"), "{}", n2.ok("status"));
     assert_eq!(n1.json("rehearse host-loss n2")["vms"][0]["fate"], "waits");
+}
+
+/// `fence_kdump_send`, as the crash kernel of a host on loopback runs it.
+struct KdumpSender(Child);
+
+impl Drop for KdumpSender {
+    fn drop(&mut self) {
+        let _ = self.0.kill().and_then(|()| self.0.wait());
+    }
+}
+
+#[test]
+fn with_kvm_a_host_keeps_its_power_during_a_crash_dump_and_its_guests_restart_by_lease() {
+    if !fs::exists(KDUMP_SENDER).unwrap() {
+        eprintln!("skipped: {KDUMP_SENDER} is not installed; `apt install fence-agents`");
+        return;
+    }
+    let folder = Folder::new();
+    let (n1, mut n2) = two_hosts_with_vms(&folder);
+    n2.enable_lease_fencing();
+    let (bmc, port) = (Bmc::start(&folder, "bmc", true, 0), reserve_port().to_string());
+    n1.ok(&bmc.add_to("n2"));
+    let options = format!("--option ipport={port} --option timeout=5 --option dump_timeout=300");
+    n1.ok(&format!("fencing add n2 kdump --agent fence_kdump {options}"));
+    n1.ok("fencing test n2");
+    n1.ok("vm start db --host n2 --wait");
+
+    let arguments = ["-i", "1", "-p", port.as_str(), "127.0.0.1"];
+    let sender = KdumpSender(Command::new(KDUMP_SENDER).args(arguments).spawn().unwrap());
+    n2.kill();
+    until("db runs on n1", || n1.json("vm show db")["item"]["host_name"] == "n1");
+    let events = n1.ok("-o json events");
+    assert!(events.contains("HostPowerOrdered") && !events.contains("HostPowerAnswered"), "{events}");
+    assert_eq!(folder.sh("cat bmc/power"), "1");
+    assert!(n1.ok("host show n2").contains("up to 300 s for the dump"));
+
+    drop(sender);
+    until("n2 is switched off and on", || {
+        let order = n1.json("host show n2")["item"]["power_order"].take();
+        order["action"] == serde_json::json!(PowerAction::On)
+    });
+    n2.restart();
+    until("n2 is up", || n1.json("host show n2")["item"]["status"] == "Up");
+}
+
+#[test]
+fn a_host_that_returns_under_another_address_is_reported_by_every_host() {
+    let folder = Folder::new();
+    let (n1, n2) = two_hosts(&folder);
+    let mut n3 = folder.host("n3");
+    n3.ok(&format!("join --wait {}", n1.ok("token create")));
+    until("n3 is a voter", || n3.json("status")["member"]["voters"].as_array().map_or(0, Vec::len) == 3);
+    let recorded = n1.json("host show n3")["item"]["address"].as_str().unwrap().to_owned();
+    let current = format!("127.0.0.1:{}", reserve_port());
+    folder.sh(&format!("sed -i 's/{recorded}/{current}/' n3/hostd.toml"));
+    n3.restart();
+
+    let fix = format!("host set n3 --address {current}");
+    let views = || [&n1, &n2, &n3].into_iter().flat_map(|host| ["status", "host show n3"].map(|line| host.ok(line)));
+    until("every view has both addresses", || views().all(|view| view.contains(&fix) && view.contains(&recorded)));
+    until("the address is changed", || n1.try_to(&fix).is_ok());
+    until("no view has the alarm", || views().all(|view| !view.contains(&fix)));
 }

@@ -78,22 +78,31 @@ impl Default for Agents {
 impl Agents {
     /// Has a host switched by the first of its devices that can: all of one order together.
     pub async fn switch(&self, devices: &[Device], action: PowerAction) -> Result<(), String> {
-        let mut groups: BTreeMap<u8, Vec<&Device>> = BTreeMap::new();
-        for device in devices {
-            groups.entry(device.order).or_default().push(device);
-        }
-        let mut refused = Vec::new();
-        for group in groups.into_values() {
-            let switched = join_all(group.iter().map(|device| self.switch_one(device, action))).await;
-            let failed: Vec<String> = switched.into_iter().filter_map(Result::err).collect();
-            if failed.is_empty() {
+        self.switch_levels(action, || std::future::ready(Ok(devices.to_vec()))).await
+    }
+
+    /// As [`Agents::switch`], with the devices fetched again before each level.
+    pub(super) async fn switch_levels<F>(&self, action: PowerAction, fetch: impl Fn() -> F) -> Result<(), String>
+    where
+        F: Future<Output = Result<Vec<Device>, String>>,
+    {
+        let (mut next_level, mut errors) = (0, Vec::new());
+        loop {
+            let mut devices = fetch().await?;
+            devices.retain(|device| device.order >= next_level);
+            let Some(level) = devices.iter().map(|device| device.order).min() else {
+                errors.push("it has no usable fence device any more".to_owned());
+                return Err(errors.join("; "));
+            };
+            let following = devices.iter().map(|device| device.order).filter(|order| *order > level).min();
+            devices.retain(|device| device.order == level);
+            let results = join_all(devices.iter().map(|device| self.switch_one(device, action))).await;
+            if results.iter().all(Result::is_ok) {
                 return Ok(());
             }
-            refused.extend(failed);
-        }
-        match refused.is_empty() {
-            true => Err("it has no usable fence device any more".to_owned()),
-            false => Err(refused.join("; ")),
+            errors.extend(results.into_iter().filter_map(Result::err));
+            let Some(following) = following else { return Err(errors.join("; ")) };
+            next_level = following;
         }
     }
 
@@ -160,13 +169,25 @@ impl Agents {
         self.directories.iter().map(|directory| directory.join(agent)).find(|path| path.exists())
     }
 
-    /// Exit code, and the last that it said.
-    async fn run(&self, device: &Device, action: &str) -> Result<(i32, String), String> {
-        let path = self.path(&device.agent).ok_or_else(|| {
-            let (agent, host) = (&device.agent, host_name());
+    pub(super) fn installed_path(&self, agent: &str) -> Result<PathBuf, String> {
+        self.path(agent).ok_or_else(|| {
+            let host = host_name();
             format!("{agent} is not installed on {host}; check the agent's name, or `apt install fence-agents` there")
-        })?;
-        let timeout = device.timeout(action);
+        })
+    }
+
+    async fn run(&self, device: &Device, action: &str) -> Result<(i32, String), String> {
+        self.run_with_timeout(device, action, device.timeout(action)).await
+    }
+
+    /// The agent's exit code, and the last line of its output.
+    pub(super) async fn run_with_timeout(
+        &self,
+        device: &Device,
+        action: &str,
+        timeout: Duration,
+    ) -> Result<(i32, String), String> {
+        let path = self.installed_path(&device.agent)?;
         let ran = tokio::time::timeout(timeout, ask(&path, device, action)).await;
         let (code, words) = match ran {
             Ok(answered) => answered.map_err(|error| format!("{} does not run: {error}", device.agent))?,

@@ -13,7 +13,7 @@ use hostd_api::host::DeviceAnswer;
 use hostd_api::rows::Message;
 use serde::Deserialize;
 use statemachine::command::{Actor, Command};
-use statemachine::fencing;
+use statemachine::fencing::{self, kdump};
 use statemachine::fold::Fold;
 use statemachine::ids::{BootId, HostId};
 use statemachine::state::{FenceDevice, Liveness, PowerAction, State};
@@ -65,9 +65,11 @@ impl Check {
         }
         let logged = |answer: &DeviceAnswer| fencing::reported_power(state, host, &answer.device);
         let is_unrecorded = |answer: &DeviceAnswer| status_to_record(answer, logged(answer)).is_some();
+        // Only `fence_kdump` returns neither a status nor an error.
+        let is_unverified = |answer: &DeviceAnswer| answer.power.is_some() && logged(answer) != Some(PowerAction::On);
         if is_alive(state, host) && self.answers.iter().any(is_unrecorded) {
             RETRY_DELAY
-        } else if self.answers.iter().any(|answer| answer.error.is_some() || logged(answer) != Some(PowerAction::On)) {
+        } else if self.answers.iter().any(|answer| answer.error.is_some() || is_unverified(answer)) {
             UNVERIFIED_INTERVAL
         } else {
             CHECK_INTERVAL
@@ -76,7 +78,7 @@ impl Check {
 
     /// Why this device would not fence its host.
     fn failure<'a>(&self, state: &State, host: HostId, answer: &'a DeviceAnswer) -> Option<&'a str> {
-        if answer.error.is_some() {
+        if answer.error.is_some() || answer.power.is_none() {
             return answer.error.as_deref();
         }
         if self.host_was_running && answer.power == Some(PowerAction::Off) {
@@ -124,6 +126,10 @@ impl Checks {
         let boot = probe(member, &fold, host).await;
         let (mut answers, mut off_plugs) = (Vec::new(), BTreeMap::new());
         for (device, status) in devices.iter().zip(query(member, host, &devices).await) {
+            let Some(status) = status.transpose() else {
+                answers.push(DeviceAnswer { device: device.name.clone(), power: None, error: None });
+                continue;
+            };
             answers.push(answer(&device.name, status.clone().map(|status| status.power)));
             off_plugs.extend(status.ok().map(|status| (device.name.clone(), status.off)));
         }
@@ -198,12 +204,15 @@ async fn probe(member: &Member, fold: &Fold, host: HostId) -> Option<BootId> {
     Some(status.ok()?.ok()?.boot)
 }
 
-/// One status for each device, in their order.
-async fn query(member: &Member, host: HostId, devices: &[FenceDevice]) -> Vec<Result<PlugStatus, String>> {
+/// One status for each device, in their order. `fence_kdump` has none, and only has to be installed.
+async fn query(member: &Member, host: HostId, devices: &[FenceDevice]) -> Vec<Result<Option<PlugStatus>, String>> {
     match secrets::decrypt(member, host, devices) {
         Ok(decrypted) => {
             let agents = Agents::default();
-            let status = async |device: &Device| agents.status_of_each_plug(device).await;
+            let status = async |device: &Device| match device.agent == kdump::AGENT {
+                true => agents.installed_path(&device.agent).map(|_| None),
+                false => agents.status_of_each_plug(device).await.map(Some),
+            };
             join_all(decrypted.iter().map(status)).await
         }
         Err(why) => vec![Err(why); devices.len()],

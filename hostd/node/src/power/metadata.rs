@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::process::Stdio;
 use std::time::Duration;
 
+use statemachine::fencing::kdump;
 use statemachine::state::FenceDevice;
 use tokio::process::Command;
 
@@ -62,6 +63,7 @@ fn check_options(device: &FenceDevice, declared: &BTreeMap<String, bool>) -> Res
         match (declared.get(&normal(option)), device.options.get(option)) {
             // The agents' library accepts it for every agent, because Pacemaker passes it.
             (None, _) if option == "nodename" => {}
+            (None, _) if agent == kdump::AGENT && option == kdump::DUMP_TIMEOUT => {}
             (None, _) => {
                 let hint = closest(&normal(option), declared.keys()).map(|name| format!("did you mean {name}? "));
                 return Err(format!(

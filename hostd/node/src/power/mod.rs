@@ -6,12 +6,14 @@
 //!
 //! - [`agents`]: runs those programs, and believes a device when it says the same twice.
 //! - [`checks`]: verifies devices against their running host, before they are needed.
+//! - [`kdump`]: delays a power-off while the lost host writes a crash dump.
 //! - [`metadata`]: checks the options of a new device against what its agent declares.
 //! - [`service`]: announces an orderly stop of hostd, which is no reason to cut the power.
 //! - [`secrets`]: passwords of devices, sealed in the log, and opened for whoever has an order.
 
 pub mod agents;
 pub mod checks;
+mod kdump;
 mod metadata;
 pub mod secrets;
 pub mod service;
@@ -56,21 +58,9 @@ impl Switch for Agents {
         order: &'a PowerOrder,
     ) -> BoxFuture<'a, Result<(), String>> {
         async move {
-            let (mut next_level, mut errors) = (0, Vec::new());
-            loop {
-                // Each fetch confirms that the order still stands. The previous level may have taken minutes.
-                let mut devices = secrets::fetch(cluster, host, order.at).await?;
-                let levels = devices.iter().map(|device| u16::from(device.order));
-                let levels: BTreeSet<_> = levels.filter(|level| *level >= next_level).collect();
-                let level = levels.first().copied();
-                devices.retain(|device| Some(u16::from(device.order)) == level);
-                match Agents::switch(self, &devices, order.action).await {
-                    Ok(()) => return Ok(()),
-                    Err(why) => errors.push(why),
-                }
-                let Some(level) = levels.iter().nth(1) else { return Err(errors.join("; ")) };
-                next_level = *level;
-            }
+            kdump::wait_for_dump(self, &cluster.fold().state, host, order).await;
+            // Each fetch confirms that the order still stands. The previous level may have taken minutes.
+            self.switch_levels(order.action, || secrets::fetch(cluster, host, order.at)).await
         }
         .boxed()
     }

@@ -48,7 +48,7 @@ pub async fn list(reader: &Reader, query: &ReadQuery) -> Result<List<HostView>, 
             let protection = Protection::new(state, &voters);
             let hosts = state.hosts.iter();
             hosts
-                .map(|(id, host)| HostView { fencing: protection.outlook(*id), ..HostView::of(state, *id, host) })
+                .map(|(id, host)| HostView { fencing: protection.outlook(*id) + &address_warning(reader, query, state, *id), ..HostView::of(state, *id, host) })
                 .collect()
         })
         .await
@@ -60,9 +60,15 @@ pub async fn show(reader: &Reader, name: &str, query: &ReadQuery) -> Result<Item
         .item(query, |state| {
             let id = find::host(state, name)?;
             let host = state.hosts.get(&id).ok_or_else(|| Problem::new(Code::NotFound, "the host is gone"))?;
-            Ok(HostView { fencing: Protection::new(state, &voters).outlook(id), ..HostView::of(state, id, host) })
+            Ok(HostView { fencing: Protection::new(state, &voters).outlook(id) + &address_warning(reader, query, state, id), ..HostView::of(state, id, host) })
         })
         .await
+}
+
+/// A clause for the outlook, which does not hold for a host that receives no log entries. Not known for a past state.
+fn address_warning(reader: &Reader, query: &ReadQuery, state: &statemachine::State, host: HostId) -> String {
+    let alarm = hostd_node::address_report::alarm(&reader.host.member, state, host).filter(|_| query.at.is_none());
+    alarm.map(|alarm| format!("; {}", alarm.text)).unwrap_or_default()
 }
 
 /// The membership of a past state is not known.

@@ -1,0 +1,84 @@
+//! A host whose `hostd.toml` has another address than the log reports that to all other hosts.
+//!
+//! Its heartbeats still reach the leader, so it is listed as up, but it receives no log entries. The report goes to
+//! each host directly and not through the log, because the address change may have cost the site its quorum.
+
+use std::net::SocketAddr;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use bytes::Bytes;
+use consensus::node::PeerHandler;
+use consensus::transport::{PeerKind, Refusal};
+use futures::FutureExt;
+use futures::future::{BoxFuture, join_all};
+use hostd_api::rows::Message;
+use statemachine::{HostId, State};
+use tokio::time::Instant;
+
+use crate::known_peers::REPORT_LIFETIME;
+use crate::member::Member;
+use crate::peer::kind;
+
+/// The interval, and the timeout of one report. One lost report does not clear the alarm.
+const REPORT_INTERVAL: Duration = Duration::from_secs(REPORT_LIFETIME.as_secs() / 5);
+
+/// Never returns.
+pub async fn run(member: Arc<Member>) {
+    loop {
+        let fold = member.fold();
+        if let Some(address) = changed_address(&member, &fold.state, member.own()) {
+            let mut calls = Vec::new();
+            for (host, _) in fold.state.hosts.iter() {
+                if *host != member.own() {
+                    let body = Bytes::from(address.clone());
+                    calls.push(member.node().peer_call(*host, kind::ADDRESS, body, REPORT_INTERVAL));
+                }
+            }
+            // Hosts that are down, or run an older release, fail the call.
+            for error in join_all(calls).await.into_iter().filter_map(Result::err) {
+                tracing::debug!("cannot report the new address of this host: {error}");
+            }
+        }
+        drop(fold);
+        tokio::time::sleep(REPORT_INTERVAL).await;
+    }
+}
+
+pub struct AddressHandler(pub Weak<Member>);
+
+impl PeerHandler for AddressHandler {
+    fn call(&self, from: HostId, _: PeerKind, body: Bytes) -> BoxFuture<'static, Result<Bytes, Refusal>> {
+        let address = std::str::from_utf8(&body).ok().and_then(|text| text.parse::<SocketAddr>().ok());
+        let result = match (self.0.upgrade(), address) {
+            (Some(member), Some(address)) => {
+                member.reported_addresses.record(from, address, Instant::now());
+                Ok(Bytes::new())
+            }
+            (None, _) => Err(Refusal::new("this host is stopping")),
+            (_, None) => Err(Refusal::new("the address report contains no IP address and port")),
+        };
+        futures::future::ready(result).boxed()
+    }
+}
+
+/// The address that the host has now, if the log has another.
+fn changed_address(member: &Member, state: &State, host: HostId) -> Option<String> {
+    let current = match host == member.own() {
+        true => member.configured().1.clone(),
+        false => member.reported_addresses.get(host, Instant::now())?.to_string(),
+    };
+    (state.hosts.get(&host)?.address != current).then_some(current)
+}
+
+/// The alarm for a host that runs under another address than the log has.
+pub fn alarm(member: &Member, state: &State, host: HostId) -> Option<Message> {
+    let (current, known) = (changed_address(member, state, host)?, state.hosts.get(&host)?);
+    let (name, recorded) = (&known.name, &known.address);
+    let text = format!(
+        "host {name} now has the address {current}, but the other hosts connect to its recorded address {recorded}; \
+         run `quorate host set {name} --address {current}` on another host, or restore the address in its hostd.toml"
+    );
+    let params = [("host", name.clone()), ("current", current), ("recorded", recorded.clone())];
+    Some(Message::new("host-address-changed", params, text))
+}

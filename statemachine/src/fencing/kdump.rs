@@ -1,0 +1,65 @@
+//! `fence_kdump`, the one fence device that switches nothing: it delays the power-off of a lost host while that host
+//! writes a crash dump. Its messages are unauthenticated UDP, so they are never evidence that a guest has stopped.
+
+use std::ops::RangeInclusive;
+
+use crate::ids::HostId;
+use crate::state::{FenceDevice, PowerAction, PowerOrder, State};
+
+pub const AGENT: &str = "fence_kdump";
+/// The agent's option for the seconds that it waits for one message.
+pub const MESSAGE_TIMEOUT: &str = "timeout";
+/// Quorate's option for the seconds from the first message until the host is switched off in any case.
+pub const DUMP_TIMEOUT: &str = "dump_timeout";
+
+/// The agent's own default.
+const DEFAULT_MESSAGE_TIMEOUT_S: u64 = 60;
+const DEFAULT_DUMP_TIMEOUT_S: u64 = 900;
+const TIMEOUT_RANGE_S: RangeInclusive<u64> = 1..=3600;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Timeouts {
+    pub message_s: u64,
+    pub dump_s: u64,
+}
+
+impl Timeouts {
+    pub fn of(device: &FenceDevice) -> Result<Timeouts, String> {
+        let seconds = |option: &str, default: u64| {
+            let value = device.options.get(option).map_or(Some(default), |value| value.parse::<u64>().ok());
+            value.filter(|seconds| TIMEOUT_RANGE_S.contains(seconds)).ok_or_else(|| {
+                format!("{option} must be {} to {} seconds", TIMEOUT_RANGE_S.start(), TIMEOUT_RANGE_S.end())
+            })
+        };
+        Ok(Timeouts {
+            message_s: seconds(MESSAGE_TIMEOUT, DEFAULT_MESSAGE_TIMEOUT_S)?,
+            dump_s: seconds(DUMP_TIMEOUT, DEFAULT_DUMP_TIMEOUT_S)?,
+        })
+    }
+}
+
+/// A host has at most one.
+pub(crate) fn device(state: &State, host: HostId) -> Option<&FenceDevice> {
+    state.fence_devices.get(&host)?.iter().find(|device| device.agent == AGENT)
+}
+
+/// The device that delays this order. An operator's order does not wait, and neither does a retry, which would start
+/// the timeouts again.
+pub fn delaying<'a>(state: &'a State, host: HostId, order: &PowerOrder) -> Option<&'a FenceDevice> {
+    let is_first_power_off = order.action == PowerAction::Off && !order.asked && order.failed_before == 0;
+    device(state, host).filter(|_| is_first_power_off && order.outcome.is_none())
+}
+
+/// A clause for [`super::outlook`]: the delay that a power-off would have, or has now.
+pub(super) fn outlook(state: &State, host: HostId) -> String {
+    let listener = match state.power_orders.get(&host) {
+        Some(order) => delaying(state, host, order),
+        None => device(state, host).filter(|_| !state.losses.contains(&host)),
+    };
+    match listener.map(Timeouts::of) {
+        Some(Ok(Timeouts { message_s, dump_s })) => {
+            format!("; a power-off waits {message_s} s for a kdump message, and then up to {dump_s} s for the dump")
+        }
+        _ => String::new(),
+    }
+}
