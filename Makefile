@@ -13,6 +13,7 @@ LAB := target/debug/lab
 STAMP := target/.setup-done
 SECONDS := 60
 SEEDS := 0..100
+SITES := 200
 MINUTES :=
 PACKAGED := -p hostd -p vmm -p watchdog -p tools -p dwh --features hostd/jemalloc
 SCENARIOS := package(lab) and test(/^scenarios::/)
@@ -23,7 +24,7 @@ NEXTEST := RUSTC_WORKSPACE_WRAPPER=$(CURDIR)/.ci/rustc-wrapper cargo nextest run
 # hostd takes the web portal in as it finds it. Without Node.js it is built without.
 PORTAL := $(if $(wildcard portal/build),portal/build --if-possible)
 
-.PHONY: help setup build package demo test test-lab test-fast lint lint-sources semver shows storage-model block-model fuzz fuzz-planted clean-lab
+.PHONY: help setup build package demo test test-lab test-fast lint lint-sources semver shows storage-model block-model failover-sim fuzz fuzz-planted clean-lab
 
 help: ## What can be made
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -87,6 +88,10 @@ storage-model: setup ## Random storage commands against a content model, for SEE
 block-model: setup ## Random disk requests against a byte array, for SEEDS (0..100) but at most MINUTES
 	QUORATE_MODEL_SEEDS=$(SEEDS) QUORATE_MODEL_MINUTES=$(MINUTES) $(NEXTEST) --profile long --no-capture \
 		-E 'package(vmm) and test(/::block::model::random_requests/)'
+
+failover-sim: setup ## Failover predictions against a simulated host failure, for SITES (200) random sites
+	QUORATE_FAILOVER_SITES=$(SITES) $(NEXTEST) --profile long --no-capture \
+		-E 'package(jepsen) and test(failover_happens_as_predicted)'
 
 fuzz: setup ## Every fuzz target for SECONDS (60)
 	cargo fuzz --version >/dev/null 2>&1 || cargo install --locked cargo-fuzz

@@ -12,6 +12,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use statemachine::mutant::{self, Mutant};
 use statemachine::state::{Administrative, Host, Liveness};
 use statemachine::{HostId, State};
 
@@ -106,6 +107,9 @@ fn hand_over(state: &State, current: &Current) -> Option<Step> {
     if state.is_witness(current.leader) {
         let to = current.voters.iter().copied().filter(is_ready).min_by_key(is_leaving)?;
         return Some(Step::TransferLeader { to });
+    }
+    if mutant::is_on(Mutant::VoteKeptInMaintenance) {
+        return None;
     }
     // Earlier releases could delete the CA key before the new voter had fetched it.
     let is_supported = state.feature_level() >= Host::WITNESS_LEVEL;

@@ -5,6 +5,7 @@ use std::process::ExitCode;
 use clap::{Parser, Subcommand};
 use jepsen::bench::{self, BenchArgs};
 use jepsen::campaign::{self, SimArgs};
+use jepsen::failover::{self, FailoverArgs};
 use jepsen::model::{self, ModelArgs};
 use jepsen::mutants::{self, MutantsArgs};
 
@@ -20,6 +21,8 @@ struct Args {
 enum Command {
     /// Runs whole sites on a simulated clock, network, disk and power; everything follows from the seed
     Sim(SimArgs),
+    /// Fails one host in each simulated site, and compares what happens to each VM with the prediction
+    Failover(FailoverArgs),
     /// Switches on one deliberate fault of the product after the other, and shows which seed catches it
     Mutants(MutantsArgs),
     /// Tries every order of events on the rules of permits and fencing, with each rule and without it
@@ -36,6 +39,7 @@ fn main() -> ExitCode {
         .init();
     let passed = match Args::parse().command {
         Command::Sim(args) => campaign::run(&args),
+        Command::Failover(args) => Ok(failover::run(&args)),
         Command::Mutants(args) => mutants::run(&args),
         Command::Model(args) => model::run(&args),
         Command::Bench(args) => bench::run(&args),

@@ -22,10 +22,14 @@ pub struct MutantsArgs {
     seed: u64,
 }
 
+fn all_mutants() -> impl Iterator<Item = Mutant> {
+    Mutant::ALL.into_iter().chain(Mutant::OF_FAILOVER)
+}
+
 /// A mutant by its name in the code.
 pub fn named(name: &str) -> Result<Mutant, String> {
-    let all = || Mutant::ALL.map(|mutant| format!("{mutant:?}")).join(", ");
-    let found = Mutant::ALL.into_iter().find(|mutant| format!("{mutant:?}").eq_ignore_ascii_case(name));
+    let all = || all_mutants().map(|mutant| format!("{mutant:?}")).collect::<Vec<_>>().join(", ");
+    let found = all_mutants().find(|mutant| format!("{mutant:?}").eq_ignore_ascii_case(name));
     found.ok_or_else(|| format!("no mutant of that name; there are {}", all()))
 }
 
@@ -33,14 +37,17 @@ pub fn named(name: &str) -> Result<Mutant, String> {
 pub fn run(args: &MutantsArgs) -> anyhow::Result<bool> {
     let mut table = Table::new();
     table.load_preset(ASCII_MARKDOWN).set_header(["mutant", "caught by", "invariant", "seeds", "seconds"]);
-    let all: Vec<Mutant> = args.only.map_or_else(|| Mutant::ALL.to_vec(), |only| vec![only]);
+    let all: Vec<Mutant> = args.only.map_or_else(|| all_mutants().collect(), |only| vec![only]);
     let mut lives = 0;
     for mutant in all {
         let began = Instant::now();
         let options = Options { mutant: Some(mutant), ..Options::default() };
         let caught = (args.seed..args.seed + args.seeds).find_map(|seed| {
-            let outcome = sim::run(seed, &options);
-            Some((seed, outcome.violation?))
+            let violation = match Mutant::OF_FAILOVER.contains(&mutant) {
+                true => sim::run_failover(seed, &options).err(),
+                false => sim::run(seed, &options).violation,
+            };
+            Some((seed, violation?))
         });
         let seconds = format!("{:.1}", began.elapsed().as_secs_f64());
         let name = format!("{mutant:?}");

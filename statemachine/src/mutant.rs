@@ -50,12 +50,31 @@ pub enum Mutant {
     TakeoverBeforeEvidence,
     /// What a fenced host may still write is given to others.
     FencedVolumesReused,
+    /// A fence device is used although it has not reported its running host as on.
+    UnverifiedDeviceTrusted,
+    /// A fence device is accepted although another host has the same one.
+    DuplicateDeviceAccepted,
+    /// The scheduler's filters pass a witness.
+    WitnessSchedulable,
+    /// A witness can become SPM.
+    WitnessManagesStorage,
+    /// The single voter of a two-host site keeps its vote in maintenance.
+    VoteKeptInMaintenance,
 }
 
 impl Mutant {
     /// Those that the simulation of storage has to catch.
     pub const OF_STORAGE: [Mutant; 3] =
         [Mutant::TokenNotCompared, Mutant::TakeoverBeforeEvidence, Mutant::FencedVolumesReused];
+
+    /// Those that the failover scenarios of the simulation have to catch.
+    pub const OF_FAILOVER: [Mutant; 5] = [
+        Mutant::UnverifiedDeviceTrusted,
+        Mutant::DuplicateDeviceAccepted,
+        Mutant::WitnessSchedulable,
+        Mutant::WitnessManagesStorage,
+        Mutant::VoteKeptInMaintenance,
+    ];
 
     /// Those that the simulation of a whole site has to catch.
     pub const ALL: [Mutant; 19] = [

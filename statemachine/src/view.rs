@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::ids::{HostId, VmId};
+use crate::mutant::{self, Mutant};
 use crate::state::{Administrative, Desired, GuestStatus, Host, Liveness, MigrationPhase, State, SuspensionPhase, Vm};
 
 /// oVirt's `VDSStatus`, as far as hosts reach it here.
@@ -103,5 +104,6 @@ pub fn is_up(state: &State, id: HostId) -> bool {
 }
 
 pub fn may_be_spm(host: &Host) -> bool {
-    host_status(host) == HostStatus::Up && host.spm_priority >= 0 && !host.is_witness()
+    let has_storage = !host.is_witness() || mutant::is_on(Mutant::WitnessManagesStorage);
+    host_status(host) == HostStatus::Up && host.spm_priority >= 0 && has_storage
 }

@@ -14,6 +14,7 @@ use statemachine::state::{ExitReason, GuestStatus, ReleaseClass};
 use tokio::sync::oneshot;
 
 use super::clock::HostClock;
+use super::equipment::Equipment;
 
 /// A vmm stand-in: the part of a vmm that permits are about, its deadline.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -131,13 +132,14 @@ pub struct Hardware {
     pub clock: Arc<HostClock>,
     pub disk: MemoryDisk,
     pub boot: BootId,
+    pub(crate) equipment: Equipment,
     machine: Arc<Mutex<Machine>>,
 }
 
 impl Hardware {
     pub fn new(boot: BootId) -> Hardware {
         let (clock, disk) = (Arc::default(), MemoryDisk::new());
-        Hardware { clock, disk, boot, machine: Arc::default() }
+        Hardware { clock, disk, boot, equipment: Equipment::SERVER, machine: Arc::default() }
     }
 
     pub fn machine(&self) -> MutexGuard<'_, Machine> {

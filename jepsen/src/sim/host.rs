@@ -325,9 +325,11 @@ async fn start_hostd(node: SimNode, processes: SimulatedProcesses, devices: Fenc
     let grants = Grants::spawn(grants::keeper::Timers::default(), cluster.clone());
     let router = hostd_node::peer::Router::new().route(HEARTBEATS, Arc::new(grants::HeartbeatHandler(grants.clone())));
     node.set_peer_handler(Arc::new(router.route(hostd_node::peer::kind::MAY_RUN, Arc::new(Able))));
+    let checked_devices = devices.clone();
     tokio::spawn(power::obey(cluster.clone(), Arc::new(Outlets { node: node.clone(), devices })));
-    tokio::spawn(super::power::verify_devices(cluster.clone()));
+    tokio::spawn(super::power::verify_devices(cluster.clone(), checked_devices));
     let facts = facts(processes.hardware.boot);
+    let facts = processes.hardware.equipment.adjust(facts);
     let (publish, guests) = agent::guest_channel();
     let (facts_sender, facts) = watch::channel(facts);
     let config = LeaseConfig { facts: facts.clone(), heartbeat: HEARTBEAT, lease: LEASE };

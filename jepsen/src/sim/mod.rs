@@ -9,6 +9,7 @@
 //! - [`host`]: one machine and the lives of its hostd; [`hardware`]: what outlives a hostd; [`processes`]: its guests; [`power`]: what can switch it off.
 //! - [`network`], [`clock`], [`runtime`], [`random`]: what lies.
 //! - [`faults`]: what goes wrong; [`clients`]: who asks; [`checker`]: what must hold; [`coverage`]: what was met.
+//! - `scenario`, `prediction`: the sites of `jepsen failover`, and what the product predicts for their VMs.
 //! - [`trace`]: one hash of all that happened. [`shrink`]: a failing run with fewer faults.
 //!
 //! Each host has a tokio runtime of its own with a paused clock (`docs/adr/0009-a-runtime-for-each-simulated-host.md`): a
@@ -19,6 +20,7 @@ pub mod checker;
 pub mod clients;
 pub mod clock;
 pub mod coverage;
+mod equipment;
 pub mod faults;
 pub mod hardware;
 pub mod host;
@@ -26,9 +28,11 @@ pub mod migration_links;
 pub mod network;
 mod panics;
 pub mod power;
+pub(crate) mod prediction;
 pub mod processes;
 pub mod random;
 pub mod runtime;
+pub(crate) mod scenario;
 pub mod shrink;
 pub mod trace;
 pub mod world;
@@ -38,6 +42,8 @@ use statemachine::mutant::{self, Mutant};
 use self::checker::Violation;
 use self::coverage::Coverage;
 use self::faults::Planned;
+use self::prediction::Predicted;
+use self::scenario::Scenario;
 use self::trace::Prints;
 
 /// True milliseconds between two looks of the checker.
@@ -71,4 +77,12 @@ pub fn run(seed: u64, options: &Options) -> Outcome {
     let outcome = world::World::new(seed, options).run();
     mutant::switch_on(None);
     outcome
+}
+
+/// Runs the failover scenario of one seed, and returns the confirmed outcome of each VM.
+pub(crate) fn run_failover(seed: u64, options: &Options) -> Result<Vec<Predicted>, Violation> {
+    mutant::switch_on(options.mutant);
+    let result = world::World::new(seed, options).run_failover(&Scenario::of(seed));
+    mutant::switch_on(None);
+    result
 }

@@ -40,6 +40,17 @@ impl Mood {
     }
 }
 
+/// What a device controls, if not its own host.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Wiring {
+    /// A machine outside the site, which is off.
+    Spare,
+    /// Another host of the site.
+    Host(HostId),
+    /// Nothing: every request times out.
+    Disconnected,
+}
+
 /// What a device is to do, and to say.
 enum Due {
     Act { host: HostId, action: PowerAction },
@@ -50,6 +61,7 @@ enum Due {
 struct Inner {
     now_ms: u64,
     moods: BTreeMap<HostId, Mood>,
+    wiring: BTreeMap<HostId, Wiring>,
     due: Vec<(u64, Due)>,
 }
 
@@ -64,6 +76,19 @@ impl FenceDevices {
 
     pub fn is(&self, host: HostId, mood: Mood) {
         self.inner().moods.insert(host, mood);
+    }
+
+    pub(crate) fn wire(&self, host: HostId, wiring: Wiring) {
+        self.inner().wiring.insert(host, wiring);
+    }
+
+    /// The power status that the device of a running host reports. `None` if it does not respond.
+    fn status(&self, host: HostId) -> Option<PowerAction> {
+        match self.inner().wiring.get(&host) {
+            None | Some(Wiring::Host(_)) => Some(PowerAction::On),
+            Some(Wiring::Spare) => Some(PowerAction::Off),
+            Some(Wiring::Disconnected) => None,
+        }
     }
 
     /// What the devices do up to now; the answers go out.
@@ -83,7 +108,14 @@ impl FenceDevices {
     fn ask(&self, host: HostId, action: PowerAction) -> oneshot::Receiver<bool> {
         let mut inner = self.inner();
         let (to, answer) = oneshot::channel();
-        let (answers_ms, says_yes, acts_ms) = inner.moods.get(&host).copied().unwrap_or(Mood::Obeys).plan();
+        let (mood, host) = match inner.wiring.get(&host) {
+            None => (inner.moods.get(&host).copied().unwrap_or(Mood::Obeys), host),
+            Some(Wiring::Host(other)) => (Mood::Obeys, *other),
+            // Switching the spare succeeds, and changes nothing in the site.
+            Some(Wiring::Spare) => (Mood::Lies, host),
+            Some(Wiring::Disconnected) => (Mood::Dead, host),
+        };
+        let (answers_ms, says_yes, acts_ms) = mood.plan();
         let now_ms = inner.now_ms;
         inner.due.extend(acts_ms.map(|after_ms| (now_ms + after_ms, Due::Act { host, action })));
         inner.due.push((now_ms + answers_ms, Due::Answer { says_yes, to }));
@@ -119,26 +151,33 @@ impl Switch for Outlets {
     }
 }
 
-/// Stands in for `hostd::power::checks`: every simulated device reports its running host as on, so the leader verifies
-/// it. A device in [`Mood::Lies`] fails only later, which leaves the lease as the last defence.
-pub async fn verify_devices(cluster: Arc<dyn Cluster>) {
+/// Stands in for `hostd::power::checks`: the leader records the status of each device, and which devices stop
+/// responding. A device in [`Mood::Lies`] passes and fails only later, which leaves the lease as the last defence.
+pub async fn verify_devices(cluster: Arc<dyn Cluster>, bmcs: FenceDevices) {
     let (own, mut folds) = (cluster.host(), cluster.watch_fold());
     while folds.changed().await.is_ok() {
         if cluster.leadership().borrow().ready_session().is_none() {
             continue;
         }
-        for command in missing_checks(&cluster.fold().state) {
+        for command in missing_checks(&cluster.fold().state, &bmcs) {
             // A failed proposal is repeated after the next batch.
             let _ = cluster.propose(Request { actor: Actor::Duty(own), origin: own, idempotency: None, command }).await;
         }
     }
 }
 
-fn missing_checks(state: &State) -> Vec<Command> {
+fn missing_checks(state: &State, bmcs: &FenceDevices) -> Vec<Command> {
     let mut checks = Vec::new();
     for (&host, devices) in state.fence_devices.iter().filter(|(host, _)| !state.losses.contains(host)) {
-        for device in devices.iter().filter(|device| fencing::reported_power(state, host, &device.name).is_none()) {
-            checks.push(Command::FenceDeviceCheck { host, device: Box::new(device.clone()), power: PowerAction::On });
+        for device in devices {
+            let boxed = || Box::new(device.clone());
+            match (bmcs.status(host), fencing::reported_power(state, host, &device.name)) {
+                (Some(power), None) => checks.push(Command::FenceDeviceCheck { host, device: boxed(), power }),
+                (None, Some(PowerAction::On)) if !fencing::is_failing(state, host, &device.name) => {
+                    checks.push(Command::FenceDeviceHealth { host, device: boxed(), is_failing: true });
+                }
+                _ => {}
+            }
         }
     }
     checks

@@ -44,3 +44,25 @@ fn mutants_that_are_caught_soon_are_caught() {
         assert_ends_with(&["mutants", "--only", &format!("{mutant:?}"), "--seeds", "20"], "mutants: all caught");
     }
 }
+
+/// The first 11 sites are hand-written and reach every outcome. `make failover-sim` adds 200 random ones.
+#[test]
+fn failover_happens_as_predicted_for_each_vm() {
+    let random_sites = std::env::var("QUORATE_FAILOVER_SITES").map_or(5, |it| it.parse::<u64>().expect("a number"));
+    assert_ends_with(&["failover", "--seeds", &(11 + random_sites).to_string()], "failover: ok");
+}
+
+/// Each seed passes without its mutant in the test above.
+#[test]
+fn witness_and_fence_device_mutants_are_caught() {
+    for (mutant, seed) in [
+        (Mutant::WitnessSchedulable, "1"),
+        (Mutant::WitnessManagesStorage, "1"),
+        (Mutant::VoteKeptInMaintenance, "5"),
+        (Mutant::UnverifiedDeviceTrusted, "6"),
+        (Mutant::DuplicateDeviceAccepted, "7"),
+    ] {
+        let name = format!("{mutant:?}");
+        assert_ends_with(&["mutants", "--only", &name, "--seed", seed, "--seeds", "1"], "mutants: all caught");
+    }
+}

@@ -6,6 +6,7 @@ use crate::event::{
 };
 use crate::fencing::{self, kdump};
 use crate::ids::{HostId, Seq};
+use crate::mutant::{self, Mutant};
 use crate::rejection::Rejection;
 use crate::state::{FenceDevice, FenceDeviceChecks, Liveness, PowerAction, PowerOutcome};
 
@@ -16,7 +17,9 @@ pub(super) fn set_device(context: &Context<'_>, host: HostId, device: &FenceDevi
     if device.agent == kdump::AGENT {
         check_kdump(context, host, device)?;
     } else {
+        if !mutant::is_on(Mutant::DuplicateDeviceAccepted) {
         reject_device_of_another_host(context, host, device)?;
+    }
         reject_plug_of_disqualified_device(context, host, device)?;
     }
     let known = context.state.fence_devices.get(&host).cloned().unwrap_or_default();

@@ -5,6 +5,7 @@
 
 use super::kdump;
 use crate::ids::HostId;
+use crate::mutant::{self, Mutant};
 use crate::state::{FenceDevice, FenceDeviceChecks, PowerAction, PowerOrder, State};
 
 /// Whether the log can store check results. Until every host runs a release that knows them, all devices are trusted:
@@ -39,6 +40,9 @@ fn whole_levels(state: &State, host: HostId, accept: impl Fn(Option<PowerAction>
 }
 
 pub(super) fn verified_devices(state: &State, host: HostId) -> Vec<&FenceDevice> {
+    if mutant::is_on(Mutant::UnverifiedDeviceTrusted) {
+        return whole_levels(state, host, |_| true);
+    }
     whole_levels(state, host, |reported| reported == Some(PowerAction::On) || !verifies_devices(state))
 }
 

@@ -86,6 +86,9 @@ const FILTERS: &[(FilterName, Filter)] = &[
 ];
 
 pub(super) fn first_objection(question: &Question<'_>, candidate: &Candidate<'_>) -> Option<(FilterName, String)> {
+    if mutant::is_on(Mutant::WitnessSchedulable) && candidate.host.is_witness() {
+        return None;
+    }
     FILTERS.iter().find_map(|(name, filter)| filter(question, candidate).map(|reason| (*name, reason)))
 }
 

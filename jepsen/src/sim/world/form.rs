@@ -10,6 +10,7 @@ use uuid::Uuid;
 
 use super::World;
 use crate::sim::clock::SimulatedClock;
+use crate::sim::equipment::Equipment;
 use crate::sim::host::{Host, address, boot_id, facts};
 use crate::sim::power::Mood;
 use crate::sim::random::Dice;
@@ -22,13 +23,24 @@ impl World {
         // Crystals are within 100 ppm; a virtual machine's clock may be a percent off for a while.
         let rate_ppm = if self.dice.one_in(4) { self.dice.range(990_000..1_010_000) } else { 1_000_000 };
         let wall_offset_ms = self.dice.range(0..3_000) as i64 - 1_500;
-        SimulatedClock { rate_ppm, wall_offset_ms, booted_ms: self.now_ms }
+        SimulatedClock { rate_ppm, wall_offset_ms, booted_ms: self.now_ms - self.uptime_ms }
+    }
+
+    /// Machines are numbered from 1.
+    fn equipment_of(&self, number: u64) -> Equipment {
+        self.equipment.get(number as usize - 1).copied().unwrap_or(Equipment::SERVER)
+    }
+
+    fn equipped_candidate(&self, number: u64) -> HostCandidate {
+        let plain = candidate(number);
+        HostCandidate { facts: self.equipment_of(number).adjust(plain.facts), ..plain }
     }
 
     fn add_host(&mut self, id: HostId, genesis: Option<Request>) {
         let clock = self.clock();
         let peers = self.hosts.keys().copied().collect();
         let mut host = Host::new(id, peers, clock, self.migration_links.clone(), self.devices.clone());
+        host.hardware.equipment = self.equipment_of(self.hosts.len() as u64 + 1);
         host.start(&self.network, self.now_ms, genesis);
         self.hosts.insert(id, host);
     }
@@ -39,7 +51,7 @@ impl World {
             site: SiteId(Uuid::from_u128(7)),
             name: "site".to_owned(),
             ca: Fingerprint([9; 32]),
-            first_host: candidate(1),
+            first_host: self.equipped_candidate(1),
         };
         let first = HostId(1);
         let by_root = |command| Request { actor: Actor::Root(first), origin: first, idempotency: None, command };
@@ -99,7 +111,7 @@ impl World {
     }
 
     /// Runs until it holds; a site that does not come together is a violation of L1.
-    fn until(&mut self, what: &str, holds: impl Fn(&World) -> bool) {
+    pub(super) fn until(&mut self, what: &str, holds: impl Fn(&World) -> bool) {
         let deadline_ms = self.now_ms + FORMED_MS;
         while !self.broke() && !holds(self) {
             if self.now_ms > deadline_ms {
@@ -146,7 +158,8 @@ impl World {
     }
 
     fn show_token(&mut self, number: u64) {
-        let command = Command::HostJoin { secret_hash: secret_hash(number), candidate: candidate(number) };
+        let command =
+            Command::HostJoin { secret_hash: secret_hash(number), candidate: self.equipped_candidate(number) };
         let up: Vec<&Host> = self.hosts.values().filter(|host| host.runs() && host.hostd().is_some()).collect();
         let Some(host) = self.dice.pick(&up) else { return };
         let Some(hostd) = host.hostd() else { return };

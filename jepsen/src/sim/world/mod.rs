@@ -1,5 +1,6 @@
 //! The loop of a run: faults, network, hosts, clients, checker; then the faults end and everything must come to rest (L1).
 
+mod failover;
 mod form;
 mod inject;
 
@@ -14,6 +15,7 @@ use self::inject::End;
 use crate::sim::checker::Checker;
 use crate::sim::clients::Clients;
 use crate::sim::coverage::Met;
+use crate::sim::equipment::Equipment;
 use crate::sim::faults::{self, Planned};
 use crate::sim::host::Host;
 use crate::sim::migration_links::MigrationLinks;
@@ -57,6 +59,10 @@ pub struct World {
     removing: Option<HostId>,
     /// The last host that led, in which life.
     led: Option<(HostId, u64)>,
+    /// Of the hosts, in the order in which they join. Hosts beyond the list are ordinary servers.
+    equipment: Vec<Equipment>,
+    /// How long a machine has been up when it joins.
+    uptime_ms: u64,
 }
 
 impl World {
@@ -83,6 +89,8 @@ impl World {
             refused: Arc::default(),
             removing: None,
             led: None,
+            equipment: Vec::new(),
+            uptime_ms: 0,
         }
     }
 

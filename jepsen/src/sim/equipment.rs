@@ -1,0 +1,27 @@
+//! The hardware differences between simulated hosts that decide whether they run guests and can be fenced.
+
+use statemachine::command::HostFacts;
+use statemachine::state::Capacity;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Equipment {
+    pub is_witness: bool,
+    pub has_watchdog: bool,
+    /// What the host reports. The simulated clock never stops.
+    pub clock_can_stop: bool,
+}
+
+impl Equipment {
+    pub const SERVER: Equipment = Equipment { is_witness: false, has_watchdog: true, clock_can_stop: false };
+    pub const WITNESS: Equipment = Equipment { is_witness: true, has_watchdog: false, clock_can_stop: true };
+
+    /// Turns the facts of a [`Self::SERVER`] into those of this host.
+    pub fn adjust(self, facts: HostFacts) -> HostFacts {
+        HostFacts {
+            capacity: if self.is_witness { Capacity::WITNESS } else { facts.capacity },
+            watchdog_timeout_ms: facts.watchdog_timeout_ms.filter(|_| self.has_watchdog),
+            clock_runs_while_stopped: !self.clock_can_stop,
+            ..facts
+        }
+    }
+}

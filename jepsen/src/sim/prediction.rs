@@ -1,0 +1,95 @@
+//! What the product predicts for each VM if a host is lost, from the functions behind `quorate rehearse host-loss` and
+//! `quorate vm show`.
+
+use std::collections::BTreeMap;
+
+use statemachine::fencing::protection::{Gap, Protection, keeps_quorum};
+use statemachine::rehearsal::{Fate, Rehearsal};
+use statemachine::state::ReleaseClass;
+use statemachine::{Fold, HostId, VmId};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Predicted {
+    /// On a surviving host.
+    KeepsRunning,
+    /// On a surviving host, because the single voter is lost.
+    Pauses,
+    Restarts,
+    /// The VM is protected, but the simulated host loss did not place it.
+    NoCapacity,
+    NotHighlyAvailable,
+    StorageClass,
+    NoQuorum,
+    Disarmed,
+    NoFencing,
+}
+
+impl Predicted {
+    pub const ALL: [Predicted; 9] = [
+        Predicted::KeepsRunning,
+        Predicted::Pauses,
+        Predicted::Restarts,
+        Predicted::NoCapacity,
+        Predicted::NotHighlyAvailable,
+        Predicted::StorageClass,
+        Predicted::NoQuorum,
+        Predicted::Disarmed,
+        Predicted::NoFencing,
+    ];
+}
+
+pub(crate) struct Prediction {
+    pub vm: VmId,
+    pub name: String,
+    /// Where the VM runs before the failure.
+    pub host: HostId,
+    pub outcome: Predicted,
+}
+
+/// One prediction for each running VM. Fails if the two commands contradict each other.
+pub(crate) fn predict(fold: &Fold, voters: &[HostId], victim: HostId) -> Result<Vec<Prediction>, String> {
+    let protection = Protection::new(&fold.state, voters);
+    let fates = rehearse(fold, voters, victim);
+    let loses_single_voter = protection.single_voter().is_some() && voters.contains(&victim);
+    let mut predictions = Vec::new();
+    for (id, vm) in fold.state.vms.iter() {
+        let Some(permit) = vm.permit else { continue };
+        let outcome = if permit.host == victim {
+            classify(protection.gaps(vm).first(), fates.get(id)).map_err(|why| format!("vm {}: {why}", vm.name))?
+        } else if loses_single_voter && permit.release == ReleaseClass::Lease {
+            Predicted::Pauses
+        } else {
+            Predicted::KeepsRunning
+        };
+        predictions.push(Prediction { vm: *id, name: vm.name.clone(), host: permit.host, outcome });
+    }
+    Ok(predictions)
+}
+
+/// As `hostd_service::operations::rehearsal`, except that no simulated host objects to a placement.
+fn rehearse(fold: &Fold, voters: &[HostId], victim: HostId) -> BTreeMap<VmId, Fate> {
+    let rehearsal = Rehearsal::host_loss(fold, fold.stamp.wall_ms, &[victim]);
+    let Some(mut rehearsal) = rehearsal.filter(|_| keeps_quorum(&fold.state, voters, &[victim])) else {
+        return BTreeMap::new();
+    };
+    while let Some(command) = rehearsal.upcoming() {
+        rehearsal.give(command);
+    }
+    rehearsal.fates()
+}
+
+fn classify(gap: Option<&Gap>, fate: Option<&Fate>) -> Result<Predicted, String> {
+    match (gap, fate) {
+        (None, Some(Fate::Starts(_))) => Ok(Predicted::Restarts),
+        (None, Some(Fate::Waits(_))) => Ok(Predicted::NoCapacity),
+        (None, _) | (_, Some(Fate::Starts(_) | Fate::Moves(_))) => {
+            Err(format!("`vm show` reports the gap {gap:?}, but `rehearse` reports {fate:?}"))
+        }
+        (Some(Gap::NotHighlyAvailable), _) => Ok(Predicted::NotHighlyAvailable),
+        (Some(Gap::StorageClass), _) => Ok(Predicted::StorageClass),
+        (Some(Gap::NoQuorum { .. }), _) => Ok(Predicted::NoQuorum),
+        (Some(Gap::Disarmed), _) => Ok(Predicted::Disarmed),
+        (Some(Gap::NoFencing { .. }), _) => Ok(Predicted::NoFencing),
+        (Some(gap), _) => Err(format!("`vm show` reports a gap that no scenario contains: {gap}")),
+    }
+}

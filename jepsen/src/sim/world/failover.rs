@@ -1,0 +1,260 @@
+//! One failover run: build the site of a [`Scenario`], record the product's prediction, fail one host, and compare the
+//! prediction with the simulated processes. The checker watches the usual invariants throughout.
+
+use statemachine::command::{Command, HostChange, VmChange};
+use statemachine::state::{FenceDevice, RunStrategy, VmSpec};
+use statemachine::{HostId, VmId, fencing};
+
+use super::World;
+use crate::sim::checker::Violation;
+use crate::sim::faults::Fault;
+use crate::sim::host::Host;
+use crate::sim::power::Wiring;
+use crate::sim::prediction::{Predicted, Prediction, predict};
+use crate::sim::scenario::{Device, Failure, PLAIN, Scenario, VM_MEMORY_MIB, VMS_PER_HOST, VmPlan, vm_name};
+
+/// A leader that booted less than five minutes ago postpones power fencing, which no prediction considers.
+const UPTIME_MS: u64 = 600_000;
+/// For the last membership change and the last reports.
+const SETTLE_MS: u64 = 2_000;
+/// After the failure, every prediction must be true at this time.
+const RECOVERY_MS: u64 = 40_000;
+/// The predictions are compared again at this time, which reveals a late restart.
+const OBSERVATION_MS: u64 = 60_000;
+const DEVICE: &str = "bmc";
+
+/// The process of a VM on the surviving hosts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Observed {
+    RunsOnSameHost,
+    RunsOnAnotherHost,
+    Paused,
+    Absent,
+}
+
+impl World {
+    /// Returns the outcome of each VM, all confirmed by observation.
+    pub(crate) fn run_failover(mut self, scenario: &Scenario) -> Result<Vec<Predicted>, Violation> {
+        (self.now_ms, self.uptime_ms) = (UPTIME_MS, UPTIME_MS);
+        self.equipment = scenario.hosts.iter().map(|host| host.equipment).collect();
+        self.form(scenario.hosts.len());
+        self.verdict()?;
+        // Host ids grow, so this is the order of the scenario.
+        let ids: Vec<HostId> = self.hosts.keys().copied().collect();
+        let victim = ids[scenario.victim];
+        let voters = if ids.len() < 3 { 1 } else { 3 };
+        self.until("the voters are complete", |world| world.voters().len() == voters);
+        self.add_fence_devices(scenario, &ids);
+        self.start_vms(scenario, &ids);
+        self.offer_work_to_witness(&ids);
+        self.submit([Command::FencingSwitch { armed: scenario.is_armed }]);
+        if scenario.failure == Failure::PowerLossInMaintenance {
+            self.submit([Command::HostMaintenance { host: victim }]);
+            let has_moved = |world: &World| matches!(world.voters()[..], [voter] if voter != victim);
+            self.until("the vote leaves the host in maintenance", has_moved);
+        }
+        self.watch(SETTLE_MS, victim)?;
+
+        let predictions = predict(&self.checker.fold, &self.voters(), victim);
+        let predictions = predictions.map_err(|what| self.violation("prediction", what))?;
+        // The run never calls `end_due`, so the failure does not end.
+        let (host, for_ms) = (scenario.victim, OBSERVATION_MS);
+        self.trace.note(self.now_ms, format_args!("{:?} of host {victim}", scenario.failure));
+        self.happen(&match scenario.failure {
+            Failure::Isolation => Fault::Isolate { host, for_ms },
+            Failure::PowerLoss | Failure::PowerLossInMaintenance => Fault::PowerCut { host, for_ms, seed: self.seed },
+        });
+        for duration_ms in [RECOVERY_MS, OBSERVATION_MS - RECOVERY_MS] {
+            self.watch(duration_ms, victim)?;
+            self.compare(&predictions, victim)?;
+        }
+        Ok(predictions.iter().map(|prediction| prediction.outcome).collect())
+    }
+
+    fn verdict(&self) -> Result<(), Violation> {
+        self.checker.violation.clone().map_or(Ok(()), Err)
+    }
+
+    fn violation(&self, invariant: &'static str, what: String) -> Violation {
+        Violation { invariant, what, at_ms: self.now_ms }
+    }
+
+    /// Empty while no host leads.
+    fn voters(&self) -> Vec<HostId> {
+        let hostd = self.leader().and_then(|id| self.hosts.get(&id)?.hostd());
+        hostd.map(|hostd| hostd.node.status().voters).unwrap_or_default()
+    }
+
+    /// Waits until each command is accepted or rejected.
+    fn submit(&mut self, commands: impl IntoIterator<Item = Command>) {
+        for command in commands {
+            self.clients.ask(command, self.now_ms);
+        }
+        self.until("the setup commands have their responses", |world| world.clients.is_idle());
+    }
+
+    fn add_fence_devices(&mut self, scenario: &Scenario, ids: &[HostId]) {
+        let (mut originals, mut copies, mut failing) = (Vec::new(), Vec::new(), Vec::new());
+        for (plan, &host) in scenario.hosts.iter().zip(ids) {
+            let Some(device) = plan.device else { continue };
+            match device {
+                Device::Correct => {}
+                Device::Spare => self.devices.wire(host, Wiring::Spare),
+                Device::Failing => failing.push(host),
+                Device::CopyOf(owner) => {
+                    self.devices.wire(host, Wiring::Host(ids[owner]));
+                    copies.push(set_fence_device(host, ids[owner]));
+                    continue;
+                }
+            }
+            originals.push(set_fence_device(host, host));
+        }
+        self.submit(originals);
+        // The product should reject these. If it does not, the harm shows after the failure.
+        self.submit(copies);
+        self.until("the fence devices are checked", |world| {
+            let state = &world.checker.fold.state;
+            state.fence_devices.iter().all(|(host, _)| fencing::reported_power(state, *host, DEVICE).is_some())
+        });
+        // The leader checks devices after each batch, so it finds these while the VMs start.
+        for host in failing {
+            self.devices.wire(host, Wiring::Disconnected);
+        }
+    }
+
+    fn vm_id(&self, name: &str) -> Option<VmId> {
+        self.checker.fold.state.vm_by_name(name).map(|(id, _)| id)
+    }
+
+    fn start_vms(&mut self, scenario: &Scenario, ids: &[HostId]) {
+        let mut planned: Vec<(String, HostId, VmPlan)> = Vec::new();
+        for (index, host) in scenario.hosts.iter().enumerate() {
+            planned.extend(host.vms.iter().enumerate().map(|(number, vm)| (vm_name(index, number), ids[index], *vm)));
+        }
+        self.submit(planned.iter().map(|(name, _, vm)| define_vm(name, *vm)));
+        let defined: Vec<(VmId, HostId, RunStrategy)> =
+            planned.iter().filter_map(|(name, host, vm)| Some((self.vm_id(name)?, *host, vm.run_strategy))).collect();
+        self.submit(defined.iter().map(|&(vm, host, _)| Command::VmStart { vm, host: Some(host) }));
+        // Set only now, because the leader would start a VM that always runs on a host of its own choice.
+        self.submit(defined.iter().map(|&(vm, _, run_strategy)| Command::VmChange {
+            vm,
+            change: VmChange { run_strategy: Some(run_strategy), ..VmChange::default() },
+        }));
+        self.until("all VMs of the scenario run", |world| {
+            let runs = |&(vm, host, _): &(VmId, HostId, RunStrategy)| {
+                world.hosts.get(&host).is_some_and(|host| is_running(host, vm) == Some(true))
+            };
+            defined.len() == planned.len() && defined.iter().all(runs)
+        });
+    }
+
+    /// Requests a start on the witness, and leaves it the only candidate for SPM besides the first host.
+    fn offer_work_to_witness(&mut self, ids: &[HostId]) {
+        let Some(witness) = self.witness().map(|host| host.id) else { return };
+        let others = ids.iter().skip(1).filter(|host| **host != witness);
+        self.submit(others.map(|&host| Command::HostChange {
+            host,
+            change: HostChange { spm_priority: Some(-1), failure_domain: None },
+        }));
+        self.submit([define_vm("pinned-to-witness", PLAIN)]);
+        let start = self.vm_id("pinned-to-witness").map(|vm| Command::VmStart { vm, host: Some(witness) });
+        self.submit(start);
+    }
+
+    fn witness(&self) -> Option<&Host> {
+        self.hosts.values().find(|host| host.hardware.equipment.is_witness)
+    }
+
+    fn watch(&mut self, duration_ms: u64, victim: HostId) -> Result<(), Violation> {
+        let end_ms = self.now_ms + duration_ms;
+        while self.now_ms < end_ms && !self.broke() {
+            self.step();
+            if let Some(host) = self.hosts.values().find(|host| host.id != victim && !host.is_powered) {
+                return Err(self.violation("power", format!("a fence device powered off the healthy host {}", host.id)));
+            }
+            self.check_witness()?;
+        }
+        self.verdict()
+    }
+
+    fn check_witness(&self) -> Result<(), Violation> {
+        let Some(witness) = self.witness() else { return Ok(()) };
+        let state = &self.checker.fold.state;
+        if state.permits_on(witness.id).next().is_some() || !witness.hardware.machine().vmms.is_empty() {
+            return Err(self.violation("witness", format!("a VM was placed on the witness {}", witness.id)));
+        }
+        if state.data_centers.values().any(|it| it.spm.is_some_and(|spm| spm.host == witness.id)) {
+            return Err(self.violation("witness", format!("the witness {} is SPM", witness.id)));
+        }
+        Ok(())
+    }
+
+    fn compare(&self, predictions: &[Prediction], victim: HostId) -> Result<(), Violation> {
+        let survivors: Vec<&Host> = self.hosts.values().filter(|host| host.id != victim).collect();
+        let mut servers = survivors.iter().filter(|host| !host.hardware.equipment.is_witness);
+        let has_room = servers.any(|host| host.hardware.machine().vmms.len() < VMS_PER_HOST);
+        let mut mismatches = Vec::new();
+        for prediction in predictions {
+            let Prediction { name, outcome, .. } = prediction;
+            let observed = observe(&survivors, prediction);
+            if observed != expected(*outcome) {
+                mismatches.push(format!("vm {name}: predicted {outcome:?}, observed {observed:?}"));
+            } else if *outcome == Predicted::NoCapacity && has_room {
+                mismatches.push(format!("vm {name}: it is reported as protected and a host has room, but it is down"));
+            }
+        }
+        match mismatches.is_empty() {
+            true => Ok(()),
+            false => Err(self.violation("prediction", mismatches.join("; "))),
+        }
+    }
+}
+
+/// `None` if the host has no process for the VM.
+fn is_running(host: &Host, vm: VmId) -> Option<bool> {
+    let now = host.hardware.now();
+    host.hardware.machine().vmms.get(&vm).map(|vmm| vmm.may_enter(now))
+}
+
+fn observe(survivors: &[&Host], prediction: &Prediction) -> Observed {
+    match survivors.iter().find_map(|host| Some((host.id, is_running(host, prediction.vm)?))) {
+        Some((host, true)) if host == prediction.host => Observed::RunsOnSameHost,
+        Some((_, true)) => Observed::RunsOnAnotherHost,
+        Some((_, false)) => Observed::Paused,
+        None => Observed::Absent,
+    }
+}
+
+fn expected(outcome: Predicted) -> Observed {
+    match outcome {
+        Predicted::KeepsRunning => Observed::RunsOnSameHost,
+        Predicted::Pauses => Observed::Paused,
+        Predicted::Restarts => Observed::RunsOnAnotherHost,
+        Predicted::NoCapacity
+        | Predicted::NotHighlyAvailable
+        | Predicted::StorageClass
+        | Predicted::NoQuorum
+        | Predicted::Disarmed
+        | Predicted::NoFencing => Observed::Absent,
+    }
+}
+
+/// Gives `host` a fence device with the address of the BMC of `owner`.
+fn set_fence_device(host: HostId, owner: HostId) -> Command {
+    let options = [("ip".to_owned(), format!("bmc{owner}.invalid"))].into();
+    let device =
+        FenceDevice { name: DEVICE.to_owned(), agent: "fence_lab".to_owned(), options, secrets: [].into(), order: 1 };
+    Command::FenceDeviceSet { host, device: Box::new(device) }
+}
+
+fn define_vm(name: &str, plan: VmPlan) -> Command {
+    let spec = VmSpec {
+        vcpus: 1,
+        memory_mib: VM_MEMORY_MIB,
+        kernel: "/srv/vmlinuz".to_owned(),
+        highly_available: plan.highly_available,
+        release: Some(plan.release),
+        ..VmSpec::default()
+    };
+    Command::VmDefine { name: name.to_owned(), cluster: None, spec, run_strategy: RunStrategy::Manual }
+}
