@@ -14,8 +14,9 @@ use crate::{At, Result};
 
 const MOUNT: Program = Program { name: "mount.nfs", package: "nfs-common" };
 const UNMOUNT: Program = Program { name: "umount.nfs", package: "nfs-common" };
-/// `softerr`: under `hard` a guest whose lease is over could not drain, and its host would be reset. It is safe because every write is direct or
-/// synced. `lookupcache`: a volume that another host has just made is found. `nolock`: the log says who writes, and version 3 needs no statd then.
+/// `softerr`: under `hard` a guest would never see an error, so `on-error` could not act. It is safe because every write is direct or
+/// synced. The timeout is too long for the end of a lease: `quorate-watchdog` aborts requests then.
+/// `lookupcache`: a volume that another host has just made is found. `nolock`: the log says who writes, and version 3 needs no statd then.
 const OPTIONS: &str =
     "softerr,timeo=100,retrans=3,retry=0,lookupcache=positive,nosharecache,nolock,nosuid,nodev,noexec";
 /// vdsm and kvm: exports that were made for oVirt belong to them.

@@ -13,6 +13,7 @@
 //! - [`device`]: finds, arms and feeds the watchdog.
 //! - `driver`: sets the timeout and pretimeout, with the quirks of individual drivers.
 //! - [`guests`]: those who live on a lease here, and whether they obey.
+//! - `nfs`: aborts hung NFS requests, which avoids most resets.
 //! - [`suspension`]: no reset while fencing is disarmed.
 //! - [`watch`]: the loop.
 //! - [`Word`]: what hostd is told, a line of JSON on a socket, and again when it changes.
@@ -20,6 +21,7 @@
 pub mod device;
 mod driver;
 pub mod guests;
+mod nfs;
 pub mod suspension;
 pub mod watch;
 

@@ -13,6 +13,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::device::{Device, TIMEOUT};
 use crate::guests::Guests;
+use crate::nfs::Aborter;
 use crate::suspension::Suspension;
 use crate::{Word, socket};
 
@@ -42,6 +43,7 @@ impl Watch {
         }
         tokio::spawn(answer(listener, word, asked));
 
+        let mut nfs = Aborter::new(&self.run_dir);
         let mut device: Option<Device> = None;
         let mut arm_at = Instant::now();
         let (mut is_asked, mut status) = (false, Status::Healthy);
@@ -62,7 +64,11 @@ impl Watch {
                 device = self.arm(&tell);
             }
             let Some(device) = &mut device else { continue };
-            status = ping_or_expire(device, guests.disobedient(), &suspension, status);
+            let mut overdue = guests.disobedient();
+            if !suspension.is_active() {
+                overdue = nfs.overdue_guest(overdue).await;
+            }
+            status = ping_or_expire(device, overdue, &suspension, status);
         }
     }
 
@@ -105,7 +111,7 @@ fn ping_or_expire(device: &mut Device, overdue: Option<String>, suspension: &Sus
         (Some(guest), _) => {
             tracing::error!(
                 guest,
-                "the guest runs on after its lease ended; the watchdog is not fed and resets this host"
+                "the guest's lease has ended; unless the guest quiesces within 10 s, the watchdog resets this host"
             );
         }
         (None, _) => {}

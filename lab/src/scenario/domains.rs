@@ -4,6 +4,7 @@
 
 mod lease;
 mod multipath;
+pub mod outage;
 mod spm;
 
 use std::path::Path;
@@ -54,7 +55,7 @@ pub enum Part {
 
 /// Without `parts`, all.
 pub async fn tell(stage: &mut Stage, parts: &[Part], snapshots: u32) -> Result<()> {
-    prepare(stage).await?;
+    prepare(stage, "").await?;
     if parts != [Part::Multipath] {
         script(stage, TYPIST, "add").await?;
     }
@@ -115,7 +116,8 @@ async fn script_within(stage: &Stage, host: HostId, line: &str, timeout_s: u64) 
     Ok(())
 }
 
-async fn prepare(stage: &Stage) -> Result<()> {
+/// Installs the package and forms the site. `settings` are top-level lines for hostd.toml.
+async fn prepare(stage: &Stage, settings: &str) -> Result<()> {
     stage.say("our package, the scripts and their guests come to each host");
     bundle(stage, &install::package(&stage.dir.root().join("package"))?)?;
     try_join_all(stage.hosts().map(async |host| {
@@ -125,7 +127,7 @@ async fn prepare(stage: &Stage) -> Result<()> {
              modprobe -a {STORAGE_MODULES}
              dpkg -i quorate.deb; mv guest-* /var/lib/quorate/images
              echo InitiatorName=iqn.2026-01.lab:{host} >/etc/iscsi/initiatorname.iscsi
-             echo 'name = \"{host}\"\naddress = \"{address}:7443\"\nreserved_memory_mib = 512\n{SLOW_TIMERS}' >/etc/quorate/hostd.toml
+             echo 'name = \"{host}\"\naddress = \"{address}:7443\"\nreserved_memory_mib = 512\n{settings}\n{SLOW_TIMERS}' >/etc/quorate/hostd.toml
              systemctl enable --now hostd; sync"
         );
         let done = stage.run_within(host, &["/bin/sh", "-c", &lines], 600).await?;

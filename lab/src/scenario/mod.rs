@@ -86,6 +86,8 @@ pub enum Story {
     Storage,
     /// Storage domains of each type on Debian hosts: snapshots, thin growth, the loss of the SPM, imports.
     Domains,
+    /// Debian hosts lose the network and their NFS server for a minute, with fencing armed and disarmed.
+    Outage,
     /// A guest moves between two hosts while it runs, back and forth.
     Migrate,
     /// Its source, its target or the leader loses its power on the way.
@@ -133,7 +135,7 @@ impl Story {
         match self {
             Story::Beside | Story::Firmware => System::SmallWithQemu,
             Story::Install | Story::Reboot => System::Debian,
-            Story::Domains | Story::InstallStorage => System::DebianWithStorage,
+            Story::Domains | Story::Outage | Story::InstallStorage => System::DebianWithStorage,
             _ => System::Small,
         }
     }
@@ -155,6 +157,7 @@ impl Story {
             | Story::Firmware
             | Story::Agent
             | Story::Domains
+            | Story::Outage
             | Story::Storage => 1,
             Story::Migrate | Story::MigrateFailures | Story::Plug | Story::Suspend | Story::HostLoss | Story::Storm => {
                 1
@@ -249,6 +252,7 @@ async fn act(stage: &mut stage::Stage, story: Story, options: &StoryOptions) -> 
         Story::Suspend => suspend::tell(stage).await,
         Story::Storage => storage::tell(stage).await,
         Story::Domains => domains::tell(stage, &options.parts, runs(50)).await,
+        Story::Outage => domains::outage::run(stage).await,
         Story::Restart => restart::tell(stage, runs(50)).await,
         Story::Failover => failover::tell(stage, runs(20), options).await,
         Story::Lease => lease::tell(stage, runs(20)).await,

@@ -1,0 +1,89 @@
+//! `lab show outage`: the switch of all hosts and of the NFS server is down for a minute, with fencing armed and then
+//! disarmed. No host may be reset, and no guest lost.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+
+use super::{SERVER, prepare, script};
+use crate::control::LinkChange;
+use crate::scenario::stage::Stage;
+use crate::scenario::table::Table;
+use crate::state::HostId;
+
+const OUTAGE: Duration = Duration::from_secs(60);
+/// Name, domain, options and host. The NFS server runs no guest, because it keeps its storage.
+const GUESTS: [(&str, &str, &str, HostId); 3] =
+    [("ha4", "nfs4", "--ha", HostId(2)), ("ha3", "nfs3", "--ha", HostId(3)), ("plain", "nfs4", "", HostId(2))];
+
+pub async fn run(stage: &Stage) -> Result<()> {
+    prepare(stage, "trust_clock = true").await?;
+    script(stage, HostId(2), "outage add").await?;
+    for (name, domain, options, host) in GUESTS {
+        script(stage, host, &format!("outage start {name} {domain} {options}")).await?;
+    }
+    verify_guests(stage).await?;
+    let mut table = Table::default();
+    let mut failures = 0;
+    for mode in ["arm", "disarm"] {
+        stage.quorate(SERVER, &["fencing", mode]).await?;
+        stage.quorate(SERVER, &["vm", "show", "ha4"]).await?;
+        let (boots, processes) = (stage.boots().await?, vmm_processes(stage).await?);
+        interrupt_network(stage).await?;
+        let boots_after = stage.boots().await?;
+        let resets = boots.iter().filter(|(host, boot)| boots_after.get(host) != Some(boot)).count();
+        let processes_after = vmm_processes(stage).await?;
+        let lost = processes.iter().filter(|(name, process)| processes_after.get(*name) != Some(process)).count();
+        table.row(&format!("fencing {mode}ed: hosts reset"), resets.to_string(), "0");
+        table.row(&format!("fencing {mode}ed: guests lost"), format!("{lost} of {}", GUESTS.len()), "0");
+        failures += resets + lost;
+        if failures > 0 {
+            break;
+        }
+        stage.hosts_are_up().await?;
+        verify_guests(stage).await?;
+    }
+    table.print();
+    ensure!(failures == 0, "the outage reset a host or ended a guest");
+    Ok(())
+}
+
+async fn interrupt_network(stage: &Stage) -> Result<()> {
+    let since = stage.sh(SERVER, "date +%s").await?;
+    stage.say(&format!("all links are down for {} s", OUTAGE.as_secs()));
+    for host in stage.hosts() {
+        stage.link(host, LinkChange::Cut).await?;
+    }
+    tokio::time::sleep(OUTAGE).await;
+    for host in stage.hosts() {
+        stage.link(host, LinkChange::Heal).await?;
+    }
+    for host in stage.hosts() {
+        // A host that was reset needs more than one timeout to boot.
+        let is_booted = async || Ok(stage.sh(host, "systemctl is-active hostd").await.ok());
+        stage.until("the host is booted", Duration::from_secs(300), is_booted).await?;
+        let log = format!("journalctl -q -o short-monotonic -u quorate-watchdog --since @{}", since.trim());
+        stage.sh(host, &log).await?.lines().for_each(|line| println!("  {line}"));
+    }
+    Ok(())
+}
+
+/// The pid and start time of each guest's vmm.
+async fn vmm_processes(stage: &Stage) -> Result<BTreeMap<String, String>> {
+    let mut processes = BTreeMap::new();
+    for host in stage.hosts() {
+        let list = stage.sh(host, "for pid in $(pidof vmm); do cut -d' ' -f1,22 /proc/$pid/stat; done").await?;
+        for (pid, start) in list.lines().filter_map(|line| line.split_once(' ')) {
+            processes.insert(format!("{host} {pid}"), start.to_owned());
+        }
+    }
+    Ok(processes)
+}
+
+async fn verify_guests(stage: &Stage) -> Result<()> {
+    for (name, .., host) in GUESTS {
+        script(stage, host, &format!("outage verify {name}")).await?;
+    }
+    Ok(())
+}
