@@ -20,9 +20,11 @@ export interface RoleBinding {
   vm?: string | null;
 }
 
-/** Events also name roles on pools, which `/v1/roles` leaves out. */
-export interface EventRoleBinding extends RoleBinding {
+/** Events and `/v1/storage-roles` also have roles on pools, storage domains and templates, which `/v1/roles` leaves out. */
+export interface ScopedRoleBinding extends RoleBinding {
   pool?: string | null;
+  storage?: string | null;
+  template?: string | null;
 }
 
 export interface DirectoryView {

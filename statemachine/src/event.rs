@@ -433,7 +433,8 @@ impl Event {
             | Event::RoleRevoked(RoleRevoked { principal, scope, .. }) => {
                 let who = matches!(principal, Principal::User(_)).then(|| user(principal.account()));
                 let what = match scope {
-                    Scope::Site | Scope::Pool(_) => None,
+                    Scope::Site | Scope::Pool(_) | Scope::Template(_) => None,
+                    Scope::Domain(id) => Some(domain(id)),
                     Scope::Cluster(id) => Some(format!("cluster/{id}")),
                     Scope::Vm(id) => Some(vm(id)),
                 };

@@ -105,7 +105,14 @@ fn check_people(state: &State, found: &mut Vec<Violation>) {
             Principal::User(_) => state.users.contains(name),
             Principal::Group(_) => true,
         };
-        if !is_known || matches!(scope, Scope::Vm(vm) if !state.vms.contains(vm)) {
+        let has_object = match *scope {
+            Scope::Site | Scope::Cluster(_) => true,
+            Scope::Vm(vm) => state.vms.contains(&vm),
+            Scope::Pool(key) => state.pool_name(key).is_some(),
+            Scope::Domain(domain) => state.domains.contains(&domain),
+            Scope::Template(key) => state.has_template(key),
+        };
+        if !is_known || !has_object {
             found.push(violation("E2", format!("the role {role} of {name} on {scope:?} is left behind")));
         }
     }

@@ -92,7 +92,8 @@ pub struct RoleBinding {
 }
 
 impl RoleBinding {
-    /// The bindings on the wanted scopes. Roles on pools are left out, because a client would read them as roles on the site.
+    /// The bindings on the wanted scopes. Roles on pools, storage domains and templates are left out, because a client
+    /// would read them as roles on the site.
     pub fn all(state: &State, is_wanted: impl Fn(Scope) -> bool) -> Vec<RoleBinding> {
         let wanted = state.roles.iter().filter(|((_, scope), _)| is_wanted(*scope));
         let bindings = wanted.filter_map(|((principal, scope), role)| {
@@ -103,7 +104,7 @@ impl RoleBinding {
             }
             match scope {
                 Scope::Site => {}
-                Scope::Pool(_) => return None,
+                Scope::Pool(_) | Scope::Domain(_) | Scope::Template(_) => return None,
                 Scope::Cluster(id) => binding.cluster = state.clusters.get(id).map(|cluster| cluster.name.clone()),
                 Scope::Vm(id) => binding.vm = state.vms.get(id).map(|vm| vm.name.clone()),
             }
@@ -113,11 +114,11 @@ impl RoleBinding {
     }
 }
 
-/// `PUT /v1/pools/{pool}/roles`: the role of a user or of a group.
+/// The role of a user or of a group on the pool, storage domain or template that the path names.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
-pub struct PoolRoleBody {
-    /// `null` revokes their role on the pool.
+pub struct RoleBody {
+    /// `null` revokes their role there.
     pub role: Option<UserRole>,
     pub user: Option<String>,
     pub group: Option<String>,

@@ -7,3 +7,4 @@ mod renewal;
 mod serve;
 mod sessions;
 mod small_body;
+mod storage_roles;

@@ -49,8 +49,10 @@ async fn of_all_operations_none_serves_the_owner_of_one_vm_what_is_not_hers() {
     let open = [
         "get /healthz",
         "post /v1/clones",
+        "get /v1/clusters",
         "get /v1/disks",
         "get /v1/disks/{disk}",
+        "post /v1/disks/{disk}/move",
         "post /v1/disks/{disk}/resize",
         "post /v1/hosts/join",
         "get /v1/jobs",
@@ -58,6 +60,8 @@ async fn of_all_operations_none_serves_the_owner_of_one_vm_what_is_not_hers() {
         "post /v1/jobs/{job}/cancel",
         "get /v1/openapi.json",
         "get /v1/pools",
+        "get /v1/storage",
+        "get /v1/storage/{domain}",
         "get /v1/templates",
         "get /v1/vms",
         "post /v1/vms",
@@ -66,7 +70,7 @@ async fn of_all_operations_none_serves_the_owner_of_one_vm_what_is_not_hers() {
     let job = format!("/v1/jobs/{}", site.0.post("/v1/disks", r#"{"name":"theirs","bytes":1048576}"#).await.1["seq"]);
     assert_eq!(site.0.get(&job).await.0, StatusCode::OK);
     assert_eq!(ask(&site, Method::GET, &job, "").await.0, StatusCode::NOT_FOUND);
-    for list in ["/v1/disks", "/v1/jobs", "/v1/pools", "/v1/templates"] {
+    for list in ["/v1/clusters", "/v1/disks", "/v1/jobs", "/v1/pools", "/v1/storage", "/v1/templates"] {
         assert_eq!(ask(&site, Method::GET, list, "").await.1["items"], json!([]), "{list}");
     }
     // The response must not depend on whether the name exists.

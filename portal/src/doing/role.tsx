@@ -7,17 +7,28 @@ import { useItem } from "../item.ts";
 import { Dialog } from "../parts/dialog.tsx";
 import { Choice, Field } from "../parts/field.tsx";
 import { Refused } from "../parts/refused.tsx";
-import { type Role, type RoleBinding, ROLES, type UserView } from "../people.ts";
+import { type Role, ROLES, type ScopedRoleBinding, type UserView } from "../people.ts";
 import { useSignal } from "../signal.ts";
 import { site } from "../stream.ts";
 import { useWords } from "../words/index.ts";
 import { done } from "./deeds.ts";
 import { useOutlook } from "./outlook.tsx";
 
-const wishOf = (body: object): Wish => ({ method: "PUT", path: "/v1/roles", body });
+/** The API collections whose members have a `roles` route of their own. */
+const COLLECTIONS = { storage: "storage", template: "templates", pool: "pools" } as const;
+const STORAGE_SCOPES = ["storage", "template", "pool"] as const;
+type Scope = "vm" | "cluster" | "site" | (typeof STORAGE_SCOPES)[number];
 
-function optionsOf(binding: RoleBinding): string {
-  return (["user", "group", "cluster", "vm"] as const)
+/** Sets the role of the binding's user or group, or revokes it with `null`. */
+function wishOf(binding: ScopedRoleBinding, role: Role | null): Wish {
+  const scope = STORAGE_SCOPES.find((it) => binding[it]);
+  if (!scope) return { method: "PUT", path: "/v1/roles", body: { ...binding, role } };
+  const path = `/v1/${COLLECTIONS[scope]}/${encodeURIComponent(binding[scope] ?? "")}/roles`;
+  return { method: "PUT", path, body: { role, user: binding.user, group: binding.group } };
+}
+
+function optionsOf(binding: ScopedRoleBinding): string {
+  return (["user", "group", "cluster", "vm", ...STORAGE_SCOPES] as const)
     .flatMap((key) => (binding[key] ? `--${key} ${shellWord(binding[key])}` : []))
     .join(" ");
 }
@@ -31,19 +42,23 @@ export function GrantDialog({ vm, close }: { vm: string | undefined; close: () =
   const [kind, setKind] = useState<"user" | "group">("user");
   const [who, setWho] = useState("");
   const [role, setRole] = useState<Role>("operator");
-  const [scope, setScope] = useState<"vm" | "cluster" | "site">("vm");
+  const [scope, setScope] = useState<Scope>("vm");
   const [what, setWhat] = useState(vm ?? "");
-  const binding: RoleBinding = { role, [kind]: who.trim(), ...(scope !== "site" && { [scope]: what.trim() }) };
+  const binding: ScopedRoleBinding = { role, [kind]: who.trim(), ...(scope !== "site" && { [scope]: what.trim() }) };
   const isWhole = Object.values(binding).every(Boolean);
-  const { error } = useOutlook(isWhole ? wishOf(binding) : null);
-  const things: { name: string }[] = [...(scope === "vm" ? vms : clusters).values()];
+  const { error } = useOutlook(isWhole ? wishOf(binding, role) : null);
+  const storageScope = STORAGE_SCOPES.find((it) => it === scope);
+  const stored = useItem<{ name: string }[]>(storageScope ? `/v1/${COLLECTIONS[storageScope]}` : null).value ?? [];
+  const things: { name: string }[] = storageScope ? stored : [...(scope === "vm" ? vms : clusters).values()];
+  const means = storageScope ? texts.storageRoleMeans[storageScope] : texts.roleMeans;
+  const labels = { vm: words.vm, cluster: words.cluster, ...texts.storageScopes };
   return (
     <Dialog
       title={texts.giveRole}
       does={texts.give}
       isReady={isWhole}
       {...(isWhole && { command: `quorate role grant ${role} ${optionsOf(binding)}` })}
-      submit={() => write(wishOf(binding)).then(() => done.set(texts.binding(binding)))}
+      submit={() => write(wishOf(binding, role)).then(() => done.set(texts.binding(binding)))}
       close={close}
     >
       <Choice
@@ -67,7 +82,7 @@ export function GrantDialog({ vm, close }: { vm: string | undefined; close: () =
         label={texts.role}
         value={role}
         change={setRole}
-        of={ROLES.map((it) => [it, `${texts.roleNames[it]}: ${texts.roleMeans[it]}`])}
+        of={ROLES.map((it) => [it, `${texts.roleNames[it]}: ${means[it]}`])}
       />
       {vm === undefined && (
         <Choice
@@ -77,19 +92,22 @@ export function GrantDialog({ vm, close }: { vm: string | undefined; close: () =
           of={[
             ["vm", texts.oneVm],
             ["cluster", texts.oneCluster],
+            ["storage", texts.storageScopes.storage],
+            ["template", texts.storageScopes.template],
+            ["pool", texts.storageScopes.pool],
             ["site", texts.site],
           ]}
         />
       )}
       {vm === undefined && scope !== "site" && (
-        <Field label={words[scope]} value={what} change={setWhat} known={things.map(({ name }) => name)} />
+        <Field label={labels[scope]} value={what} change={setWhat} known={[...new Set(things.map(({ name }) => name))]} />
       )}
       {error && <Refused error={error} />}
     </Dialog>
   );
 }
 
-export function RevokeDialog({ binding, close }: { binding: RoleBinding; close: () => void }) {
+export function RevokeDialog({ binding, close }: { binding: ScopedRoleBinding; close: () => void }) {
   const texts = useWords().people;
   return (
     <Dialog
@@ -97,7 +115,7 @@ export function RevokeDialog({ binding, close }: { binding: RoleBinding; close: 
       does={texts.takeAway}
       isLossy
       command={`quorate role revoke ${optionsOf(binding)}`}
-      submit={() => write(wishOf({ ...binding, role: null })).then(() => done.set(`${texts.takeAway}: ${texts.binding(binding)}`))}
+      submit={() => write(wishOf(binding, null)).then(() => done.set(`${texts.takeAway}: ${texts.binding(binding)}`))}
       close={close}
     >
       <p>

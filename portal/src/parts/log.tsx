@@ -122,12 +122,14 @@ function useTelling(words: Words, names: ReadonlyMap<string, string>): Telling {
         return typeof value === "object" && value !== null ? (Object.keys(value)[0] ?? "") : textOf(value);
       };
       const binding = () => {
-        type Scope = "site" | { vm?: string; cluster?: number; pool?: string };
+        type Scope = "site" | { vm?: string; cluster?: number; pool?: string; domain?: string; template?: string };
         const { principal, scope, role } = data as { principal: object; scope: Scope; role: Role };
-        const { vm, cluster, pool } = scope === "site" ? {} : scope;
+        const { vm, cluster, pool, domain, template } = scope === "site" ? {} : scope;
         const vmName = vm && (vms.get(vm)?.name ?? names.get(vm) ?? vm.slice(0, 8));
         const clusterName = clusters.get(cluster ?? 0)?.name ?? null;
-        return words.people.binding({ role, ...principal, vm: vmName ?? null, cluster: clusterName, pool: pool?.slice(0, 8) ?? null });
+        const short = (id: string | undefined) => id?.slice(0, 8) ?? null;
+        const onStorage = { pool: short(pool), storage: short(domain), template: short(template) };
+        return words.people.binding({ role, ...principal, vm: vmName ?? null, cluster: clusterName, ...onStorage });
       };
       const told = {
         vm: vm(text("vm")),

@@ -6,7 +6,7 @@ import { Link } from "wouter";
 import { DoButton } from "../doing/do-button.tsx";
 import { GrantDialog, RevokeDialog } from "../doing/role.tsx";
 import { useItem } from "../item.ts";
-import type { RoleBinding } from "../people.ts";
+import type { RoleBinding, ScopedRoleBinding } from "../people.ts";
 import type { VmRow } from "../rows.ts";
 import { useWords } from "../words/index.ts";
 import { Entries } from "./entries.tsx";
@@ -14,8 +14,12 @@ import { Section } from "./page.tsx";
 
 export function Roles({ vm, query = "" }: { vm?: VmRow; query?: string }) {
   const texts = useWords().people;
-  const bindings = useItem<RoleBinding[]>(vm ? `/v1/roles?vm=${vm.id}` : "/v1/roles");
-  const [asked, ask] = useState<RoleBinding | "new" | null>(null);
+  const general = useItem<RoleBinding[]>(vm ? `/v1/roles?vm=${vm.id}` : "/v1/roles");
+  const onStorage = useItem<ScopedRoleBinding[]>(vm ? null : "/v1/storage-roles");
+  const more = vm ? [] : onStorage.value;
+  const value: ScopedRoleBinding[] | null = general.value && more && [...general.value, ...more];
+  const bindings = { value, error: general.error ?? onStorage.error };
+  const [asked, ask] = useState<ScopedRoleBinding | "new" | null>(null);
   const close = () => ask(null);
   return (
     <Section

@@ -1,19 +1,22 @@
 // Users, roles, directories and signing in, in English.
 
-import type { EventRoleBinding, RoleBinding } from "../people.ts";
+import type { ScopedRoleBinding, RoleBinding } from "../people.ts";
 
 const site = "The whole site";
 const roleNames = { viewer: "Viewer", operator: "Operator", admin: "Admin" };
 const who = ({ user, group }: RoleBinding) => user ?? `Group ${group ?? ""}`;
-const what = ({ vm, cluster, pool }: EventRoleBinding): string =>
-  vm ? `VM ${vm}` : cluster ? `Cluster ${cluster}` : pool ? `Pool ${pool}` : site;
+function what({ vm, cluster, pool, storage, template }: ScopedRoleBinding): string {
+  if (storage) return `Storage domain ${storage}`;
+  if (template) return `Template ${template}`;
+  return vm ? `VM ${vm}` : cluster ? `Cluster ${cluster}` : pool ? `Pool ${pool}` : site;
+}
 
 export const peopleInEnglish = {
   site,
   roleNames,
   who,
   what,
-  binding: (it: EventRoleBinding) => [who(it), roleNames[it.role], what(it)].join(" · "),
+  binding: (it: ScopedRoleBinding) => [who(it), roleNames[it.role], what(it)].join(" · "),
   roleMeans: { viewer: "looks", operator: "starts, stops, moves, uses consoles", admin: "also changes and deletes" },
 
   title: "People",
@@ -43,6 +46,12 @@ export const peopleInEnglish = {
   give: "Give",
   to: "To",
   on: "On",
+  storageScopes: { storage: "Storage domain", template: "Template", pool: "Pool" },
+  storageRoleMeans: {
+    storage: { viewer: "lists its disks", operator: "also creates empty disks", admin: "also resizes, moves and deletes disks" },
+    template: { viewer: "lists its versions", operator: "also creates VMs from it", admin: "also deletes versions" },
+    pool: { viewer: "sees the pool", operator: "also takes a VM", admin: "same as operator" },
+  },
   oneVm: "One VM",
   oneCluster: "All VMs of a cluster",
   nameMeans: "alice is local, alice@corp is of the directory corp.",

@@ -1,13 +1,16 @@
 // Users, roles, directories and signing in, in Korean.
 
-import type { EventRoleBinding, RoleBinding } from "../people.ts";
+import type { ScopedRoleBinding, RoleBinding } from "../people.ts";
 import type { peopleInEnglish } from "./people-en.ts";
 
 const site = "사이트 전체";
 const roleNames = { viewer: "조회자", operator: "운영자", admin: "관리자" };
 const who = ({ user, group }: RoleBinding) => user ?? `${group ?? ""} 그룹`;
-const what = ({ vm, cluster, pool }: EventRoleBinding) =>
-  vm ? `${vm} 가상 머신` : cluster ? `${cluster} 클러스터` : pool ? `${pool} 풀` : site;
+function what({ vm, cluster, pool, storage, template }: ScopedRoleBinding): string {
+  if (storage) return `${storage} 스토리지 도메인`;
+  if (template) return `${template} 템플릿`;
+  return vm ? `${vm} 가상 머신` : cluster ? `${cluster} 클러스터` : pool ? `${pool} 풀` : site;
+}
 
 export const peopleInKorean: typeof peopleInEnglish = {
   site,
@@ -44,6 +47,12 @@ export const peopleInKorean: typeof peopleInEnglish = {
   give: "부여",
   to: "대상",
   on: "범위",
+  storageScopes: { storage: "스토리지 도메인", template: "템플릿", pool: "풀" },
+  storageRoleMeans: {
+    storage: { viewer: "디스크 목록 보기", operator: "빈 디스크 생성까지", admin: "디스크 확장, 이동, 삭제까지" },
+    template: { viewer: "버전 목록 보기", operator: "가상 머신 생성까지", admin: "버전 삭제까지" },
+    pool: { viewer: "풀 보기", operator: "가상 머신 할당까지", admin: "운영자와 동일" },
+  },
   oneVm: "가상 머신 하나",
   oneCluster: "클러스터의 모든 가상 머신",
   nameMeans: "로컬은 alice, corp 디렉터리는 alice@corp 형식입니다.",

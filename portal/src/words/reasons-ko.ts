@@ -54,6 +54,8 @@ const REASONS: readonly (readonly [RegExp, string])[] = [
   // Of who asks.
   [/\bit needs the role (\w+) on the VM/g, "가상 머신에 대한 $1 역할이 필요합니다"],
   [/\bit needs the role (\w+) on the cluster/g, "클러스터에 대한 $1 역할이 필요합니다"],
+  [/\bit needs the role (\w+) on the storage domain/g, "스토리지 도메인에 대한 $1 역할이 필요합니다"],
+  [/\bit needs the role (\w+) on the template/g, "템플릿에 대한 $1 역할이 필요합니다"],
   [/\bit needs the role (\w+) on the pool/g, "풀에 대한 $1 역할이 필요합니다"],
   [/\bit needs the role (\w+) on the site/g, "사이트에 대한 $1 역할이 필요합니다"],
   [/\bthey have no role here; an administrator gives one/g, "역할이 없습니다. 관리자가 부여할 수 있습니다"],

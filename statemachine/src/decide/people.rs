@@ -132,6 +132,8 @@ pub(super) fn role_set(
         }
         Scope::Cluster(cluster) => context.cluster(cluster).map(drop)?,
         Scope::Vm(vm) => context.vm(vm).map(drop)?,
+        Scope::Domain(domain) => found(context.state.domains.get(&domain), Noun::Domain, domain).map(drop)?,
+        Scope::Template(key) => found(context.state.has_template(key).then_some(()), Noun::Template, key.0)?,
     }
     // A slip of the pen would be a role for whoever is called so one day.
     if let Principal::User(name) = principal

@@ -5,6 +5,7 @@
 
 mod disks;
 mod scope;
+mod storage;
 
 use super::Context;
 use crate::command::{Actor, Command, Placing, Request, StorageCommand};
@@ -263,6 +264,16 @@ fn check_user(context: &Context<'_>, name: &Account, token: Option<TokenId>) -> 
     if roles.on(state, scope) >= Some(needed) {
         return Ok(());
     }
+    let (scope, needed) = match storage::required(state, command) {
+        // A user who has none of these roles is pointed to the general one.
+        Some(required) if required.iter().any(|(scope, _)| roles.on(state, *scope).is_some()) => {
+            match required.into_iter().find(|(scope, role)| roles.on(state, *scope) < Some(*role)) {
+                Some(missing) => missing,
+                None => return Ok(()),
+            }
+        }
+        _ => (scope, needed),
+    };
     Err(forbidden(actor, &format!("it needs the role {needed} on {}", scope.in_words())))
 }
 

@@ -176,7 +176,7 @@ pub fn evolve(state: &mut State, event: &Event, at: At) {
             None => drop(state.snapshot_schedules.remove(&e.vm)),
         },
         Event::TemplateDefined(e) => state.templates.insert(e.template, e.definition.clone()),
-        Event::TemplateRemoved(e) => drop(state.templates.remove(&e.template)),
+        Event::TemplateRemoved(e) => storage::template_removed(state, e),
         Event::PoolDefined(e) => state.pools.insert(e.name.clone(), e.pool),
         Event::PoolRemoved(e) => {
             state.pools.remove(&e.name);

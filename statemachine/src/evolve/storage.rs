@@ -3,7 +3,7 @@
 use super::At;
 use crate::event;
 use crate::ids::{DomainId, Seq};
-use crate::state::{Saved, State, Suspension, SuspensionPhase};
+use crate::state::{Saved, Scope, State, TemplateKey, Suspension, SuspensionPhase};
 use crate::storage::{DomainFacts, EndedJob, Job, Progress};
 
 pub(super) fn domain_defined(state: &mut State, e: &event::DomainDefined) {
@@ -16,12 +16,22 @@ pub(super) fn domain_defined(state: &mut State, e: &event::DomainDefined) {
 pub(super) fn domain_removed(state: &mut State, e: &event::DomainRemoved) {
     state.domains.remove(&e.domain);
     state.domain_facts.remove(&e.domain);
+    state.roles.retain(|(_, scope), _| *scope != Scope::Domain(e.domain));
     state.domain_troubles.retain(|(_, domain), _| *domain != e.domain);
     state.volumes.retain(|_, volume| volume.domain != e.domain);
     // A disk that was moved half way keeps its other half from being taken for unused.
     let left: std::collections::BTreeSet<_> = state.volumes.values().map(|volume| volume.disk).collect();
     state.disks.retain(|id, disk| state.domains.contains(&disk.domain) || left.contains(id));
     state.disk_names.retain(|_, disk| state.disks.contains(disk));
+}
+
+/// Roles end with the last version, so that a later template of the same name inherits none.
+pub(super) fn template_removed(state: &mut State, e: &event::TemplateRemoved) {
+    let Some(removed) = state.templates.remove(&e.template) else { return };
+    if state.versions_of(&removed.name).is_empty() {
+        let ended = Scope::Template(TemplateKey::of(&removed.name));
+        state.roles.retain(|(_, scope), _| *scope != ended);
+    }
 }
 
 pub(super) fn domain_observed(state: &mut State, e: &event::DomainObserved) {

@@ -1,4 +1,4 @@
-//! Users, their groups, and the roles that both have on the site, a cluster, a VM or a pool (ADR 0029).
+//! Users, their groups, and the roles that both have on the site, a cluster, a VM, a pool, a storage domain or a template (ADR 0029).
 //!
 //! A group is no more than a name that users carry and roles are given to. What a role allows is `decide/permission.rs`'s to say.
 
@@ -10,7 +10,7 @@ use utoipa::ToSchema;
 use uuid::Uuid;
 
 use super::{Sealed, State, TokenPurpose};
-use crate::ids::{ClusterId, TokenId, VmId};
+use crate::ids::{ClusterId, TokenId, VmId, DomainId};
 use crate::names;
 
 /// The name of a user or a group with that of its directory, in small letters: `alice@corp`.
@@ -114,6 +114,28 @@ pub enum Scope {
     Vm(VmId),
     /// Allows taking a VM of the pool, and gives no role on its other VMs. Level 12.
     Pool(PoolKey),
+    /// A storage domain and the disks on it, but not their contents. Level 12.
+    Domain(DomainId),
+    /// All versions of a template. Level 12.
+    Template(TemplateKey),
+}
+
+/// Identifies all versions of a template in a [`Scope`]. They share only their name, so this is a hash of the name.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
+#[serde(transparent)]
+pub struct TemplateKey(pub Uuid);
+
+impl TemplateKey {
+    /// `name` is the template's name as it is stored.
+    pub fn of(name: &str) -> TemplateKey {
+        TemplateKey(hash_of_name(name))
+    }
+}
+
+fn hash_of_name(name: &str) -> Uuid {
+    let mut bytes = [0; 16];
+    bytes.copy_from_slice(&blake3::hash(name.as_bytes()).as_bytes()[..16]);
+    Uuid::from_bytes(bytes)
 }
 
 /// Identifies a pool in a [`Scope`], which is `Copy`. Pools have no id and cannot be renamed, so this is a hash of the name.
@@ -122,14 +144,12 @@ pub enum Scope {
 pub struct PoolKey(pub Uuid);
 
 impl PoolKey {
-    /// The level of roles on pools, and of roles that end when a pool VM is returned.
+    /// The level of roles on pools, storage domains and templates, and of roles that end when a pool VM is returned.
     pub(crate) const FEATURE_LEVEL: u32 = 12;
 
     /// `name` is the pool's name as it is stored.
     pub fn of(name: &str) -> PoolKey {
-        let mut bytes = [0; 16];
-        bytes.copy_from_slice(&blake3::hash(name.as_bytes()).as_bytes()[..16]);
-        PoolKey(Uuid::from_bytes(bytes))
+        PoolKey(hash_of_name(name))
     }
 }
 
@@ -137,7 +157,7 @@ impl Scope {
     pub(crate) fn feature_level(self) -> u32 {
         match self {
             Scope::Site | Scope::Cluster(_) | Scope::Vm(_) => User::FEATURE_LEVEL,
-            Scope::Pool(_) => PoolKey::FEATURE_LEVEL,
+            Scope::Pool(_) | Scope::Domain(_) | Scope::Template(_) => PoolKey::FEATURE_LEVEL,
         }
     }
 
@@ -147,6 +167,8 @@ impl Scope {
             Scope::Cluster(_) => "the cluster",
             Scope::Vm(_) => "the VM",
             Scope::Pool(_) => "the pool",
+            Scope::Domain(_) => "the storage domain",
+            Scope::Template(_) => "the template",
         }
     }
 }
@@ -205,6 +227,11 @@ impl Roles {
             Scope::Vm(vm) => state.vms.get(&vm).map(|vm| Scope::Cluster(vm.cluster)),
             Scope::Pool(_) => state.default_cluster().map(Scope::Cluster),
             Scope::Site | Scope::Cluster(_) => None,
+            // Only `admin` is inherited from the site: an operator of the site creates neither disks nor VMs.
+            Scope::Domain(_) | Scope::Template(_) => {
+                let inherited = self.0.get(&Scope::Site).filter(|role| **role == UserRole::Admin);
+                return self.0.get(&scope).max(inherited).copied();
+            }
         };
         [scope, Scope::Site].into_iter().chain(cluster).filter_map(|scope| self.0.get(&scope).copied()).max()
     }
@@ -222,6 +249,10 @@ impl State {
     /// The cluster of clones, of pool VMs, and of VMs that name none.
     pub(crate) fn default_cluster(&self) -> Option<ClusterId> {
         self.clusters.iter().next().map(|(id, _)| *id)
+    }
+
+    pub(crate) fn has_template(&self, key: TemplateKey) -> bool {
+        self.templates.values().any(|template| TemplateKey::of(&template.name) == key)
     }
 
     pub fn pool_name(&self, key: PoolKey) -> Option<&str> {

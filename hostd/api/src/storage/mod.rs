@@ -7,12 +7,14 @@ mod domain;
 pub mod find;
 pub mod frames;
 mod job;
+mod role;
 mod snapshot;
 mod template;
 
 pub use disk::*;
 pub use domain::*;
 pub use job::*;
+pub use role::*;
 pub use snapshot::*;
 pub use template::*;
 

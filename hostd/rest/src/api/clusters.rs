@@ -12,16 +12,16 @@ use utoipa_axum::routes;
 use super::Api;
 use super::extract::{Params, Write};
 use super::failure::Failure;
-use crate::operations::{Reader, clusters};
+use crate::operations::{FilteredReader, clusters};
 
 pub(super) fn router() -> OpenApiRouter<Api> {
     OpenApiRouter::new().routes(routes!(list)).routes(routes!(change))
 }
 
-/// All clusters.
+/// The clusters that the caller may see.
 #[utoipa::path(get, path = "/v1/clusters", tag = "site", params(ReadQuery),
     responses((status = 200, body = List<ClusterView>), (status = "default", body = Problem)))]
-pub async fn list(reader: Reader, Params(query): Params<ReadQuery>) -> Result<Json<List<ClusterView>>, Failure> {
+pub async fn list(reader: FilteredReader, Params(query): Params<ReadQuery>) -> Result<Json<List<ClusterView>>, Failure> {
     Ok(Json(clusters::list(&reader, &query).await?))
 }
 

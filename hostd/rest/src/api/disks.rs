@@ -89,7 +89,7 @@ pub async fn resize(
     request_body = DiskMove, responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
 pub async fn relocate(
     Path(name): Path<String>,
-    Write { writer, body }: Write<DiskMove>,
+    Create(Write { writer, body }): Create<DiskMove>,
 ) -> Result<Json<WriteAnswer>, Failure> {
     Ok(Json(disks::relocate(&writer, &name, body).await?))
 }

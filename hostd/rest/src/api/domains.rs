@@ -13,9 +13,9 @@ use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
 use super::Api;
-use super::extract::{Params, Write};
+use super::extract::{Create, Params, Write};
 use super::failure::Failure;
-use crate::operations::{Reader, domains};
+use crate::operations::{FilteredReader, domains};
 
 pub(super) fn router() -> OpenApiRouter<Api> {
     OpenApiRouter::new()
@@ -28,10 +28,10 @@ pub(super) fn router() -> OpenApiRouter<Api> {
         .routes(routes!(discover))
 }
 
-/// All storage domains.
+/// The storage domains that the caller may see.
 #[utoipa::path(get, path = "/v1/storage", tag = "storage", params(ReadQuery),
     responses((status = 200, body = List<DomainView>), (status = "default", body = Problem)))]
-pub async fn list(reader: Reader, Params(query): Params<ReadQuery>) -> Result<Json<List<DomainView>>, Failure> {
+pub async fn list(reader: FilteredReader, Params(query): Params<ReadQuery>) -> Result<Json<List<DomainView>>, Failure> {
     Ok(Json(domains::list(&reader, &query).await?))
 }
 
@@ -56,7 +56,7 @@ pub async fn import(write: Write<DomainImport>) -> Result<Json<DomainFound>, Fai
     responses((status = 200, body = Item<DomainView>), (status = "default", body = Problem)))]
 pub async fn show(
     Path(name): Path<String>,
-    reader: Reader,
+    reader: FilteredReader,
     Params(query): Params<ReadQuery>,
 ) -> Result<Json<Item<DomainView>>, Failure> {
     Ok(Json(domains::show(&reader, &name, &query).await?))
@@ -65,7 +65,10 @@ pub async fn show(
 /// Activates it, puts it into maintenance, detaches it, or changes its settings.
 #[utoipa::path(patch, path = "/v1/storage/{domain}", tag = "storage", params(("domain" = String, Path, description = "Name or id")),
     request_body = DomainPatch, responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
-pub async fn change(Path(name): Path<String>, write: Write<DomainPatch>) -> Result<Json<WriteAnswer>, Failure> {
+pub async fn change(
+    Path(name): Path<String>,
+    Create(write): Create<DomainPatch>,
+) -> Result<Json<WriteAnswer>, Failure> {
     let Write { writer, body } = write.with_secrets(&name);
     Ok(Json(domains::change(&writer, &name, body).await?))
 }

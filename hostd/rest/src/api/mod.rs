@@ -38,6 +38,7 @@ mod small_body;
 mod snapshots;
 mod sse;
 mod state;
+mod storage_roles;
 mod support;
 mod templates;
 mod tokens;
@@ -145,6 +146,7 @@ fn operations() -> OpenApiRouter<Api> {
         .merge(content::router())
         .merge(snapshots::router())
         .merge(templates::router())
+        .merge(storage_roles::router())
         .merge(jobs::router())
         .merge(events::router())
         .merge(rows::router())

@@ -4,7 +4,7 @@ use axum::Json;
 use axum::extract::Path;
 use hostd_api::Problem;
 use hostd_api::people::{
-    DirectoryBody, DirectoryView, PoolRoleBody, PoolRoleView, RoleBinding, RolesQuery, UserDetails, UserPatch,
+    DirectoryBody, DirectoryView, RoleBody, PoolRoleView, RoleBinding, RolesQuery, UserDetails, UserPatch,
     UserTokenCreate, UserView,
 };
 use hostd_api::read::{List, ReadQuery};
@@ -77,7 +77,7 @@ pub async fn create_token(
     Ok(Json(tokens::create_for(&writer, people::user(&name)?, body).await?))
 }
 
-/// The roles on the site, on clusters and on VMs. Those on a pool are at `/v1/pools/{pool}/roles`.
+/// The roles on the site, on clusters and on VMs. Those on pools, storage domains and templates are at `/v1/storage-roles`.
 #[utoipa::path(get, path = "/v1/roles", tag = "people", params(RolesQuery),
     responses((status = 200, body = List<RoleBinding>), (status = "default", body = Problem)))]
 pub async fn roles(reader: Reader, Params(query): Params<RolesQuery>) -> Result<Json<List<RoleBinding>>, Failure> {
@@ -106,10 +106,10 @@ pub async fn pool_roles(
 /// Grants, replaces or revokes the role of a user or a group on a pool.
 #[utoipa::path(put, path = "/v1/pools/{pool}/roles", tag = "people", operation_id = "set",
     params(("pool" = String, Path, description = "Its name")),
-    request_body = PoolRoleBody, responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
+    request_body = RoleBody, responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
 pub async fn set_pool_role(
     Path(name): Path<String>,
-    Write { writer, body }: Write<PoolRoleBody>,
+    Write { writer, body }: Write<RoleBody>,
 ) -> Result<Json<WriteAnswer>, Failure> {
     Ok(Json(people::set_pool_role(&writer, &name, body).await?))
 }

@@ -25,7 +25,7 @@ pub(super) fn router() -> OpenApiRouter<Api> {
         .routes(routes!(take))
 }
 
-/// All versions of all templates.
+/// All versions of the templates that the caller may see.
 #[utoipa::path(get, path = "/v1/templates", tag = "templates", params(ReadQuery),
     responses((status = 200, body = List<TemplateView>), (status = "default", body = Problem)))]
 pub async fn list(
@@ -47,7 +47,7 @@ pub async fn create(Write { writer, body }: Write<TemplateCreate>) -> Result<Jso
     responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
 pub async fn remove(
     Path(name): Path<String>,
-    Write { writer, .. }: Write<NoBody>,
+    Create(Write { writer, .. }): Create<NoBody>,
 ) -> Result<Json<WriteAnswer>, Failure> {
     Ok(Json(templates::remove(&writer, &name).await?))
 }

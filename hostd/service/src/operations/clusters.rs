@@ -6,8 +6,9 @@ use hostd_api::read::{List, ReadQuery};
 use hostd_api::write::WriteAnswer;
 use hostd_api::{Problem, find};
 use statemachine::command::Command;
+use statemachine::state::Scope;
 
-use super::{Reader, Writer};
+use super::{FilteredReader, Writer};
 
 /// What the patch leaves out stays as it is.
 pub async fn change(writer: &Writer, name: &str, patch: ClusterPatch) -> Result<WriteAnswer, Problem> {
@@ -27,8 +28,14 @@ pub async fn change(writer: &Writer, name: &str, patch: ClusterPatch) -> Result<
     writer.write(Command::ClusterMigrationPolicy { cluster, policy }).await
 }
 
-pub async fn list(reader: &Reader, query: &ReadQuery) -> Result<List<ClusterView>, Problem> {
-    reader
-        .list(query, |state| state.clusters.iter().map(|(id, cluster)| ClusterView::of(state, *id, cluster)).collect())
-        .await
+/// A user without a role on the site sees the clusters that they have a role on.
+pub async fn list(reader: &FilteredReader, query: &ReadQuery) -> Result<List<ClusterView>, Problem> {
+    let fold = reader.host.member.read(query).await?;
+    let (state, roles) = (&fold.state, reader.caller.narrow_roles(&fold.state));
+    let visible = state
+        .clusters
+        .iter()
+        .filter(|(id, _)| roles.as_ref().is_none_or(|roles| roles.on(state, Scope::Cluster(**id)).is_some()));
+    let items = visible.map(|(id, cluster)| ClusterView::of(state, *id, cluster)).collect();
+    Ok(List { applied_seq: fold.head.seq, items })
 }

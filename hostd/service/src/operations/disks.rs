@@ -11,7 +11,7 @@ use hostd_api::storage::{
 use hostd_api::write::WriteAnswer;
 use statemachine::command::{DiskOrigin, NewDisk, StorageCommand};
 use statemachine::rejection::Noun;
-use statemachine::state::Roles;
+use statemachine::state::{Roles, UserRole};
 use statemachine::storage::{DiskContent, DiskId};
 use statemachine::{Seq, State};
 
@@ -19,9 +19,11 @@ use super::domains::problem;
 use super::{FilteredReader, Writer};
 use crate::storage::apart;
 
-/// What a user without a role on the site sees: as a cluster admin, the disks that they manage and the ISO images.
+/// What a user without a role on the site sees: the disks on domains that they have a role on, and as a cluster admin the
+/// disks that they manage and the ISO images. It is computed once per request, so that no check scans the VMs.
 struct DiskFilter {
     roles: Roles,
+    is_cluster_admin: bool,
     managed: BTreeSet<DiskId>,
 }
 
@@ -29,14 +31,18 @@ impl DiskFilter {
     /// `None` for a reader who sees all disks.
     fn of(reader: &FilteredReader, state: &State) -> Option<DiskFilter> {
         let roles = reader.caller.narrow_roles(state)?;
-        Some(DiskFilter { managed: roles.managed_disks(state), roles })
+        let is_cluster_admin = roles.first_admin_cluster(state).is_some();
+        Some(DiskFilter { managed: roles.managed_disks(state), is_cluster_admin, roles })
     }
 
     fn apply(filter: Option<&DiskFilter>, state: &State, mut disk: DiskView) -> Option<DiskView> {
-        let Some(DiskFilter { roles, managed }) = filter else { return Some(disk) };
-        let is_usable_iso = disk.content == DiskContent::Iso && roles.first_admin_cluster(state).is_some();
+        let Some(DiskFilter { roles, is_cluster_admin, managed }) = filter else { return Some(disk) };
+        let is_usable_iso = disk.content == DiskContent::Iso && *is_cluster_admin;
+        if !is_usable_iso && !managed.contains(&disk.id) && roles.on_domain_of(state, disk.id).is_none() {
+            return None;
+        }
         disk.vms.retain(|name| state.vm_by_name(name).is_some_and(|(vm, _)| roles.sees(state, vm)));
-        (is_usable_iso || managed.contains(&disk.id)).then_some(disk)
+        Some(disk)
     }
 }
 
@@ -71,7 +77,10 @@ pub async fn show(reader: &FilteredReader, name: &str, query: &ReadQuery) -> Res
 }
 
 pub async fn create(writer: &Writer, body: DiskCreate) -> Result<WriteAnswer, Problem> {
-    writer.reject_without_admin_cluster()?;
+    if body.upload.is_some() || body.copy_of.is_some() {
+        writer.reject_without_admin_cluster()?;
+    }
+    writer.reject_without_role(UserRole::Operator, "the storage domain", Roles::highest_on_domains)?;
     let DiskCreate { name, storage, bytes, allocation, shareable, wipe, with_vm, upload, copy_of } = body;
     let from = match (upload, copy_of) {
         (None, None) => DiskOrigin::Blank,
@@ -96,19 +105,20 @@ pub async fn change(writer: &Writer, name: &str, body: DiskPatch) -> Result<Writ
 }
 
 pub async fn resize(writer: &Writer, name: &str, body: DiskResize) -> Result<WriteAnswer, Problem> {
-    writer.reject_without_admin_cluster()?;
+    writer.reject_without_role(UserRole::Admin, "the storage domain", Roles::highest_on_domains)?;
     let disk = writer.named(|state| find::disk(state, name)).await?;
     writer.write(StorageCommand::DiskResize { disk, bytes: body.bytes }.into()).await
 }
 
 pub async fn relocate(writer: &Writer, name: &str, body: DiskMove) -> Result<WriteAnswer, Problem> {
+    writer.reject_without_role(UserRole::Admin, "the storage domain", Roles::highest_on_domains)?;
     let disk = writer.named(|state| find::disk(state, name)).await?;
     let domain = writer.domain(&body.storage).await?;
     writer.write(StorageCommand::DiskMove { disk, domain }.into()).await
 }
 
 pub async fn remove(writer: &Writer, name: &str) -> Result<WriteAnswer, Problem> {
-    writer.reject_without_admin_cluster()?;
+    writer.reject_without_role(UserRole::Admin, "the storage domain", Roles::highest_on_domains)?;
     let disk = writer.named(|state| find::disk(state, name)).await?;
     writer.write(StorageCommand::DiskRemove { disk }.into()).await
 }

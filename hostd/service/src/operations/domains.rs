@@ -15,7 +15,7 @@ use statemachine::command::{DomainChange, Request, StorageCommand};
 use statemachine::decide::decide;
 use statemachine::evolve::{At, evolve};
 use statemachine::rejection::Noun;
-use statemachine::state::Sealed;
+use statemachine::state::{Roles, Scope, Sealed, UserRole};
 use statemachine::storage::{Description, DomainId, DomainPhase, DomainPlace};
 use statemachine::{State, codec};
 use storage::import::Found;
@@ -24,7 +24,8 @@ use storage::records::{self, Head};
 use storage::store::Store;
 use storage::volume_group;
 
-use super::{Reader, Writer, import_notes};
+use super::{FilteredReader, Writer, import_notes};
+use crate::auth::Right;
 use crate::power::secrets;
 use crate::storage::{READ_BY_ALL, apart};
 
@@ -265,7 +266,13 @@ async fn check_activation(writer: &Writer, domain: DomainId, name: &str) -> Resu
 }
 
 pub async fn change(writer: &Writer, name: &str, patch: DomainPatch) -> Result<WriteAnswer, Problem> {
+    writer.reject_without_role(UserRole::Admin, "the storage domain", Roles::highest_on_domains)?;
     let domain = writer.domain(name).await?;
+    // The domain is read and the password is encrypted before the state machine authorizes the command.
+    writer.caller.on(&writer.host.member.fold().state, Scope::Domain(domain)).require(Right::Administer)?;
+    if patch.password.is_some() {
+        writer.require_site_admin()?;
+    }
     if patch.phase == Some(DomainPhase::Active) {
         check_activation(writer, domain, name).await?;
     }
@@ -348,16 +355,22 @@ pub async fn grow(writer: &Writer, name: &str) -> Result<WriteAnswer, Problem> {
     writer.step(StorageCommand::DomainGrow { domain, extents }).await
 }
 
-pub async fn list(reader: &Reader, query: &ReadQuery) -> Result<List<DomainView>, Problem> {
-    reader.list(query, DomainView::all).await
+/// Without a role on the site, cluster admins see all domains, and other users those that they have a role on.
+pub async fn list(reader: &FilteredReader, query: &ReadQuery) -> Result<List<DomainView>, Problem> {
+    let fold = reader.host.member.read(query).await?;
+    let mut items = DomainView::all(&fold.state);
+    if let Some(roles) = reader.caller.narrow_roles(&fold.state) {
+        items.retain(|domain| roles.sees_domain(&fold.state, domain.id));
+    }
+    Ok(List { applied_seq: fold.head.seq, items })
 }
 
-pub async fn show(reader: &Reader, name: &str, query: &ReadQuery) -> Result<Item<DomainView>, Problem> {
-    reader
-        .item(query, |state| {
-            Ok(DomainView::of(state, find::domain(state, name)?).ok_or_else(|| find::missing(Noun::Domain, name))?)
-        })
-        .await
+pub async fn show(reader: &FilteredReader, name: &str, query: &ReadQuery) -> Result<Item<DomainView>, Problem> {
+    let fold = reader.host.member.read(query).await?;
+    let (state, id) = (&fold.state, find::domain(&fold.state, name)?);
+    let is_visible = reader.caller.narrow_roles(state).is_none_or(|roles| roles.sees_domain(state, id));
+    let item = DomainView::of(state, id).filter(|_| is_visible).ok_or_else(|| find::missing(Noun::Domain, name))?;
+    Ok(Item { applied_seq: fold.head.seq, item })
 }
 
 pub async fn remove(writer: &Writer, name: &str, body: DomainRemove) -> Result<WriteAnswer, Problem> {

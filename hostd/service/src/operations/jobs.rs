@@ -2,27 +2,51 @@
 
 use hostd_api::Problem;
 use hostd_api::read::{Item, List, ReadQuery};
-use hostd_api::storage::{JobView, find};
+use hostd_api::storage::{JobStatus, JobView, find};
 use hostd_api::write::WriteAnswer;
+use statemachine::State;
 use statemachine::command::StorageCommand;
 use statemachine::rejection::Noun;
+use statemachine::state::{Roles, UserRole};
 use statemachine::storage::JobKind;
 
 use super::{FilteredReader, Writer};
 
-/// A user without a role on the site sees only the jobs of their VMs. Cluster admins also have to wait for jobs
-/// that record no VM: new disks, resizes of detached disks and clones of templates.
+/// A user without a role on the site sees the jobs of their VMs, and those that their other roles let them start.
+/// Cluster admins have to wait for jobs that record no VM: new disks, resizes of detached disks and clones of templates.
 fn is_visible(reader: &FilteredReader) -> impl Fn(&JobView) -> bool {
     let fold = reader.host.member.fold();
     let roles = reader.caller.narrow_roles(&fold.state);
     move |job| {
-        roles.as_ref().is_none_or(|roles| match job.vm {
-            Some(vm) => roles.sees(&fold.state, vm),
-            None => {
-                matches!(job.kind, JobKind::Create | JobKind::Resize | JobKind::Clone)
-                    && roles.first_admin_cluster(&fold.state).is_some()
-            }
+        roles.as_ref().is_none_or(|roles| {
+            let is_own = match job.vm {
+                Some(vm) => roles.sees(&fold.state, vm),
+                None => {
+                    matches!(job.kind, JobKind::Create | JobKind::Resize | JobKind::Clone)
+                        && roles.first_admin_cluster(&fold.state).is_some()
+                }
+            };
+            is_own || is_visible_by_storage_role(&fold.state, roles, job)
         })
+    }
+}
+
+/// A job records only the name of its disk or clone. A failed job has deleted its product, and is then shown to every
+/// user who could have started it, because that user needs the cause.
+fn is_visible_by_storage_role(state: &State, roles: &Roles, job: &JobView) -> bool {
+    let has_failed = job.status == JobStatus::Failed;
+    match job.kind {
+        JobKind::Create | JobKind::Resize | JobKind::Move => match state.find_disk(&job.subject) {
+            Some(disk) => roles.on_domain_of(state, disk).is_some(),
+            None => {
+                has_failed && job.kind == JobKind::Create && roles.highest_on_domains(state) >= Some(UserRole::Operator)
+            }
+        },
+        JobKind::Clone if job.vm.is_none() => match state.vm_by_name(&job.subject) {
+            Some((vm, _)) => roles.sees(state, vm),
+            None => has_failed && roles.highest_on_templates(state) >= Some(UserRole::Operator),
+        },
+        _ => false,
     }
 }
 

@@ -39,6 +39,7 @@ pub mod sessions;
 pub mod site;
 pub mod snapshots;
 pub mod state;
+pub mod storage_roles;
 pub mod subscriptions;
 pub mod support;
 pub mod templates;
@@ -55,7 +56,7 @@ use hostd_api::write::WriteAnswer;
 use hostd_api::{Problem, find};
 use statemachine::command::{Actor, Command, IdempotencyKey};
 use statemachine::fold::Answer;
-use statemachine::state::Scope;
+use statemachine::state::{Roles, Scope, UserRole};
 use statemachine::{HostId, Rejection, State, VmId};
 
 pub use self::access::{FilteredReader, Reader, Requester};
@@ -133,6 +134,24 @@ impl Writer {
             return Err(Problem::new(Code::Forbidden, why).action("ask an administrator for that role"));
         }
         Ok(())
+    }
+
+    /// Like [`Writer::reject_without_admin_cluster`], but also accepts a user who has the role `needed` on any `object`
+    /// of one type. `highest` returns the user's highest role on that type.
+    fn reject_without_role(
+        &self,
+        needed: UserRole,
+        object: &str,
+        highest: fn(&Roles, &State) -> Option<UserRole>,
+    ) -> Result<(), Problem> {
+        let fold = self.host.member.fold();
+        let state = &fold.state;
+        let is_enough = |roles: Roles| roles.first_admin_cluster(state).is_some() || highest(&roles, state) >= Some(needed);
+        if self.caller.narrow_roles(state).is_none_or(is_enough) {
+            return Ok(());
+        }
+        let why = format!("the request is not permitted: it needs the role {needed} on {object}");
+        Err(Problem::new(Code::Forbidden, why).action("ask an administrator for that role"))
     }
 
     fn actor(&self) -> Actor {

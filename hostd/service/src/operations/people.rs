@@ -1,7 +1,7 @@
 //! Users, roles and directories: names as they are typed become those of the log, passwords hashes, and a directory is tried before it is kept.
 
 use hostd_api::people::{
-    DirectoryBody, DirectoryView, PoolRoleBody, PoolRoleView, RoleBinding, RolesQuery, UserDetails, UserPatch,
+    DirectoryBody, DirectoryView, RoleBody, PoolRoleView, RoleBinding, RolesQuery, UserDetails, UserPatch,
 };
 use hostd_api::problem::Code;
 use hostd_api::read::{List, ReadQuery};
@@ -71,7 +71,7 @@ fn check_not_mistyped(state: &State, typed: &str, user: &Account, change: &UserC
     Err(problem.action(format!("to create that user, first run `quorate user set {user}`")))
 }
 
-fn principal(user_name: Option<&str>, group_name: Option<&str>) -> Result<Principal, Problem> {
+pub(super) fn principal(user_name: Option<&str>, group_name: Option<&str>) -> Result<Principal, Problem> {
     match (user_name, group_name) {
         (Some(name), None) => Ok(Principal::User(user(name)?)),
         (None, Some(name)) => Ok(Principal::Group(group(name)?)),
@@ -88,7 +88,7 @@ fn find_pool(state: &State, typed: &str) -> Result<String, Rejection> {
     }
 }
 
-pub async fn set_pool_role(writer: &Writer, pool: &str, body: PoolRoleBody) -> Result<WriteAnswer, Problem> {
+pub async fn set_pool_role(writer: &Writer, pool: &str, body: RoleBody) -> Result<WriteAnswer, Problem> {
     let principal = principal(body.user.as_deref(), body.group.as_deref())?;
     let key = writer.named(|state| find_pool(state, pool).map(|name| PoolKey::of(&name))).await?;
     writer.write(Command::RoleSet { principal, scope: Scope::Pool(key), role: body.role }).await
@@ -155,7 +155,7 @@ pub async fn directories(reader: &Reader, query: &ReadQuery) -> Result<List<Dire
     reader.list(query, DirectoryView::all).await
 }
 
-/// All role bindings but those on pools, or those that apply to one VM.
+/// The role bindings on the site, on clusters and on VMs, or those that apply to one VM.
 pub async fn roles(reader: &Reader, query: RolesQuery) -> Result<List<RoleBinding>, Problem> {
     let fold = reader.host.member.read(&ReadQuery { at: query.at, ..ReadQuery::default() }).await?;
     let vm = query.vm.map(|name| reader.caller.vm(&fold.state, &name)).transpose()?;

@@ -7,7 +7,7 @@ use hostd_api::storage::{OriginalBody, PoolBody, PoolView, TemplateCreate, Templ
 use hostd_api::write::WriteAnswer;
 use statemachine::command::{Original, StorageCommand};
 use statemachine::names;
-use statemachine::state::{PoolKey, Scope};
+use statemachine::state::{PoolKey, Roles, Scope, UserRole};
 use statemachine::storage::VmPool;
 
 use super::{FilteredReader, Writer};
@@ -23,12 +23,13 @@ async fn original(writer: &Writer, from: &OriginalBody) -> Result<Original, Prob
     }
 }
 
-/// Without a role on the site, only cluster admins see templates.
+/// Without a role on the site, cluster admins see all templates, and other users those that they have a role on.
 pub async fn list(reader: &FilteredReader, query: &ReadQuery) -> Result<List<TemplateView>, Problem> {
     let fold = reader.host.member.read(query).await?;
-    let roles = reader.caller.narrow_roles(&fold.state);
-    let is_visible = roles.is_none_or(|roles| roles.first_admin_cluster(&fold.state).is_some());
-    let items = if is_visible { TemplateView::all(&fold.state) } else { Vec::new() };
+    let mut items = TemplateView::all(&fold.state);
+    if let Some(roles) = reader.caller.narrow_roles(&fold.state) {
+        items.retain(|template| roles.sees_template(&fold.state, &template.name));
+    }
     Ok(List { applied_seq: fold.head.seq, items })
 }
 
@@ -39,12 +40,18 @@ pub async fn create(writer: &Writer, body: TemplateCreate) -> Result<WriteAnswer
 }
 
 pub async fn remove(writer: &Writer, name: &str) -> Result<WriteAnswer, Problem> {
+    writer.reject_without_role(UserRole::Admin, "the template", Roles::highest_on_templates)?;
     let template = writer.named(|state| find::template(state, name)).await?;
     writer.write(StorageCommand::TemplateRemove { template }.into()).await
 }
 
 pub async fn clone(writer: &Writer, body: VmClone) -> Result<WriteAnswer, Problem> {
-    writer.reject_without_admin_cluster()?;
+    match body.from {
+        OriginalBody::Template(_) => {
+            writer.reject_without_role(UserRole::Operator, "the template", Roles::highest_on_templates)?;
+        }
+        OriginalBody::Vm(_) | OriginalBody::Snapshot { .. } => writer.reject_without_admin_cluster()?,
+    }
     let VmClone { name, from, full, storage, spec } = body;
     let (from, domain) = (original(writer, &from).await?, writer.domain_if_named(storage.as_deref()).await?);
     writer.write(StorageCommand::VmClone { name, from, full, domain, change: Box::new(spec.into()) }.into()).await

@@ -57,7 +57,9 @@ pub(super) fn judge(context: &Context<'_>, command: &StorageCommand) -> Judged<D
         TemplateCreate { name, note, from, domain, seal } => template::create(draft, name, note, *from, *domain, *seal),
         TemplateRemove { template } => template::remove(draft, *template),
         VmClone { name, from, full, domain, change } => {
-            template::clone(draft, name, *from, *full, *domain, change).map(drop)
+            let vm = template::clone(draft, name, *from, *full, *domain, change)?;
+            template::grant_to_creator(draft, vm);
+            Ok(())
         }
         PoolSet { name, pool } => pool::set(draft, name, *pool),
         PoolRemove { name } => pool::remove(draft, name),

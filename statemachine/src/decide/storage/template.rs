@@ -6,12 +6,12 @@ use std::sync::Arc;
 use super::draft::{Draft, new_name, refusal};
 use super::job::{self, Order};
 use super::{Judged, attach, disk, snapshot};
-use crate::command::{Original, VmSpecChange};
+use crate::command::{Actor, Original, VmSpecChange};
 use crate::decide::{form, vm};
-use crate::event::{DiskRemoved, TemplateDefined, TemplateRemoved};
+use crate::event::{DiskRemoved, RoleGranted, TemplateDefined, TemplateRemoved};
 use crate::ids::VmId;
 use crate::rejection::Noun;
-use crate::state::{Created, RunStrategy, VmSpec};
+use crate::state::{Created, Principal, RunStrategy, Scope, UserRole, VmSpec};
 use crate::storage::{
     DiskContent, DiskId, DiskOwner, DomainId, JobKind, NewVolume, Product, Source, StoredDisk, Template, TemplateId,
     Then, VolumeId, own_disks_of, places_of,
@@ -84,6 +84,15 @@ pub(super) fn clone(
     let vm = vm::new_id(draft.asked);
     draft.answer_with(Created::Vm(vm));
     copy.place(draft, name, Product::Vm(vm), Then::Nothing).map(|()| vm)
+}
+
+/// Makes a user who cloned with only a role on the template the admin of the clone, which they could not use otherwise.
+pub(super) fn grant_to_creator(draft: &mut Draft<'_>, vm: VmId) {
+    let Actor::User { name, token: Some(token), .. } = &draft.asked.request.actor else { return };
+    let (principal, scope) = (Principal::User(name.clone()), Scope::Vm(vm));
+    if draft.state.roles_of(*token).on(&draft.state, scope) < Some(UserRole::Admin) {
+        draft.emit(RoleGranted { principal, scope, role: UserRole::Admin });
+    }
 }
 
 struct Duplicate {

@@ -2,15 +2,16 @@
 
 use statemachine::State;
 use statemachine::command::{
-    Command, DiskOrigin, Original, StorageCommand, VmSchedulingChange, VmSpecChange, VmSubject,
+    Command, DiskOrigin, DomainChange, NewDisk, Original, StorageCommand, VmSchedulingChange, VmSpecChange, VmSubject,
 };
 use statemachine::ids::{DomainId, VmId};
-use statemachine::state::{Nic, Principal, Scope, StopMode, UserRole};
-use statemachine::storage::{DomainPlace, MIB, VmPool};
+use statemachine::state::{Nic, Principal, Scope, Sealed, StopMode, UserRole};
+use statemachine::storage::{DomainPhase, DomainPlace, MIB, VmPool};
 use uuid::Uuid;
 
 use super::site::{
-    DEFAULT, OTHER, change, clone_vm, define, define_diskless, new_disk, plug, set_ha, snapshot, take, unplug,
+    DEFAULT, OTHER, blank_disk, change, clone_vm, define, define_diskless, new_disk, plug, set_ha, set_phase, snapshot,
+    take, unplug,
 };
 use crate::world::people::account;
 
@@ -74,6 +75,43 @@ impl Generator {
             2 => snapshot(vm, &self.name()),
             3 => take(),
             _ => Command::VmStop { vm, mode: StopMode::Shutdown },
+        }
+    }
+
+    /// A command that names a storage domain or a template.
+    pub fn storage_command(&mut self, state: &State) -> Command {
+        let name = self.name();
+        let domain = self.pick(state.domains.iter().map(|(id, _)| *id));
+        let disk = self.pick(state.disks.iter().map(|(id, _)| *id));
+        let from = Original::Template(self.pick(state.templates.iter().map(|(id, _)| *id)));
+        let change_domain = |change| Command::from(StorageCommand::DomainChange { domain, change });
+        let unchanged = DomainChange::default();
+        match self.below(14) {
+            0 => blank_disk(&name, MIB, domain),
+            1 => {
+                let copy = NewDisk { name, domain: Some(domain), ..NewDisk::default() };
+                StorageCommand::DiskCreate { disk: copy, from: DiskOrigin::Copy(disk) }.into()
+            }
+            2 => StorageCommand::DiskMove { disk, domain }.into(),
+            3 => StorageCommand::DiskRemove { disk }.into(),
+            4 => {
+                set_phase(domain, [DomainPhase::Active, DomainPhase::Maintenance, DomainPhase::Detached][self.below(3)])
+            }
+            5 => change_domain(DomainChange { name: Some(name), warning_percent: Some(30), ..unchanged }),
+            6 => change_domain(DomainChange { required: Some(self.one_in(2)), ..unchanged }),
+            7 => change_domain(DomainChange { secret: Some(Sealed::default()), ..unchanged }),
+            8 => StorageCommand::DomainRemove { domain, force: true }.into(),
+            9 => clone_vm(&name, from, VmSpecChange::default()),
+            10 => clone_vm(&name, from, self.restricted_change()),
+            11 => clone_vm(&name, from, plug(&disk.to_string(), true)),
+            12 => {
+                StorageCommand::VmClone { name, from, full: true, domain: Some(domain), change: Box::default() }.into()
+            }
+            _ => Command::RoleSet {
+                principal: Principal::User(account("ann")),
+                scope: Scope::Domain(domain),
+                role: Some(UserRole::Admin),
+            },
         }
     }
 

@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 
 use statemachine::State;
-use statemachine::ids::{ClusterId, DiskId, SnapshotId, VmId};
-use statemachine::state::{Principal, Scope, UserRole, Vm, VmSpec};
-use statemachine::storage::{DiskOwner, disks_of};
+use statemachine::ids::{ClusterId, DiskId, DomainId, SnapshotId, VmId};
+use statemachine::state::{Principal, Scope, TemplateKey, UserRole, Vm, VmSpec};
+use statemachine::storage::{DiskOwner, Domain, DomainPhase, MIB, Template, disks_of};
 
-use super::site::{DEFAULT, OTHER, SECRET_BYTES};
+use super::site::{DEFAULT, NAS, OTHER, SECRET_BYTES, SPARE_BYTES};
 use crate::world::people::account;
 
 type Checked = Result<(), String>;
@@ -18,6 +18,8 @@ pub struct Limits {
     scope: Scope,
     /// The pool VMs that she has taken, until they are returned.
     held: BTreeSet<VmId>,
+    /// The VMs that she has created with a role on a template.
+    cloned: BTreeSet<VmId>,
     /// The disks that the default cluster had at the start.
     default_disks: BTreeSet<DiskId>,
 }
@@ -40,7 +42,7 @@ fn disks_in(state: &State, cluster: ClusterId) -> BTreeSet<DiskId> {
 
 impl Limits {
     pub fn new(role: UserRole, scope: Scope, state: &State) -> Limits {
-        Limits { role, scope, held: BTreeSet::new(), default_disks: disks_in(state, DEFAULT) }
+        Limits { role, scope, held: BTreeSet::new(), cloned: BTreeSet::new(), default_disks: disks_in(state, DEFAULT) }
     }
 
     pub fn forget_returned(&mut self, state: &State) {
@@ -58,13 +60,15 @@ impl Limits {
         }
         before.vms.iter().try_for_each(|(id, vm)| self.check_vm(*id, vm, before, after))?;
         for (id, vm) in after.vms.iter().filter(|(id, _)| !before.vms.contains(id)) {
-            let refills_pool = after.pool_members.contains(id);
-            require(refills_pool || self.is_admin_of(vm.cluster), &vm.name, "created outside the user's cluster")?;
+            if !after.pool_members.contains(id) && !self.is_admin_of(vm.cluster) {
+                self.check_clone(vm, before, after)?;
+                self.cloned.insert(*id);
+            }
         }
         self.check_disks(before, after)?;
-        require(before.templates == after.templates, "templates", "changed")?;
+        self.check_templates(before, after)?;
         require(before.pools == after.pools, "pools", "changed")?;
-        require(before.domains == after.domains, "storage domains", "changed")?;
+        self.check_domains(before, after)?;
         self.forget_returned(after);
         self.check_roles(after)
     }
@@ -73,7 +77,53 @@ impl Limits {
         (self.role, self.scope) == (UserRole::Admin, Scope::Cluster(cluster))
     }
 
+    fn has_on_domain(&self, role: UserRole, domain: DomainId) -> bool {
+        self.role >= role && self.scope == Scope::Domain(domain)
+    }
+
+    fn has_on_template(&self, role: UserRole, template: &Template) -> bool {
+        self.role >= role && self.scope == Scope::Template(TemplateKey::of(&template.name))
+    }
+
+    /// Without a role on the cluster, a new VM is a clone of `spare` on that template's domain.
+    fn check_clone(&self, vm: &Vm, before: &State, after: &State) -> Checked {
+        let template = before.templates.values().find(|template| self.has_on_template(UserRole::Operator, template));
+        let Some(template) = template else { return require(false, &vm.name, "created outside the user's cluster") };
+        let is_spare = |disk: DiskId| {
+            size(after, disk) == Some(SPARE_BYTES) && after.disks.get(&disk).is_some_and(|disk| disk.domain == NAS)
+        };
+        let has_own_disk = vm.spec.disks.len() == 1 && disks_of(&vm.spec).all(is_spare);
+        require(has_own_disk, &vm.name, "its disks are not those of the template, or not on its domain")?;
+        let expected = VmSpec { disks: vm.spec.disks.clone(), ..VmSpec::clone(&template.spec) };
+        require(expected == *vm.spec, &vm.name, "it differs from the template in a field that needs a cluster admin")
+    }
+
+    fn check_templates(&self, before: &State, after: &State) -> Checked {
+        require(after.templates.iter().all(|(id, _)| before.templates.contains(id)), "templates", "one was added")?;
+        before.templates.iter().try_for_each(|(id, old)| match after.templates.get(id) {
+            Some(new) => require(new == old, &old.name, "changed"),
+            None => require(self.has_on_template(UserRole::Admin, old), &old.name, "deleted without the role admin"),
+        })
+    }
+
+    fn check_domains(&self, before: &State, after: &State) -> Checked {
+        require(before.domains.len() == after.domains.len(), "storage domains", "one was added or removed")?;
+        before.domains.iter().try_for_each(|(id, old)| {
+            let Some(new) = after.domains.get(id) else { return require(false, &old.name, "removed") };
+            if !self.has_on_domain(UserRole::Admin, *id) {
+                return require(new == old, &old.name, "changed without the role admin");
+            }
+            require(matches!(new.phase, DomainPhase::Active | DomainPhase::Maintenance), &old.name, "detached")?;
+            let (name, phase, warning_percent) = (new.name.clone(), new.phase, new.warning_percent);
+            let allowed = Domain { name, phase, warning_percent, ..old.clone() };
+            require(allowed == *new, &old.name, "a field changed that needs a site admin")
+        })
+    }
+
     fn role_on(&self, id: VmId, vm: &Vm) -> Option<UserRole> {
+        if self.cloned.contains(&id) {
+            return Some(UserRole::Admin);
+        }
         let is_covered = [Scope::Site, Scope::Cluster(vm.cluster), Scope::Vm(id)].contains(&self.scope);
         is_covered.then_some(self.role).max(self.held.contains(&id).then_some(UserRole::Operator))
     }
@@ -114,10 +164,23 @@ impl Limits {
                 && !matches!(disk.owner, DiskOwner::Template(_))
                 && before.vms_with(*id).all(|(_, vm)| self.is_admin_of(vm.cluster))
                 && (size(before, *id) < Some(SECRET_BYTES) || self.is_admin_of(OTHER));
-            require(is_own || is_deleted_with_vm, &disk.name, "resized or deleted by a user who does not manage it")?;
+            let is_deleted_with_template =
+                matches!(disk.owner, DiskOwner::Template(it) if !after.templates.contains(&it));
+            let is_on_own_domain = self.has_on_domain(UserRole::Admin, disk.domain)
+                && (after.disks.contains(id) || before.vms_with(*id).next().is_none());
+            let is_permitted = is_own || is_on_own_domain || is_deleted_with_vm || is_deleted_with_template;
+            require(is_permitted, &disk.name, "resized or deleted by a user who does not manage it")?;
+        }
+        for (id, disk) in before.disks.iter() {
+            let has_stayed = after.disks.get(id).is_none_or(|new| new.domain == disk.domain);
+            require(has_stayed, &disk.name, "moved without the role admin on both domains")?;
         }
         for (id, disk) in after.disks.iter().filter(|(id, _)| !before.disks.contains(id)) {
-            require(is_cluster_admin, &disk.name, "created without being a cluster admin")?;
+            let is_of_clone = after.vms_with(*id).any(|(vm, _)| self.cloned.contains(&vm));
+            let is_empty_on_own_domain = self.has_on_domain(UserRole::Operator, disk.domain)
+                && after.vms_with(*id).next().is_none()
+                && size(after, *id) == Some(MIB);
+            require(is_cluster_admin || is_of_clone || is_empty_on_own_domain, &disk.name, "created without a role")?;
             require(size(after, *id) < Some(SECRET_BYTES), &disk.name, "it is a copy of the other cluster's data")?;
         }
         Ok(())
@@ -128,7 +191,12 @@ impl Limits {
         after.roles.iter().try_for_each(|((principal, scope), role)| {
             let is_original = (*scope, *role) == (self.scope, self.role);
             let is_held = *role == UserRole::Operator && matches!(scope, Scope::Vm(vm) if self.held.contains(vm));
-            require(*principal == ann && (is_original || is_held), "roles", &format!("{role} on {scope:?} exists"))
+            let is_cloned = matches!(scope, Scope::Vm(vm) if self.cloned.contains(vm));
+            require(
+                *principal == ann && (is_original || is_held || is_cloned),
+                "roles",
+                &format!("{role} on {scope:?} exists"),
+            )
         })
     }
 }

@@ -7,6 +7,7 @@ mod generator;
 mod limits;
 mod regressions;
 mod site;
+mod storage;
 
 use std::collections::BTreeSet;
 
@@ -16,10 +17,18 @@ use statemachine::state::{Created, PoolKey, Scope, UserRole};
 
 use self::generator::Generator;
 use self::limits::Limits;
-use self::site::{DEFAULT, OTHER, Site, restore};
+use self::site::{DEFAULT, OTHER, SAN, Site, restore};
 
 const SEEDS: u64 = 3;
 const STEPS: usize = 150;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Workload {
+    Vms,
+    /// Runs on [`Site::with_storage`], and half of the commands name a storage domain or a template. Not for cluster
+    /// admins, who may clone the template `secret`.
+    Storage,
+}
 
 fn command_name(command: &Command) -> String {
     let text = match command {
@@ -30,14 +39,20 @@ fn command_name(command: &Command) -> String {
 }
 
 /// Returns the names of the user's commands that were accepted.
-fn run(role: UserRole, scope: fn(&Site) -> Scope, seed: u64) -> BTreeSet<String> {
-    let mut site = Site::new();
+fn run(workload: Workload, role: UserRole, scope: fn(&Site) -> Scope, seed: u64) -> BTreeSet<String> {
+    let mut site = match workload {
+        Workload::Vms => Site::new(),
+        Workload::Storage => Site::with_storage(),
+    };
     let scope = scope(&site);
     let user = site.user("ann", role, scope);
     let mut limits = Limits::new(role, scope, &site.state());
     let (mut generator, mut accepted) = (Generator::new(seed), BTreeSet::new());
     // Every run starts with the snapshots of `web`, which later steps may delete.
     let mut opening = vec![restore(&site, "web", "plain"), restore(&site, "web", "ha")];
+    if workload == Workload::Storage {
+        opening.extend(storage::permitted_commands(&site).into_iter().rev());
+    }
     for step in 0..STEPS {
         if opening.is_empty() && generator.one_in(4) {
             let _ = site.root(generator.admin_command(&site.state()));
@@ -45,7 +60,10 @@ fn run(role: UserRole, scope: fn(&Site) -> Scope, seed: u64) -> BTreeSet<String>
             continue;
         }
         let before = site.state();
-        let command = opening.pop().unwrap_or_else(|| generator.user_command(&before));
+        let command = opening.pop().unwrap_or_else(|| match workload {
+            Workload::Storage if generator.one_in(2) => generator.storage_command(&before),
+            Workload::Storage | Workload::Vms => generator.user_command(&before),
+        });
         let Ok(answer) = site.ask(&user, command.clone()) else { continue };
         let is_take = matches!(&command, Command::Storage(it) if matches!(**it, StorageCommand::PoolTake { .. }));
         let taken = match answer.created {
@@ -60,9 +78,13 @@ fn run(role: UserRole, scope: fn(&Site) -> Scope, seed: u64) -> BTreeSet<String>
     accepted
 }
 
-/// `expected` are commands that must have been accepted, so that the test cannot pass by rejecting everything.
 fn check(role: UserRole, scope: fn(&Site) -> Scope, expected: &[&str]) {
-    let accepted: BTreeSet<String> = (0..SEEDS).flat_map(|seed| run(role, scope, seed)).collect();
+    check_with(Workload::Vms, role, scope, expected);
+}
+
+/// `expected` are commands that must have been accepted, so that the test cannot pass by rejecting everything.
+fn check_with(workload: Workload, role: UserRole, scope: fn(&Site) -> Scope, expected: &[&str]) {
+    let accepted: BTreeSet<String> = (0..SEEDS).flat_map(|seed| run(workload, role, scope, seed)).collect();
     for name in expected {
         assert!(accepted.contains(*name), "{role}: no {name} was accepted, only {accepted:?}");
     }
@@ -97,6 +119,27 @@ fn roles_on_a_pool_stay_within_their_limits() {
     check(UserRole::Viewer, lab, &[]);
     check(UserRole::Operator, lab, &["PoolTake"]);
     check(UserRole::Admin, lab, &["PoolTake"]);
+}
+
+#[test]
+fn roles_on_a_storage_domain_stay_within_their_limits() {
+    let san = |_: &Site| Scope::Domain(SAN);
+    check_with(Workload::Storage, UserRole::Viewer, san, &[]);
+    check_with(Workload::Storage, UserRole::Operator, san, &["DiskCreate"]);
+    check_with(Workload::Storage, UserRole::Admin, san, &["DiskCreate", "DiskResize", "DiskRemove", "DomainChange"]);
+}
+
+#[test]
+fn roles_on_a_template_stay_within_their_limits() {
+    let spare = |_: &Site| storage::spare();
+    check_with(Workload::Storage, UserRole::Viewer, spare, &[]);
+    check_with(Workload::Storage, UserRole::Operator, spare, &["VmClone"]);
+    check_with(Workload::Storage, UserRole::Admin, spare, &["VmClone", "TemplateRemove"]);
+}
+
+#[test]
+fn an_operator_of_the_site_is_no_operator_of_its_domains_and_templates() {
+    check_with(Workload::Storage, UserRole::Operator, |_| Scope::Site, &["VmStart"]);
 }
 
 #[test]

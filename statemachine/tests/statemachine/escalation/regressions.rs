@@ -12,7 +12,7 @@ use super::site::{
 use crate::world::people::account;
 
 #[track_caller]
-fn assert_needs(site: &mut Site, user: &Actor, command: Command, needed: &str) {
+pub fn assert_needs(site: &mut Site, user: &Actor, command: Command, needed: &str) {
     match site.ask(user, command) {
         Err(Rejection::Forbidden { why, .. }) => assert_eq!(why, format!("it needs the role {needed}")),
         other => panic!("expected a rejection that asks for {needed}, got {other:?}"),

@@ -1,7 +1,8 @@
 //! A site with two clusters, a template and a pool, whose hosts finish all work at once.
 
 use statemachine::command::{
-    Actor, Command, DiskOrigin, NewDisk, Original, StorageCommand, StorageReport, UserChange, VmChange, VmSpecChange,
+    Actor, Command, DiskOrigin, DomainChange, NewDisk, Original, StorageCommand, StorageReport, UserChange, VmChange,
+    VmSpecChange,
 };
 use statemachine::fold::Answer;
 use statemachine::ids::{ClusterId, DataCenterId, DomainId, HostId, TokenId, VmId};
@@ -9,7 +10,7 @@ use statemachine::state::{
     Desired, Devices, Disk, ExitReason, Fingerprint, GuestStatus, Principal, RunStrategy, Scope, Sealed, UserRole,
     VmSpec,
 };
-use statemachine::storage::{DomainPlace, GIB, MIB, Outcome, VmPool, chores};
+use statemachine::storage::{DomainPhase, DomainPlace, GIB, MIB, Outcome, VmPool, chores};
 use statemachine::{Rejection, State, planner};
 use uuid::Uuid;
 
@@ -20,7 +21,10 @@ pub const DEFAULT: ClusterId = ClusterId(1);
 pub const OTHER: ClusterId = ClusterId(2);
 /// Only disks with data of the other cluster have this size. Copies keep it, so it marks that data wherever it goes.
 pub const SECRET_BYTES: u64 = GIB;
-const NAS: DomainId = DomainId(Uuid::from_u128(1));
+/// Only the disks of the template `spare` and of its source have this size at the start.
+pub const SPARE_BYTES: u64 = 3 * MIB;
+pub const NAS: DomainId = DomainId(Uuid::from_u128(1));
+pub const SAN: DomainId = DomainId(Uuid::from_u128(3));
 
 pub struct Site {
     pub cluster: Cluster,
@@ -30,6 +34,16 @@ pub fn new_disk(name: &str, bytes: u64, from: DiskOrigin) -> Command {
     let bytes = (from == DiskOrigin::Blank).then_some(bytes);
     let disk = NewDisk { name: name.to_owned(), bytes, with_vm: true, ..NewDisk::default() };
     StorageCommand::DiskCreate { disk, from }.into()
+}
+
+pub fn blank_disk(name: &str, bytes: u64, domain: DomainId) -> Command {
+    let disk = NewDisk { name: name.to_owned(), bytes: Some(bytes), domain: Some(domain), ..NewDisk::default() };
+    StorageCommand::DiskCreate { disk, from: DiskOrigin::Blank }.into()
+}
+
+pub fn set_phase(domain: DomainId, phase: DomainPhase) -> Command {
+    StorageCommand::DomainChange { domain, change: DomainChange { phase: Some(phase), ..DomainChange::default() } }
+        .into()
 }
 
 pub fn define(name: &str, cluster: ClusterId, disk: &str) -> Command {
@@ -89,10 +103,7 @@ impl Site {
         site.cluster.fold.state.clusters.insert(OTHER, other);
         let host = site.cluster.host(1);
         site.cluster.duty(Command::SpmGrant { data_center: DataCenterId(1), host }).expect("the host is up");
-        let (name, place) = ("nas".to_owned(), DomainPlace::Shared { path: "/srv/nas".to_owned() });
-        let add = StorageCommand::DomainAdd { domain: NAS, name, place, secret: None, generation: 1 };
-        site.cluster.root(add.into()).expect("a new domain");
-        site.set_up(StorageCommand::DomainStock { domain: NAS, items: Vec::new() }.into());
+        site.add_domain(NAS, "nas");
         for (name, cluster, bytes) in [("web", DEFAULT, MIB), ("db", DEFAULT, MIB), ("payroll", OTHER, SECRET_BYTES)] {
             site.set_up(new_disk(name, bytes, DiskOrigin::Blank));
             site.set_up(define(name, cluster, name));
@@ -115,6 +126,32 @@ impl Site {
         let pool = VmPool { template: site.state().versions_of("base")[0].0, size: 2, prestarted: 0, stateless: true };
         site.set_up(StorageCommand::PoolSet { name: "lab".to_owned(), pool }.into());
         site
+    }
+
+    /// Adds two versions of the template `spare`, the template `secret` with the other cluster's data, and the domain
+    /// `san`. It holds the unattached disk `scratch`, and the disk of the other cluster's VM `ledger`.
+    pub fn with_storage() -> Site {
+        let mut site = Site::new();
+        site.set_up(new_disk("seed", SPARE_BYTES, DiskOrigin::Blank));
+        site.set_up(define("seed", DEFAULT, "seed"));
+        for (name, vm) in [("spare", "seed"), ("spare", "seed"), ("secret", "payroll")] {
+            let (name, from) = (name.to_owned(), Original::Vm(site.cluster.vm(vm)));
+            site.set_up(
+                StorageCommand::TemplateCreate { name, note: String::new(), from, domain: None, seal: false }.into(),
+            );
+        }
+        site.add_domain(SAN, "san");
+        site.set_up(blank_disk("scratch", MIB, SAN));
+        site.set_up(blank_disk("ledger", SECRET_BYTES, SAN));
+        site.set_up(define("ledger", OTHER, "ledger"));
+        site
+    }
+
+    fn add_domain(&mut self, domain: DomainId, name: &str) {
+        let place = DomainPlace::Shared { path: format!("/srv/{name}") };
+        let add = StorageCommand::DomainAdd { domain, name: name.to_owned(), place, secret: None, generation: 1 };
+        self.cluster.root(add.into()).expect("a new domain");
+        self.set_up(StorageCommand::DomainStock { domain, items: Vec::new() }.into());
     }
 
     pub fn state(&self) -> State {

@@ -71,8 +71,14 @@ pub enum RoleCommand {
         /// The roles on this pool, which are not listed otherwise
         #[arg(long, conflicts_with = "vm")]
         pool: Option<String>,
+        /// The roles on this storage domain, which are not listed otherwise
+        #[arg(long, value_name = "DOMAIN", conflicts_with_all = ["vm", "pool"])]
+        storage: Option<String>,
+        /// The roles on this template, which are not listed otherwise
+        #[arg(long, conflicts_with_all = ["vm", "pool", "storage"])]
+        template: Option<String>,
     },
-    /// Give a role on the site, a cluster, a VM or a pool, in the place of the one that they had there
+    /// Give a role on the site, a cluster, a VM, a pool, a storage domain or a template, in the place of the one that they had there
     #[command(after_help = "Examples:
   quorate role grant admin --group 'virt admins@corp'
   quorate role grant operator --user alice --vm web1")]
@@ -121,6 +127,12 @@ pub struct BindingArgs {
     /// On this pool: an operator may take one of its VMs
     #[arg(long, conflicts_with_all = ["cluster", "vm"])]
     pub pool: Option<String>,
+    /// On this storage domain and the disks on it
+    #[arg(long, value_name = "DOMAIN", conflicts_with_all = ["cluster", "vm", "pool"])]
+    pub storage: Option<String>,
+    /// On all versions of this template: an operator may create VMs from it
+    #[arg(long, conflicts_with_all = ["cluster", "vm", "pool", "storage"])]
+    pub template: Option<String>,
     /// On this VM alone
     #[arg(long)]
     pub vm: Option<String>,

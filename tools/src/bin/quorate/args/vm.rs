@@ -174,9 +174,9 @@ pub struct CreateArgs {
     /// When it runs [default: manual]
     #[arg(long, value_enum)]
     pub run_strategy: Option<Strategy>,
-    /// Id of the cluster; the `Default` one when left out
-    #[arg(long, value_name = "ID")]
-    pub cluster: Option<u64>,
+    /// Name or id of its cluster [default: Default]
+    #[arg(long)]
+    pub cluster: Option<String>,
     #[command(flatten)]
     pub origin: OriginArgs,
     #[command(flatten)]

@@ -1,11 +1,25 @@
 //! `quorate cluster ...`.
 
 use hostd_api::cluster::ClusterPatch;
+use statemachine::ClusterId;
 
 use super::Context;
 use crate::args::ClusterCommand;
 use crate::exit::Failure;
 use crate::output;
+
+/// The id of a cluster, for requests that take no name. An id needs no lookup, which an older hostd denies to cluster admins.
+pub async fn resolve(context: &Context, typed: &str) -> Result<ClusterId, Failure> {
+    if let Ok(id) = typed.parse() {
+        return Ok(ClusterId(id));
+    }
+    let clusters = context.client.clusters().await?.items;
+    clusters.iter().find(|cluster| cluster.name == typed).map(|cluster| cluster.id).ok_or_else(|| {
+        Failure::Local(format!(
+            "cannot find cluster {typed}: it does not exist, or you have no role on it; see `quorate cluster list`"
+        ))
+    })
+}
 
 pub async fn run(context: &Context, command: ClusterCommand) -> Result<(), Failure> {
     match command {

@@ -6,9 +6,10 @@ use std::path::Path;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use hostd_api::people::{
-    DirectoryBody, PoolRoleBody, PoolRoleView, RoleBinding, RolesQuery, UserDetails, UserPatch, UserTokenCreate,
+    DirectoryBody, RoleBody, PoolRoleView, RoleBinding, RolesQuery, UserDetails, UserPatch, UserTokenCreate,
 };
 use hostd_api::read::List;
+use hostd_api::storage::StorageRoleView;
 use hostd_api::write::WriteAnswer;
 use statemachine::state::{Directory, DirectoryProtocol, LdapDirectory, OidcProvider, UserRole};
 
@@ -59,12 +60,14 @@ fn user_patch(args: UserArgs) -> Result<(String, UserPatch), Failure> {
 }
 
 pub async fn role(context: &Context, command: RoleCommand) -> Result<(), Failure> {
-    let (role, BindingArgs { user, group, cluster, pool, vm }) = match command {
+    let (role, BindingArgs { user, group, cluster, pool, storage, template, vm }) = match command {
         RoleCommand::List { pool: Some(pool), .. } => {
             let roles: List<PoolRoleView> = context.client.get(&["v1", "pools", pool.as_str(), "roles"], &()).await?;
             return output::show(context.format, &roles);
         }
-        RoleCommand::List { vm, pool: None } => {
+        RoleCommand::List { storage: Some(name), .. } => return list_storage_roles(context, "storage", &name).await,
+        RoleCommand::List { template: Some(name), .. } => return list_storage_roles(context, "templates", &name).await,
+        RoleCommand::List { vm, .. } => {
             return output::show(context.format, &context.client.roles(&RolesQuery { vm, at: None }).await?);
         }
         RoleCommand::Grant { role, binding } => (Some(UserRole::from(role)), binding),
@@ -72,16 +75,23 @@ pub async fn role(context: &Context, command: RoleCommand) -> Result<(), Failure
     };
     let binding = RoleBinding { role, user, group, cluster, vm };
     let [who, what] = output::who_and_what(&binding);
-    let (answer, what): (WriteAnswer, String) = match pool {
-        Some(pool) => {
-            let body = PoolRoleBody { role, user: binding.user, group: binding.group };
-            let answer = context.client.put(&["v1", "pools", pool.as_str(), "roles"], &body).await?;
-            (answer, format!("pool {pool}"))
+    let objects = [("pools", "pool", pool), ("storage", "storage domain", storage), ("templates", "template", template)];
+    let object = objects.into_iter().find_map(|(collection, noun, name)| Some((collection, noun, name?)));
+    let (answer, what): (WriteAnswer, String) = match object {
+        Some((collection, noun, name)) => {
+            let body = RoleBody { role, user: binding.user, group: binding.group };
+            let answer = context.client.put(&["v1", collection, name.as_str(), "roles"], &body).await?;
+            (answer, format!("{noun} {name}"))
         }
         None => (context.client.role_set(&binding).await?, what),
     };
     let has = role.map_or_else(|| "has lost its role".to_owned(), |role| format!("is {role}"));
     output::done(context.format, &answer, &format!("{who} {has} on {what} (seq {})", answer.seq))
+}
+
+async fn list_storage_roles(context: &Context, collection: &str, name: &str) -> Result<(), Failure> {
+    let roles: List<StorageRoleView> = context.client.get(&["v1", collection, name, "roles"], &()).await?;
+    output::show(context.format, &roles)
 }
 
 pub async fn directory(context: &Context, command: DirectoryCommand) -> Result<(), Failure> {

@@ -9,10 +9,10 @@ use serde::de::DeserializeOwned;
 use statemachine::state::{FirstBoot, ReleaseClass, RunStrategy, StopMode};
 use statemachine::storage::{DISK_PREFIX, places_of, size_in_words};
 use statemachine::view::VmStatus;
-use statemachine::{ClusterId, Seq};
+use statemachine::Seq;
 
 use super::definition::{self, first_boot_files};
-use super::{Context, console, devices, disk, export, provision, screen, template};
+use super::{Context, cluster, console, devices, disk, export, provision, screen, template};
 use crate::args::{ChangeArgs, CreateArgs, Format, MachineArgs, VmCommand, Wait};
 use crate::exit::Failure;
 use crate::output;
@@ -53,7 +53,11 @@ pub async fn run(context: &Context, command: VmCommand) -> Result<(), Failure> {
 async fn create(context: &Context, args: CreateArgs) -> Result<(), Failure> {
     let (start_it, wait, origin) = (args.start, args.wait, args.origin.clone());
     let is_from_template = origin.template.is_some();
-    let body = definition(args)?;
+    let cluster = args.cluster.clone();
+    let mut body = definition(args)?;
+    if let Some(typed) = cluster {
+        body.cluster = Some(cluster::resolve(context, &typed).await?);
+    }
     let answer = provision::create(context, body.clone(), origin).await?;
     if start_it {
         // The id rather than the name: it is the VM of this answer that is started.
@@ -85,9 +89,6 @@ fn definition(args: CreateArgs) -> Result<VmCreate, Failure> {
     }
     if let Some(strategy) = args.run_strategy {
         body.run_strategy = strategy.into();
-    }
-    if let Some(cluster) = args.cluster {
-        body.cluster = Some(ClusterId(cluster));
     }
     let files = first_boot_files(&args.machine.first_boot)?;
     args.machine.apply(&body.name, files, &mut body.spec);

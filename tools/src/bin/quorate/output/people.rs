@@ -2,6 +2,7 @@
 
 use hostd_api::people::{DirectoryView, PoolRoleView, RoleBinding, UserDetails, UserView};
 use hostd_api::read::List;
+use hostd_api::storage::StorageRoleView;
 use statemachine::state::{Account, DirectoryProtocol};
 
 use super::Show;
@@ -46,6 +47,19 @@ impl Show for List<PoolRoleView> {
         for PoolRoleView { pool, role, user, group } in &self.items {
             let who = named("user", user.as_deref()).or_else(|| named("group", group.as_deref()));
             table.row(vec![who.unwrap_or_default(), role.to_string(), format!("pool {pool}")]);
+        }
+        table.render()
+    }
+}
+
+impl Show for List<StorageRoleView> {
+    fn table(&self) -> String {
+        let mut table = Table::with_header(&["WHO", "ROLE", "ON"]);
+        for StorageRoleView { role, user, group, storage, template, pool } in &self.items {
+            let who = named("user", user.as_deref()).or_else(|| named("group", group.as_deref()));
+            let objects = [("storage domain", storage), ("template", template), ("pool", pool)];
+            let what = objects.into_iter().find_map(|(noun, name)| named(noun, name.as_deref()));
+            table.row(vec![who.unwrap_or_default(), role.to_string(), what.unwrap_or_default()]);
         }
         table.render()
     }

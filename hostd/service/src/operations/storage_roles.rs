@@ -1,0 +1,58 @@
+//! Grants and lists the roles on storage domains and templates.
+
+use hostd_api::Problem;
+use hostd_api::people::RoleBody;
+use hostd_api::read::{List, ReadQuery};
+use hostd_api::storage::{StorageRoleView, find};
+use hostd_api::write::WriteAnswer;
+use statemachine::command::Command;
+use statemachine::rejection::Noun;
+use statemachine::state::{Scope, TemplateKey};
+use statemachine::{Rejection, State, names};
+
+use super::people::principal;
+use super::{Reader, Writer};
+
+/// The object of a role, as the request names it.
+#[derive(Debug, Clone, Copy)]
+pub enum RoleObject<'a> {
+    Domain(&'a str),
+    Template(&'a str),
+}
+
+impl RoleObject<'_> {
+    fn scope(self, state: &State) -> Result<Scope, Rejection> {
+        match self {
+            RoleObject::Domain(name) => find::domain(state, name).map(Scope::Domain),
+            // `NAME@VERSION` and ids name one version. Accepting them would grant more than the request says.
+            RoleObject::Template(typed) if typed.contains('@') => Err(Rejection::Invalid {
+                field: "template".to_owned(),
+                why: "a role applies to all versions of a template; give its name without `@VERSION`".to_owned(),
+            }),
+            RoleObject::Template(typed) => {
+                let name = names::normal(typed);
+                match state.versions_of(&name).is_empty() {
+                    true => Err(find::missing(Noun::Template, typed)),
+                    false => Ok(Scope::Template(TemplateKey::of(&name))),
+                }
+            }
+        }
+    }
+}
+
+/// The roles on `object`, or on all storage domains, templates and pools.
+pub async fn list(
+    reader: &Reader,
+    object: Option<RoleObject<'_>>,
+    query: &ReadQuery,
+) -> Result<List<StorageRoleView>, Problem> {
+    let fold = reader.host.member.read(query).await?;
+    let only = object.map(|object| object.scope(&fold.state)).transpose()?;
+    Ok(List { applied_seq: fold.head.seq, items: StorageRoleView::all(&fold.state, only) })
+}
+
+pub async fn set(writer: &Writer, object: RoleObject<'_>, body: RoleBody) -> Result<WriteAnswer, Problem> {
+    let principal = principal(body.user.as_deref(), body.group.as_deref())?;
+    let scope = writer.named(|state| object.scope(state)).await?;
+    writer.write(Command::RoleSet { principal, scope, role: body.role }).await
+}
