@@ -21,6 +21,7 @@ pub mod aggregate;
 pub mod chart;
 pub mod database;
 pub mod entity;
+mod entity_list;
 pub mod follow;
 pub mod history;
 mod inventory;

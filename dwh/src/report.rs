@@ -476,7 +476,7 @@ impl Database {
         };
         let rows = events.into_iter().map(|event| {
             let at = Timestamp::from_millisecond(event.at_ms).map(|at| at.to_string()).unwrap_or_default();
-            let about: Vec<String> = event.entities.split(' ').filter(|it| !it.is_empty()).map(name).collect();
+            let about: Vec<String> = crate::entity_list::split(&event.entities).iter().map(String::as_str).map(name).collect();
             vec![json!(at), json!(event.actor), json!(event.kind), json!(about.join(", ")), json!(event.address)]
         });
         Ok(Report { titles: vec!["at", "who", "what", "about", "address"], rows: rows.collect() })

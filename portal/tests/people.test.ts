@@ -46,7 +46,7 @@ before(async () => {
   );
   for (const name of ["web1", "web2", "payroll"]) quorate(`vm create ${name} --kernel ${site.image("kernel")}`);
   quorate("role grant admin --group", "Virt Admins@corp");
-  quorate("role grant viewer --group auditors@sso");
+  quorate("role grant viewer --group Auditors@sso");
   quorate("role grant admin --group web@corp --vm web1");
   root = await rootOn(browser, site.first);
 });
@@ -213,7 +213,7 @@ test("OpenID Connect leads back to the page that was asked for, and a link of so
   await button(page, "Sign in with sso").click();
   await heading(page, "payroll").waitFor();
   assert.equal(page.url(), `${site.second.url}/vms/payroll`);
-  assert.match(quorate("user list"), /dana@example.com@sso +최다나 +by directory +auditors@sso/);
+  assert.match(quorate("user list"), /dana@example.com@sso +최다나 +by directory +Auditors@sso/);
   await context.close();
 });
 

@@ -1,6 +1,7 @@
-// Sign-in through the API against OpenLDAP, Samba's Active Directory and an OpenID Connect provider: who gets which account and groups.
+// Sign-in through the API against OpenLDAP, Samba's Active Directory and two OpenID Connect providers: who gets which account and groups.
 
 import assert from "node:assert/strict";
+import { spawnSync } from "node:child_process";
 import { once } from "node:events";
 import { readFileSync, writeFileSync } from "node:fs";
 import type { AddressInfo } from "node:net";
@@ -8,9 +9,10 @@ import { connect } from "node:net";
 import { join } from "node:path";
 import { after, before, test } from "node:test";
 import { createServer, connect as connectTls } from "node:tls";
+import { CertifiedProvider, noCertifiedProvider } from "./certified-provider.ts";
 import { BASE, certify, CLIENT, type Lie, person, Provider, READER, Slapd } from "./directories.ts";
 import { AD_BASE, AD_PASSWORD, noSamba, Samba, SAMBA_ADDRESS } from "./samba.ts";
-import { type Answer, Site, until } from "./site.ts";
+import { type Answer, PROGRAMS, Site, until } from "./site.ts";
 
 const PROXY = "127.0.3.1";
 
@@ -137,6 +139,104 @@ test("user add creates a user and never changes one", () => {
   assert.deepEqual(groupsOf("omar@local"), ["ops@local"]);
 });
 
+test("user set reports that it created a user, and names a similar one", () => {
+  quorate("user add margaret");
+  const run = (name: string) =>
+    spawnSync(join(PROGRAMS, "quorate"), ["--socket", site.first.socket, "user", "set", name, "--full-name", "M"], { encoding: "utf8" });
+  const [typo, known] = [run("margret"), run("margaret")];
+  assert.deepEqual([typo.status, known.status, known.stderr], [0, 0, ""]);
+  assert.match(typo.stdout, /user margret@local is created/);
+  assert.match(typo.stderr, /if you meant margaret@local/);
+  assert.match(known.stdout, /user margaret is set/);
+});
+
+test("OIDC groups are compared with their case, and the received groups are logged", async () => {
+  assert.match(await byOidc("9", "max", { groups: ["ADMINS"] }), /no role here/);
+  const log = site.hosts.map(({ name }) => readFileSync(file(`${name}/log`), "utf8")).join("");
+  assert.match(log, /a directory authenticated a user.*ADMINS/);
+  quorate("role grant viewer --group ADMINS@sso");
+  assert.equal(await byOidc("9", "max", { groups: ["ADMINS"] }), "max@sso viewer");
+  assert.equal(await byOidc("9", "max", { groups: ["admins"] }), "max@sso admin");
+});
+
+test("names with spaces and punctuation can sign in and have roles", async () => {
+  slapd.modify([person("John Smith", "John"), group("Ops!", "objectClass: groupOfNames", `member: uid=John Smith,${BASE}`)]);
+  quorate("role grant operator --group Ops!@corp");
+  assert.equal(await byPassword("John Smith"), "john smith@corp operator");
+  assert.match(quorate("events --entity", "user/John Smith@corp"), /UserDefined/);
+  const guest = "ann_example.com#EXT#@tenant.example";
+  assert.match(await byOidc("10", guest, { groups: [] }), /--user 'ann_example.com#ext#@tenant.example@sso'/);
+  quorate(`role grant viewer --user ${guest}@sso`);
+  assert.equal(await byOidc("10", guest, { groups: [] }), `${guest.toLowerCase()}@sso viewer`);
+});
+
+test("a grant to an LDAP group that does not exist is rejected", () => {
+  for (const name of ["virt admnis", `cn=Virt Admins,ou=nowhere,${BASE}`, "Bob Park"])
+    assert.throws(() => quorate("role grant admin --group", `${name}@corp`), { status: 3, message: /no such group/ });
+});
+
+test("a role for a DN applies to that group only", async () => {
+  const entry = (dn: string, cn: string, uid: string) => `dn: ${dn}\nobjectClass: groupOfNames\ncn: ${cn}\nmember: uid=${uid},${BASE}`;
+  const real = `cn=dba,${BASE}`;
+  slapd.modify([
+    person("pia", "Pia"),
+    person("quinn", "Quinn"),
+    `dn: ou=clubs,${BASE}\nobjectClass: organizationalUnit\nou: clubs`,
+    entry(real, "dba", "pia"),
+    entry(`cn=dba,ou=clubs,${BASE}`, "dba", "quinn"),
+    entry(`cn=${real.replaceAll(",", "\\,")},ou=clubs,${BASE}`, real, "quinn"),
+  ]);
+  quorate("role grant operator --group", "CN=DBA, DC=example, DC=com@corp");
+  assert.equal(await byPassword("pia"), "pia@corp operator");
+  assert.deepEqual(groupsOf("pia@corp"), [`${real}@corp`, "dba@corp"]);
+  assert.match(await byPassword("quinn"), /no role here/);
+});
+
+test("filters restrict the users and groups of an LDAP directory, and directory test explains the result", async () => {
+  const member = `member: uid=rosa,${BASE}`;
+  slapd.modify([
+    `${person("rosa", "Rosa")}\nou: IT`,
+    `${person("sam", "Sam")}\nou: IT`,
+    group("virt-ops", "objectClass: groupOfNames", member),
+    group("chess", "objectClass: groupOfNames", member),
+  ]);
+  await setLdap("it", slapd.urls[1]);
+  for (const holder of ["--group virt-ops@it", "--user sam@it", "--user bob@it"]) quorate(`role grant viewer ${holder}`);
+  quorate("role grant admin --group chess@it");
+  assert.throws(() => quorate("directory set-filters it --user-filter (ou=IT"), /not an LDAP filter/);
+  assert.throws(() => quorate("directory set-filters it --user-filter (ou=TI)"), /no user below .* matches/);
+  assert.throws(() => quorate("directory set-filters it --group-filter (cn=vrit-*)"), /no group below .* matches/);
+  quorate("directory set-filters it --user-filter (ou=IT) --group-filter (cn=virt-*)");
+  await setLdap("it", slapd.urls[1]);
+  const signIn = (user: string) => byPassword(user, undefined, "it");
+  assert.equal(await signIn("rosa"), "rosa@it viewer");
+  assert.match(await signIn("bob"), /password is wrong/);
+
+  assert.deepEqual(JSON.parse(quorate("directory test rosa@it -o json")), {
+    user: "rosa@it",
+    dn: `uid=rosa,${BASE}`,
+    full_name: "Rosa",
+    groups: [
+      { name: "virt-ops", has_role: true },
+      { name: `cn=virt-ops,${BASE}`, has_role: false },
+    ],
+    site_role: "viewer",
+    problems: [],
+  });
+  assert.match(quorate("directory test bob@it"), /does not match the user filter/);
+  assert.throws(() => quorate("directory test nobody@it"), { status: 3 });
+  const headers = { authorization: `Bearer ${quorate("token create --purpose operator").trim()}` };
+  const denied = await site.first.ask("GET", "/v1/directories/it/users/rosa", {}, { headers: { ...headers, "content-length": 2 } });
+  assert.equal(denied.status, 403);
+
+  assert.equal(await signIn("sam"), "sam@it viewer");
+  quorate("user token sam@it");
+  slapd.modify([change(`uid=sam,${BASE}`, "delete: ou")]);
+  await until("the token is revoked", () => assert.equal(tokenStatus("sam@it"), "revoked"));
+  quorate("directory set-filters it --none");
+  assert.equal(await signIn("rosa"), "rosa@it admin");
+});
+
 test("an LDAP user cannot get a group by editing their own entry", async () => {
   slapd.modify([
     person("mallory", "Mallory"),
@@ -191,6 +291,7 @@ test("only failed sign-ins count towards the limit of an address", async () => {
 test("an outage of a directory does not lock out the local users of an address", async () => {
   const stopped = await Slapd.start(site.folder, "stopped");
   await setLdap("down", stopped.urls[1]).finally(() => stopped.stop());
+  quorate("role grant viewer --group unchecked@down");
   writeFileSync(file("local"), "a local password");
   quorate(`user set fallback --password-file ${file("local")}`);
   const from = async (directory: string) =>
@@ -277,6 +378,27 @@ test("a directory with users cannot be pointed at another issuer", async (contex
   await setOidc(`${provider.issuer}/`);
 });
 
+test("a user of oidc-provider gets their groups and keeps the account after a rename", { skip: noCertifiedProvider }, async (context) => {
+  const trip = { directory: "certified", redirect_uri: `${site.second.url}/signed-in` };
+  const certified = await CertifiedProvider.start(site.folder, trip.redirect_uri);
+  context.after(() => certified.stop());
+  const client = `--client-id ${CLIENT.id} --secret-file ${file("client")}`;
+  await setDirectory(`set-oidc certified --issuer ${certified.issuer} ${client} --scopes profile,groups`);
+  quorate("role grant operator --group /ops@certified");
+  const signIn = async (sub: string, name: string, groups: string[]) => {
+    certified.accounts.set(sub, { preferred_username: name, groups });
+    const { url = "", state, verifier } = await post("oidc/start", trip);
+    const { searchParams } = await certified.authorize(url, sub);
+    assert.equal(searchParams.get("state"), state);
+    return outcome(await post("oidc", { ...trip, verifier, code: searchParams.get("code") }));
+  };
+  assert.equal(await signIn("id-1", "uma", ["/ops", "/lunch"]), "uma@certified operator");
+  assert.deepEqual(groupsOf("uma@certified"), ["/lunch@certified", "/ops@certified"]);
+  assert.equal(await signIn("id-1", "uma.cho", ["/ops"]), "uma@certified operator");
+  assert.deepEqual([groupsOf("uma@certified"), groupsOf("uma.cho@certified")], [["/ops@certified"], undefined]);
+  assert.match(await signIn("id-2", "uma", ["/ops"]), /another person had this name/);
+});
+
 test(
   "Active Directory checks the domain, explains account problems and counts security groups only",
   { skip: noSamba },
@@ -303,7 +425,8 @@ test(
       `set-ldap ad --url ${samba.url} --base-dn ${AD_BASE} --bind-dn Administrator@corp.example.com --secret-file ${file("ad")}`,
     );
     quorate("role grant viewer --group staff@ad");
-    quorate("role grant admin --group newsletter@ad");
+    assert.throws(() => quorate("role grant admin --group newsletter@ad"), /no such security group/);
+    assert.throws(() => quorate("role grant admin --group", "domain users@ad"), /primary group/);
 
     const names = ["alice", "corp\\Alice", "corp.example.com\\alice", "a.kim@example.org", "alice@corp.example.com"];
     const attempts: [user: string, password: string, expected: RegExp][] = [

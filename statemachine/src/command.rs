@@ -534,6 +534,11 @@ pub enum Command {
         epoch: Epoch,
         release: crate::state::ReleaseClass,
     },
+    /// Replaces both filters of an LDAP directory.
+    DirectoryFiltersSet {
+        name: String,
+        filters: crate::state::LdapFilters,
+    },
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -632,6 +637,7 @@ impl Command {
             Command::DirectoryUserSync { .. } => crate::state::DirectoryEntry::FEATURE_LEVEL,
             Command::ReportAudit { .. } => AuditRecord::FEATURE_LEVEL,
             Command::UserAdd { .. } => 12,
+            Command::DirectoryFiltersSet { .. } => crate::state::LdapFilters::FEATURE_LEVEL,
             Command::ReportVmReleaseClass { .. } => crate::state::Permit::CHANGE_LEVEL,
             // Every release can decode these.
             Command::SiteInit { .. }

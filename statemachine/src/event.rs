@@ -363,6 +363,11 @@ events! {
     165 AuditRecordsDropped level 12 { host: HostId, count: u64 }
     /// HA took effect for a running guest: the permit of this epoch has this release class from now on.
     166 VmPermitChanged level 12 { vm: VmId, epoch: Epoch, host: HostId, counter: u64, release: ReleaseClass }
+
+    /// The user and group filters of an LDAP directory were replaced.
+    176 DirectoryFiltersChanged level 12 { name: String, filters: crate::state::LdapFilters }
+    /// This OpenID Connect group matches only its exact spelling. Its first role follows in this batch.
+    177 GroupMadeCaseSensitive level 12 { group: Account }
 }
 
 /// What proved that an epoch runs no more (invariant R2).
@@ -441,6 +446,8 @@ impl Event {
                 who.into_iter().chain(what).collect()
             }
             Event::DirectoryDefined(e) => vec![format!("directory/{}", e.name)],
+            Event::DirectoryFiltersChanged(e) => vec![format!("directory/{}", e.name)],
+            Event::GroupMadeCaseSensitive(e) => vec![format!("directory/{}", e.group.directory())],
             Event::DirectoryRemoved(e) => vec![format!("directory/{}", e.name)],
             Event::TokenUsed(e) => vec![format!("token/{}", e.token), host(&e.host)],
             Event::HostJoined(e) => vec![host(&e.host)],

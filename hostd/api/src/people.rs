@@ -186,3 +186,53 @@ pub struct DirectoryBody {
     #[schema(value_type = Option<String>)]
     pub secret: Option<SecretText>,
 }
+
+/// An item of `GET /v1/directories`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct DirectoryDetails {
+    #[serde(flatten)]
+    pub directory: DirectoryView,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub filters: Option<statemachine::state::LdapFilters>,
+    /// OpenID Connect groups whose roles were granted before feature level 12. They match in any case.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub case_insensitive_groups: BTreeSet<Account>,
+}
+
+impl DirectoryDetails {
+    pub fn all(state: &State) -> Vec<DirectoryDetails> {
+        let holders = state.roles.iter().map(|((principal, _), _)| principal);
+        let groups = holders.filter(|principal| matches!(principal, Principal::Group(_))).map(Principal::account);
+        let legacy: BTreeSet<&Account> = groups.filter(|group| state.is_legacy_group(group)).collect();
+        let details = |directory: DirectoryView| {
+            let own = legacy.iter().copied().filter(|group| group.directory() == directory.name);
+            let case_insensitive_groups = own.cloned().collect();
+            let filters = state.directory_filters.get(directory.name.as_str()).cloned();
+            DirectoryDetails { directory, filters, case_insensitive_groups }
+        };
+        DirectoryView::all(state).into_iter().map(details).collect()
+    }
+}
+
+/// `GET /v1/directories/{name}/users/{user}`: what a sign-in with the right password would find.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct DirectoryUserReport {
+    /// The user's name in the site.
+    pub user: Account,
+    /// Of the user's LDAP entry.
+    pub dn: String,
+    pub full_name: String,
+    /// Each group by its name and by its DN, either of which can have roles.
+    pub groups: Vec<DirectoryGroupReport>,
+    /// The user's highest role on the site, by name or through any group.
+    pub site_role: Option<UserRole>,
+    /// Why the user could not sign in, or would have no role. Empty if nothing was found.
+    pub problems: Vec<String>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct DirectoryGroupReport {
+    /// As the directory spells it.
+    pub name: String,
+    pub has_role: bool,
+}

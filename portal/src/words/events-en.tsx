@@ -40,6 +40,8 @@ export const eventsInEnglish = sentences({
   RoleGranted: ({ binding }) => `Role given: ${binding()}`,
   RoleRevoked: ({ binding }) => `Role taken away: ${binding()}`,
   DirectoryDefined: ({ text }) => `Directory ${text("name")} set`,
+  DirectoryFiltersChanged: ({ text }) => `Filters of directory ${text("name")} updated`,
+  GroupMadeCaseSensitive: ({ text }) => `Group ${text("group")} is matched case-sensitively`,
   DirectoryRemoved: ({ text }) => `Directory ${text("name")} removed`,
   TokenUsed: ({ text, host }) => (
     <>

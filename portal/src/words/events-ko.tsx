@@ -57,6 +57,8 @@ export const eventsInKorean = sentences({
   RoleGranted: ({ binding }) => `역할 부여: ${binding()}`,
   RoleRevoked: ({ binding }) => `역할 회수: ${binding()}`,
   DirectoryDefined: ({ text }) => `${text("name")} 디렉터리 설정`,
+  DirectoryFiltersChanged: ({ text }) => `${text("name")} 디렉터리의 필터 변경`,
+  GroupMadeCaseSensitive: ({ text }) => `${text("group")} 그룹은 대소문자를 구분하여 비교`,
   DirectoryRemoved: ({ text }) => `${text("name")} 디렉터리 제거`,
   TokenUsed: ({ text, host }) => (
     <>

@@ -43,6 +43,8 @@ export type EventKind =
   | "RoleGranted"
   | "RoleRevoked"
   | "DirectoryDefined"
+  | "DirectoryFiltersChanged"
+  | "GroupMadeCaseSensitive"
   | "DirectoryRemoved"
   | "TokenUsed"
   | "HostJoined"

@@ -118,6 +118,7 @@ fn judge(context: &Context<'_>) -> Result<Decided, Rejection> {
         }
         Command::ReportAudit { host, records, dropped } => audit::report(*host, records, *dropped),
         Command::UserAdd { user, change } => people::user_add(context, user, change),
+        Command::DirectoryFiltersSet { name, filters } => people::directory_filters_set(context, name, filters),
         Command::DirectoryRemove { name } => people::directory_remove(context, name),
 
         Command::HostJoin { secret_hash, candidate } => host::join(context, secret_hash, candidate),

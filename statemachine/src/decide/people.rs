@@ -7,15 +7,15 @@ use super::{Context, Decided, form, session, site};
 use crate::codec;
 use crate::command::{Actor, Proof, UserChange};
 use crate::event::{
-    DirectoryDefined, DirectoryRemoved, Event, RoleGranted, RoleRevoked, TokenAssigned, TokenCreatorRecorded,
-    TokenRevoked, UserDefined, UserRemoved,
+    DirectoryDefined, DirectoryFiltersChanged, DirectoryRemoved, Event, GroupMadeCaseSensitive, RoleGranted,
+    RoleRevoked, TokenAssigned, TokenCreatorRecorded, TokenRevoked, UserDefined, UserRemoved,
 };
 use crate::ids::TokenId;
 use crate::names;
 use crate::rejection::{Noun, Rejection};
 use crate::state::{
-    Account, Directory, DirectoryProtocol, Principal, Roles, Scope, Sealed, SignedInBy, TokenPurpose, TokenStatus,
-    User, UserRole,
+    Account, Directory, DirectoryProtocol, LdapFilters, Principal, Roles, Scope, Sealed, SignedInBy, TokenPurpose,
+    TokenStatus, User, UserRole,
 };
 
 /// Five for each VM of a full site.
@@ -85,7 +85,9 @@ pub(super) fn sign_in(context: &Context<'_>, secret_hash: &[u8; 32], proof: &Pro
                 return Err(refused(name, "a directory speaks of its own users and groups alone"));
             }
             if user.subject.get_or_insert_with(|| subject.clone()) != subject {
-                let why = format!("another person had this name before; `quorate user remove {name}` forgets that one");
+                let quoted = name.shell_quoted();
+                let why =
+                    format!("another person had this name before; `quorate user remove {quoted}` forgets that one");
                 return Err(refused(name, why));
             }
             user.full_name.clone_from(full_name);
@@ -94,8 +96,9 @@ pub(super) fn sign_in(context: &Context<'_>, secret_hash: &[u8; 32], proof: &Pro
         }
     }
     if before.is_none() && Roles::of(context.state, name, &user).is_empty() {
+        let quoted = name.shell_quoted();
         let why =
-            format!("they have no role here; an administrator gives one: `quorate role grant viewer --user {name}`");
+            format!("they have no role here; an administrator gives one: `quorate role grant viewer --user {quoted}`");
         return Err(refused(name, why));
     }
     let mut decided = session::sign_in_user(context, name, secret_hash)?;
@@ -148,23 +151,48 @@ pub(super) fn role_set(
             Err(form::invalid("role", why))
         }
         (had, _) if had == role => Ok(Decided::nothing()),
-        (None, _) if is_ldap_dn(context, principal.account()) => {
-            let why = "an LDAP group is named by its cn or sAMAccountName, not by its DN: write NAME@DIRECTORY";
-            Err(form::invalid("group name", why))
-        }
         (None, _) if context.state.roles.len() >= ROLES_MAX => {
             Err(form::invalid("role", format!("{ROLES_MAX} are given already; give roles to groups, or on clusters")))
+        }
+        (None, Some(role)) if becomes_case_sensitive(context, &principal) => {
+            let marked = GroupMadeCaseSensitive { group: principal.account().clone() };
+            Ok(Decided::many(vec![marked.into(), RoleGranted { principal, scope, role }.into()]))
         }
         (_, Some(role)) => Ok(Decided::one(RoleGranted { principal, scope, role })),
         (Some(role), None) => Ok(Decided::one(RoleRevoked { principal, scope, role })),
     }
 }
 
-/// Only for LDAP: an OpenID Connect provider may send DNs as group names.
-fn is_ldap_dn(context: &Context<'_>, name: &Account) -> bool {
-    let directory = context.state.directories.get(name.directory());
-    let is_ldap = directory.is_some_and(|directory| matches!(directory.protocol, DirectoryProtocol::Ldap(_)));
-    is_ldap && name.as_str().starts_with("cn=") && name.as_str().contains(',')
+/// Whether this is the first role of an OpenID Connect group. The marker distinguishes it from the grants of earlier
+/// releases, which ignore case.
+fn becomes_case_sensitive(context: &Context<'_>, principal: &Principal) -> bool {
+    let Principal::Group(group) = principal else { return false };
+    let state = context.state;
+    context.level() >= Account::EXTENDED_LEVEL
+        && state.is_oidc(group.directory())
+        && !state.exact_groups.contains(group)
+        && !state.group_has_role(group)
+}
+
+/// The leader has checked the syntax. Filters outlast [`directory_set`], so that a client without them cannot drop them.
+pub(super) fn directory_filters_set(
+    context: &Context<'_>,
+    name: &str,
+    filters: &LdapFilters,
+) -> Result<Decided, Rejection> {
+    found(context.state.directories.get(name), Noun::Directory, name)?;
+    if !context.state.is_ldap(name) {
+        let why =
+            format!("{name} is an OpenID Connect provider, and filters are for LDAP; restrict users at the provider");
+        return Err(form::invalid("directory", why));
+    }
+    for (field, filter) in [("user filter", &filters.user_filter), ("group filter", &filters.group_filter)] {
+        form::text(field, filter.as_deref().unwrap_or_default(), LdapFilters::MAX_BYTES)?;
+    }
+    if context.state.directory_filters.get(name).cloned().unwrap_or_default() == *filters {
+        return Ok(Decided::nothing());
+    }
+    Ok(Decided::one(DirectoryFiltersChanged { name: name.to_owned(), filters: filters.clone() }))
 }
 
 pub(super) fn directory_set(context: &Context<'_>, name: &str, directory: &Directory) -> Result<Decided, Rejection> {
@@ -175,6 +203,11 @@ pub(super) fn directory_set(context: &Context<'_>, name: &str, directory: &Direc
     if codec::encode(directory).len() > Directory::MAX_BYTES {
         let why =
             format!("it has more than {} KiB; give only the authority of its certificate", Directory::MAX_BYTES >> 10);
+        return Err(form::invalid("directory", why));
+    }
+    if matches!(directory.protocol, DirectoryProtocol::Oidc(_)) && context.state.directory_filters.get(name).is_some() {
+        let why =
+            format!("{name} has LDAP filters; first remove them with `quorate directory set-filters {name} --none`");
         return Err(form::invalid("directory", why));
     }
     match context.state.directories.get(name) {
@@ -256,11 +289,15 @@ fn check_principal(context: &Context<'_>, principal: &Principal) -> Result<(), R
     let name = principal.account();
     let (field, normal) = match principal {
         Principal::User(_) => ("user name", Account::user(name.as_str())),
-        Principal::Group(_) => ("group name", Account::group(name.as_str())),
+        Principal::Group(_) if name.is_local() => ("group name", Account::group(name.as_str())),
+        Principal::Group(_) => ("group name", Account::exact_group(name.as_str())),
     };
     let normal = normal.map_err(|why| form::invalid(field, why))?;
     if normal != *name {
         return Err(form::invalid(field, format!("it is written {normal}")));
+    }
+    if context.level() < Account::EXTENDED_LEVEL && !name.is_basic(matches!(principal, Principal::Group(_))) {
+        return Err(Rejection::FeatureLevel { needed: Account::EXTENDED_LEVEL, level: context.level() });
     }
     if name.is_local() || context.state.directories.get(name.directory()).is_some() {
         return Ok(());
@@ -271,7 +308,10 @@ fn check_principal(context: &Context<'_>, principal: &Principal) -> Result<(), R
 
 fn check_enabled(user: &User, name: &Account) -> Result<(), Rejection> {
     match user.disabled {
-        true => Err(refused(name, format!("they are disabled; `quorate user set {name} --enable` ends that"))),
+        true => Err(refused(
+            name,
+            format!("they are disabled; `quorate user set {} --enable` ends that", name.shell_quoted()),
+        )),
         false => Ok(()),
     }
 }

@@ -147,6 +147,7 @@ impl Role {
             | Command::UserTokenCreate { .. }
             | Command::RoleSet { .. }
             | Command::DirectorySet { .. }
+            | Command::DirectoryFiltersSet { .. }
             | Command::DirectoryRemove { .. }
             | Command::TokenCreate { .. }
             | Command::TokenRevoke { .. }

@@ -63,6 +63,8 @@ pub fn evolve(state: &mut State, event: &Event, at: At) {
         Event::TokenAssigned(e) => state.token_users.insert(e.token, e.user.clone()),
         Event::RoleGranted(e) => state.roles.insert((e.principal.clone(), e.scope), e.role),
         Event::RoleRevoked(e) => drop(state.roles.remove(&(e.principal.clone(), e.scope))),
+        Event::DirectoryFiltersChanged(e) => people::directory_filters_changed(state, e),
+        Event::GroupMadeCaseSensitive(e) => state.exact_groups.insert(e.group.clone(), ()),
         Event::DirectoryDefined(e) => state.directories.insert(e.name.clone(), e.directory.clone()),
         Event::DirectoryRemoved(e) => people::directory_removed(state, e),
 

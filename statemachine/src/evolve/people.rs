@@ -1,7 +1,7 @@
 //! Roles and tokens that end with their user, directory or pool, so that the next user of the name inherits none.
 
 use crate::event;
-use crate::state::{Account, PoolKey, Principal, Scope, State, TokenStatus};
+use crate::state::{Account, LdapFilters, PoolKey, Principal, Scope, State, TokenStatus};
 
 pub(super) fn user_removed(state: &mut State, e: &event::UserRemoved) {
     state.users.remove(&e.user);
@@ -13,10 +13,20 @@ pub(super) fn user_removed(state: &mut State, e: &event::UserRemoved) {
 pub(super) fn directory_removed(state: &mut State, e: &event::DirectoryRemoved) {
     let is_its = |name: &Account| name.directory() == e.name;
     state.directories.remove(&e.name);
+    state.directory_filters.remove(&e.name);
+    state.exact_groups.retain(|group, _| !is_its(group));
     state.directory_entries.retain(|name, _| name.directory() != e.name);
     state.users.retain(|name, _| !is_its(name));
     state.roles.retain(|(principal, _), _| !is_its(principal.account()));
     revoke_tokens(state, is_its);
+}
+
+pub(super) fn directory_filters_changed(state: &mut State, e: &event::DirectoryFiltersChanged) {
+    if e.filters == LdapFilters::default() {
+        state.directory_filters.remove(&e.name);
+    } else {
+        state.directory_filters.insert(e.name.clone(), e.filters.clone());
+    }
 }
 
 pub(super) fn pool_removed(state: &mut State, e: &event::PoolRemoved) {

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::Sealed;
+use super::{Account, Principal, Scope, Sealed, State};
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Directory {
@@ -70,4 +70,59 @@ pub struct DirectoryEntry {
 
 impl DirectoryEntry {
     pub const FEATURE_LEVEL: u32 = 12;
+}
+
+/// Which entries of an LDAP directory count as users and as groups, as search filters (RFC 4515).
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, default)]
+pub struct LdapFilters {
+    /// Only users who match it can sign in.
+    pub user_filter: Option<String>,
+    /// Only groups that match it give roles.
+    pub group_filter: Option<String>,
+}
+
+impl LdapFilters {
+    pub(crate) const FEATURE_LEVEL: u32 = 12;
+    /// Of one filter.
+    pub(crate) const MAX_BYTES: usize = 2048;
+}
+
+impl State {
+    pub fn is_ldap(&self, directory: &str) -> bool {
+        self.directories.get(directory).is_some_and(|it| matches!(it.protocol, DirectoryProtocol::Ldap(_)))
+    }
+
+    /// Whether the group has a role on anything.
+    pub fn group_has_role(&self, group: &Account) -> bool {
+        let principal = Principal::Group(group.clone());
+        let next = self.roles.iter_from((principal.clone(), Scope::Site)).next();
+        next.is_some_and(|((holder, _), _)| *holder == principal)
+    }
+
+    /// The stored name of a group, for a grant as well as for a sign-in. LDAP and local groups ignore case. The groups
+    /// of an OpenID Connect provider do not, because `ADMINS` and `admins` can have different owners there.
+    pub fn resolve_group(&self, typed: &str) -> Result<Account, String> {
+        let folded = Account::group(typed)?;
+        if self.feature_level() < Account::EXTENDED_LEVEL {
+            return match folded.is_basic(true) {
+                true => Ok(folded),
+                false => Err(format!("it needs feature level {}; upgrade every host", Account::EXTENDED_LEVEL)),
+            };
+        }
+        let exact = Account::exact_group(typed)?;
+        let is_case_sensitive = self.is_oidc(folded.directory()) && !self.is_legacy_group(&folded);
+        // A role stays revocable if its directory is changed from OpenID Connect to LDAP.
+        Ok(if is_case_sensitive || self.group_has_role(&exact) { exact } else { folded })
+    }
+
+    /// An OpenID Connect group that has had a role since before feature level 12. Its original spelling was not stored,
+    /// so it matches every spelling until all of its roles are revoked.
+    pub fn is_legacy_group(&self, group: &Account) -> bool {
+        self.is_oidc(group.directory()) && !self.exact_groups.contains(group) && self.group_has_role(group)
+    }
+
+    pub(crate) fn is_oidc(&self, directory: &str) -> bool {
+        self.directories.get(directory).is_some_and(|it| matches!(it.protocol, DirectoryProtocol::Oidc(_)))
+    }
 }

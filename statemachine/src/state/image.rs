@@ -206,4 +206,8 @@ maps! {
     DirectoryEntry: directory_entries as "directory_entry", Account => DirectoryEntry;
     /// Hosts whose watchdog may be suspended, with the seq of the `fencing disarm`. Level 12.
     SuspendedWatchdog: suspended_watchdogs as "suspended_watchdog", HostId => Seq;
+    /// The filters of the LDAP directories that have any. Level 12.
+    DirectoryFilters: directory_filters as "directory_filters", String => super::LdapFilters;
+    /// The OpenID Connect groups that got their first role at level 12 or later, and so are case-sensitive.
+    ExactGroup: exact_groups as "exact_group", Account => ();
 }

@@ -13,7 +13,8 @@ use super::{Sealed, State, TokenPurpose};
 use crate::ids::{ClusterId, TokenId, VmId, DomainId};
 use crate::names;
 
-/// The name of a user or a group with that of its directory, in small letters: `alice@corp`.
+/// The name of a user or a group with that of its directory: `alice@corp`. It is in lower case, except for the groups
+/// of OpenID Connect providers ([`State::resolve_group`]).
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, ToSchema)]
 #[serde(transparent)]
 pub struct Account(String);
@@ -24,27 +25,75 @@ impl Account {
     /// Letters before the directory.
     const MAX: usize = 128;
 
-    /// As people type it; without a directory it is local. Lists of actors and entities are divided by blanks and commas, so a user has neither.
-    pub fn user(typed: &str) -> Result<Account, String> {
-        Account::of(typed, "._-+@$'")
-    }
-
+    /// A name with more than [`Self::MAX`] letters, such as a DN, may have this many bytes in a directory.
+    const MAX_DIRECTORY_BYTES: usize = 256;
+    /// No comma, because commas separate the terms of event filters.
+    const USER_PUNCTUATION: &str = "._-+@$'";
     /// Directories have groups like `Domain Admins` and `/ops/berlin`.
-    pub fn group(typed: &str) -> Result<Account, String> {
-        Account::of(typed, "._-+@$' /:&(),=#")
+    const GROUP_PUNCTUATION: &str = "._-+@$' /:&(),=#";
+    /// Also allowed in the names that a directory assigns: `John Smith`, `Ops!`, `ann_example.com#EXT#`.
+    const DIRECTORY_PUNCTUATION: &str = " !\"#%&()*/:;<=>?[\\]^`{|}~\u{2013}\u{2014}\u{2019}\u{b7}\u{30fb}";
+    /// The feature level of long names, of [`Self::DIRECTORY_PUNCTUATION`] and of case-sensitive groups.
+    pub(crate) const EXTENDED_LEVEL: u32 = 12;
+
+    /// Parses a user's name. Without a directory it is local.
+    pub fn user(typed: &str) -> Result<Account, String> {
+        let user = Account::of(&names::normal(&typed.to_lowercase()), Account::USER_PUNCTUATION)?;
+        match user.name().ends_with(' ') {
+            true => Err("it ends with a space".to_owned()),
+            false => Ok(user),
+        }
     }
 
-    fn of(typed: &str, signs: &str) -> Result<Account, String> {
-        let typed = names::normal(&typed.trim().to_lowercase());
-        let (name, directory) = typed.rsplit_once('@').unwrap_or((&typed, Account::LOCAL));
-        if let Some(sign) = name.chars().find(|sign| !names::is_letter(*sign) && !signs.contains(*sign)) {
-            return Err(format!("{sign:?} is in it, and a name has only letters, digits and {signs}"));
-        }
-        if !(1..=Account::MAX).contains(&name.chars().count()) {
-            return Err(format!("a name has 1 to {} letters", Account::MAX));
-        }
-        names::device(directory).map_err(|why| format!("behind its last @ stands a directory, and {why}"))?;
+    /// Parses a group's name and converts it to lower case.
+    pub fn group(typed: &str) -> Result<Account, String> {
+        Account::exact_group(&names::normal(&typed.to_lowercase()))
+    }
+
+    /// Parses a group's name and keeps its spelling.
+    pub(crate) fn exact_group(typed: &str) -> Result<Account, String> {
+        Account::of(typed, Account::GROUP_PUNCTUATION)
+    }
+
+    fn of(typed: &str, punctuation: &str) -> Result<Account, String> {
+        let typed = typed.trim();
+        let (name, directory) = typed.rsplit_once('@').unwrap_or((typed, Account::LOCAL));
+        let directory = directory.to_lowercase();
+        Account::check_name(name, punctuation, directory != Account::LOCAL)?;
+        names::device(&directory).map_err(|why| format!("behind its last @ stands a directory, and {why}"))?;
         Ok(Account(format!("{name}@{directory}")))
+    }
+
+    fn check_name(name: &str, punctuation: &str, is_extended: bool) -> Result<(), String> {
+        let extra = if is_extended { Account::DIRECTORY_PUNCTUATION } else { "" };
+        let is_allowed = |sign: char| names::is_letter(sign) || punctuation.contains(sign) || extra.contains(sign);
+        if let Some(sign) = name.chars().find(|sign| !is_allowed(*sign)) {
+            return Err(format!("{sign:?} is in it, and a name has only letters, digits and {punctuation}{extra}"));
+        }
+        let max_bytes = if is_extended { Account::MAX_DIRECTORY_BYTES } else { 0 };
+        if name.is_empty() || (name.chars().count() > Account::MAX && name.len() > max_bytes) {
+            return Err(format!("a name has 1 to {} letters", Account::MAX.max(max_bytes)));
+        }
+        Ok(())
+    }
+
+    /// Whether hosts below [`Self::EXTENDED_LEVEL`] accept the name.
+    pub(crate) fn is_basic(&self, is_group: bool) -> bool {
+        let punctuation = if is_group { Account::GROUP_PUNCTUATION } else { Account::USER_PUNCTUATION };
+        Account::check_name(self.name(), punctuation, false).is_ok() && names::normal(&self.0.to_lowercase()) == self.0
+    }
+
+    /// The name without its directory.
+    pub fn name(&self) -> &str {
+        self.0.rsplit_once('@').map_or("", |(name, _)| name)
+    }
+
+    /// The name as a shell argument. Messages suggest commands, and a directory's user may choose their own name.
+    pub fn shell_quoted(&self) -> String {
+        match self.0.chars().all(|sign| names::is_letter(sign) || "._-+@".contains(sign)) {
+            true => self.0.clone(),
+            false => format!("'{}'", self.0.replace('\'', r"'\''")),
+        }
     }
 
     pub fn as_str(&self) -> &str {

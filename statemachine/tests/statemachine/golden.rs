@@ -139,6 +139,12 @@ fn samples() -> Vec<Event> {
         TokenAssigned { token, user: account("ann") }.into(),
         RoleGranted { principal: Principal::User(account("ann")), scope: Scope::Vm(vm), role: UserRole::Admin }.into(),
         RoleRevoked { principal: Principal::Group(account("ops")), scope: Scope::Site, role: UserRole::Viewer }.into(),
+        DirectoryFiltersChanged {
+            name: text(),
+            filters: LdapFilters { user_filter: Some("(ou=IT)".to_owned()), group_filter: Some("(cn=v*)".to_owned()) },
+        }
+        .into(),
+        GroupMadeCaseSensitive { group: account("ops@sso") }.into(),
         DirectoryDefined { name: text(), directory: directory().into() }.into(),
         DirectoryRemoved { name: text() }.into(),
         SignedIn {

@@ -235,11 +235,81 @@ fn a_directory_status_applies_once_and_only_to_the_same_person() {
     assert!(cluster.fold.state.directory_entries.is_empty());
 }
 
+fn set_level(cluster: &mut Cluster, level: u32) {
+    cluster.fold.state.site.as_mut().unwrap().feature_level = level;
+}
+
 #[test]
-fn a_role_for_the_dn_of_an_ldap_group_is_rejected() {
-    let principal = Principal::Group(Account::group("CN=ops,DC=example@corp").unwrap());
-    let rejection = site().root(Command::RoleSet { principal, scope: Scope::Site, role: Some(UserRole::Admin) });
-    assert!(rejection.unwrap_err().to_string().contains("not by its DN"));
+fn directory_names_may_have_spaces_and_punctuation_from_level_12() {
+    let long_dn = format!("cn={},dc=example@corp", "a".repeat(200));
+    let principals = [
+        Principal::User(account("John Smith@corp")),
+        Principal::User(account("a_x.example#EXT#@t.example@corp")),
+        Principal::Group(Account::group("Ops!@corp").unwrap()),
+        Principal::Group(Account::group(&long_dn).unwrap()),
+    ];
+    for (level, is_accepted) in [(11, false), (12, true)] {
+        let mut cluster = site();
+        set_level(&mut cluster, level);
+        for principal in &principals {
+            let command = Command::RoleSet { principal: principal.clone(), scope: Scope::Site, role: Some(UserRole::Viewer) };
+            assert_eq!(cluster.root(command).is_ok(), is_accepted, "{principal:?} at level {level}");
+        }
+    }
+    for typed in ["a,b@corp", "john @corp", "a\u{202e}b@corp", "a\u{a0}b@corp", "a\tb@corp"] {
+        assert!(Account::user(typed).is_err(), "{typed:?}");
+    }
+    assert_eq!(account("o'neil; id@corp").shell_quoted(), r"'o'\''neil; id@corp'");
+}
+
+#[test]
+fn oidc_groups_are_case_sensitive_unless_their_role_predates_level_12() {
+    let mut cluster = site();
+    let provider = OidcProvider {
+        issuer: "https://id.example".to_owned(),
+        client_id: "quorate".to_owned(),
+        scopes: None,
+        user_claim: None,
+        groups_claim: None,
+        authorization_endpoint: String::new(),
+    };
+    let sso = Directory { protocol: DirectoryProtocol::Oidc(provider), ca: String::new(), secret: None };
+    cluster.root(Command::DirectorySet { name: "sso".to_owned(), directory: sso.into() }).unwrap();
+    let set_role = |cluster: &mut Cluster, typed: &str, scope: Scope, role: Option<UserRole>| {
+        let principal = Principal::Group(cluster.fold.state.resolve_group(typed).unwrap());
+        cluster.root(Command::RoleSet { principal, scope, role }).unwrap();
+    };
+    let matching = |cluster: &Cluster| {
+        let state = &cluster.fold.state;
+        ["ops@sso", "Ops@sso", "OPS@sso"].map(|typed| state.group_has_role(&state.resolve_group(typed).unwrap()))
+    };
+    let (admin, default_cluster) = (Some(UserRole::Admin), Scope::Cluster(ClusterId(1)));
+
+    set_level(&mut cluster, 11);
+    set_role(&mut cluster, "Ops@sso", Scope::Site, admin);
+    set_level(&mut cluster, 12);
+    assert_eq!(matching(&cluster), [true, true, true]);
+    set_role(&mut cluster, "ops@sso", default_cluster, admin);
+    assert_eq!(matching(&cluster), [true, true, true], "a second role must not narrow the first");
+    set_role(&mut cluster, "Ops@sso", Scope::Site, None);
+    set_role(&mut cluster, "Ops@sso", default_cluster, None);
+    set_role(&mut cluster, "ops@sso", Scope::Site, admin);
+    assert_eq!(matching(&cluster), [true, false, false]);
+    set_role(&mut cluster, "Ops@sso", Scope::Site, admin);
+    assert_eq!(matching(&cluster), [true, true, false]);
+    assert_eq!(cluster.fold.state.resolve_group("Ops@corp").unwrap().as_str(), "ops@corp");
+}
+
+#[test]
+fn ldap_filters_outlast_a_change_of_their_directory_but_not_its_removal() {
+    let (mut cluster, name) = (site(), || "corp".to_owned());
+    let filters = LdapFilters { user_filter: Some("(ou=IT)".to_owned()), group_filter: None };
+    cluster.root(Command::DirectoryFiltersSet { name: name(), filters: filters.clone() }).unwrap();
+    let changed = Directory { ca: String::new(), ..directory() };
+    cluster.root(Command::DirectorySet { name: name(), directory: changed.into() }).unwrap();
+    assert_eq!(cluster.fold.state.directory_filters.get("corp"), Some(&filters));
+    cluster.root(Command::DirectoryRemove { name: name() }).unwrap();
+    assert!(cluster.fold.state.directory_filters.is_empty());
 }
 
 #[test]

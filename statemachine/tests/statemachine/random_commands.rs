@@ -136,6 +136,8 @@ fn random_sequences_reach_permits_exits_and_reboots() {
     let of_sign_in = [
         "TokenCreatorRecorded",
         "DirectoryEntryChanged",
+        "GroupMadeCaseSensitive",
+        "DirectoryFiltersChanged",
         "UserAccessRevoked",
         "RequestFailed",
         "SignInFailed",

@@ -60,6 +60,7 @@ fn samples(cluster: &mut Cluster, host: HostId) -> Vec<Command> {
         Command::RoleSet { principal: Principal::User(ann()), scope: Scope::Vm(vm), role: None },
         Command::DirectorySet { name: text(), directory: directory().into() },
         Command::DirectoryRemove { name: text() },
+        Command::DirectoryFiltersSet { name: text(), filters: LdapFilters::default() },
         Command::DirectoryUserSync { user: ann(), subject: None, status: DirectoryStatus::Missing },
         Command::ReportAudit { host, records: Vec::new(), dropped: 1 },
         Command::UserAdd { user: ann(), change: UserChange::default() },

@@ -7,17 +7,20 @@ use hostd_api::people::{
     DirectoryBody, DirectoryView, RoleBody, PoolRoleView, RoleBinding, RolesQuery, UserDetails, UserPatch,
     UserTokenCreate, UserView,
 };
+use hostd_api::people::{DirectoryDetails, DirectoryUserReport};
 use hostd_api::read::{List, ReadQuery};
 use hostd_api::token::TokenCreated;
 use hostd_api::vm::NoBody;
 use hostd_api::write::WriteAnswer;
+use statemachine::state::LdapFilters;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
 use super::Api;
 use super::extract::{Params, Write};
 use super::failure::Failure;
-use crate::operations::{Reader, people, tokens};
+use crate::operations::directories::{set_filters, test_user};
+use crate::operations::{Reader, Requester, people, tokens};
 
 pub(super) fn router() -> OpenApiRouter<Api> {
     OpenApiRouter::new()
@@ -28,6 +31,8 @@ pub(super) fn router() -> OpenApiRouter<Api> {
         .routes(routes!(pool_roles, set_pool_role))
         .routes(routes!(directories))
         .routes(routes!(set_directory, remove_directory))
+        .routes(routes!(set_directory_filters))
+        .routes(routes!(test_directory_user))
 }
 
 /// Local users, and those of directories who have signed in.
@@ -116,11 +121,13 @@ pub async fn set_pool_role(
 
 /// LDAP servers and providers of OpenID Connect, without their secrets.
 #[utoipa::path(get, path = "/v1/directories", tag = "people", params(ReadQuery),
-    responses((status = 200, body = List<DirectoryView>), (status = "default", body = Problem)))]
+    responses((status = 200, body = List<DirectoryView>,
+        description = "A directory can also have `filters` (LDAP) or `case_insensitive_groups` (OpenID Connect)."),
+        (status = "default", body = Problem)))]
 pub async fn directories(
     reader: Reader,
     Params(query): Params<ReadQuery>,
-) -> Result<Json<List<DirectoryView>>, Failure> {
+) -> Result<Json<List<DirectoryDetails>>, Failure> {
     Ok(Json(people::directories(&reader, &query).await?))
 }
 
@@ -143,4 +150,25 @@ pub async fn remove_directory(
     Write { writer, .. }: Write<NoBody>,
 ) -> Result<Json<WriteAnswer>, Failure> {
     Ok(Json(people::remove_directory(&writer, name).await?))
+}
+
+/// Replaces both filters of an LDAP directory. Each must match at least one entry.
+#[utoipa::path(put, path = "/v1/directories/{name}/filters", tag = "people", operation_id = "set", params(("name" = String, Path)),
+    request_body = LdapFilters, responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
+pub async fn set_directory_filters(
+    Path(name): Path<String>,
+    Write { writer, body }: Write<LdapFilters>,
+) -> Result<Json<WriteAnswer>, Failure> {
+    Ok(Json(set_filters(&writer, name, body).await?))
+}
+
+/// Looks up a user and their groups in an LDAP directory, without their password. It needs the role admin on the site.
+#[utoipa::path(get, path = "/v1/directories/{name}/users/{user}", tag = "people", operation_id = "test",
+    params(("name" = String, Path), ("user" = String, Path, description = "As typed at sign-in")),
+    responses((status = 200, body = DirectoryUserReport), (status = "default", body = Problem)))]
+pub async fn test_directory_user(
+    Path((name, user)): Path<(String, String)>,
+    requester: Requester,
+) -> Result<Json<DirectoryUserReport>, Failure> {
+    Ok(Json(test_user(&requester, &name, &user).await?))
 }

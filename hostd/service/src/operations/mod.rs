@@ -22,6 +22,7 @@ pub mod built_in_domain;
 pub mod clusters;
 pub mod console;
 pub mod content;
+pub mod directories;
 pub mod disks;
 pub mod domains;
 pub mod guests;

@@ -1,7 +1,7 @@
 //! Users, roles and directories: names as they are typed become those of the log, passwords hashes, and a directory is tried before it is kept.
 
 use hostd_api::people::{
-    DirectoryBody, DirectoryView, RoleBody, PoolRoleView, RoleBinding, RolesQuery, UserDetails, UserPatch,
+    DirectoryBody, DirectoryDetails, RoleBody, PoolRoleView, RoleBinding, RolesQuery, UserDetails, UserPatch,
 };
 use hostd_api::problem::Code;
 use hostd_api::read::{List, ReadQuery};
@@ -12,6 +12,7 @@ use statemachine::rejection::Noun;
 use statemachine::state::{Account, Directory, DirectoryProtocol, PoolKey, Principal, Roles, Scope, User};
 use statemachine::{Rejection, State, names};
 
+use super::directories::role_group;
 use super::{Reader, Writer};
 use crate::people::{self, password};
 use crate::power::secrets;
@@ -55,9 +56,8 @@ fn check_not_mistyped(state: &State, typed: &str, user: &Account, change: &UserC
     if state.users.get(user).is_some() || has_role() {
         return Ok(());
     }
-    let short = |name: &Account| name.as_str().rsplit_once('@').map(|(short, _)| short.to_owned());
     let others = state.users.iter().map(|(name, _)| name);
-    let namesakes: Vec<_> = others.filter(|name| short(name) == short(user)).map(Account::as_str).collect();
+    let namesakes: Vec<_> = others.filter(|name| name.name() == user.name()).map(Account::as_str).collect();
     let is_ambiguous = !typed.contains('@') && !namesakes.is_empty();
     let only_disables = change.disabled.is_some() && change.full_name.is_none() && change.groups.is_none();
     if !is_ambiguous && !only_disables {
@@ -68,13 +68,13 @@ fn check_not_mistyped(state: &State, typed: &str, user: &Account, change: &UserC
         false => format!("you may mean {}", namesakes.join(" or ")),
     };
     let problem = Problem::new(Code::NotFound, format!("cannot change user {user}: there is no such user; {found}"));
-    Err(problem.action(format!("to create that user, first run `quorate user set {user}`")))
+    Err(problem.action(format!("to create that user, first run `quorate user add {}`", user.shell_quoted())))
 }
 
-pub(super) fn principal(user_name: Option<&str>, group_name: Option<&str>) -> Result<Principal, Problem> {
+pub(super) async fn principal(writer: &Writer, user_name: Option<&str>, group_name: Option<&str>, is_grant: bool) -> Result<Principal, Problem> {
     match (user_name, group_name) {
         (Some(name), None) => Ok(Principal::User(user(name)?)),
-        (None, Some(name)) => Ok(Principal::Group(group(name)?)),
+        (None, Some(name)) => Ok(Principal::Group(role_group(writer, name, is_grant).await?)),
         _ => Err(Problem::new(Code::BadRequest, "a role is either of a `user` or of a `group`")),
     }
 }
@@ -89,7 +89,7 @@ fn find_pool(state: &State, typed: &str) -> Result<String, Rejection> {
 }
 
 pub async fn set_pool_role(writer: &Writer, pool: &str, body: RoleBody) -> Result<WriteAnswer, Problem> {
-    let principal = principal(body.user.as_deref(), body.group.as_deref())?;
+    let principal = principal(writer, body.user.as_deref(), body.group.as_deref(), body.role.is_some()).await?;
     let key = writer.named(|state| find_pool(state, pool).map(|name| PoolKey::of(&name))).await?;
     writer.write(Command::RoleSet { principal, scope: Scope::Pool(key), role: body.role }).await
 }
@@ -101,7 +101,7 @@ pub async fn pool_roles(reader: &Reader, pool: &str, query: &ReadQuery) -> Resul
 }
 
 pub async fn set_role(writer: &Writer, binding: RoleBinding) -> Result<WriteAnswer, Problem> {
-    let principal = principal(binding.user.as_deref(), binding.group.as_deref())?;
+    let principal = principal(writer, binding.user.as_deref(), binding.group.as_deref(), binding.role.is_some()).await?;
     let scope = match (&binding.cluster, &binding.vm) {
         (None, None) => Scope::Site,
         (Some(name), None) => Scope::Cluster(writer.named(|state| find::cluster(state, name)).await?),
@@ -151,8 +151,8 @@ pub async fn users(reader: &Reader, query: &ReadQuery) -> Result<List<UserDetail
     reader.list(query, UserDetails::all).await
 }
 
-pub async fn directories(reader: &Reader, query: &ReadQuery) -> Result<List<DirectoryView>, Problem> {
-    reader.list(query, DirectoryView::all).await
+pub async fn directories(reader: &Reader, query: &ReadQuery) -> Result<List<DirectoryDetails>, Problem> {
+    reader.list(query, DirectoryDetails::all).await
 }
 
 /// The role bindings on the site, on clusters and on VMs, or those that apply to one VM.

@@ -52,7 +52,7 @@ pub async fn list(
 }
 
 pub async fn set(writer: &Writer, object: RoleObject<'_>, body: RoleBody) -> Result<WriteAnswer, Problem> {
-    let principal = principal(body.user.as_deref(), body.group.as_deref())?;
+    let principal = principal(writer, body.user.as_deref(), body.group.as_deref(), body.role.is_some()).await?;
     let scope = writer.named(|state| object.scope(state)).await?;
     writer.write(Command::RoleSet { principal, scope, role: body.role }).await
 }

@@ -16,7 +16,7 @@ pub(super) struct Person {
     /// The LDAP filter that finds the person by that id.
     pub id_filter: Option<String>,
     pub full_name: String,
-    /// The error says why the directory did not list the groups.
+    /// LDAP lists each group by its name and by its DN. The error says why the directory did not list the groups.
     pub groups: Result<Vec<String>, String>,
 }
 
@@ -38,7 +38,8 @@ impl Person {
         if state.users.get(&user).is_some_and(|known| known.disabled && is_other(known)) {
             return Err(format!(
                 "the name {user} belongs to another person, who is disabled here; disable that person in the directory \
-                 too, and only then run `quorate user remove {user}`"
+                 too, and only then run `quorate user remove {}`",
+                user.shell_quoted()
             ));
         }
         let groups = match groups {
@@ -49,8 +50,7 @@ impl Person {
                 Vec::new()
             }
         };
-        tracing::info!(%user, ?name, ?groups, "a directory authenticated a user");
-        let groups = group_accounts(&groups, directory);
+        let groups = group_accounts(state, &groups, directory);
         Ok((user, Proof::Directory { subject, full_name: shortened(&full_name, User::MAX_TEXT), groups }))
     }
 }
@@ -65,9 +65,21 @@ fn is_trimmed(name: &str) -> bool {
     name.trim() == name
 }
 
-pub(super) fn group_accounts(groups: &[String], directory: &str) -> BTreeSet<Account> {
-    let groups = groups.iter().filter(|group| is_trimmed(group));
-    groups.filter_map(|group| Account::group(&format!("{group}@{directory}")).ok()).collect()
+/// `None` if the site cannot store the name.
+pub(super) fn group_account(state: &State, group: &str, directory: &str) -> Option<Account> {
+    state.resolve_group(&format!("{group}@{directory}")).ok().filter(|_| is_trimmed(group))
+}
+
+/// The DN of an LDAP group is stored only if it has a role, because the DNs would double every user's groups.
+pub(super) fn group_accounts(state: &State, groups: &[String], directory: &str) -> BTreeSet<Account> {
+    let is_ldap = state.is_ldap(directory);
+    let accounts = groups.iter().filter_map(|group| group_account(state, group, directory));
+    accounts.filter(|group| !is_ldap || !is_dn(group.name()) || state.group_has_role(group)).collect()
+}
+
+/// Whether the text is read as a DN where a group's name or DN may be given.
+pub(super) fn is_dn(text: &str) -> bool {
+    text.split_once(',').is_some_and(|(first, rest)| first.contains('=') && rest.contains('='))
 }
 
 /// Within the limits of the state machine.

@@ -2,6 +2,8 @@
 
 mod active_directory;
 mod dn;
+mod filter;
+mod groups;
 mod server;
 mod standard;
 mod status;
@@ -12,8 +14,9 @@ use hostd_api::SecretText;
 use hostd_api::session::PasswordSignIn;
 use ldap3::{Scope, SearchEntry};
 use rustls::ClientConfig;
-use statemachine::state::{LdapDirectory, User};
+use statemachine::state::{LdapDirectory, LdapFilters, User};
 
+pub(crate) use self::groups::GroupLookup;
 use self::server::{ANY, Bind, Server, equals, first_value, not_shown, values};
 pub(super) use self::status::StatusReader;
 use super::{ANSWER_WITHIN, Denial, Person};
@@ -54,8 +57,69 @@ pub(super) async fn try_out(
     Ok(())
 }
 
+/// A filter that matches nothing is rejected, because it would lock out every user or drop every group.
+pub(super) async fn try_filters(
+    directory: &LdapDirectory,
+    filters: &LdapFilters,
+    tls: &ClientConfig,
+    secret: Option<&SecretText>,
+) -> Result<(), String> {
+    filters.user_filter.iter().chain(&filters.group_filter).try_for_each(|text| filter::check_syntax(text))?;
+    let mut server = connect_any_server(directory, tls, secret).await?;
+    if let Some(text) = &filters.user_filter {
+        let is_user = format!("(&({}=*){text})", name_attribute(&server, directory));
+        if !server.has_match(&directory.base_dn, &is_user).await? {
+            return Err(format!("no user below {} matches {text}; correct --user-filter", directory.base_dn));
+        }
+    }
+    if let Some(text) = &filters.group_filter {
+        let (base, is_group) = (groups::base(directory), groups::filter(&server, filters));
+        if !server.has_match(base, &is_group).await? {
+            return Err(format!("no group below {base} matches {text}; correct --group-filter"));
+        }
+    }
+    Ok(())
+}
+
+/// `typed` is a group's name or DN.
+pub(super) async fn find_group(
+    directory: &LdapDirectory,
+    filters: &LdapFilters,
+    tls: &ClientConfig,
+    secret: Option<&SecretText>,
+    typed: &str,
+) -> Result<GroupLookup, String> {
+    let mut server = connect_any_server(directory, tls, secret).await?;
+    groups::find(&mut server, directory, filters, typed).await
+}
+
+/// A user who was looked up without their password.
+pub(super) struct UserLookup {
+    pub person: Person,
+    pub dn: String,
+    pub is_disabled: bool,
+    pub matches_filter: bool,
+}
+
+/// Runs the searches of [`identify`]. `None` if no entry has the name.
+pub(super) async fn find_user(
+    directory: &LdapDirectory,
+    filters: &LdapFilters,
+    tls: &ClientConfig,
+    secret: Option<&SecretText>,
+    typed: &str,
+    now_ms: u64,
+) -> Result<Option<UserLookup>, String> {
+    let (mut server, found) = search_any_server(directory, tls, secret, typed).await?;
+    let Some(user) = single_user(&found)? else { return Ok(None) };
+    let matches_filter = filter::allows(&mut server, filters, user).await?;
+    let person = read_person(&mut server, directory, filters, user, typed).await?;
+    Ok(Some(UserLookup { person, dn: user.dn.clone(), is_disabled: status::is_disabled(user, now_ms), matches_filter }))
+}
+
 pub(super) async fn identify(
     directory: &LdapDirectory,
+    filters: &LdapFilters,
     tls: ClientConfig,
     secret: Option<SecretText>,
     shown: &PasswordSignIn,
@@ -67,38 +131,65 @@ pub(super) async fn identify(
     }
     // Only one server gets the password: lockout counters are often per replica, and a bind may wait for a second factor.
     let (mut server, found) = search_any_server(directory, &tls, secret.as_ref(), typed).await?;
-    let user = match found.as_slice() {
-        [] => {
-            // The typed name stays out of the log, because it is sometimes a password.
-            let (base, attribute) = (&directory.base_dn, name_attribute(&server, directory));
-            tracing::info!(base, attribute, "no LDAP entry has the name that was typed");
-            return Err(Denial::WrongPassword);
-        }
-        [user] => user,
-        _ => return Err("several users have this name; an administrator narrows --base-dn".to_owned().into()),
+    let Some(user) = single_user(&found)? else {
+        // The typed name stays out of the log, because it is sometimes a password.
+        let (base, attribute) = (&directory.base_dn, name_attribute(&server, directory));
+        tracing::info!(base, attribute, "no LDAP entry has the name that was typed");
+        return Err(Denial::WrongPassword);
     };
+    if !filter::allows(&mut server, filters, user).await? {
+        tracing::info!(dn = user.dn, "an LDAP user does not match the user filter");
+        return Err(Denial::WrongPassword);
+    }
     if let Bind::Rejected(diagnostic) = server.bind(&user.dn, &shown.password).await? {
         tracing::info!(dn = user.dn, diagnostic, "an LDAP server rejected a user's bind");
         return Err(active_directory::account_problem(&diagnostic).map_or(Denial::WrongPassword, Denial::Account));
     }
     server.bind_search_account(directory, secret.as_ref()).await?;
+    Ok(read_person(&mut server, directory, filters, user, typed).await?)
+}
 
-    let attribute = name_attribute(&server, directory);
-    let group_base = directory.group_base_dn.as_ref().unwrap_or(&directory.base_dn);
-    let names = own_names(&mut server, &directory.base_dn, attribute, user).await?;
+fn single_user(found: &[SearchEntry]) -> Result<Option<&SearchEntry>, String> {
+    match found {
+        [] | [_] => Ok(found.first()),
+        _ => Err("several users have this name; an administrator narrows --base-dn".to_owned()),
+    }
+}
+
+async fn read_person(
+    server: &mut Server,
+    directory: &LdapDirectory,
+    filters: &LdapFilters,
+    user: &SearchEntry,
+    typed: &str,
+) -> Result<Person, String> {
+    let attribute = name_attribute(server, directory);
+    let names = own_names(server, &directory.base_dn, attribute, user).await?;
     let name = user_name(user, attribute, &names, typed)
         .ok_or_else(|| format!("it does not show the {attribute} of users"))?;
-    let groups = match active_directory::is_served_by(&server) {
-        true => active_directory::groups(&mut server, group_base, user).await?,
-        false => standard::groups(&mut server, group_base, user, &names).await?,
-    };
+    let groups = groups::of_user(server, directory, filters, user, &names).await?;
     Ok(Person {
         name: name.to_owned(),
-        subject: subject(&mut server, &directory.base_dn, user).await?,
+        subject: subject(server, &directory.base_dn, user).await?,
         id_filter: id_filter(user),
         full_name: FULL_NAMES.iter().find_map(|attribute| first_value(user, attribute)).unwrap_or_default().to_owned(),
         groups: Ok(groups),
     })
+}
+
+async fn connect_any_server(
+    directory: &LdapDirectory,
+    tls: &ClientConfig,
+    secret: Option<&SecretText>,
+) -> Result<Server, String> {
+    let mut errors: Vec<String> = Vec::new();
+    for url in &directory.urls {
+        match Server::connect(url, directory, tls, secret).await {
+            Ok(server) => return Ok(server),
+            Err(why) => errors.push(why),
+        }
+    }
+    Err(errors.join("; "))
 }
 
 /// Returns the first server that responds, and its entries for the typed name.
@@ -136,7 +227,8 @@ fn name_attribute<'a>(server: &Server, directory: &'a LdapDirectory) -> &'a str 
 
 async fn find_users(server: &mut Server, directory: &LdapDirectory, typed: &str) -> Result<Vec<SearchEntry>, String> {
     let attribute = name_attribute(server, directory);
-    let (base, wanted) = (&directory.base_dn, [&[attribute][..], &IDS, &FULL_NAMES].concat());
+    let (base, wanted) =
+        (&directory.base_dn, [&[attribute][..], &IDS, &FULL_NAMES, &status::STATUS_ATTRIBUTES].concat());
     match active_directory::is_served_by(server) {
         true => active_directory::find_users(server, base, attribute, typed, &wanted).await,
         false => server.search(base, Scope::Subtree, &equals(attribute, typed), &wanted).await,

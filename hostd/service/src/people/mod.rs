@@ -12,6 +12,7 @@ mod ldap;
 pub mod oidc;
 pub mod password;
 pub(crate) mod recheck;
+mod report;
 
 use std::sync::Weak;
 use std::time::Duration;
@@ -19,20 +20,22 @@ use std::time::Duration;
 use bytes::Bytes;
 use consensus::node::PeerHandler;
 use consensus::transport::{PeerKind, Refusal};
-use futures::FutureExt;
 use futures::future::BoxFuture;
-use hostd_api::people::DirectoryBody;
+use futures::{FutureExt, TryFutureExt};
+use hostd_api::people::{DirectoryBody, DirectoryUserReport};
 use hostd_api::problem::Code;
 use hostd_api::session::{OidcSignIn, PasswordSignIn};
 use hostd_api::{Problem, SecretText, find};
+use rustls::ClientConfig;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use statemachine::command::{DirectoryStatus, Proof};
-use statemachine::state::{Account, DirectoryProtocol};
+use statemachine::state::{Account, DirectoryProtocol, LdapDirectory, LdapFilters};
 use tokio::sync::Semaphore;
 use tokio_util::task::AbortOnDropHandle;
 
 use self::account::{Person, directory_entry, shortened};
+pub(crate) use self::ldap::GroupLookup;
 use crate::member::Member;
 use crate::peer::kind;
 use crate::power::secrets;
@@ -73,6 +76,9 @@ impl From<String> for Denial {
 enum Ask {
     Try { name: String, directory: DirectoryBody },
     Identify(Credentials),
+    TryFilters { name: String, filters: LdapFilters },
+    FindGroup { name: String, group: String },
+    TestUser { name: String, user: String },
 }
 
 /// Finds out whether a directory answers as it is described. The description, with what the directory says of itself.
@@ -82,6 +88,21 @@ pub async fn try_out(member: &Member, name: &str, directory: DirectoryBody) -> R
 
 pub async fn identify(member: &Member, credentials: Credentials) -> Result<(Account, Proof), Problem> {
     ask(member, &Ask::Identify(credentials)).await
+}
+
+/// Checks the syntax of the filters, and that each matches an entry of the LDAP directory.
+pub(crate) async fn try_filters(member: &Member, name: &str, filters: LdapFilters) -> Result<(), Problem> {
+    ask(member, &Ask::TryFilters { name: name.to_owned(), filters }).await
+}
+
+/// Looks up a group of the LDAP directory by its name or DN.
+pub(crate) async fn find_group(member: &Member, name: &str, group: &str) -> Result<GroupLookup, Problem> {
+    ask(member, &Ask::FindGroup { name: name.to_owned(), group: group.to_owned() }).await
+}
+
+/// Looks up a user of the LDAP directory without their password.
+pub(crate) async fn test_user(member: &Member, name: &str, user: &str) -> Result<DirectoryUserReport, Problem> {
+    ask(member, &Ask::TestUser { name: name.to_owned(), user: user.to_owned() }).await
 }
 
 async fn ask<T: DeserializeOwned>(member: &Member, ask: &Ask) -> Result<T, Problem> {
@@ -107,6 +128,11 @@ impl PeerHandler for DirectoryHandler {
             let json = match serde_json::from_slice(&body).map_err(|_| Refusal::new("not a question to a directory"))? {
                 Ask::Try { name, directory } => serde_json::to_vec(&bounded(&name, tried(directory)).await),
                 Ask::Identify(credentials) => serde_json::to_vec(&identified(&member, credentials).await),
+                Ask::TryFilters { name, filters } => {
+                    serde_json::to_vec(&serve_try_filters(&member, &name, filters).await)
+                }
+                Ask::FindGroup { name, group } => serde_json::to_vec(&serve_find_group(&member, &name, group).await),
+                Ask::TestUser { name, user } => serde_json::to_vec(&serve_test_user(&member, &name, user).await),
             };
             json.map(Bytes::from).map_err(|error| Refusal::new(error.to_string()))
         }
@@ -129,17 +155,19 @@ async fn identified(member: &Member, credentials: Credentials) -> Result<(Accoun
     let name = name.clone();
     let directory = find::directory(&member.fold().state, &name).map_err(|rejection| Problem::from(&rejection))?;
     let secret = directory.secret.as_ref().map(|sealed| secrets::open_named(member, secrets::DIRECTORY, &name, sealed));
+    let filters = member.fold().state.directory_filters.get(name.as_str()).cloned().unwrap_or_default();
     let person = bounded(&name, async move {
         let (tls, secret) = (trust::tls(&directory.ca)?, secret.transpose()?.map(SecretText::new));
         Ok(match (&directory.protocol, &credentials) {
             (DirectoryProtocol::Ldap(it), Credentials::Password(shown)) => {
-                ldap::identify(it, tls, secret, shown).await?
+                ldap::identify(it, &filters, tls, secret, shown).await?
             }
             (DirectoryProtocol::Oidc(it), Credentials::Code(shown)) => oidc::identify(it, tls, secret, shown).await?,
             _ => return Err("people sign in there in another way; load the page anew".to_owned().into()),
         })
     })
     .await?;
+    tracing::info!(directory = name, user = ?person.name, groups = ?person.groups, "a directory authenticated a user");
     let entry = directory_entry(&person.name, person.id_filter.clone());
     let (user, proof) = person.resolve(&member.fold().state, &name).map_err(|why| failure(&name, &why))?;
     if let Proof::Directory { subject, .. } = &proof {
@@ -147,6 +175,58 @@ async fn identified(member: &Member, credentials: Credentials) -> Result<(Accoun
         recheck::record(member, user.clone(), Some(subject.clone()), status).await;
     }
     Ok((user, proof))
+}
+
+/// What the leader needs to search a stored LDAP directory.
+struct LdapSettings {
+    directory: LdapDirectory,
+    filters: LdapFilters,
+    tls: ClientConfig,
+    secret: Option<SecretText>,
+}
+
+impl LdapSettings {
+    fn of(member: &Member, name: &str) -> Result<LdapSettings, Problem> {
+        let fold = member.fold();
+        let stored = find::directory(&fold.state, name).map_err(|rejection| Problem::from(&rejection))?;
+        let DirectoryProtocol::Ldap(directory) = stored.protocol.clone() else {
+            let why =
+                format!("cannot search directory {name}: an OpenID Connect provider reports users only at sign-in");
+            let next_step = "let the user sign in; `journalctl -u hostd` on the leader then shows the groups received";
+            return Err(Problem::new(Code::BadRequest, why).action(next_step));
+        };
+        let secret = stored.secret.as_ref().map(|sealed| secrets::open_named(member, secrets::DIRECTORY, name, sealed));
+        Ok(LdapSettings {
+            directory,
+            filters: fold.state.directory_filters.get(name).cloned().unwrap_or_default(),
+            tls: trust::tls(&stored.ca).map_err(|why| failure(name, &why))?,
+            secret: secret.transpose().map_err(|why| failure(name, &why))?.map(SecretText::new),
+        })
+    }
+}
+
+async fn serve_try_filters(member: &Member, name: &str, filters: LdapFilters) -> Result<(), Problem> {
+    let LdapSettings { directory, tls, secret, .. } = LdapSettings::of(member, name)?;
+    let search = async move { ldap::try_filters(&directory, &filters, &tls, secret.as_ref()).await };
+    bounded(name, search.map_err(Denial::Failed)).await
+}
+
+async fn serve_find_group(member: &Member, name: &str, group: String) -> Result<GroupLookup, Problem> {
+    let LdapSettings { directory, filters, tls, secret } = LdapSettings::of(member, name)?;
+    let search = async move { ldap::find_group(&directory, &filters, &tls, secret.as_ref(), &group).await };
+    bounded(name, search.map_err(Denial::Failed)).await
+}
+
+async fn serve_test_user(member: &Member, name: &str, user: String) -> Result<DirectoryUserReport, Problem> {
+    let LdapSettings { directory, filters, tls, secret } = LdapSettings::of(member, name)?;
+    let missing = format!("directory {name} shows no user {user} below {}", directory.base_dn);
+    let now_ms = member.now_ms();
+    let search = async move { ldap::find_user(&directory, &filters, &tls, secret.as_ref(), &user, now_ms).await };
+    let Some(lookup) = bounded(name, search.map_err(Denial::Failed)).await? else {
+        let next_step = "check the name, and the directory's --base-dn, --user-attribute and --bind-dn";
+        return Err(Problem::new(Code::NotFound, shortened(&missing, 1024)).action(next_step));
+    };
+    report::of_user(&member.fold().state, name, lookup).map_err(|why| failure(name, &why))
 }
 
 /// In a task of its own: the LDAP library panics at some answers that are no LDAP.

@@ -111,8 +111,9 @@ async fn look_up_users(
     let mut reader = StatusReader::connect(url, ldap, tls, secret).await?;
     let mut outcome = Ok(());
     for user in users.clone() {
-        let (subject, known) = last_seen(&member.fold().state, &user);
-        let lookup = reader.status(&user, subject.as_deref(), &known, member.now_ms());
+        let fold = member.fold();
+        let (subject, known) = last_seen(&fold.state, &user);
+        let lookup = reader.status(&fold.state, &user, subject.as_deref(), &known, member.now_ms());
         let response = tokio::time::timeout(ANSWER_WITHIN, lookup).await;
         match response {
             Ok(Ok(status)) => {
@@ -143,7 +144,7 @@ fn users_with_access(state: &State, directory: &str, now_ms: u64) -> BTreeSet<Ac
 
 /// The user's subject and entry. Until an entry is recorded, the name in the directory is taken to be the user's name.
 fn last_seen(state: &State, user: &Account) -> (Option<String>, DirectoryEntry) {
-    let name = user.as_str().rsplit_once('@').map_or("", |(name, _)| name).to_owned();
+    let name = user.name().to_owned();
     let entry = state.directory_entries.get(user).cloned().unwrap_or(DirectoryEntry { name, id_filter: None });
     (state.users.get(user).and_then(|user| user.subject.clone()), entry)
 }

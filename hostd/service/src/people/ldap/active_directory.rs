@@ -7,6 +7,8 @@ use super::server::{Server, first_value, values};
 
 /// Names a user, and a group too: a `cn` is not unique in a domain.
 pub(super) const ACCOUNT_NAME: &str = "sAMAccountName";
+pub(super) const GROUP_RID: &str = "primaryGroupToken";
+const DOMAIN_USERS_RID: &str = "513";
 /// LDAP_CAP_ACTIVE_DIRECTORY_OID.
 const CAPABILITY: &str = "1.2.840.113556.1.4.800";
 /// LDAP_MATCHING_RULE_IN_CHAIN, which follows nested groups.
@@ -53,13 +55,20 @@ fn user_filter(attribute: &str, name: &str) -> String {
     format!("(&(objectCategory=person)(|({attribute}={name})(userPrincipalName={name})))")
 }
 
-pub(super) async fn groups(server: &mut Server, base: &str, user: &SearchEntry) -> Result<Vec<String>, String> {
-    let found = server.search(base, Scope::Subtree, &group_filter(&user.dn), &[ACCOUNT_NAME]).await?;
-    Ok(found.iter().filter_map(|group| first_value(group, ACCOUNT_NAME)).map(str::to_owned).collect())
+/// The filter for all groups.
+pub(super) fn any_group() -> String {
+    format!("(&(objectClass=group){IS_SECURITY_GROUP})")
 }
 
-fn group_filter(dn: &str) -> String {
-    format!("(&(objectClass=group){IS_SECURITY_GROUP}(member:{IN_CHAIN}:={}))", ldap_escape(dn))
+/// The filter for the groups of a user, nested ones included.
+pub(super) fn has_member(dn: &str) -> String {
+    format!("(member:{IN_CHAIN}:={})", ldap_escape(dn))
+}
+
+/// Whether the group is Domain Users, whatever its name is. It is every user's primary group, and no `member` value
+/// lists that membership.
+pub(super) fn is_domain_users(group: &SearchEntry) -> bool {
+    first_value(group, GROUP_RID) == Some(DOMAIN_USERS_RID)
 }
 
 /// Why a bind failed although the password was right, from the Win32 error in the diagnostic message. A lockout (775)
@@ -86,7 +95,7 @@ mod tests {
             user_filter(ACCOUNT_NAME, "a*"),
             r"(&(objectCategory=person)(|(sAMAccountName=a\2a)(userPrincipalName=a\2a)))"
         );
-        let filter = group_filter(r"CN=Kim\, A (IT),DC=x");
-        assert!(filter.ends_with(r"(member:1.2.840.113556.1.4.1941:=CN=Kim\5c, A \28IT\29,DC=x))"), "{filter}");
+        let filter = has_member(r"CN=Kim\, A (IT),DC=x");
+        assert_eq!(filter, r"(member:1.2.840.113556.1.4.1941:=CN=Kim\5c, A \28IT\29,DC=x)");
     }
 }

@@ -41,6 +41,11 @@ pub(super) fn naming_value(dn: &str, attribute: &str) -> Option<String> {
     rdn.into_iter().find(|(name, _)| name.eq_ignore_ascii_case(attribute)).map(|(_, value)| value)
 }
 
+/// Ignores case, the style of escaping, and spaces after a comma.
+pub(super) fn is_same(one: &str, other: &str) -> bool {
+    parse(&one.to_lowercase()) == parse(&other.to_lowercase())
+}
+
 /// `corp.example.com` for an entry below `DC=corp,DC=example,DC=com`.
 pub(super) fn dns_domain(dn: &str) -> String {
     let components = parse(dn).into_iter().flatten().filter(|(name, _)| name.eq_ignore_ascii_case("dc"));
@@ -63,6 +68,12 @@ mod tests {
         ] {
             assert_eq!(naming_value(dn, attribute).as_deref(), value, "{dn}");
         }
+    }
+
+    #[test]
+    fn dns_are_compared_by_their_components() {
+        assert!(is_same(r"CN=a\, b, DC=corp", r"cn=A\2C B,dc=corp"));
+        assert!(!is_same(r"cn=a\,ou=groups,dc=corp", "cn=a,ou=groups,dc=corp"));
     }
 
     #[test]

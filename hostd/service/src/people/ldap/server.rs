@@ -93,10 +93,15 @@ impl Server {
 
     /// Whether any entry below `base` has the attribute.
     pub async fn shows_attribute(&mut self, base: &str, attribute: &str) -> Result<bool, String> {
-        let failed = |error: LdapError| format!("a search for {attribute} below {base} fails: {error}");
-        let (filter, wanted) = (format!("({attribute}=*)"), vec!["objectClass".to_owned()]);
+        self.has_match(base, &format!("({attribute}=*)")).await
+    }
+
+    /// Whether any entry below `base` matches the filter.
+    pub async fn has_match(&mut self, base: &str, filter: &str) -> Result<bool, String> {
+        let failed = |error: LdapError| format!("a search for {filter} below {base} fails: {error}");
+        let wanted = vec!["objectClass".to_owned()];
         let ldap = self.ldap.with_search_options(SearchOptions::new().sizelimit(1));
-        let found = ldap.search(base, Scope::Subtree, &filter, wanted).await.map_err(failed)?;
+        let found = ldap.search(base, Scope::Subtree, filter, wanted).await.map_err(failed)?;
         if !found.0.is_empty() || found.1.rc == MORE_ENTRIES {
             return Ok(true);
         }

@@ -3,11 +3,14 @@
 use hostd_api::SecretText;
 use ldap3::{Scope, SearchEntry};
 use rustls::ClientConfig;
+use statemachine::State;
 use statemachine::command::DirectoryStatus;
 use statemachine::state::{Account, DirectoryEntry, LdapDirectory};
 
 use super::server::{Server, equals, first_value, values};
-use super::{IDS, MAX_NAMES, active_directory, id_filter, ids, matches_no_other, name_attribute, standard, user_name};
+use super::{
+    IDS, MAX_NAMES, active_directory, filter, groups, id_filter, ids, matches_no_other, name_attribute, user_name,
+};
 use crate::people::account::{directory_entry, group_accounts, subject_hash};
 
 const ACCOUNT_CONTROL: &str = "userAccountControl";
@@ -21,6 +24,8 @@ const ACCOUNT_LOCK: &str = "nsAccountLock";
 /// In OpenLDAP's password policy.
 const LOCKED_TIME: &str = "pwdAccountLockedTime";
 const LOCKED_BY_ADMINISTRATOR: &str = "000001010000Z";
+/// What [`is_disabled`] reads.
+pub(super) const STATUS_ATTRIBUTES: [&str; 4] = [ACCOUNT_CONTROL, ACCOUNT_EXPIRES, ACCOUNT_LOCK, LOCKED_TIME];
 
 /// A connection to one server of a directory.
 pub(crate) struct StatusReader<'a> {
@@ -41,6 +46,7 @@ impl<'a> StatusReader<'a> {
     /// `known` is the entry as it was last seen. An error means that the status is unknown.
     pub(crate) async fn status(
         &mut self,
+        state: &State,
         account: &Account,
         subject: Option<&str>,
         known: &DirectoryEntry,
@@ -52,6 +58,10 @@ impl<'a> StatusReader<'a> {
             return Ok(DirectoryStatus::Disabled);
         }
         let server = &mut self.server;
+        let filters = state.directory_filters.get(account.directory()).cloned().unwrap_or_default();
+        if !filter::allows(server, &filters, &user).await? {
+            return Ok(DirectoryStatus::Missing);
+        }
         if active_directory::is_served_by(server) {
             check_account_control(&user)?;
         }
@@ -63,19 +73,16 @@ impl<'a> StatusReader<'a> {
                 names.push(name.as_str());
             }
         }
-        let group_base = directory.group_base_dn.as_ref().unwrap_or(&directory.base_dn);
         let groups = if directory.bind_dn.is_none() {
             // A sign-in reads the groups as the user. An anonymous search may see fewer.
             None
-        } else if active_directory::is_served_by(server) {
-            Some(active_directory::groups(server, group_base, &user).await?)
         } else {
-            Some(standard::groups(server, group_base, &user, &names).await?)
+            Some(groups::of_user(server, directory, &filters, &user, &names).await?)
         };
         let name = user_name(&user, attribute, &names, &known.name).unwrap_or(known.name.as_str());
         Ok(DirectoryStatus::Active {
             entry: directory_entry(name, id_filter(&user)),
-            groups: groups.map(|groups| group_accounts(&groups, account.directory())),
+            groups: groups.map(|groups| group_accounts(state, &groups, account.directory())),
         })
     }
 
@@ -83,8 +90,7 @@ impl<'a> StatusReader<'a> {
     async fn find(&mut self, subject: Option<&str>, known: &DirectoryEntry) -> Result<Option<SearchEntry>, String> {
         let directory = self.directory;
         let (base, attribute) = (directory.base_dn.as_str(), name_attribute(&self.server, directory));
-        let mut wanted = vec![attribute, ACCOUNT_CONTROL, ACCOUNT_EXPIRES, ACCOUNT_LOCK, LOCKED_TIME];
-        wanted.extend(IDS);
+        let wanted = [&[attribute][..], &STATUS_ATTRIBUTES, &IDS].concat();
         let mut filters: Vec<String> = known.id_filter.iter().cloned().collect();
         filters.push(equals(attribute, &known.name));
         for filter in &filters {
@@ -129,7 +135,7 @@ fn account_control(user: &SearchEntry) -> Option<i64> {
 }
 
 /// A lockout after wrong passwords does not count, because anybody can cause one.
-fn is_disabled(user: &SearchEntry, now_ms: u64) -> bool {
+pub(super) fn is_disabled(user: &SearchEntry, now_ms: u64) -> bool {
     let expires = first_value(user, ACCOUNT_EXPIRES).and_then(|text| text.parse::<u64>().ok());
     account_control(user).is_some_and(|flags| flags & ACCOUNT_DISABLED != 0)
         || expires.is_some_and(|ticks| ticks != 0 && ticks / 10_000 <= now_ms + MS_FROM_1601_TO_1970)

@@ -188,6 +188,33 @@ pub enum DirectoryCommand {
         #[arg(long, value_name = "NAME")]
         groups_claim: Option<String>,
     },
+    /// Restrict which entries of an LDAP directory count as users and groups; this replaces both filters
+    #[command(after_help = "Examples:
+  quorate directory set-filters corp --user-filter '(departmentNumber=IT)' --group-filter '(cn=virt-*)'
+  quorate directory set-filters corp --none")]
+    SetFilters {
+        #[arg(value_name = "DIRECTORY")]
+        name: String,
+        /// Only users who match this LDAP filter can sign in
+        #[arg(long, value_name = "FILTER")]
+        user_filter: Option<String>,
+        /// Only groups that match this LDAP filter give roles
+        #[arg(long, value_name = "FILTER")]
+        group_filter: Option<String>,
+        /// Remove both filters
+        #[arg(
+            long,
+            required_unless_present_any = ["user_filter", "group_filter"],
+            conflicts_with_all = ["user_filter", "group_filter"]
+        )]
+        none: bool,
+    },
+    /// Look up an LDAP user without their password: their entry, their groups, and why they could not sign in
+    #[command(after_help = "Example:\n  quorate directory test alice@corp")]
+    Test {
+        /// NAME@DIRECTORY, with the name as it is typed at sign-in
+        user: String,
+    },
     /// Forget a directory, its users, and the roles of both them and its groups
     #[command(after_help = "Example:\n  quorate directory remove corp")]
     Remove { name: String },

@@ -8,10 +8,11 @@ use base64::engine::general_purpose::STANDARD;
 use hostd_api::people::{
     DirectoryBody, RoleBody, PoolRoleView, RoleBinding, RolesQuery, UserDetails, UserPatch, UserTokenCreate,
 };
+use hostd_api::people::{DirectoryDetails, DirectoryUserReport};
 use hostd_api::read::List;
 use hostd_api::storage::StorageRoleView;
 use hostd_api::write::WriteAnswer;
-use statemachine::state::{Directory, DirectoryProtocol, LdapDirectory, OidcProvider, UserRole};
+use statemachine::state::{Account, Directory, DirectoryProtocol, LdapDirectory, LdapFilters, OidcProvider, UserRole};
 
 use super::Context;
 use crate::args::{BindingArgs, DirectoryArgs, DirectoryCommand, RoleCommand, UserArgs, UserCommand};
@@ -33,8 +34,19 @@ pub async fn user(context: &Context, command: UserCommand) -> Result<(), Failure
         }
         UserCommand::Set(args) => {
             let (user, patch) = user_patch(args)?;
+            let before: List<UserDetails> = client.get(&["v1", "users"], &()).await?;
             let answer = client.user_set(&user, &patch).await?;
-            output::done(*format, &answer, &format!("user {user} is set (seq {})", answer.seq))
+            let known: Vec<Account> = before.items.into_iter().map(|details| details.user.name).collect();
+            let Some(created) = Account::user(&user).ok().filter(|name| !known.contains(name)) else {
+                return output::done(*format, &answer, &format!("user {user} is set (seq {})", answer.seq));
+            };
+            if let Some(similar) = most_similar(&created, &known) {
+                output::warn(&format!(
+                    "user {created} did not exist; if you meant {similar}, run `quorate user remove {}`",
+                    created.shell_quoted()
+                ));
+            }
+            output::done(*format, &answer, &format!("user {created} is created (seq {})", answer.seq))
         }
         UserCommand::Token { user, ttl, note } => {
             let ttl_ms = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);
@@ -49,6 +61,13 @@ pub async fn user(context: &Context, command: UserCommand) -> Result<(), Failure
             output::done(*format, &answer, &format!("user {user} is removed (seq {})", answer.seq))
         }
     }
+}
+
+/// The existing user whose name is at most two typing errors away, in any directory.
+fn most_similar<'a>(name: &Account, known: &'a [Account]) -> Option<&'a Account> {
+    let max_distance = if name.name().chars().count() > 4 { 2 } else { 1 };
+    let distances = known.iter().map(|other| (strsim::damerau_levenshtein(name.name(), other.name()), other));
+    distances.filter(|(distance, _)| *distance <= max_distance).min().map(|(_, other)| other)
 }
 
 /// The user's name and the request body. Prompts for the password if `--password` is given.
@@ -96,7 +115,32 @@ async fn list_storage_roles(context: &Context, collection: &str, name: &str) -> 
 
 pub async fn directory(context: &Context, command: DirectoryCommand) -> Result<(), Failure> {
     match command {
-        DirectoryCommand::List => output::show(context.format, &context.client.directories().await?),
+        DirectoryCommand::List => {
+            let list: List<DirectoryDetails> = context.client.get(&["v1", "directories"], &()).await?;
+            output::show(context.format, &list)?;
+            for group in list.items.iter().flat_map(|details| &details.case_insensitive_groups) {
+                let advice = format!(
+                    "group {group} matches in upper and lower case, because its roles predate feature level 12; revoke \
+                     them all, then grant them with the provider's spelling"
+                );
+                output::advise(context.format, &advice);
+            }
+            Ok(())
+        }
+        DirectoryCommand::SetFilters { name, user_filter, group_filter, .. } => {
+            let filters = LdapFilters { user_filter, group_filter };
+            let answer: WriteAnswer =
+                context.client.put(&["v1", "directories", name.as_str(), "filters"], &filters).await?;
+            output::done(context.format, &answer, &format!("filters of directory {name} are set (seq {})", answer.seq))
+        }
+        DirectoryCommand::Test { user } => {
+            let Some((name, directory)) = user.rsplit_once('@').filter(|(name, _)| !name.is_empty()) else {
+                return Err(Failure::Usage(format!("cannot test user {user}: write the name as NAME@DIRECTORY")));
+            };
+            let report: DirectoryUserReport =
+                context.client.get(&["v1", "directories", directory, "users", name], &()).await?;
+            output::show(context.format, &report)
+        }
         DirectoryCommand::SetLdap { common, url: urls, base_dn, group_base_dn, bind_dn, user_attribute } => {
             let directory = LdapDirectory { urls, base_dn, group_base_dn, bind_dn, user_attribute };
             set(context, common, DirectoryProtocol::Ldap(directory)).await

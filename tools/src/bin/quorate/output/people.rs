@@ -1,5 +1,6 @@
 //! Users, roles and directories.
 
+use hostd_api::people::{DirectoryDetails, DirectoryUserReport};
 use hostd_api::people::{DirectoryView, PoolRoleView, RoleBinding, UserDetails, UserView};
 use hostd_api::read::List;
 use hostd_api::storage::StorageRoleView;
@@ -76,15 +77,34 @@ pub fn who_and_what(binding: &RoleBinding) -> [String; 2] {
     [who.unwrap_or_default(), what.unwrap_or_else(|| "the site".to_owned())]
 }
 
-impl Show for List<DirectoryView> {
+impl Show for DirectoryUserReport {
     fn table(&self) -> String {
-        let mut table = Table::with_header(&["NAME", "PROTOCOL", "ADDRESS"]);
-        for DirectoryView { name, protocol } in &self.items {
+        let mut table = Table::bare();
+        table.field("user", &self.user);
+        table.field("entry", &self.dn);
+        table.field("full name", &self.full_name);
+        for group in &self.groups {
+            table.field("group", format!("{}{}", group.name, if group.has_role { " (has a role)" } else { "" }));
+        }
+        table.field("role on the site", or_dash(self.site_role));
+        for problem in &self.problems {
+            table.field("problem", problem);
+        }
+        table.render()
+    }
+}
+
+impl Show for List<DirectoryDetails> {
+    fn table(&self) -> String {
+        let mut table = Table::with_header(&["NAME", "PROTOCOL", "ADDRESS", "USER FILTER", "GROUP FILTER"]);
+        for DirectoryDetails { directory: DirectoryView { name, protocol }, filters, .. } in &self.items {
             let (protocol, address) = match protocol {
                 DirectoryProtocol::Ldap(directory) => ("LDAP", directory.urls.join(", ")),
                 DirectoryProtocol::Oidc(provider) => ("OpenID Connect", provider.issuer.clone()),
             };
-            table.row(vec![name.clone(), protocol.to_owned(), address]);
+            let filters = filters.clone().unwrap_or_default();
+            let (users, groups) = (or_dash(filters.user_filter), or_dash(filters.group_filter));
+            table.row(vec![name.clone(), protocol.to_owned(), address, users, groups]);
         }
         table.render()
     }
