@@ -72,10 +72,20 @@ def opens(_: Path) -> Iterator[str]:
         yield from missing_rows(view, has_continued=False)
 
 
+def row_matches(was: dict, now: dict) -> bool:
+    """6b0a5d2 counted a requested start as an outage. That time has moved from `missing_s` to `resting_s`."""
+    if "missing_s" not in was or was["missing_s"] <= now["missing_s"]:
+        return was.items() <= now.items()
+    moved_s = was["missing_s"] - now["missing_s"]
+    # resting_s is rounded down.
+    has_moved = abs(now["resting_s"] - was["resting_s"] - moved_s) <= 1
+    return has_moved and now["outages"] <= was["outages"] and all(was[key] == now[key] for key in ("name", "up_s"))
+
+
 def reports_match(answers: Path) -> Iterator[str]:
     for command, old in json.loads(answers.read_text()).items():
         new = json.loads(run("quorate", *command.split()))
-        if len(old) != len(new) or any(not was.items() <= now.items() for was, now in zip(old, new, strict=True)):
+        if len(old) != len(new) or any(not row_matches(was, now) for was, now in zip(old, new, strict=True)):
             yield f"`quorate {command}` has other rows"
 
 

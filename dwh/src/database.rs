@@ -4,6 +4,7 @@
 //! write at once.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, bail};
@@ -27,11 +28,12 @@ use crate::table::{Known, Row, put};
 use crate::tally::{DAY_MS, HOUR_MS};
 
 /// How the tables came to be, step by step. A text that was released never changes: databases know it by its sum.
-const MIGRATIONS: [(i64, &str, &str); 4] = [
+const MIGRATIONS: [(i64, &str, &str); 5] = [
     (1, "history", include_str!("../migrations/0001_history.sql")),
     (2, "statistics", include_str!("../migrations/0002_statistics.sql")),
     (3, "requests", include_str!("../migrations/0003_requests.sql")),
     (4, "inventory", include_str!("../migrations/0004_inventory.sql")),
+    (5, "unknown time", include_str!("../migrations/0005_unknown_time.sql")),
 ];
 /// Events that are read at once.
 const PAGE: i64 = 5_000;
@@ -39,10 +41,15 @@ const PAGE: i64 = 5_000;
 const DERIVED: i64 = 1;
 /// An hour is made when its last minute had time to arrive.
 const SETTLED_MS: i64 = 90_000;
+/// Hosts keep samples for 27 hours by default, so older statuses get no new evidence.
+const RECHECKED_MS: i64 = 2 * DAY_MS;
+
 pub struct Database {
     pool: AnyPool,
     /// SQLite.
     is_file: bool,
+    /// Statuses that ended before this time have their final rows in `unknown_period`.
+    checked_until_ms: AtomicI64,
 }
 
 /// What makes two warehouses equal.
@@ -103,8 +110,8 @@ impl Database {
             format!("{file}; dwhd creates it, see `systemctl status dwhd`")
         });
         let pool = options.connect(&address).await.with_context(|| format!("cannot open {what}"))?;
-        make_tables(&pool).await?;
-        let database = Database { pool, is_file };
+        make_tables(&pool, is_file).await?;
+        let database = Database { pool, is_file, checked_until_ms: AtomicI64::new(0) };
         if !is_file {
             database.make_ovirt_views().await.context("the views with oVirt's names cannot be made")?;
         }
@@ -277,11 +284,18 @@ impl Database {
         put(&mut change, &[base], Known::Stays).await?;
         put_derived(&mut change, rows).await?;
         change.commit().await?;
+        // A gap can be older than any sample.
+        self.checked_until_ms.store(0, Ordering::Relaxed);
         Ok(true)
     }
 
-    /// Makes hours and days that are due, and lets go what is older than it is kept.
+    /// Updates the unknown time in the views, aggregates the hours and days that are due, and deletes expired statistics.
     pub async fn aggregate(&self, now_ms: i64, keep: Keep) -> anyhow::Result<()> {
+        let checked_until_ms = self.checked_until_ms.swap(now_ms - RECHECKED_MS, Ordering::Relaxed);
+        if let Err(error) = self.update_unknown_periods(checked_until_ms, now_ms).await {
+            self.checked_until_ms.fetch_min(checked_until_ms, Ordering::Relaxed);
+            return Err(error.context("cannot update the unknown periods of hosts and VMs"));
+        }
         let mut made = false;
         // Days are made from hours.
         for hours in [1, 24] {
@@ -369,6 +383,11 @@ impl Database {
         while let Some(rows) = replay.next().await? {
             due.add_all(&rows);
         }
+        let Inventory { domains, space, disks, users, .. } = &replay.history.inventory;
+        domains.iter().for_each(|row| due.add(row));
+        space.iter().for_each(|row| due.add(row));
+        disks.iter().for_each(|row| due.add(row));
+        users.iter().for_each(|row| due.add(row));
         let upto = replay.history.head().0 as i64;
         let mut held = Sums { events: due.events, ..Sums::default() };
         self.sum::<DataCenterRow>(&mut held, upto).await?;
@@ -380,6 +399,10 @@ impl Database {
         self.sum::<VmNicRow>(&mut held, upto).await?;
         self.sum::<StatusRow>(&mut held, upto).await?;
         self.sum::<LeaderRow>(&mut held, upto).await?;
+        self.sum::<inventory::DomainRow>(&mut held, upto).await?;
+        self.sum::<inventory::SpaceRow>(&mut held, upto).await?;
+        self.sum::<inventory::DiskRow>(&mut held, upto).await?;
+        self.sum::<inventory::UserRow>(&mut held, upto).await?;
         Ok((due, held))
     }
 
@@ -397,9 +420,13 @@ impl Database {
 }
 
 /// Brings the tables to this release.
-async fn make_tables(pool: &AnyPool) -> anyhow::Result<()> {
+async fn make_tables(pool: &AnyPool, is_sqlite: bool) -> anyhow::Result<()> {
     let steps = MIGRATIONS.map(|(version, what, sql)| {
-        Migration::new(version, what.into(), MigrationType::Simple, sql.into_sql_str(), false)
+        let sql = match is_sqlite {
+            true => sql.replace("-- SQLite only: ", "").replace("CREATE OR REPLACE VIEW", "CREATE VIEW"),
+            false => sql.to_owned(),
+        };
+        Migration::new(version, what.into(), MigrationType::Simple, AssertSqlSafe(sql).into_sql_str(), false)
     });
     let migrator = Migrator::with_migrations(steps.into());
     let mut made = migrator.run(pool).await;

@@ -61,11 +61,11 @@ rows! {
 /// Rows that are not written yet.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Inventory {
-    entities: Vec<EntityRow>,
-    domains: Vec<DomainRow>,
-    space: Vec<SpaceRow>,
-    disks: Vec<DiskRow>,
-    users: Vec<UserRow>,
+    pub(crate) entities: Vec<EntityRow>,
+    pub(crate) domains: Vec<DomainRow>,
+    pub(crate) space: Vec<SpaceRow>,
+    pub(crate) disks: Vec<DiskRow>,
+    pub(crate) users: Vec<UserRow>,
 }
 
 impl Inventory {

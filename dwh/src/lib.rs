@@ -7,7 +7,8 @@
 //! ```
 //!
 //! - [`history`]: pure. It folds the events with the state machine's own rules, and tells what each batch changed; [`tally`] how long things were so.
-//! - `inventory`: storage domains, disks and users. `unobserved`: periods in which the samples do not confirm the log.
+//! - `inventory`: storage domains, disks and users. `unobserved`: periods in which the samples do not confirm the log;
+//!   `unknown_periods` stores them by status, for the views.
 //! - [`meter`]: pure. Samples put together to minutes.
 //! - [`rows`]: what these tell, as the tables have it; [`table`]: how it gets there; [`entity`]: numbers and UUIDs.
 //! - [`database`]: SQLite or PostgreSQL. The events themselves are kept there too, so that what follows from them can be made again.
@@ -32,4 +33,5 @@ pub mod report;
 pub mod rows;
 pub mod table;
 pub mod tally;
+mod unknown_periods;
 mod unobserved;

@@ -11,7 +11,7 @@ CREATE SCHEMA IF NOT EXISTS ovirt;
 CREATE OR REPLACE FUNCTION ovirt.version(seq BIGINT, entity BIGINT) RETURNS BIGINT LANGUAGE SQL IMMUTABLE PARALLEL SAFE AS
     'SELECT (seq << 28) | (entity & 268435455)';
 CREATE OR REPLACE FUNCTION ovirt.id(at_ms BIGINT, entity BIGINT, status BIGINT) RETURNS BIGINT LANGUAGE SQL IMMUTABLE PARALLEL SAFE AS
-    'SELECT ((at_ms / 60000) << 37) | ((entity & 34359738367) << 2) | COALESCE(status, 1)';
+    'SELECT ((at_ms / 60000) << 37) | ((entity & 17179869183) << 3) | (COALESCE(status, 1) & 7)';
 CREATE OR REPLACE FUNCTION ovirt.moment(at_ms BIGINT) RETURNS TIMESTAMPTZ LANGUAGE SQL IMMUTABLE PARALLEL SAFE AS
     'SELECT to_timestamp(at_ms / 1000.0)';
 CREATE OR REPLACE FUNCTION ovirt.day(at_ms BIGINT) RETURNS DATE LANGUAGE SQL IMMUTABLE PARALLEL SAFE AS
@@ -179,7 +179,7 @@ SELECT ovirt.id(at_ms, host, status) AS history_id, ovirt.moment(at_ms) AS histo
        cpu::SMALLINT AS cpu_usage_percent, 0::SMALLINT AS ksm_cpu_percent, vms::SMALLINT AS active_vms, vms::SMALLINT AS total_vms,
        vcpus::INTEGER AS total_vms_vcpus, (load_1min * 100)::INTEGER AS cpu_load, cpu_system::SMALLINT AS system_cpu_usage_percent,
        cpu_user::SMALLINT AS user_cpu_usage_percent, swap_mib::INTEGER AS swap_used_mb, ovirt.version(version, host) AS host_configuration_version
-FROM host_minute JOIN entity ON entity = host WHERE status IS NOT NULL AND at_ms > ovirt.yesterday();
+FROM checked_host_minute JOIN entity ON entity = host WHERE status IS NOT NULL AND at_ms > ovirt.yesterday();
 
 CREATE OR REPLACE VIEW vm_samples_history AS
 SELECT ovirt.id(at_ms, vm, status) AS history_id, ovirt.moment(at_ms) AS history_datetime, e.uuid::UUID AS vm_id, status::SMALLINT AS vm_status,
@@ -191,7 +191,8 @@ SELECT ovirt.id(at_ms, vm, status) AS history_id, ovirt.moment(at_ms) AS history
        (SELECT ovirt.version(m.version, m.host) FROM host_minute AS m WHERE m.host = vm_minute.host AND m.at_ms = vm_minute.at_ms)
            AS current_host_configuration_version,
        NULL::BIGINT AS memory_buffered_kb, NULL::BIGINT AS memory_cached_kb
-FROM vm_minute JOIN entity AS e ON e.entity = vm LEFT JOIN entity AS h ON h.entity = host WHERE status IS NOT NULL AND at_ms > ovirt.yesterday();
+FROM checked_vm_minute AS vm_minute JOIN entity AS e ON e.entity = vm LEFT JOIN entity AS h ON h.entity = host
+WHERE status IS NOT NULL AND at_ms > ovirt.yesterday();
 
 CREATE OR REPLACE VIEW vm_disk_samples_history AS
 SELECT ovirt.id(at_ms, disk, 1) AS history_id, ovirt.moment(at_ms) AS history_datetime, uuid::UUID AS vm_disk_id, 1::SMALLINT AS vm_disk_status,
@@ -241,7 +242,7 @@ SELECT ovirt.id(at_ms, host, status) AS history_id, ovirt.{moment}(at_ms) AS his
        cpu_system::SMALLINT AS system_cpu_usage_percent, cpu_max::SMALLINT AS max_system_cpu_usage_percent,
        cpu_user::SMALLINT AS user_cpu_usage_percent, cpu_max::SMALLINT AS max_user_cpu_usage_percent,
        swap_mib::INTEGER AS swap_used_mb, swap_mib_max::INTEGER AS max_swap_used_mb, ovirt.version(version, host) AS host_configuration_version
-FROM host_{grain} JOIN entity ON entity = host WHERE status_ms >= 300;
+FROM checked_host_{grain} JOIN entity ON entity = host WHERE status_ms >= 300;
 
 CREATE OR REPLACE VIEW vm_{ovirt}_history AS
 SELECT ovirt.id(at_ms, vm, status) AS history_id, ovirt.{moment}(at_ms) AS history_datetime, e.uuid::UUID AS vm_id, status::SMALLINT AS vm_status,
@@ -255,7 +256,7 @@ SELECT ovirt.id(at_ms, vm, status) AS history_id, ovirt.{moment}(at_ms) AS histo
        (SELECT ovirt.version(MAX(o.version), o.host) FROM host_{grain} AS o WHERE o.host = vm_{grain}.host AND o.at_ms = vm_{grain}.at_ms GROUP BY o.host)
            AS current_host_configuration_version,
        NULL::BIGINT AS memory_buffered_kb, NULL::BIGINT AS memory_cached_kb, NULL::BIGINT AS max_memory_buffered_kb, NULL::BIGINT AS max_memory_cached_kb
-FROM vm_{grain} JOIN entity AS e ON e.entity = vm LEFT JOIN entity AS h ON h.entity = host WHERE status_ms >= 300;
+FROM checked_vm_{grain} AS vm_{grain} JOIN entity AS e ON e.entity = vm LEFT JOIN entity AS h ON h.entity = host WHERE status_ms >= 300;
 
 CREATE OR REPLACE VIEW vm_disk_{ovirt}_history AS
 SELECT ovirt.id(at_ms, disk, 1) AS history_id, ovirt.{moment}(at_ms) AS history_datetime, uuid::UUID AS vm_disk_id, 1::SMALLINT AS vm_disk_status,

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use jiff::Timestamp;
 use serde_json::{Map, Value, json};
-use sqlx::query_as;
+use sqlx::{AssertSqlSafe, query_as};
 
 use crate::database::Database;
 use crate::follow::now_ms;
@@ -17,6 +17,12 @@ use crate::unobserved::Unobserved;
 const BUCKETS: usize = 24;
 /// Replaces a status where the samples do not confirm it.
 const UNOBSERVED: &str = "Unobserved";
+/// Replaces the statuses of a requested start, for at most [`START_GRACE_MS`].
+const STARTING: &str = "Starting";
+/// A start that takes longer, for example because no host has capacity, is an outage from then on.
+const START_GRACE_MS: i64 = 60_000;
+/// The end of the last aggregated hour. Usage after it comes from the minutes.
+const AGGREGATED_UNTIL: &str = "(SELECT COALESCE(MAX(at_ms) + 3600000, 0) FROM host_hour WHERE ms > 0)";
 const BARS: [char; 9] = [' ', '▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
 
 /// From one moment to another.
@@ -106,7 +112,7 @@ impl Logged {
         let held =
             |status: &str, from_ms, to_ms| Held { name: self.name.clone(), status: status.to_owned(), from_ms, to_ms };
         let (mut parts, mut from_ms) = (Vec::new(), self.from_ms);
-        if presence(&self.status) == Some(Presence::Up) {
+        if needs_confirmation(&self.status) {
             let whole = Period { from_ms, to_ms: self.to_ms.unwrap_or(i64::MAX) };
             for part in unobserved.within(self.host_id, &self.vm_id, whole) {
                 parts.push(held(&self.status, from_ms, Some(part.from_ms)));
@@ -196,11 +202,46 @@ fn presence(status: &str) -> Option<Presence> {
         "Up" | "PoweringDown" | "MigratingFrom" | "MigratingTo" | "SavingState" | "PreparingForMaintenance" => {
             Some(Presence::Up)
         }
-        "Down" | "Suspended" | "Maintenance" => Some(Presence::Resting),
+        "Down" | "Suspended" | "Maintenance" | STARTING => Some(Presence::Resting),
         "Removed" => None,
         UNOBSERVED => Some(Presence::Unknown),
         _ => Some(Presence::Missing),
     }
+}
+
+/// Whether a report or one of the views counts this status of the log as uptime.
+pub(crate) fn needs_confirmation(status: &str) -> bool {
+    presence(status) == Some(Presence::Up) || matches!(status, "PoweringUp" | "RestoringState" | "Initializing")
+}
+
+/// Marks the start of a new host, or of a VM that was off, which is no outage. `held` is sorted by name and time.
+fn mark_requested_starts(held: Vec<Held>) -> Vec<Held> {
+    let mut marked: Vec<Held> = Vec::new();
+    let mut deadline_ms: Option<i64> = None;
+    for mut row in held {
+        let was_off = marked.last().is_none_or(|last| {
+            last.name != row.name || matches!(last.status.as_str(), "Down" | "Suspended" | "Removed")
+        });
+        if !matches!(row.status.as_str(), "WaitForLaunch" | "PoweringUp" | "RestoringState" | "Initializing") {
+            deadline_ms = None;
+        } else if was_off {
+            deadline_ms = Some(row.from_ms + START_GRACE_MS);
+        }
+        if let Some(deadline_ms) = deadline_ms.filter(|deadline_ms| row.from_ms < *deadline_ms) {
+            let to_ms = row.to_ms.unwrap_or(i64::MAX).min(deadline_ms);
+            marked.push(Held { status: STARTING.to_owned(), to_ms: Some(to_ms), ..row.clone() });
+            row.from_ms = to_ms;
+        }
+        marked.push(row);
+    }
+    marked
+}
+
+/// The principal and the role in the data of a `RoleGranted` or `RoleRevoked` event.
+fn role_detail(data: &str) -> Option<String> {
+    let data: Value = serde_json::from_str(data).ok()?;
+    let (kind, account) = data["principal"].as_object()?.iter().next()?;
+    Some(format!("{kind} {}, role {}", account.as_str()?, data["role"].as_str()?))
 }
 
 /// How long each was up, and how long it was not though it should have been.
@@ -269,19 +310,20 @@ impl Database {
     pub async fn report_uptime(&self, of_hosts: bool, period: Period) -> anyhow::Result<Report> {
         let statuses = match of_hosts {
             true => {
-                "SELECT name, status, host_id, CAST('' AS TEXT) AS vm_id, from_ms, to_ms FROM v1_host_statuses \
-                 WHERE from_ms < $2 AND COALESCE(to_ms, $2) > $1 ORDER BY name, from_ms"
+                "SELECT name, status, host_id, CAST('' AS TEXT) AS vm_id, from_ms, to_ms FROM v1_host_logged_statuses \
+                 WHERE from_ms < $2 AND COALESCE(to_ms, $2) > $1 ORDER BY name, from_ms, COALESCE(to_ms, $2)"
             }
             false => {
-                "SELECT name, status, host_id, vm_id, from_ms, to_ms FROM v1_vm_statuses \
-                 WHERE from_ms < $2 AND COALESCE(to_ms, $2) > $1 ORDER BY name, from_ms"
+                "SELECT name, status, host_id, vm_id, from_ms, to_ms FROM v1_vm_logged_statuses \
+                 WHERE from_ms < $2 AND COALESCE(to_ms, $2) > $1 ORDER BY name, from_ms, COALESCE(to_ms, $2)"
             }
         };
+        // The earlier statuses show whether a start at the beginning of the period was requested.
         let logged: Vec<Logged> =
-            query_as(statuses).bind(period.from_ms).bind(period.to_ms).fetch_all(self.pool()).await?;
+            query_as(statuses).bind(period.from_ms - START_GRACE_MS).bind(period.to_ms).fetch_all(self.pool()).await?;
         let unobserved = self.unobserved(period, now_ms()).await?;
         let held: Vec<Held> = logged.iter().flat_map(|status| status.split(&unobserved)).collect();
-        Ok(uptime(&held, period))
+        Ok(uptime(&mark_requested_starts(held), period))
     }
 
     /// What hosts have and what is taken of it, and when directories of disks are full if they go on as they do.
@@ -300,15 +342,18 @@ impl Database {
             }
         }
         // DISTINCT, because an hour has a row for each status, and each has the usage of the whole hour.
-        let hosts: Vec<Host> = query_as(
-            "SELECT now.name, now.cpu_threads, now.memory_mib, AVG(vms) AS vms, MAX(vcpus_max) AS vcpus, SUM(cpu * ms) / SUM(ms) AS cpu, \
+        let hosts: Vec<Host> = query_as(AssertSqlSafe(format!(
+            "SELECT now.name, now.cpu_threads, now.memory_mib, SUM(vms * ms) / SUM(CASE WHEN vms IS NOT NULL THEN ms END) AS vms, \
+                    MAX(vcpus_max) AS vcpus, SUM(cpu * ms) / SUM(ms) AS cpu, \
                     MAX(cpu_max) AS cpu_max, SUM(memory * ms) / SUM(ms) AS memory, MAX(memory_max) AS memory_max \
              FROM (SELECT DISTINCT at_ms, host, ms, vms, vcpus_max, cpu, cpu_max, memory, memory_max FROM host_hour \
-                   WHERE at_ms >= $1 AND at_ms < $2 AND ms > 0) AS hours \
+                   WHERE at_ms >= $1 AND at_ms < $2 AND ms > 0 \
+                   UNION ALL SELECT at_ms, host, ms, CAST(vms AS DOUBLE PRECISION), CAST(vcpus AS DOUBLE PRECISION), cpu, cpu_max, memory, memory_max \
+                   FROM host_minute WHERE at_ms > $1 AND at_ms <= $2 AND at_ms > {AGGREGATED_UNTIL} AND ms > 0) AS hours \
              JOIN entity ON entity.entity = hours.host \
              JOIN (SELECT * FROM v1_hosts WHERE to_ms IS NULL AND removed = 0) AS now ON entity.name = 'host/' || now.host_id \
-             GROUP BY now.name, now.cpu_threads, now.memory_mib ORDER BY now.name",
-        )
+             GROUP BY now.name, now.cpu_threads, now.memory_mib ORDER BY now.name"
+        )))
         .bind(period.from_ms)
         .bind(period.to_ms)
         .fetch_all(self.pool())
@@ -413,19 +458,27 @@ impl Database {
             }
         }
         // DISTINCT as in `report_capacity`. The rates of all devices are over the time in which their VM was measured.
-        let rows: Vec<Row> = query_as(
+        let usage = |kind: &str, columns: &str| {
+            format!(
+                "(SELECT DISTINCT at_ms, {kind}, ms, {columns} FROM {kind}_hour WHERE at_ms >= $1 AND at_ms < $2 AND ms > 0 \
+                  UNION ALL SELECT at_ms, {kind}, ms, {columns} FROM {kind}_minute \
+                  WHERE at_ms > $1 AND at_ms <= $2 AND at_ms > {AGGREGATED_UNTIL} AND ms > 0) AS measured"
+            )
+        };
+        let vms = usage("vm", "cpu, cpu_max, memory");
+        let (disks, nics) = (usage("disk", "read_bytes, written_bytes"), usage("nic", "received_bytes, sent_bytes"));
+        let rows: Vec<Row> = query_as(AssertSqlSafe(format!(
             "SELECT names.name, used.cpu, used.cpu_max, used.memory, disks.bytes / used.ms AS disks, nics.bytes / used.ms AS nics \
              FROM (SELECT vm, SUM(ms) AS ms, SUM(cpu * ms) / SUM(ms) AS cpu, MAX(cpu_max) AS cpu_max, \
                           SUM(memory * ms) / SUM(CASE WHEN memory IS NOT NULL THEN ms END) AS memory \
-                   FROM (SELECT DISTINCT at_ms, vm, ms, cpu, cpu_max, memory FROM vm_hour \
-                         WHERE at_ms >= $1 AND at_ms < $2 AND ms > 0) AS hours GROUP BY vm) AS used \
+                   FROM {vms} GROUP BY vm) AS used \
              JOIN entity ON entity.entity = used.vm JOIN v1_vm_names AS names ON entity.name = 'vm/' || names.vm_id \
-             LEFT JOIN (SELECT owner, SUM((read_bytes + written_bytes) * ms) AS bytes FROM disk_hour JOIN entity ON entity.entity = disk \
-                        WHERE at_ms >= $1 AND at_ms < $2 GROUP BY owner) AS disks ON disks.owner = used.vm \
-             LEFT JOIN (SELECT owner, SUM((received_bytes + sent_bytes) * ms) AS bytes FROM nic_hour JOIN entity ON entity.entity = nic \
-                        WHERE at_ms >= $1 AND at_ms < $2 GROUP BY owner) AS nics ON nics.owner = used.vm \
-             ORDER BY used.cpu DESC, names.name LIMIT $3",
-        )
+             LEFT JOIN (SELECT owner, SUM((read_bytes + written_bytes) * ms) AS bytes FROM {disks} JOIN entity ON entity.entity = disk \
+                        GROUP BY owner) AS disks ON disks.owner = used.vm \
+             LEFT JOIN (SELECT owner, SUM((received_bytes + sent_bytes) * ms) AS bytes FROM {nics} JOIN entity ON entity.entity = nic \
+                        GROUP BY owner) AS nics ON nics.owner = used.vm \
+             ORDER BY used.cpu DESC, names.name LIMIT $3"
+        )))
         .bind(period.from_ms)
         .bind(period.to_ms)
         .bind(i64::from(count))
@@ -457,10 +510,13 @@ impl Database {
                 actor: String,
                 address: Option<String>,
                 entities: String,
+                /// Empty unless the event changes a role.
+                data: String,
             }
         }
         let events: Vec<Event> = query_as(
-            "SELECT at_ms, kind, actor, address, entities FROM event WHERE at_ms >= $1 AND at_ms < $2 AND (actor LIKE 'root@%' OR actor LIKE 'token/%' OR actor LIKE 'user/%') \
+            "SELECT at_ms, kind, actor, address, entities, CASE WHEN kind IN ('RoleGranted', 'RoleRevoked') THEN data ELSE '' END AS data \
+             FROM event WHERE at_ms >= $1 AND at_ms < $2 AND (actor LIKE 'root@%' OR actor LIKE 'token/%' OR actor LIKE 'user/%') \
              ORDER BY seq, position",
         )
         .bind(period.from_ms)
@@ -476,10 +532,12 @@ impl Database {
         };
         let rows = events.into_iter().map(|event| {
             let at = Timestamp::from_millisecond(event.at_ms).map(|at| at.to_string()).unwrap_or_default();
-            let about: Vec<String> = crate::entity_list::split(&event.entities).iter().map(String::as_str).map(name).collect();
-            vec![json!(at), json!(event.actor), json!(event.kind), json!(about.join(", ")), json!(event.address)]
+            let about: Vec<String> =
+                crate::entity_list::split(&event.entities).iter().map(String::as_str).map(name).collect();
+            let (about, detail) = (about.join(", "), role_detail(&event.data));
+            vec![json!(at), json!(event.actor), json!(event.kind), json!(about), json!(event.address), json!(detail)]
         });
-        Ok(Report { titles: vec!["at", "who", "what", "about", "address"], rows: rows.collect() })
+        Ok(Report { titles: vec!["at", "who", "what", "about", "address", "detail"], rows: rows.collect() })
     }
 }
 
@@ -508,6 +566,25 @@ mod tests {
         let timeline = row["timeline"].as_str().unwrap();
         assert_eq!(timeline.chars().count(), BUCKETS);
         assert!(timeline.contains('·') && timeline.starts_with('█'), "{timeline}");
+    }
+
+    #[test]
+    fn a_requested_start_is_an_outage_only_after_a_minute() {
+        let outages = |before: &str, up_ms: i64| {
+            let held =
+                |status: &str, from_ms, to_ms| Held { name: "web".into(), status: status.into(), from_ms, to_ms };
+            let life = vec![
+                held(before, 0, Some(10_000)),
+                held("WaitForLaunch", 10_000, Some(12_000)),
+                held("PoweringUp", 12_000, Some(up_ms)),
+                held("Up", up_ms, None),
+            ];
+            let report = uptime(&mark_requested_starts(life), Period { from_ms: 0, to_ms: 100_000 }).json();
+            json!([report[0]["outages"], report[0]["missing_s"], report[0]["resting_s"]])
+        };
+        assert_eq!(outages("Down", 15_000), json!([0, 0.0, 15]));
+        assert_eq!(outages("Down", 90_000), json!([1, 20.0, 70]));
+        assert_eq!(outages("Up", 15_000), json!([1, 5.0, 0]), "a restart after a crash");
     }
 
     #[test]

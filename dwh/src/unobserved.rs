@@ -17,6 +17,8 @@ const INTERVAL_MS: i64 = SAMPLE_EVERY_MS as i64;
 const HALF_INTERVAL_MS: i64 = INTERVAL_MS / 2;
 /// A host's next sample normally reaches the database within one sample interval and one pull interval.
 const OVERDUE_MS: i64 = 60_000;
+/// A guest whose vCPUs regularly run this long between two samples does not drop below 1 ms by being idle.
+const BUSY_MS: u64 = 5;
 
 rows! {
     UnobservedRow in "unobserved" by {
@@ -24,8 +26,24 @@ rows! {
         /// Empty for the host itself, which includes all its guests.
         vm: String,
         from_ms: i64,
-    } with { to_ms: Option<i64>, }
+    } with {
+        to_ms: Option<i64>,
+        /// 1 for a [`Finding::GuestFrozen`] of a guest that was not busy.
+        may_be_idle: i64,
+    }
 }
+
+/// The rows that overlap `$1..$2`. In the samples, an idle guest looks like one that lost its lease. Its row therefore
+/// counts only with a sign of a lost lease: a host was silent or is overdue (no sample since `$3`), or the log has a new
+/// leader, a pause of the guest or the loss of its host, at most `$4` ms after the guest ran again.
+const STORED: &str = "SELECT * FROM unobserved AS u WHERE from_ms < $2 AND COALESCE(to_ms, $2) > $1 AND (may_be_idle = 0 \
+     OR EXISTS (SELECT 1 FROM unobserved AS o WHERE o.vm = '' AND o.to_ms > u.from_ms AND o.from_ms <= COALESCE(u.to_ms, o.from_ms)) \
+     OR EXISTS (SELECT 1 FROM last_sample AS l WHERE l.at_ms < $3 AND l.at_ms < COALESCE(u.to_ms, $3) \
+                AND NOT EXISTS (SELECT 1 FROM host AS h WHERE h.host = l.host AND h.removed = 1)) \
+     OR EXISTS (SELECT 1 FROM leader AS l WHERE l.at_ms > u.from_ms AND l.at_ms <= COALESCE(u.to_ms, l.at_ms) + $4) \
+     OR EXISTS (SELECT 1 FROM status AS s WHERE s.entity IN ('host/' || u.host, 'vm/' || u.vm) \
+                AND s.status IN ('Paused', 'Connecting', 'NonResponsive') \
+                AND s.at_ms > u.from_ms AND s.at_ms <= COALESCE(u.to_ms, s.at_ms) + $4))";
 
 /// What two consecutive samples of a host show.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -39,6 +57,8 @@ pub(crate) enum Finding {
     GuestFrozen {
         vm: VmId,
         at_ms: i64,
+        /// Before that, the vCPUs ran for at least [`BUSY_MS`] in two whole intervals.
+        was_busy: bool,
     },
     GuestRunning {
         vm: VmId,
@@ -52,6 +72,8 @@ pub(crate) struct Detector {
     previous: Option<Sample>,
     /// The last finding for each guest of the previous sample.
     is_running: BTreeMap<VmId, bool>,
+    /// The run time of each guest's vCPUs in the last three intervals, oldest first.
+    run_ms: BTreeMap<VmId, [u64; 3]>,
 }
 
 impl Detector {
@@ -70,22 +92,32 @@ impl Detector {
         }
         for vm in previous.vms.keys().filter(|vm| !sample.vms.contains_key(*vm)) {
             self.is_running.remove(vm);
+            self.run_ms.remove(vm);
             findings.push(Finding::GuestStopped { vm: *vm, at_ms: period.from_ms });
         }
         for (vm, guest) in &sample.vms {
             let earlier = previous.vms.get(vm);
             let is_running = earlier.is_none_or(|earlier| !is_frozen(earlier, guest));
+            let recent = self.run_ms.entry(*vm).or_default();
+            // The last interval does not count, because a guest that freezes runs in only a part of it.
+            let was_busy = recent[0].min(recent[1]) >= BUSY_MS;
+            let ran_ms = earlier.map_or(0, |earlier| total_run_ms(guest).saturating_sub(total_run_ms(earlier)));
+            *recent = [recent[1], recent[2], ran_ms];
             if self.is_running.insert(*vm, is_running) == Some(is_running) {
                 continue;
             }
             findings.push(match is_running {
                 true => Finding::GuestRunning { vm: *vm, at_ms: period.to_ms },
                 // It froze in the interval before the previous sample.
-                false => Finding::GuestFrozen { vm: *vm, at_ms: previous_ms - HALF_INTERVAL_MS },
+                false => Finding::GuestFrozen { vm: *vm, at_ms: previous_ms - HALF_INTERVAL_MS, was_busy },
             });
         }
         findings
     }
+}
+
+fn total_run_ms(guest: &VmSample) -> u64 {
+    guest.vcpus.iter().map(|vcpu| vcpu.run_ms).sum()
 }
 
 /// A kernel without scheduler statistics reports only zeros.
@@ -142,7 +174,7 @@ impl Database {
             let (vm, from_ms, to_ms) = match *finding {
                 Finding::HostSilent(period) => (String::new(), period.from_ms, Some(period.to_ms)),
                 Finding::GuestStopped { vm, at_ms } => (vm.to_string(), at_ms, None),
-                Finding::GuestFrozen { vm, at_ms } => {
+                Finding::GuestFrozen { vm, at_ms, .. } => {
                     // An idle guest can look the same, and only a guest with a lease is frozen when the majority is lost.
                     let spec =
                         "SELECT highly_available FROM vm WHERE vm = $1 AND at_ms <= $2 ORDER BY seq DESC LIMIT 1";
@@ -159,27 +191,27 @@ impl Database {
                     continue;
                 }
             };
-            put(&mut change, &[UnobservedRow { host, vm, from_ms, to_ms }], Known::Stays).await?;
+            let may_be_idle = i64::from(matches!(finding, Finding::GuestFrozen { was_busy: false, .. }));
+            put(&mut change, &[UnobservedRow { host, vm, from_ms, to_ms, may_be_idle }], Known::Stays).await?;
         }
         Ok(change.commit().await?)
     }
 
     pub(crate) async fn unobserved(&self, period: Period, now_ms: i64) -> anyhow::Result<Unobserved> {
-        let stored = "SELECT * FROM unobserved WHERE from_ms < $2 AND COALESCE(to_ms, $2) > $1";
-        let mut rows: Vec<UnobservedRow> =
-            sqlx::query_as(stored).bind(period.from_ms).bind(period.to_ms).fetch_all(self.pool()).await?;
+        let stored = sqlx::query_as(STORED).bind(period.from_ms).bind(period.to_ms).bind(now_ms - OVERDUE_MS);
+        let mut rows: Vec<UnobservedRow> = stored.bind(2 * INTERVAL_MS).fetch_all(self.pool()).await?;
         // An outage that still lasts has no later sample to end it.
         let overdue = "SELECT host, at_ms FROM last_sample WHERE at_ms < $1";
         let overdue: Vec<(i64, i64)> = sqlx::query_as(overdue).bind(now_ms - OVERDUE_MS).fetch_all(self.pool()).await?;
         for (host, at_ms) in overdue {
-            rows.push(UnobservedRow { host, vm: String::new(), from_ms: at_ms + HALF_INTERVAL_MS, to_ms: None });
+            rows.push(UnobservedRow { host, from_ms: at_ms + HALF_INTERVAL_MS, ..UnobservedRow::default() });
         }
         rows.sort_by_key(|row| row.from_ms);
         let gaps = "SELECT after_ms, upto_ms FROM gap ORDER BY after_ms";
         let gaps: Vec<(i64, i64)> = sqlx::query_as(gaps).fetch_all(self.pool()).await?;
         let gaps = gaps.into_iter().map(|(from_ms, to_ms)| Period { from_ms, to_ms }).collect();
         let mut periods: BTreeMap<(i64, String), Vec<Period>> = BTreeMap::new();
-        for UnobservedRow { host, vm, from_ms, to_ms } in rows {
+        for UnobservedRow { host, vm, from_ms, to_ms, .. } in rows {
             periods.entry((host, vm)).or_default().push(Period { from_ms, to_ms: to_ms.unwrap_or(i64::MAX) });
         }
         Ok(Unobserved { gaps, periods })

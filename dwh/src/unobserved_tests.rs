@@ -5,7 +5,7 @@ use statemachine::BootId;
 use uuid::Uuid;
 
 use super::*;
-use crate::rows::{HostRow, Rows, StatusRow, VmRow};
+use crate::rows::{HostRow, LeaderRow, Rows, StatusRow, VmRow};
 
 const START_MS: i64 = 1_700_000_010_000;
 const VM: VmId = VmId(Uuid::from_u128(7));
@@ -13,7 +13,12 @@ const VM: VmId = VmId(Uuid::from_u128(7));
 #[derive(Clone, Copy, PartialEq)]
 enum Phase {
     Healthy,
+    /// The site has no majority, and elects a leader at the end of the phase.
     GuestFrozen,
+    /// The vCPUs do not run, and the log has no sign of a cause.
+    GuestHalted,
+    /// The vCPUs run for 1 ms in 10 s.
+    GuestNearlyIdle,
     GuestGone,
     HostOff,
 }
@@ -23,7 +28,7 @@ fn samples(script: &[(Phase, i64)]) -> Vec<Sample> {
     let seconds = script.iter().flat_map(|(phase, seconds)| (0..*seconds).map(move |_| *phase));
     let (mut samples, mut run_ms) = (Vec::new(), 0);
     for (second, phase) in (0_i64..).zip(seconds) {
-        run_ms += u64::from(phase == Phase::Healthy);
+        run_ms += u64::from(phase == Phase::Healthy || phase == Phase::GuestNearlyIdle && second % 10 == 0);
         if second % 15 != 0 || phase == Phase::HostOff {
             continue;
         }
@@ -47,7 +52,15 @@ async fn reported(script: &[(Phase, i64)], highly_available: bool) -> [f64; 2] {
     let home = tempfile::tempdir().unwrap();
     let database = Database::open(&format!("sqlite:{}/dwh.db", home.path().display()), true).await.unwrap();
     let up = |entity: String, host| StatusRow { entity, seq: 1, at_ms: START_MS, status: "Up".to_owned(), host };
+    let (mut leaders, mut at_ms) = (Vec::new(), START_MS);
+    for (phase, seconds) in script {
+        at_ms += seconds * 1000;
+        if *phase == Phase::GuestFrozen {
+            leaders.push(LeaderRow { seq: 2, at_ms, host: 1 });
+        }
+    }
     let rows = Rows {
+        leaders,
         hosts: vec![HostRow { host: 1, name: "h1".to_owned(), ..HostRow::default() }],
         vms: vec![VmRow {
             vm: VM.to_string(),
@@ -87,6 +100,19 @@ async fn an_idle_site_has_no_unknown_time() {
 #[tokio::test]
 async fn a_guest_without_a_lease_whose_vcpus_do_not_run_is_idle() {
     assert_eq!(reported(&[(Phase::Healthy, 100), (Phase::GuestFrozen, 201)], false).await, [0.0, 0.0]);
+}
+
+#[tokio::test]
+async fn a_highly_available_guest_whose_vcpus_do_not_run_in_a_healthy_site_is_idle() {
+    let script = [(Phase::GuestNearlyIdle, 100), (Phase::GuestHalted, 200), (Phase::GuestNearlyIdle, 61)];
+    assert_eq!(reported(&script, true).await, [0.0, 0.0]);
+}
+
+/// A network outage can end with the same leader, and without any event.
+#[tokio::test]
+async fn a_busy_guest_that_freezes_is_unknown_without_a_sign_in_the_log() {
+    let script = [(Phase::Healthy, 85), (Phase::GuestHalted, 60), (Phase::Healthy, 96)];
+    assert_eq!(reported(&script, true).await, [0.0, 60.0]);
 }
 
 #[tokio::test]

@@ -79,3 +79,37 @@ fn an_upgraded_warehouse_has_each_existing_domain_and_user_once() {
         assert_eq!(lines(&postgres, users).await, ["alice local Alice O'Hara true"]);
     });
 }
+
+#[test]
+fn verify_finds_a_changed_domain_and_a_changed_user() {
+    let (log, home) = (changed_site(), tempfile::tempdir().unwrap());
+    block_on(async {
+        let database = upgraded(&format!("sqlite:{}/dwh.db", home.path().display()), &log).await;
+        for damage in
+            ["UPDATE storage_domain SET name = 'x'", "DELETE FROM storage_domain_space", "DELETE FROM site_user"]
+        {
+            let (due, held) = database.verify().await.unwrap();
+            assert_eq!(due, held, "before {damage}");
+            database.query(damage).await.unwrap();
+            assert_ne!(due, database.verify().await.unwrap().1, "{damage}");
+            database.rebuild().await.unwrap();
+        }
+    });
+}
+
+#[test]
+fn the_report_of_changes_has_the_group_and_the_role_of_a_grant() {
+    let (mut log, home) = (Log::new(), tempfile::tempdir().unwrap());
+    let grant = json!({"principal": {"group": "ops@local"}, "role": "operator", "scope": "site"});
+    let mut event = log.batches.last().unwrap()[0].clone();
+    (event.seq, event.kind, event.data) = (event.seq.next(), "RoleGranted".to_owned(), grant);
+    event.actor = "root@host/1".to_owned();
+    log.batches.push(vec![event]);
+    block_on(async {
+        let database = super::open(home.path()).await;
+        database.write(&together(&rows_of(&log))).await.unwrap();
+        let report = database.report_changes(Period { from_ms: 0, to_ms: DAY_MS }).await.unwrap().json();
+        let details: Vec<&str> = report.as_array().unwrap().iter().filter_map(|row| row["detail"].as_str()).collect();
+        assert_eq!(details, ["group ops@local, role operator"]);
+    });
+}

@@ -6,6 +6,7 @@ mod ovirt;
 mod postgres;
 mod program;
 mod statistics;
+mod unknown;
 
 use std::path::Path;
 

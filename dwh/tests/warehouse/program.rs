@@ -1,5 +1,6 @@
 //! `dwhd` as people call it.
 
+use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
 
 #[test]
@@ -25,4 +26,26 @@ fn tables_of_a_newer_release_are_left_alone() {
     let ended = ended.expect("it starts");
     let words = String::from_utf8_lossy(&ended.stderr).into_owned();
     assert!(!ended.status.success() && words.contains("upgrade quorate here"), "{words}");
+}
+
+/// The file system is mounted in a namespace of dwhd's own, and ends with it.
+#[test]
+fn samples_are_not_read_while_the_file_system_is_nearly_full() {
+    let home = tempfile::tempdir().expect("a directory");
+    let first_error = |size: &str| {
+        let script = format!(
+            "mount -t tmpfs -o size={size} none \"$1\"; exec \"$0\" --database \"sqlite:$1/dwh.db\" --socket \"$1/hostd.sock\""
+        );
+        let mut unshare = Command::new("unshare");
+        unshare.args(["--mount", "sh", "-ec", &script, env!("CARGO_BIN_EXE_dwhd")]).arg(home.path());
+        let mut dwhd = unshare.stderr(Stdio::piped()).spawn().expect("unshare starts");
+        let log = BufReader::new(dwhd.stderr.take().expect("a pipe"));
+        let error = log.lines().map_while(Result::ok).find(|line| line.contains("statistics wait"));
+        dwhd.kill().expect("dwhd is killed");
+        dwhd.wait().expect("dwhd ends");
+        error.expect("dwhd logs why it reads no samples")
+    };
+    let (full, spacious) = (first_error("500M"), first_error("600M"));
+    assert!(full.contains("less than 512 MiB free"), "{full}");
+    assert!(spacious.contains("hostd.sock") && !spacious.contains("MiB free"), "{spacious}");
 }

@@ -1,4 +1,14 @@
 //! `quorate report` on every host, against the test's own record of what it did to the site.
+//! This short script has no guests; `long` has the full one.
+
+mod latest_views;
+mod long;
+#[path = "../../../dwh/tests/warehouse/postgres.rs"]
+mod postgres;
+mod record;
+mod reports;
+mod rig;
+mod views;
 
 use std::path::Path;
 use std::process::Command;
@@ -64,16 +74,16 @@ impl Script {
         });
     }
 
-    /// Stops the hosts from index `first` on. The log records nothing meanwhile, because no majority is left.
-    fn outage(&mut self, first: usize) {
+    /// Stops all hosts but the first. The log records nothing meanwhile, because no majority is left.
+    fn lose_majority(&mut self) {
         self.wait_for_samples([0; 3]);
-        self.hosts[first..].iter_mut().for_each(Host::kill);
+        self.hosts[1..].iter_mut().for_each(Host::kill);
         let began = Instant::now();
         // The length of the outage is the test's input, so there is no condition to wait for.
         std::thread::sleep(OUTAGE);
         let earlier = NAMES.map(|name| self.samples(name).len());
-        self.hosts[first..].iter_mut().for_each(Host::respawn);
-        for (seconds, outages) in &mut self.off[first..] {
+        self.hosts[1..].iter_mut().for_each(Host::respawn);
+        for (seconds, outages) in &mut self.off[1..] {
             *seconds += began.elapsed().as_secs_f64();
             *outages += 1;
         }
@@ -128,21 +138,6 @@ impl Script {
 fn every_host_reports_a_lost_majority_and_the_disks_of_a_domain() {
     let mut script = Script::new();
     script.change_disks();
-    script.outage(1);
+    script.lose_majority();
     script.check();
-}
-
-#[test]
-#[ignore = "runs for QUORATE_HISTORY_MINUTES, 60 by default; use the nextest profile `long`"]
-fn reports_match_a_long_script_of_disk_changes_lost_majorities_and_power_cuts() {
-    let minutes: u64 = std::env::var("QUORATE_HISTORY_MINUTES").map_or(60, |text| text.parse().unwrap());
-    let (mut script, began) = (Script::new(), Instant::now());
-    for first in [1, 0].into_iter().cycle() {
-        script.change_disks();
-        script.outage(first);
-        script.check();
-        if began.elapsed() >= Duration::from_secs(60 * minutes) {
-            break;
-        }
-    }
 }
