@@ -44,6 +44,12 @@ struct Config {
     release: ReleaseClass,
 }
 
+impl Config {
+    fn read(directory: &Path) -> Option<Config> {
+        serde_json::from_slice(&std::fs::read(directory.join("config.json")).ok()?).ok()
+    }
+}
+
 /// Of its answers.
 #[derive(Deserialize)]
 struct Reply {
@@ -103,15 +109,14 @@ impl Guests {
             if known.contains_key(&name) {
                 continue;
             }
-            let config = std::fs::read(path.join("config.json")).ok();
-            let config: Option<Config> = config.and_then(|text| serde_json::from_slice(&text).ok());
+            let config = Config::read(&path);
             let Some(config) = config.filter(|config| config.release == ReleaseClass::Lease) else { continue };
             let begins = Known { deadline_ns: now_ns() + MAX_LEASE_NS, is_quiet: false };
             let guest = Arc::new(Guest { name: config.name, known: Mutex::new(begins) });
             known.insert(name.clone(), guest.clone());
             let all = self.known.clone();
             tokio::spawn(async move {
-                follow(&path.join("vmm/control.sock"), &guest).await;
+                follow(&path, &guest).await;
                 all.lock().unwrap_or_else(PoisonError::into_inner).remove(&name);
             });
         }
@@ -136,8 +141,12 @@ impl Guests {
 }
 
 /// Returns when its process is gone: nobody listens any more. One that does not answer, or lets nobody in, is not known to obey.
-async fn follow(socket: &Path, guest: &Guest) {
-    while let Ok(stream) = UnixStream::connect(socket).await {
+async fn follow(directory: &Path, guest: &Guest) {
+    while let Ok(stream) = UnixStream::connect(directory.join("vmm/control.sock")).await {
+        // The VM may have been started again without a lease. hostd writes the file before the new process listens.
+        if Config::read(directory).is_some_and(|config| config.release != ReleaseClass::Lease) {
+            return;
+        }
         if let Err(error) = converse(stream, guest).await {
             tracing::debug!(guest = guest.name, "the guest's process ends the conversation: {error}");
         }
@@ -224,6 +233,25 @@ mod tests {
         std::fs::write(run_dir.path().join("vm/web/config.json"), r#"{"name":"web","release":"lease"}"#).unwrap();
         guests.look();
         assert!(guests.any_may_run());
+    }
+
+    #[tokio::test]
+    async fn a_guest_that_restarts_without_a_lease_is_no_longer_followed() {
+        let run_dir = tempfile::tempdir().unwrap();
+        let directory = run_dir.path().join("vm/db");
+        std::fs::create_dir_all(directory.join("vmm")).unwrap();
+        std::fs::write(directory.join("config.json"), r#"{"name":"db","release":"lease"}"#).unwrap();
+        let listener = UnixListener::bind(directory.join("vmm/control.sock")).unwrap();
+        let guests = Guests::of(run_dir.path());
+        guests.look();
+        let (mut stream, _) = listener.accept().await.unwrap();
+        BufReader::new(&mut stream).lines().next_line().await.unwrap().unwrap();
+        assert!(guests.any_may_run());
+
+        // The listener stays, as if the new process had bound the socket before the watchdog reconnects.
+        std::fs::write(directory.join("config.json"), r#"{"name":"db","release":"operator"}"#).unwrap();
+        drop(stream);
+        until("the old deadline is dropped", || !guests.any_may_run()).await;
     }
 
     #[tokio::test]

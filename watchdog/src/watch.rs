@@ -67,6 +67,9 @@ impl Watch {
             let mut overdue = guests.disobedient();
             if !suspension.is_active() {
                 overdue = nfs.overdue_guest(overdue).await;
+                // That step can take seconds, and a ping on an older check would delay another guest's reset.
+                guests.look();
+                overdue = overdue.or_else(|| guests.disobedient());
             }
             status = ping_or_expire(device, overdue, &suspension, status);
         }

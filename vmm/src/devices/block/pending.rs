@@ -11,6 +11,9 @@ use crate::memory::GuestMemory;
 
 /// Times that a request is started again because the kernel asked for it (EAGAIN, EINTR).
 const MAX_RETRIES: u32 = 16;
+/// The result of an NFS request that quorate-watchdog has aborted (`rpc_signal_task` in Linux); libc has no name for it.
+/// Storage has not failed, so `on-error` must neither report the request to the guest nor acknowledge it.
+pub(super) const ERESTARTSYS: i32 = 512;
 
 pub(super) struct Pending {
     pub(super) request: Request,
@@ -141,7 +144,7 @@ impl Pending {
     pub(super) fn advance(&mut self, result: i64) -> Step {
         let transfers = matches!(self.request.operation, Operation::Read { .. } | Operation::Write { .. });
         match i32::try_from(-result) {
-            Ok(libc::ECANCELED) => Step::Park,
+            Ok(libc::ECANCELED | ERESTARTSYS) => Step::Park,
             Ok(libc::EINTR | libc::EAGAIN) if self.retries < MAX_RETRIES => {
                 self.retries += 1;
                 Step::Again

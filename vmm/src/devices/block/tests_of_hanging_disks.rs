@@ -12,6 +12,7 @@ use virtio_bindings::virtio_blk::{VIRTIO_BLK_F_FLUSH, VIRTIO_BLK_T_IN, VIRTIO_BL
 use vmm_sys_util::eventfd::{EFD_NONBLOCK, EventFd};
 
 use super::backend::{Backend, Completion, Io, Token};
+use super::pending::ERESTARTSYS;
 use super::tests::{DISK_BYTES, Guest, NO_ANSWER, OK, guest_on, guest_with, pattern};
 use super::uring::Uring;
 use crate::lease::quiesce::{Drained, Quiesce, QuiesceError};
@@ -111,11 +112,11 @@ impl Remote {
         self.completions.write(1).unwrap();
     }
 
-    /// Ends every held request with EIO.
-    fn fail(&self) {
+    /// Ends every held request with this error.
+    fn fail(&self, errno: i32) {
         let mut held = locked(&self.shared);
         let all = std::mem::take(&mut held.requests);
-        held.ended.extend(all.into_iter().map(|(token, ..)| Completion { token, result: -i64::from(libc::EIO) }));
+        held.ended.extend(all.into_iter().map(|(token, ..)| Completion { token, result: -i64::from(errno) }));
         self.completions.write(1).unwrap();
     }
 
@@ -184,7 +185,7 @@ fn expire_with_failed_flush(caches_only_in_process: bool) -> (Guest, Remote, Res
     let until = if caches_only_in_process { guest.soon() } else { Instant::now() + Duration::from_millis(300) };
     let drain = std::thread::spawn(move || handle.drain_at_expiry(until));
     remote.wait_flush();
-    remote.fail();
+    remote.fail(libc::EIO);
     let drained = drain.join().unwrap();
     (guest, remote, drained)
 }
@@ -230,6 +231,44 @@ fn a_lease_that_is_renewed_during_the_drain_keeps_the_requests_in_flight() {
     remote.finish();
     let metrics = guest.handle.metrics();
     guest.driver.wait("the write", |_| metrics.writes.get() == 1);
+}
+
+#[test]
+fn a_write_after_the_start_of_a_slow_flush_is_flushed_by_the_next_drain() {
+    let (mut guest, remote) = hung_guest();
+    let at = guest.driver.buffer(&[1; 512]);
+    guest.ask(VIRTIO_BLK_T_OUT, 0, &[Buffer::Out(at, 512)]);
+    remote.wait_held(1);
+    remote.finish();
+    guest.gate.close();
+    guest.handle.drain_at_expiry(Instant::now() + Duration::from_millis(50)).unwrap_err();
+    remote.wait_flush();
+
+    guest.handle.reopen().unwrap();
+    guest.gate.open();
+    guest.ask(VIRTIO_BLK_T_OUT, 1, &[Buffer::Out(at, 512)]);
+    remote.wait_held(2);
+    remote.finish();
+    guest.gate.close();
+    let (handle, until) = (guest.handle.clone(), guest.soon());
+    let drain = std::thread::spawn(move || handle.cancel_and_drain(until));
+    remote.wait_flush();
+    remote.finish();
+    drain.join().unwrap().unwrap();
+}
+
+#[test]
+fn an_aborted_nfs_request_is_submitted_again() {
+    let (mut guest, remote) = hung_guest();
+    let at = guest.driver.buffer(&[1; 512]);
+    guest.ask(VIRTIO_BLK_T_OUT, 0, &[Buffer::Out(at, 512)]);
+    remote.wait_held(1);
+    remote.fail(ERESTARTSYS);
+    remote.wait_held(1);
+    remote.finish();
+    let metrics = guest.handle.metrics();
+    guest.driver.wait("the write", |_| metrics.writes.get() == 1);
+    assert_eq!((metrics.errors.get(), metrics.stops.get()), (0, 0));
 }
 
 #[test]

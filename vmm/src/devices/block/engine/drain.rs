@@ -33,7 +33,7 @@ impl Engine {
         self.begin_drain();
     }
 
-    /// Called when the flush of a drain has ended.
+    /// Called when the flush of a drain has failed.
     pub(super) fn freeze_if_unsettled(&mut self) {
         let is_safe = self.backend().is_some_and(|backend| backend.caches_only_in_process());
         if self.expiry == Expiry::Draining && self.dirty && self.in_flight == 0 && is_safe {
@@ -95,6 +95,7 @@ impl Engine {
         match started.and_then(|()| open.backend.submit()) {
             Ok(()) => {
                 drain.flushing = true;
+                self.written_since_flush = false;
                 self.in_flight += 1;
             }
             Err(error) => {

@@ -66,6 +66,8 @@ pub struct Engine {
     bounce_bytes: u64,
     /// Written through the page cache since the last flush.
     dirty: bool,
+    /// A write began after the last flush of a drain did, which happens if the guest resumes before that flush ends.
+    written_since_flush: bool,
     draining: Option<Drain>,
     expiry: Expiry,
     /// When it was driven last.
@@ -106,6 +108,7 @@ impl Engine {
             answered: false,
             bounce_bytes: 0,
             dirty: false,
+            written_since_flush: false,
             draining: None,
             expiry: Expiry::None,
             now: Duration::ZERO,
@@ -324,6 +327,7 @@ impl Engine {
                 pending.in_flight = true;
                 self.in_flight += 1;
                 self.dirty |= writes && open.direct.is_none();
+                self.written_since_flush |= writes;
             }
             Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => return Some(Served::Stalled),
             Err(error) => {
@@ -378,8 +382,11 @@ impl Engine {
                 drain.flushing = false;
                 drain.flush_failed = completion.result < 0;
             }
-            self.dirty &= completion.result < 0;
-            self.freeze_if_unsettled();
+            if completion.result < 0 {
+                self.freeze_if_unsettled();
+            } else {
+                self.dirty &= self.written_since_flush;
+            }
             return Ok(());
         }
         let slot = completion.token as usize;

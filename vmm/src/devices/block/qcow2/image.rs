@@ -413,6 +413,7 @@ fn errno_of(error: &io::Error) -> i32 {
 mod tests {
     use super::super::exercise::open_bytes;
     use super::super::hostile_tests::image;
+    use super::super::tables::ReadAt;
     use super::*;
 
     #[test]
@@ -434,6 +435,26 @@ mod tests {
         image.file.fence();
         assert!(image.settle().is_err());
         assert!(!image.is_broken());
+    }
+
+    #[test]
+    fn a_failed_write_of_an_l1_entry_is_retried() {
+        // Removes the L2 table and the data cluster: their refcounts, and the L1 entry.
+        let mut bytes = image();
+        bytes[2 * 512 + 8..][..4].fill(0);
+        bytes[3 * 512..].fill(0);
+        let image = open_bytes(&bytes).unwrap();
+        image.file.fails_entries.store(true, Ordering::SeqCst);
+        image.write(0, &[7; 512]).unwrap_err();
+        image.flush().unwrap_err();
+        image.file.fails_entries.store(false, Ordering::SeqCst);
+        image.write(0, &[7; 512]).unwrap();
+        image.flush().unwrap();
+
+        let stored = image.file.read_at(0, image.file.bytes().unwrap() as usize).unwrap();
+        let mut sector = [0; 512];
+        open_bytes(&stored).unwrap().read(0, &mut sector).unwrap();
+        assert_eq!(sector, [7; 512]);
     }
 
     #[test]

@@ -45,6 +45,13 @@ pub struct Pointers {
     pub reftable: Option<(u64, u64)>,
 }
 
+impl Pointers {
+    /// Whether the write changes an entry of the L1 table or the refcount table.
+    pub(super) fn has_entries(&self) -> bool {
+        !self.l1.is_empty() || !self.blocks.is_empty()
+    }
+}
+
 impl Order {
     pub fn new(header: &Header, tables: &Tables) -> Self {
         let bits = header.cluster_bits;

@@ -1,6 +1,7 @@
 //! The file under an image, as `imago` sees it: positioned I/O, with O_DIRECT where that works, tables in their [`order`](super::order), and
 //! a fence.
 
+use std::collections::VecDeque;
 use std::fmt;
 use std::fs::File;
 use std::io::{self, Seek, SeekFrom};
@@ -21,6 +22,10 @@ use super::order::Order;
 use super::tables::ReadAt;
 use crate::sync::locked;
 
+/// Offsets and data of failed writes to the L1 table or the refcount table, oldest first. `imago` keeps the new entry in
+/// memory and never writes it again, so everything that the entry maps would be lost when the image is closed.
+type FailedWrites = VecDeque<(u64, Vec<u8>)>;
+
 /// An open file of a chain, shared by the image on it and by those who fence it.
 #[derive(Debug)]
 pub struct ImageFile {
@@ -33,7 +38,7 @@ pub struct ImageFile {
     /// Of an image that is written.
     order: OnceLock<RwLock<Order>>,
     /// Held by whoever writes to a table, or waits until what was written is on the disk.
-    one_by_one: Mutex<()>,
+    one_by_one: Mutex<FailedWrites>,
     /// Something was written that is not known to be on the disk.
     unsynced: AtomicBool,
     /// Gets the end of the furthest write, before that is tried.
@@ -44,6 +49,9 @@ pub struct ImageFile {
     /// Stands for a file system that is full.
     #[cfg(test)]
     pub(super) full: AtomicBool,
+    /// Makes writes to the L1 table and the refcount table fail.
+    #[cfg(test)]
+    pub(super) fails_entries: AtomicBool,
 }
 
 impl ImageFile {
@@ -63,6 +71,8 @@ impl ImageFile {
             journal: super::crash_tests::Journal::default(),
             #[cfg(test)]
             full: AtomicBool::new(false),
+            #[cfg(test)]
+            fails_entries: AtomicBool::new(false),
         })
     }
 
@@ -116,8 +126,23 @@ impl ImageFile {
 
     /// Everything that was written is on the disk.
     pub fn settle(&self) -> io::Result<()> {
-        let _alone = locked(&self.one_by_one);
+        let mut failed = locked(&self.one_by_one);
+        self.retry_writes(&mut failed)?;
         self.sync_written()
+    }
+
+    fn retry_writes(&self, failed: &mut FailedWrites) -> io::Result<()> {
+        while let Some((offset, bytes)) = failed.front() {
+            self.may_write()?;
+            let mut buffer = AlignedBuffer::new(bytes.len()).ok_or(io::ErrorKind::OutOfMemory)?;
+            buffer.bytes_mut().copy_from_slice(bytes);
+            let list = vec![libc::iovec { iov_base: buffer.as_mut_ptr().cast(), iov_len: bytes.len() }];
+            if self.put_table(list, bytes, *offset)? < bytes.len() as u64 {
+                return Err(self.failed(io::ErrorKind::WriteZero.into()));
+            }
+            failed.pop_front();
+        }
+        Ok(())
     }
 
     fn sync_written(&self) -> io::Result<()> {
@@ -144,9 +169,22 @@ impl ImageFile {
         let parts =
             list.iter().map(|part| unsafe { std::slice::from_raw_parts(part.iov_base.cast::<u8>(), part.iov_len) });
         let bytes: Vec<u8> = parts.flatten().copied().collect();
-        let _alone = locked(&self.one_by_one);
+        let mut failed = locked(&self.one_by_one);
+        let done = self.retry_writes(&mut failed).and_then(|()| self.put_table(list, &bytes, offset));
+        if done.is_err() && self.ask(|order| order.pointers(offset, &bytes).has_entries()).unwrap_or(false) {
+            failed.push_back((offset, bytes));
+        }
+        done
+    }
+
+    /// `bytes` is the content of `list`. The caller holds `one_by_one`.
+    fn put_table(&self, list: Vec<libc::iovec>, bytes: &[u8], offset: u64) -> io::Result<u64> {
         self.sync_written()?;
-        let pointers = self.ask(|order| order.pointers(offset, &bytes)).unwrap_or_default();
+        let pointers = self.ask(|order| order.pointers(offset, bytes)).unwrap_or_default();
+        #[cfg(test)]
+        if pointers.has_entries() && self.fails_entries.load(Ordering::SeqCst) {
+            return Err(self.failed(io::Error::from_raw_os_error(libc::EIO)));
+        }
         let new = self.ask(|order| order.new_tables(&pointers)).unwrap_or_default();
         for cluster in new {
             // The library has counted it in memory. A block that counts itself is counted already.
