@@ -16,7 +16,7 @@ WITH word AS (
 )
 SELECT vm, at_ms, next_ms FROM word WHERE up AND before IS NOT 1 ORDER BY vm, at_ms
 """
-TOLD = "SELECT vm_id, from_ms, to_ms FROM v1_vm_statuses WHERE status = 'Up' ORDER BY vm_id, from_ms"
+TOLD = "SELECT vm_id, from_ms, to_ms FROM v1_vm_logged_statuses WHERE status = 'Up' ORDER BY vm_id, from_ms"
 WORDS = ("VmObservedStatus", "VmObservedExit", "VmDesiredChanged", "VmPermitReleased", "VmDeleted")
 
 

@@ -211,7 +211,8 @@ impl Daemon {
             None => {
                 let command = Command::HostRemove { host: own };
                 // The rules first: a leader that may not leave must not give up its lead for nothing.
-                let request = Request { actor: Actor::Root(own), origin: own, idempotency: None, command: command.clone() };
+                let request =
+                    Request { actor: Actor::Root(own), origin: own, idempotency: None, command: command.clone() };
                 if let Decision::Rejected(rejection) = member.fold().decide(&request, member.now_ms()) {
                     return Err(Problem::from(&rejection));
                 }

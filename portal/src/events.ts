@@ -125,6 +125,8 @@ function add(commands: Commanded[], event: EventView): void {
 }
 
 /** Somebody's wish, and not what hosts said or did by themselves. */
-export function isByPeople({ actor }: Commanded): boolean {
+export function isByPeople({ actor, events }: Commanded): boolean {
+  // The actor of a failed request is the host that recorded it.
+  if (events.some(({ kind, data }) => kind === "RequestFailed" && data.caller !== "anonymous")) return true;
   return /^(root@|token\/|user\/)/.test(actor);
 }

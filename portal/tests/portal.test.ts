@@ -132,7 +132,7 @@ test("a month comes from the warehouse on another host, and without one the page
   const { page, context } = await visit(browser, { as: cookies });
   await page.goto(`${site.first.url}/hosts/n1`);
   await button(page, "Year").click();
-  await page.getByText("systemctl enable --now dwhd").waitFor();
+  await page.getByText("systemctl status dwhd").waitFor();
 
   const [file, hourMs] = [join(site.folder, "dwh.db"), 3_600_000];
   const options = ["--socket", site.second.socket, "--database", `sqlite:${file}`];

@@ -190,6 +190,9 @@ test("a role for a DN applies to that group only", async () => {
   assert.equal(await byPassword("pia"), "pia@corp operator");
   assert.deepEqual(groupsOf("pia@corp"), [`${real}@corp`, "dba@corp"]);
   assert.match(await byPassword("quinn"), /no role here/);
+  assert.match(quorate("role list"), /cn=dba,/);
+  quorate("role revoke --group", "CN=DBA, DC=example, DC=com@corp");
+  assert.doesNotMatch(quorate("role list"), /cn=dba,/);
 });
 
 test("filters restrict the users and groups of an LDAP directory, and directory test explains the result", async () => {
@@ -291,7 +294,7 @@ test("only failed sign-ins count towards the limit of an address", async () => {
 test("an outage of a directory does not lock out the local users of an address", async () => {
   const stopped = await Slapd.start(site.folder, "stopped");
   await setLdap("down", stopped.urls[1]).finally(() => stopped.stop());
-  quorate("role grant viewer --group unchecked@down");
+  assert.match(quorate("-o json role grant viewer --group unchecked@down"), /cannot check that group unchecked@down exists/);
   writeFileSync(file("local"), "a local password");
   quorate(`user set fallback --password-file ${file("local")}`);
   const from = async (directory: string) =>
@@ -361,6 +364,9 @@ test("without groups from the provider, a role by name works and others are told
   quorate("role grant viewer --user ines@sso");
   assert.equal(await byOidc("4", "ines", {}, { userinfoStatus: 401 }), "ines@sso viewer");
   assert.equal(await byOidc("4", "ines", overage), "ines@sso viewer");
+  for (const cause of [/without the directory's groups.*userinfo/, /without the directory's groups.*group overage/]) {
+    await until("the leader logs the cause", () => assert.match(readFileSync(file("n1/log"), "utf8"), cause));
+  }
 });
 
 test("an outage of the userinfo endpoint fails the sign-in and keeps the stored groups", async () => {

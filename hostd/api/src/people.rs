@@ -8,6 +8,7 @@ use statemachine::state::{Account, DirectoryProtocol, PoolKey, Principal, Scope,
 use utoipa::{IntoParams, ToSchema};
 
 use crate::secret::SecretText;
+use crate::write::WriteAnswer;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct UserView {
@@ -185,6 +186,16 @@ pub struct DirectoryBody {
     /// The password of `bind_dn`, or the secret of `client_id`.
     #[schema(value_type = Option<String>)]
     pub secret: Option<SecretText>,
+}
+
+/// The response to a grant or a revocation of a role.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RoleResponse {
+    #[serde(flatten)]
+    pub write: WriteAnswer,
+    /// Why the request may not have the intended effect.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub warning: Option<String>,
 }
 
 /// An item of `GET /v1/directories`.

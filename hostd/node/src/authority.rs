@@ -3,6 +3,7 @@
 //! A new voter requests it from the leader, then from other members, over mutual TLS, and keeps the file. A host that stops
 //! being a voter deletes it once a voter has confirmed that it has a copy. A learner or a witness is never given the key.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -23,6 +24,7 @@ const ASK_EVERY: Duration = Duration::from_secs(2);
 const ANSWER_WITHIN: Duration = Duration::from_secs(3);
 /// Other hosts reject a removed host, which therefore relies on a confirmation of at most this age.
 const CONFIRMATION_MAX_AGE: Duration = Duration::from_secs(30);
+const CONFIRMATION_INTERVAL: Duration = Duration::from_secs(10);
 /// The body of a request that only checks whether the key is there. An empty body requests the key.
 const HAS_KEY: &[u8] = b"has-key";
 
@@ -32,6 +34,20 @@ pub struct Authority {
     directory: PathBuf,
     identity: Identity,
     node: Node,
+}
+
+/// When other voters last confirmed that they have the key.
+#[derive(Default)]
+struct Confirmations {
+    requested_at: Option<Instant>,
+    by_host: BTreeMap<HostId, Instant>,
+}
+
+impl Confirmations {
+    /// Only `voters` count, because a host that has lost its vote since may have deleted its copy, relying on this one.
+    fn show_copy(&self, voters: &[HostId], now: Instant) -> bool {
+        self.by_host.iter().any(|(host, at)| voters.contains(host) && now <= *at + CONFIRMATION_MAX_AGE)
+    }
 }
 
 pub fn save_key(directory: &Path, key_pem: &str) -> Result<(), PkiError> {
@@ -114,14 +130,14 @@ impl Authority {
     /// Keeps file and vote together until cancelled.
     pub async fn keep(self, cancel: CancellationToken) {
         let mut leadership = self.node.leadership();
-        let mut copy_confirmed_at = None;
+        let mut confirmations = Confirmations::default();
         loop {
             leadership.borrow_and_update();
             if let Err(error) = self.reconcile().await {
                 tracing::error!(%error, "the authority's key file cannot be kept");
             }
             self.node.set_may_vote_alone(self.has_key());
-            if let Some(Err(error)) = cancel.run_until_cancelled(self.delete_after_removal(&mut copy_confirmed_at)).await {
+            if let Some(Err(error)) = cancel.run_until_cancelled(self.delete_after_removal(&mut confirmations)).await {
                 tracing::error!(%error, "cannot delete the CA key of this removed host");
             }
             tokio::select! {
@@ -150,20 +166,24 @@ impl Authority {
     }
 
     /// Tracks when another voter last confirmed its copy, so that a removal never deletes the only one.
-    async fn delete_after_removal(&self, confirmed_at: &mut Option<Instant>) -> Result<(), PkiError> {
+    async fn delete_after_removal(&self, confirmations: &mut Confirmations) -> Result<(), PkiError> {
         // Earlier releases respond to `HAS_KEY` with the key itself.
         if !self.has_key() || self.node.fold().state.feature_level() < statemachine::state::Host::WITNESS_LEVEL {
             return Ok(());
         }
         let status = self.node.status();
         if !self.node.fold().state.removed_hosts.contains(&status.host) {
-            let others: Vec<HostId> = status.voters.iter().copied().filter(|voter| *voter != status.host).collect();
-            if self.is_kept_by_any(&others).await {
-                *confirmed_at = Some(Instant::now());
+            if confirmations.requested_at.is_none_or(|at| at.elapsed() >= CONFIRMATION_INTERVAL) {
+                confirmations.requested_at = Some(Instant::now());
+                for voter in status.voters.iter().copied() {
+                    if voter != status.host && self.is_kept_by_any(&[voter]).await {
+                        confirmations.by_host.insert(voter, Instant::now());
+                    }
+                }
             }
             return Ok(());
         }
-        if confirmed_at.is_none_or(|at| at.elapsed() > CONFIRMATION_MAX_AGE) {
+        if !confirmations.show_copy(&self.node.status().voters, Instant::now()) {
             return Ok(());
         }
         tracing::info!("this host was removed from its site: the CA key is deleted");
@@ -211,5 +231,19 @@ impl PeerHandler for KeyHandler {
             key.map(Bytes::from).ok_or_else(|| Refusal::new("this host does not have the key"))
         }
         .boxed()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_recent_confirmation_of_a_current_voter_shows_a_copy_of_the_key() {
+        let (holder, other, now) = (HostId(1), HostId(2), Instant::now());
+        let confirmations = Confirmations { requested_at: Some(now), by_host: [(holder, now)].into() };
+        assert!(confirmations.show_copy(&[holder, other], now + CONFIRMATION_INTERVAL));
+        assert!(!confirmations.show_copy(&[other], now));
+        assert!(!confirmations.show_copy(&[holder, other], now + 2 * CONFIRMATION_MAX_AGE));
     }
 }

@@ -14,9 +14,27 @@ pub fn one_line(text: &str, max: usize) -> String {
     line
 }
 
+/// As [`one_line`], but cuts the middle of a long text, because nested errors have their cause at the end.
+pub(crate) fn abridged(text: &str, max: usize) -> String {
+    const ELLIPSIS: &str = " ... ";
+    if text.len() <= max {
+        return one_line(text, max);
+    }
+    let half = max.saturating_sub(ELLIPSIS.len()) / 2;
+    let (head, tail) = (&text[..text.floor_char_boundary(half)], &text[text.ceil_char_boundary(text.len() - half)..]);
+    one_line(&format!("{head}{ELLIPSIS}{tail}"), max)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_abridged_line_keeps_its_beginning_and_its_end() {
+        assert_eq!(abridged("short\ntext", 10), "short text");
+        assert_eq!(abridged("error: a long chain: cause", 15), "error ... cause");
+        assert_eq!(abridged(&"é".repeat(20), 15), "éé ... éé");
+    }
 
     #[test]
     fn a_detail_is_one_line_that_the_log_takes() {

@@ -13,6 +13,7 @@
 
 pub mod alarms;
 mod audit;
+mod fence_results;
 pub mod host;
 pub mod operations;
 pub mod people;

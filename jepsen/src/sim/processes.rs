@@ -348,7 +348,11 @@ impl Attendant {
             Order::Run { epoch, deadline } => machine.run_incoming(self.vm, self.epoch, epoch, deadline),
             Order::GoOn { migration } => machine.go_on(self.vm, migration),
             // No client of the simulation asks for these.
-            Order::ArmLease { .. } | Order::Reset { .. } | Order::Pause | Order::Resume { .. } | Order::Memory { .. } => {}
+            Order::ArmLease { .. }
+            | Order::Reset { .. }
+            | Order::Pause
+            | Order::Resume { .. }
+            | Order::Memory { .. } => {}
         }
     }
 

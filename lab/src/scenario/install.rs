@@ -127,6 +127,16 @@ pub async fn tell(stage: &mut Stage, extra: Extra) -> Result<()> {
     stage.quorate(runner, &["vm", "list"]).await?;
     table.row("the guest", "answers on its console".to_owned(), "goes on");
 
+    stage.say("the remaining hosts have the history, which nobody has enabled");
+    for host in stage.hosts().filter(|host| *host != leader) {
+        let has_all_hosts = async || {
+            let report = stage.sh(host, "quorate report hosts -o json").await?;
+            let rows: Vec<serde_json::Value> = serde_json::from_str(&report)?;
+            Ok((rows.len() == stage.host_count()).then_some(()))
+        };
+        stage.until("`quorate report hosts` lists every host", Duration::from_secs(120), has_all_hosts).await?;
+    }
+
     // Last, because two emulated hosts on two cores are much faster than three.
     if extra == Extra::SharedStorage {
         let target = stage.hosts().find(|host| ![leader, runner].contains(host)).context("no third host")?;

@@ -78,7 +78,11 @@ pub async fn tell(stage: &mut Stage) -> Result<()> {
     ensure!(status.contains("its watchdog is suspended"), "lease expiry fences a host whose watchdog is suspended");
     stage.quorate(asker, &["host", "fence", &waits.to_string(), "--is-off"]).await?;
     let placed_s = placed_elsewhere(stage, asker, kept, waits).await?;
-    table.seconds("armed again and confirmed off: the guest of the lost host is started elsewhere after", placed_s, "at once");
+    table.seconds(
+        "armed again and confirmed off: the guest of the lost host is started elsewhere after",
+        placed_s,
+        "at once",
+    );
     table.print();
     Ok(())
 }

@@ -3,6 +3,7 @@
 import AngleIcon from "@patternfly/react-icons/dist/esm/icons/angle-right-icon";
 import { Fragment, type ReactNode, useState } from "react";
 import { Link } from "wouter";
+import { severityOf } from "../event-filter.ts";
 import { type Commanded, type EventView, useLog } from "../events.ts";
 import { useFormat } from "../format.ts";
 import { useFormerNames } from "../names.ts";
@@ -38,6 +39,7 @@ function Line({ command, tell }: { command: Commanded; tell: Telling }) {
   const format = useFormat();
   const [isOpen, setOpen] = useState(false);
   const [first, ...others] = command.events;
+  const severity = severityOf(command);
   return (
     <li className={isOpen ? "open" : ""}>
       <button type="button" aria-expanded={isOpen} aria-label={words.allOf(command.seq)} onClick={() => setOpen(!isOpen)}>
@@ -48,6 +50,7 @@ function Line({ command, tell }: { command: Commanded; tell: Telling }) {
       </time>
       <span className="who">{tell.actor(command.actor)}</span>
       <span className="what">
+        {severity !== "normal" && <strong>{words.severity[severity]}: </strong>}
         {first && tell.event(first)}
         {!isOpen && others.length > 0 && (
           <span className="followed">
@@ -112,7 +115,9 @@ function useTelling(words: Words, names: ReadonlyMap<string, string>): Telling {
   };
   return {
     actor: (actor) => {
-      const [kind = "", id = ""] = actor.split("/");
+      // A user's name may contain slashes.
+      const [kind = "", ...rest] = actor.split("/");
+      const id = rest.join("/");
       return words.actor(kind.replace("@host", ""), host(id), id);
     },
     event: ({ kind, data }) => {

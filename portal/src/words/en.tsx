@@ -294,6 +294,8 @@ export const en = {
   until: (day: string) => `until ${day}`,
 
   // Events.
+  searchEvents: "Search events",
+  severity: { title: "Severity", problems: "Warnings and errors", warning: "Warning", error: "Error" },
   whose: "Whose events",
   everybody: "All",
   onlyPeople: "By people",

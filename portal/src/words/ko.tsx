@@ -260,6 +260,8 @@ export const ko: Words = {
   certificate: "인증서",
   until: (day) => `${day}까지`,
 
+  searchEvents: "이벤트 검색",
+  severity: { title: "심각도", problems: "경고 및 오류", warning: "경고", error: "오류" },
   whose: "누구의 이벤트",
   everybody: "전체",
   onlyPeople: "사람이 한 일",

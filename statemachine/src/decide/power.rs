@@ -18,8 +18,8 @@ pub(super) fn set_device(context: &Context<'_>, host: HostId, device: &FenceDevi
         check_kdump(context, host, device)?;
     } else {
         if !mutant::is_on(Mutant::DuplicateDeviceAccepted) {
-        reject_device_of_another_host(context, host, device)?;
-    }
+            reject_device_of_another_host(context, host, device)?;
+        }
         reject_plug_of_disqualified_device(context, host, device)?;
     }
     let known = context.state.fence_devices.get(&host).cloned().unwrap_or_default();

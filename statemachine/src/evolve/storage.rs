@@ -3,7 +3,7 @@
 use super::At;
 use crate::event;
 use crate::ids::{DomainId, Seq};
-use crate::state::{Saved, Scope, State, TemplateKey, Suspension, SuspensionPhase};
+use crate::state::{Saved, Scope, State, Suspension, SuspensionPhase, TemplateKey};
 use crate::storage::{DomainFacts, EndedJob, Job, Progress};
 
 pub(super) fn domain_defined(state: &mut State, e: &event::DomainDefined) {

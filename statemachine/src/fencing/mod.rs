@@ -188,7 +188,10 @@ pub fn power_due(state: &State, host: HostId) -> Option<(PowerAction, HostId)> {
 pub fn outlook(state: &State, id: HostId) -> String {
     let held = state.permits_on(id).filter(|(_, _, permit)| permit.release == ReleaseClass::Storage);
     let held: Vec<&str> = held.map(|(_, vm, _)| vm.name.as_str()).collect();
-    let outlook = general_outlook(state, id) + &kdump::outlook(state, id);
+    let mut outlook = general_outlook(state, id);
+    if !verified_devices(state, id).is_empty() {
+        outlook += &kdump::outlook(state, id);
+    }
     let which = match held[..] {
         [] => return outlook,
         [name] => name.to_owned(),

@@ -230,7 +230,7 @@ pub const WATCHDOG_ALARM_PREFIX: &str = "fencing is disarmed, but the watchdog c
 /// What a site with this single voter cannot survive, and the next step.
 pub fn single_voter_warning(voter: &str) -> String {
     format!(
-        "host {voter} is the only voter: while it is down, no guest restarts, and highly available guests pause on all \
-         hosts; add a third host, or a witness with `quorate join --witness`"
+        "host {voter} is the only voter: while it is down, no guest restarts, and highly available guests with a \
+         lease pause on all hosts; add a third host, or a witness with `quorate join --witness`"
     )
 }

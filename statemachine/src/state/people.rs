@@ -10,7 +10,7 @@ use utoipa::ToSchema;
 use uuid::Uuid;
 
 use super::{Sealed, State, TokenPurpose};
-use crate::ids::{ClusterId, TokenId, VmId, DomainId};
+use crate::ids::{ClusterId, DomainId, TokenId, VmId};
 use crate::names;
 
 /// The name of a user or a group with that of its directory: `alice@corp`. It is in lower case, except for the groups

@@ -1,7 +1,7 @@
 //! What becomes of the guests of hosts that are lost. One story each.
 
-mod disarm;
 mod definitions;
+mod disarm;
 mod protection;
 
 use statemachine::command::{Actor, Command};

@@ -252,7 +252,8 @@ fn directory_names_may_have_spaces_and_punctuation_from_level_12() {
         let mut cluster = site();
         set_level(&mut cluster, level);
         for principal in &principals {
-            let command = Command::RoleSet { principal: principal.clone(), scope: Scope::Site, role: Some(UserRole::Viewer) };
+            let command =
+                Command::RoleSet { principal: principal.clone(), scope: Scope::Site, role: Some(UserRole::Viewer) };
             assert_eq!(cluster.root(command).is_ok(), is_accepted, "{principal:?} at level {level}");
         }
     }

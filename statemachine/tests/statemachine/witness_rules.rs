@@ -40,7 +40,8 @@ fn a_witness_gets_no_guest_no_spm_role_and_no_fence_credentials() {
     let error = cluster.root(start).expect_err("it is a witness").to_string();
     assert!(error.contains("is a witness"), "{error}");
     cluster.duty(Command::SpmGrant { data_center: DataCenterId(1), host: witness }).expect_err("it is a witness");
-    let outlook = |voter| statemachine::fencing::protection::Protection::new(&cluster.fold.state, &[voter]).outlook(witness);
+    let outlook =
+        |voter| statemachine::fencing::protection::Protection::new(&cluster.fold.state, &[voter]).outlook(witness);
     let (as_voter, as_learner) = (outlook(witness), outlook(cluster.host(0)));
     assert!(as_voter.contains("it votes") && as_learner.contains("it does not vote"), "{as_voter}; {as_learner}");
     assert_eq!(fencing::proxies(&cluster.fold.state, cluster.host(1)).collect::<Vec<_>>(), [cluster.host(0)]);

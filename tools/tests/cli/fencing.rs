@@ -76,6 +76,7 @@ fn a_right_bmc_switches_its_host_and_a_wrong_or_shared_one_is_not_used() {
 
     n1.ok(&wrong.add_to("n2"));
     n1.refuses("fencing test n2", "as off while the host was running");
+    assert!(n1.ok("host show n2").contains("bmc failed a test by reporting the running host as off"));
     n1.ok(&right.add_to("n2"));
     n1.ok("fencing test n2");
     n1.refuses(&right.add_to("n1"), "address and plug of device bmc of host n2");
@@ -225,11 +226,14 @@ fn with_kvm_every_view_reports_that_a_vm_is_not_protected() {
     n1.ok(&format!("{} --option power_timeout=2", bmc.add_to("n2")));
     n1.ok("fencing test n2");
     until("the VM is exported as protected", || metric() == "1");
+    assert!(n1.ok("host show n2").contains("bmc passed its last test"));
     assert_eq!(n1.json("rehearse host-loss n2")["vms"][0]["to"], "n1");
 
     drop(bmc);
     n1.try_to("fencing test n2").expect_err("the BMC is gone");
     until("the VM is exported as unprotected again", || metric() == "0");
+    let shown = n1.ok("host show n2");
+    assert!(shown.contains("bmc failed its last test") && !shown.contains("switches it off"), "{shown}");
     assert!(n2.ok("status").contains("bmc failed its last check"), "{}", n2.ok("status"));
     assert_eq!(n1.json("rehearse host-loss n2")["vms"][0]["fate"], "waits");
 }

@@ -1,8 +1,11 @@
 //! The built programs as users run them: real hostd processes on loopback, driven by `quorate`.
 
+mod access;
 mod compat;
+mod disarm;
 mod enable_ha;
 mod fencing;
+mod ha_warnings;
 mod history;
 mod import;
 mod openapi;
@@ -11,5 +14,4 @@ mod recovery;
 mod site;
 mod storage;
 mod supervision;
-mod disarm;
 mod witness;

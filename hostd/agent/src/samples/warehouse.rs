@@ -55,7 +55,8 @@ impl Warehouse {
             }
         }
         let problem = Problem::new(Code::NoWarehouse, "hosts remember a day, and on none of them a warehouse answers");
-        Err(problem.action("on one of them: `systemctl enable --now dwhd`"))
+        Err(problem
+            .action("dwhd starts with hostd unless it is masked or uses PostgreSQL: see `systemctl status dwhd`"))
     }
 }
 

@@ -13,7 +13,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::process::Command;
 use tokio::time::Instant;
 
-use crate::text::one_line;
+use crate::text::abridged;
 
 /// Service processors take their time; a program that takes more hangs.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(40);
@@ -197,7 +197,7 @@ impl Agents {
         let cause = cause.unwrap_or("it failed without a message");
         // The library logs `2026-01-31 12:00:00,000 ERROR: ...`.
         let cause = cause.find(" ERROR: ").map_or(cause, |at| &cause[at + 1..]);
-        Ok((code, one_line(&without_secrets(device, cause), WORDS_MAX)))
+        Ok((code, abridged(&without_secrets(device, cause), WORDS_MAX)))
     }
 }
 

@@ -228,6 +228,13 @@ async fn answer(member: &Member, from: HostId, ask: Ask) -> Result<Vec<u8>, Stri
             else {
                 return Err(format!("host {from} has no such order as of seq {}", fold.head.seq));
             };
+            // An order can wait for a crash dump for many minutes. The leader repeats it after `fencing arm`.
+            let is_automatic_off = known.action == statemachine::state::PowerAction::Off && !known.asked;
+            if is_automatic_off && !fold.state.disarmed.is_empty() {
+                return Err(
+                    "fencing was disarmed after the power-off was ordered; run `quorate fencing arm`".to_owned()
+                );
+            }
             // The proxy gets only the devices that the order may use, so an unverified one cannot report success.
             let usable = fencing::devices_for(&fold.state, host, known.action, known.asked);
             serde_json::to_vec(&decrypt(member, host, &usable.into_iter().cloned().collect::<Vec<_>>())?)

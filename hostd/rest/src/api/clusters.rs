@@ -21,7 +21,10 @@ pub(super) fn router() -> OpenApiRouter<Api> {
 /// The clusters that the caller may see.
 #[utoipa::path(get, path = "/v1/clusters", tag = "site", params(ReadQuery),
     responses((status = 200, body = List<ClusterView>), (status = "default", body = Problem)))]
-pub async fn list(reader: FilteredReader, Params(query): Params<ReadQuery>) -> Result<Json<List<ClusterView>>, Failure> {
+pub async fn list(
+    reader: FilteredReader,
+    Params(query): Params<ReadQuery>,
+) -> Result<Json<List<ClusterView>>, Failure> {
     Ok(Json(clusters::list(&reader, &query).await?))
 }
 

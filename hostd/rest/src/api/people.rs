@@ -4,10 +4,10 @@ use axum::Json;
 use axum::extract::Path;
 use hostd_api::Problem;
 use hostd_api::people::{
-    DirectoryBody, DirectoryView, RoleBody, PoolRoleView, RoleBinding, RolesQuery, UserDetails, UserPatch,
+    DirectoryBody, DirectoryView, PoolRoleView, RoleBinding, RoleBody, RolesQuery, UserDetails, UserPatch,
     UserTokenCreate, UserView,
 };
-use hostd_api::people::{DirectoryDetails, DirectoryUserReport};
+use hostd_api::people::{DirectoryDetails, DirectoryUserReport, RoleResponse};
 use hostd_api::read::{List, ReadQuery};
 use hostd_api::token::TokenCreated;
 use hostd_api::vm::NoBody;
@@ -92,7 +92,7 @@ pub async fn roles(reader: Reader, Params(query): Params<RolesQuery>) -> Result<
 /// Gives a role in the place of the one that they had there, or takes that away.
 #[utoipa::path(put, path = "/v1/roles", tag = "people", operation_id = "set", request_body = RoleBinding,
     responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
-pub async fn set_role(Write { writer, body }: Write<RoleBinding>) -> Result<Json<WriteAnswer>, Failure> {
+pub async fn set_role(Write { writer, body }: Write<RoleBinding>) -> Result<Json<RoleResponse>, Failure> {
     Ok(Json(people::set_role(&writer, body).await?))
 }
 
@@ -115,7 +115,7 @@ pub async fn pool_roles(
 pub async fn set_pool_role(
     Path(name): Path<String>,
     Write { writer, body }: Write<RoleBody>,
-) -> Result<Json<WriteAnswer>, Failure> {
+) -> Result<Json<RoleResponse>, Failure> {
     Ok(Json(people::set_pool_role(&writer, &name, body).await?))
 }
 

@@ -3,7 +3,7 @@
 use axum::Json;
 use axum::extract::Path;
 use hostd_api::Problem;
-use hostd_api::people::RoleBody;
+use hostd_api::people::{RoleBody, RoleResponse};
 use hostd_api::read::{List, ReadQuery};
 use hostd_api::storage::StorageRoleView;
 use hostd_api::write::WriteAnswer;
@@ -49,7 +49,7 @@ pub async fn domain_roles(
 pub async fn set_domain_role(
     Path(name): Path<String>,
     Write { writer, body }: Write<RoleBody>,
-) -> Result<Json<WriteAnswer>, Failure> {
+) -> Result<Json<RoleResponse>, Failure> {
     Ok(Json(storage_roles::set(&writer, RoleObject::Domain(&name), body).await?))
 }
 
@@ -72,6 +72,6 @@ pub async fn template_roles(
 pub async fn set_template_role(
     Path(name): Path<String>,
     Write { writer, body }: Write<RoleBody>,
-) -> Result<Json<WriteAnswer>, Failure> {
+) -> Result<Json<RoleResponse>, Failure> {
     Ok(Json(storage_roles::set(&writer, RoleObject::Template(&name), body).await?))
 }

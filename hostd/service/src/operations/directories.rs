@@ -4,9 +4,9 @@ use hostd_api::Problem;
 use hostd_api::people::DirectoryUserReport;
 use hostd_api::problem::Code;
 use hostd_api::write::WriteAnswer;
-use statemachine::Rejection;
 use statemachine::command::Command;
-use statemachine::state::{Account, LdapFilters};
+use statemachine::state::{Account, LdapFilters, Principal};
+use statemachine::{Rejection, State};
 
 use super::{Requester, Writer};
 use crate::auth::Right;
@@ -30,27 +30,58 @@ pub async fn test_user(requester: &Requester, name: &str, user: &str) -> Result<
     people::test_user(&requester.host.member, name, user.trim()).await
 }
 
-/// The stored name of the group whose role is set. The first grant to an LDAP group checks that the group exists.
-/// An outage of the directory does not prevent a grant.
-pub(super) async fn role_group(writer: &Writer, typed: &str, is_grant: bool) -> Result<Account, Problem> {
+/// A group of the same directory that has a role, and whose name `is_same` accepts.
+fn other_spelling<'a>(state: &'a State, group: &Account, is_same: fn(&str, &str) -> bool) -> Option<&'a Account> {
+    state.roles.iter().find_map(|((principal, _), _)| match principal {
+        Principal::Group(other) if other.directory() == group.directory() && is_same(other.name(), group.name()) => {
+            Some(other)
+        }
+        _ => None,
+    })
+}
+
+/// The stored name of the group whose role is set, and a warning for the caller. The first grant to an LDAP group
+/// checks that the group exists. An outage of the directory does not prevent a grant.
+pub(super) async fn role_group(
+    writer: &Writer,
+    typed: &str,
+    is_grant: bool,
+) -> Result<(Account, Option<String>), Problem> {
     let member = &writer.host.member;
     let fold = member.read_linearizable().await?;
     let invalid = |why: String| Problem::from(&Rejection::Invalid { field: "group name".to_owned(), why });
     let group = fold.state.resolve_group(typed).map_err(invalid)?;
     let directory = group.directory().to_owned();
-    if !is_grant || !fold.state.is_ldap(&directory) || fold.state.group_has_role(&group) {
-        return Ok(group);
+    if fold.state.group_has_role(&group) {
+        return Ok((group, None));
+    }
+    if !fold.state.is_ldap(&directory) {
+        let other = other_spelling(&fold.state, &group, |one, other| one.to_lowercase() == other.to_lowercase());
+        let warning =
+            other.map(|other| format!("group names are case-sensitive: the roles of group {other} are unchanged"));
+        return Ok((group, warning));
+    }
+    if !is_grant {
+        // A grant stores the server's spelling of a DN, which may differ from the typed one in spaces and escapes.
+        return Ok((other_spelling(&fold.state, &group, people::is_same_dn).cloned().unwrap_or(group), None));
     }
     let name = typed.trim().rsplit_once('@').map_or(typed, |(name, _)| name);
     match people::find_group(member, &directory, name).await {
-        Ok(GroupLookup::Found(found)) => fold.state.resolve_group(&format!("{found}@{directory}")).map_err(invalid),
+        Ok(GroupLookup::Found(found)) => {
+            Ok((fold.state.resolve_group(&format!("{found}@{directory}")).map_err(invalid)?, None))
+        }
         Ok(GroupLookup::Rejected(why)) => {
             let problem = Problem::new(Code::NotFound, format!("cannot grant a role to group {group}: {why}"));
             Err(problem.action(format!("`quorate directory test USER@{directory}` shows the groups of a user")))
         }
         Err(problem) => {
             tracing::warn!(%group, why = problem.detail, "cannot look up an LDAP group; its role is granted unchecked");
-            Ok(group)
+            let warning = format!(
+                "cannot check that group {group} exists: {}; check its spelling later with `quorate directory test \
+                 USER@{directory}`",
+                problem.detail
+            );
+            Ok((group, Some(warning)))
         }
     }
 }

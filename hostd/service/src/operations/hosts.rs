@@ -48,7 +48,10 @@ pub async fn list(reader: &Reader, query: &ReadQuery) -> Result<List<HostView>, 
             let protection = Protection::new(state, &voters);
             let hosts = state.hosts.iter();
             hosts
-                .map(|(id, host)| HostView { fencing: protection.outlook(*id) + &address_warning(reader, query, state, *id), ..HostView::of(state, *id, host) })
+                .map(|(id, host)| HostView {
+                    fencing: protection.outlook(*id) + &address_warning(reader, query, state, *id),
+                    ..HostView::of(state, *id, host)
+                })
                 .collect()
         })
         .await
@@ -60,7 +63,12 @@ pub async fn show(reader: &Reader, name: &str, query: &ReadQuery) -> Result<Item
         .item(query, |state| {
             let id = find::host(state, name)?;
             let host = state.hosts.get(&id).ok_or_else(|| Problem::new(Code::NotFound, "the host is gone"))?;
-            Ok(HostView { fencing: Protection::new(state, &voters).outlook(id) + &address_warning(reader, query, state, id), ..HostView::of(state, id, host) })
+            Ok(HostView {
+                fencing: Protection::new(state, &voters).outlook(id)
+                    + &address_warning(reader, query, state, id)
+                    + &crate::fence_results::last_tests(state, id),
+                ..HostView::of(state, id, host)
+            })
         })
         .await
 }

@@ -147,7 +147,8 @@ impl Writer {
     ) -> Result<(), Problem> {
         let fold = self.host.member.fold();
         let state = &fold.state;
-        let is_enough = |roles: Roles| roles.first_admin_cluster(state).is_some() || highest(&roles, state) >= Some(needed);
+        let is_enough =
+            |roles: Roles| roles.first_admin_cluster(state).is_some() || highest(&roles, state) >= Some(needed);
         if self.caller.narrow_roles(state).is_none_or(is_enough) {
             return Ok(());
         }

@@ -1,7 +1,8 @@
 //! Users, roles and directories: names as they are typed become those of the log, passwords hashes, and a directory is tried before it is kept.
 
 use hostd_api::people::{
-    DirectoryBody, DirectoryDetails, RoleBody, PoolRoleView, RoleBinding, RolesQuery, UserDetails, UserPatch,
+    DirectoryBody, DirectoryDetails, PoolRoleView, RoleBinding, RoleBody, RoleResponse, RolesQuery, UserDetails,
+    UserPatch,
 };
 use hostd_api::problem::Code;
 use hostd_api::read::{List, ReadQuery};
@@ -71,10 +72,19 @@ fn check_not_mistyped(state: &State, typed: &str, user: &Account, change: &UserC
     Err(problem.action(format!("to create that user, first run `quorate user add {}`", user.shell_quoted())))
 }
 
-pub(super) async fn principal(writer: &Writer, user_name: Option<&str>, group_name: Option<&str>, is_grant: bool) -> Result<Principal, Problem> {
+/// The holder of a role, and a warning for the caller.
+pub(super) async fn principal(
+    writer: &Writer,
+    user_name: Option<&str>,
+    group_name: Option<&str>,
+    is_grant: bool,
+) -> Result<(Principal, Option<String>), Problem> {
     match (user_name, group_name) {
-        (Some(name), None) => Ok(Principal::User(user(name)?)),
-        (None, Some(name)) => Ok(Principal::Group(role_group(writer, name, is_grant).await?)),
+        (Some(name), None) => Ok((Principal::User(user(name)?), None)),
+        (None, Some(name)) => {
+            let (group, warning) = role_group(writer, name, is_grant).await?;
+            Ok((Principal::Group(group), warning))
+        }
         _ => Err(Problem::new(Code::BadRequest, "a role is either of a `user` or of a `group`")),
     }
 }
@@ -88,10 +98,12 @@ fn find_pool(state: &State, typed: &str) -> Result<String, Rejection> {
     }
 }
 
-pub async fn set_pool_role(writer: &Writer, pool: &str, body: RoleBody) -> Result<WriteAnswer, Problem> {
-    let principal = principal(writer, body.user.as_deref(), body.group.as_deref(), body.role.is_some()).await?;
+pub async fn set_pool_role(writer: &Writer, pool: &str, body: RoleBody) -> Result<RoleResponse, Problem> {
+    let (principal, warning) =
+        principal(writer, body.user.as_deref(), body.group.as_deref(), body.role.is_some()).await?;
     let key = writer.named(|state| find_pool(state, pool).map(|name| PoolKey::of(&name))).await?;
-    writer.write(Command::RoleSet { principal, scope: Scope::Pool(key), role: body.role }).await
+    let write = writer.write(Command::RoleSet { principal, scope: Scope::Pool(key), role: body.role }).await?;
+    Ok(RoleResponse { write, warning })
 }
 
 pub async fn pool_roles(reader: &Reader, pool: &str, query: &ReadQuery) -> Result<List<PoolRoleView>, Problem> {
@@ -100,15 +112,17 @@ pub async fn pool_roles(reader: &Reader, pool: &str, query: &ReadQuery) -> Resul
     Ok(List { applied_seq: fold.head.seq, items })
 }
 
-pub async fn set_role(writer: &Writer, binding: RoleBinding) -> Result<WriteAnswer, Problem> {
-    let principal = principal(writer, binding.user.as_deref(), binding.group.as_deref(), binding.role.is_some()).await?;
+pub async fn set_role(writer: &Writer, binding: RoleBinding) -> Result<RoleResponse, Problem> {
+    let (principal, warning) =
+        principal(writer, binding.user.as_deref(), binding.group.as_deref(), binding.role.is_some()).await?;
     let scope = match (&binding.cluster, &binding.vm) {
         (None, None) => Scope::Site,
         (Some(name), None) => Scope::Cluster(writer.named(|state| find::cluster(state, name)).await?),
         (None, Some(name)) => Scope::Vm(writer.vm(name).await?),
         _ => return Err(Problem::new(Code::BadRequest, "a role is not on a `cluster` and on a `vm` at once")),
     };
-    writer.write(Command::RoleSet { principal, scope, role: binding.role }).await
+    let write = writer.write(Command::RoleSet { principal, scope, role: binding.role }).await?;
+    Ok(RoleResponse { write, warning })
 }
 
 pub async fn set_directory(writer: &Writer, name: String, body: DirectoryBody) -> Result<WriteAnswer, Problem> {

@@ -1,10 +1,9 @@
 //! Grants and lists the roles on storage domains and templates.
 
 use hostd_api::Problem;
-use hostd_api::people::RoleBody;
+use hostd_api::people::{RoleBody, RoleResponse};
 use hostd_api::read::{List, ReadQuery};
 use hostd_api::storage::{StorageRoleView, find};
-use hostd_api::write::WriteAnswer;
 use statemachine::command::Command;
 use statemachine::rejection::Noun;
 use statemachine::state::{Scope, TemplateKey};
@@ -51,8 +50,10 @@ pub async fn list(
     Ok(List { applied_seq: fold.head.seq, items: StorageRoleView::all(&fold.state, only) })
 }
 
-pub async fn set(writer: &Writer, object: RoleObject<'_>, body: RoleBody) -> Result<WriteAnswer, Problem> {
-    let principal = principal(writer, body.user.as_deref(), body.group.as_deref(), body.role.is_some()).await?;
+pub async fn set(writer: &Writer, object: RoleObject<'_>, body: RoleBody) -> Result<RoleResponse, Problem> {
+    let (principal, warning) =
+        principal(writer, body.user.as_deref(), body.group.as_deref(), body.role.is_some()).await?;
     let scope = writer.named(|state| object.scope(state)).await?;
-    writer.write(Command::RoleSet { principal, scope, role: body.role }).await
+    let write = writer.write(Command::RoleSet { principal, scope, role: body.role }).await?;
+    Ok(RoleResponse { write, warning })
 }

@@ -93,6 +93,11 @@ pub(super) async fn find_group(
     groups::find(&mut server, directory, filters, typed).await
 }
 
+/// Whether both texts are DNs, and name the same entry.
+pub(crate) fn is_same_dn(one: &str, other: &str) -> bool {
+    super::account::is_dn(one) && super::account::is_dn(other) && dn::is_same(one, other)
+}
+
 /// A user who was looked up without their password.
 pub(super) struct UserLookup {
     pub person: Person,

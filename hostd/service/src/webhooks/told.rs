@@ -56,6 +56,7 @@ impl<'a> Told<'a> {
             ("VmObservedExit", Some("guest_powered_off" | "powered_off")) => Severity::Normal,
             ("VmObservedExit", _) => Severity::Error,
             ("HostSuspected" | "HostRebooted" | "SiteRecovered" | "VmObservedUnwell", _) => Severity::Warning,
+            ("RequestFailed" | "SignInFailed" | "AuditRecordsDropped", _) => Severity::Warning,
             _ => Severity::Normal,
         }
     }

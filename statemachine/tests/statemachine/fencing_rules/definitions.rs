@@ -80,8 +80,10 @@ fn kdump_switches_nothing_and_delays_only_an_automatic_power_off() {
     assert!(usable(&cluster).is_empty());
     let outlook = fencing::outlook(&cluster.fold.state, home);
     assert!(outlook.contains("no fence device that switches its power"), "{outlook}");
+    assert!(!outlook.contains("kdump message"), "{outlook}");
     has_device(&mut cluster, home);
     assert_eq!(usable(&cluster), ["ipmi"]);
+    assert!(fencing::outlook(&cluster.fold.state, home).contains("waits 60 s for a kdump message"));
 
     cluster.root(Cluster::define_ha("db", 1, 64)).expect("a definition");
     starts(&mut cluster, "db", home);

@@ -54,6 +54,15 @@ fn gaps_of_db(cluster: &Cluster, voters: &[HostId]) -> Vec<Gap> {
 }
 
 #[test]
+fn a_vm_is_not_protected_on_a_host_whose_clock_may_stop() {
+    let (mut cluster, home) = site_with_guest(ReleaseClass::Lease);
+    assert_eq!(gaps_of_db(&cluster, &[]), []);
+    change(&mut cluster, home, |facts| facts.clock_runs_while_stopped = false);
+    let gaps = gaps_of_db(&cluster, &[]);
+    assert!(matches!(&gaps[..], [Gap::NoFencing { why, .. }] if why.contains("its clock may")), "{gaps:?}");
+}
+
+#[test]
 fn a_failing_device_protects_nothing_until_it_works_or_is_changed() {
     let (mut cluster, home) = site_with_power_guest();
     has_device(&mut cluster, home);

@@ -6,9 +6,9 @@ use std::path::Path;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use hostd_api::people::{
-    DirectoryBody, RoleBody, PoolRoleView, RoleBinding, RolesQuery, UserDetails, UserPatch, UserTokenCreate,
+    DirectoryBody, PoolRoleView, RoleBinding, RoleBody, RolesQuery, UserDetails, UserPatch, UserTokenCreate,
 };
-use hostd_api::people::{DirectoryDetails, DirectoryUserReport};
+use hostd_api::people::{DirectoryDetails, DirectoryUserReport, RoleResponse};
 use hostd_api::read::List;
 use hostd_api::storage::StorageRoleView;
 use hostd_api::write::WriteAnswer;
@@ -94,18 +94,22 @@ pub async fn role(context: &Context, command: RoleCommand) -> Result<(), Failure
     };
     let binding = RoleBinding { role, user, group, cluster, vm };
     let [who, what] = output::who_and_what(&binding);
-    let objects = [("pools", "pool", pool), ("storage", "storage domain", storage), ("templates", "template", template)];
+    let objects =
+        [("pools", "pool", pool), ("storage", "storage domain", storage), ("templates", "template", template)];
     let object = objects.into_iter().find_map(|(collection, noun, name)| Some((collection, noun, name?)));
-    let (answer, what): (WriteAnswer, String) = match object {
+    let (response, what): (RoleResponse, String) = match object {
         Some((collection, noun, name)) => {
             let body = RoleBody { role, user: binding.user, group: binding.group };
             let answer = context.client.put(&["v1", collection, name.as_str(), "roles"], &body).await?;
             (answer, format!("{noun} {name}"))
         }
-        None => (context.client.role_set(&binding).await?, what),
+        None => (context.client.put(&["v1", "roles"], &binding).await?, what),
     };
+    if let Some(warning) = &response.warning {
+        output::warn(warning);
+    }
     let has = role.map_or_else(|| "has lost its role".to_owned(), |role| format!("is {role}"));
-    output::done(context.format, &answer, &format!("{who} {has} on {what} (seq {})", answer.seq))
+    output::done(context.format, &response, &format!("{who} {has} on {what} (seq {})", response.write.seq))
 }
 
 async fn list_storage_roles(context: &Context, collection: &str, name: &str) -> Result<(), Failure> {

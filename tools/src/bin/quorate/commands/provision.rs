@@ -22,6 +22,16 @@ pub struct NewDisk {
 pub async fn create(context: &Context, mut body: VmCreate, origin: OriginArgs) -> Result<WriteAnswer, Failure> {
     let OriginArgs { image, checksum, size, template, full, storage } = origin;
     if let Some(template) = template {
+        if let Some(id) = body.cluster {
+            let clusters = context.client.clusters().await?.items;
+            if !clusters.iter().any(|cluster| cluster.id == id && cluster.name == "Default") {
+                return Err(Failure::Usage(format!(
+                    "cannot create vm {} in cluster {}: a VM from a template is created in the cluster Default; \
+                     remove `cluster` from the file",
+                    body.name, id.0
+                )));
+            }
+        }
         let clone = VmClone { name: body.name, from: OriginalBody::Template(template), full, storage, spec: body.spec };
         let answer: WriteAnswer = context.client.post(&["v1", "clones"], &clone).await?;
         job::wait(context, answer.seq).await?;

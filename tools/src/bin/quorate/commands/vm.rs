@@ -6,10 +6,10 @@ use hostd_api::vm::{DesiredView, NoBody, PlugBody, VmCreate, VmMigrate, VmPatch,
 use hostd_api::write::WriteAnswer;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use statemachine::Seq;
 use statemachine::state::{FirstBoot, ReleaseClass, RunStrategy, StopMode};
 use statemachine::storage::{DISK_PREFIX, places_of, size_in_words};
 use statemachine::view::VmStatus;
-use statemachine::Seq;
 
 use super::definition::{self, first_boot_files};
 use super::{Context, cluster, console, devices, disk, export, provision, screen, template};

@@ -36,7 +36,8 @@ impl Names {
 
     /// `root@host/7` as `root@n2`.
     fn actor(&self, actor: &str) -> String {
-        let (role, entity) = match actor.split_once('@') {
+        // A user's name may contain `@host/`, and without that part it could be another user's name.
+        let (role, entity) = match actor.split_once('@').filter(|_| !actor.starts_with("user/")) {
             Some((role, entity)) => (format!("{role}@"), entity),
             None => (String::new(), actor),
         };
@@ -128,4 +129,17 @@ fn record(format: Format, value: &impl Serialize) -> Result<String, Failure> {
         _ => serde_json::to_string(value).map(|text| text + "\n").map_err(|e| e.to_string()),
     };
     text.map_err(|why| Failure::Local(format!("the event cannot be written: {why}")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_name_of_a_user_is_shown_unchanged() {
+        let mut names = Names::default();
+        names.learn("host/7".to_owned(), "n2");
+        assert_eq!(names.actor("root@host/7"), "root@n2");
+        assert_eq!(names.actor("user/ann@host/example.com@sso"), "user/ann@host/example.com@sso");
+    }
 }

@@ -1,0 +1,38 @@
+// The severity of events, and the search on the Events page.
+
+import type { Commanded, EventView } from "./events.ts";
+
+export type Severity = "normal" | "warning" | "error";
+
+/** As in SNMP traps. The API does not carry the severity, so a test compares these lists with those of hostd. */
+export const ERROR_KINDS = ["HostUnreachable", "HostFenced", "VmObservedDiskFault", "VmObservedExit"];
+export const WARNING_KINDS = [
+  "HostSuspected",
+  "HostRebooted",
+  "SiteRecovered",
+  "VmObservedUnwell",
+  "RequestFailed",
+  "SignInFailed",
+  "AuditRecordsDropped",
+];
+const ORDERLY_EXITS: unknown[] = ["guest_powered_off", "powered_off"];
+
+function isError({ kind, data }: EventView): boolean {
+  return ERROR_KINDS.includes(kind) && !(kind === "VmObservedExit" && ORDERLY_EXITS.includes(data.reason));
+}
+
+/** The highest severity among the events of a command. */
+export function severityOf({ events }: Commanded): Severity {
+  if (events.some(isError)) return "error";
+  return events.some(({ kind }) => WARNING_KINDS.includes(kind)) ? "warning" : "normal";
+}
+
+/** Every word of `query` must occur in the actor, the address, or the kind, data or entity names of an event. */
+export function matches({ actor, address, events }: Commanded, query: string, nameOf: (entity: string) => string | undefined): boolean {
+  const fold = (text: string) => text.normalize("NFC").toLowerCase();
+  const words = fold(query).split(/\s+/).filter(Boolean);
+  if (words.length === 0) return true;
+  const parts = events.flatMap(({ kind, entities, data }) => [kind, JSON.stringify(data), ...entities.map((it) => nameOf(it) ?? it)]);
+  const text = fold([actor, address ?? "", ...parts].join(" "));
+  return words.every((word) => text.includes(word));
+}

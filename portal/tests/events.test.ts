@@ -1,0 +1,44 @@
+// Failed requests on the Events page, on the VM's page and in the overview; severity and search.
+
+import assert from "node:assert/strict";
+import { readFileSync } from "node:fs";
+import { test } from "node:test";
+import { ERROR_KINDS, WARNING_KINDS } from "../src/event-filter.ts";
+import { button, hindrances, launch, rootOn, visit } from "./browser.ts";
+import { Site, until } from "./site.ts";
+
+test("the portal and SNMP traps give an event the same severity", () => {
+  const lines = readFileSync("../hostd/service/src/webhooks/told.rs", "utf8").split("\n");
+  const kinds = (severity: string) =>
+    lines.filter((line) => line.endsWith(`=> Severity::${severity},`)).flatMap((line) => line.match(/(?<=")[A-Z]\w+/g) ?? []);
+  assert.deepEqual(new Set(kinds("Error")), new Set(ERROR_KINDS));
+  assert.deepEqual(new Set(kinds("Warning")), new Set(WARNING_KINDS));
+});
+
+test("a rejected start is a warning that the search, the VM's history and the overview show", async (context) => {
+  const site = await Site.make();
+  context.after(() => site.close());
+  const browser = await launch();
+  context.after(() => browser.close());
+  for (const name of ["huge1", "huge2"]) {
+    site.first.quorate("vm", "create", name, "--kernel", site.image("kernel"), "--memory", "4TiB");
+    assert.throws(() => site.first.quorate("vm", "start", name), /no host can run/);
+  }
+  const { page } = await visit(browser, { as: await rootOn(browser, site.first) });
+  const lines = page.locator(".log > li");
+  const failure = (name: string) => lines.filter({ hasText: `Warning: Request POST /v1/vms/${name}/start` });
+
+  await page.goto(`${site.first.url}/events`);
+  await failure("huge2").waitFor();
+  await page.getByLabel("Search events").fill("HUGE1");
+  await until("only the creation and the start of huge1 are listed", async () => assert.equal(await lines.count(), 2));
+  await button(page, "Warnings and errors").click();
+  await until("only the start is listed", async () => assert.equal(await lines.count(), 1));
+  assert.match(await failure("huge1").innerText(), /no host can run vm huge1/);
+  assert.deepEqual(await hindrances(page), []);
+
+  for (const path of ["/vms/huge1", "/"]) {
+    await page.goto(site.first.url + path);
+    await failure("huge1").waitFor();
+  }
+});
