@@ -24,7 +24,7 @@ NEXTEST := RUSTC_WORKSPACE_WRAPPER=$(CURDIR)/.ci/rustc-wrapper cargo nextest run
 # hostd takes the web portal in as it finds it. Without Node.js it is built without.
 PORTAL := $(if $(wildcard portal/build),portal/build --if-possible)
 
-.PHONY: help setup build package demo test test-lab test-fast lint lint-sources semver shows storage-model block-model failover-sim fuzz fuzz-planted clean-lab
+.PHONY: help setup build package demo test test-lab test-fast lint lint-sources semver shows storage-model block-model history-model failover-sim fuzz fuzz-planted clean-lab
 
 help: ## What can be made
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -92,6 +92,10 @@ block-model: setup ## Random disk requests against a byte array, for SEEDS (0..1
 failover-sim: setup ## Failover predictions against a simulated host failure, for SITES (200) random sites
 	QUORATE_FAILOVER_SITES=$(SITES) $(NEXTEST) --profile long --no-capture \
 		-E 'package(jepsen) and test(failover_happens_as_predicted)'
+
+history-model: setup ## Reports and oVirt's views against the record of a scripted site, for MINUTES (60)
+	QUORATE_HISTORY_MINUTES=$(or $(MINUTES),60) $(NEXTEST) --profile long --no-capture --run-ignored only \
+		-E 'test(/^history::long::/)'
 
 fuzz: setup ## Every fuzz target for SECONDS (60)
 	cargo fuzz --version >/dev/null 2>&1 || cargo install --locked cargo-fuzz

@@ -130,10 +130,12 @@ impl Kind {
     }
 }
 
-/// How many guests a host had: counted each minute, whether or not it was measured.
+/// How many guests a host had: counted each minute, whether or not it was measured. Unknown minutes are left out of the
+/// means, because the log's count is stale then.
 const GUESTS_OF_HOURS: &str = "UPDATE host_hour SET vms = counted.vms, vms_max = counted.vms_max, vcpus = counted.vcpus, vcpus_max = counted.vcpus_max \
-    FROM (SELECT host AS entity, AVG(vms) AS vms, MAX(vms) AS vms_max, AVG(vcpus) AS vcpus, MAX(vcpus) AS vcpus_max \
-          FROM host_minute WHERE at_ms > $1 AND at_ms <= $2 GROUP BY host) AS counted \
+    FROM (SELECT host AS entity, AVG(CASE WHEN status <> -1 THEN vms END) AS vms, MAX(vms) AS vms_max, \
+                 AVG(CASE WHEN status <> -1 THEN vcpus END) AS vcpus, MAX(vcpus) AS vcpus_max \
+          FROM checked_host_minute WHERE at_ms > $1 AND at_ms <= $2 GROUP BY host) AS counted \
     WHERE host_hour.at_ms = $1 AND host_hour.host = counted.entity";
 const GUESTS_OF_DAYS: &str = "UPDATE host_day SET vms = counted.vms, vms_max = counted.vms_max, vcpus = counted.vcpus, vcpus_max = counted.vcpus_max \
     FROM (SELECT host AS entity, AVG(vms) AS vms, MAX(vms_max) AS vms_max, AVG(vcpus) AS vcpus, MAX(vcpus_max) AS vcpus_max \

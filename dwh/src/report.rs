@@ -6,6 +6,7 @@ use std::path::Path;
 use jiff::Timestamp;
 use serde_json::{Map, Value, json};
 use sqlx::{AssertSqlSafe, query_as};
+use statemachine::state::{PoolKey, TemplateKey};
 
 use crate::database::Database;
 use crate::follow::now_ms;
@@ -237,11 +238,35 @@ fn mark_requested_starts(held: Vec<Held>) -> Vec<Held> {
     marked
 }
 
-/// The principal and the role in the data of a `RoleGranted` or `RoleRevoked` event.
-fn role_detail(data: &str) -> Option<String> {
+/// What the kind and the entities of an event leave out. `names` has the templates and pools by their keys.
+fn change_detail(kind: &str, data: &str, names: &BTreeMap<String, String>) -> Option<String> {
     let data: Value = serde_json::from_str(data).ok()?;
-    let (kind, account) = data["principal"].as_object()?.iter().next()?;
-    Some(format!("{kind} {}, role {}", account.as_str()?, data["role"].as_str()?))
+    let definition = &data["definition"];
+    match kind {
+        "UserDefined" => definition["disabled"].as_bool()?.then(|| "disabled".to_owned()),
+        "JobOrdered" => Some(format!("{} {}", definition["kind"].as_str()?, definition["subject"].as_str()?)),
+        _ => {
+            let (holder, account) = data["principal"].as_object()?.iter().next()?;
+            // The other scopes are entities of the event.
+            let scope = ["template", "pool"].into_iter().find_map(|noun| {
+                let key = data["scope"][noun].as_str()?;
+                Some(format!(" on {noun} {}", names.get(&format!("{noun}/{key}")).map_or(key, String::as_str)))
+            });
+            let scope = scope.unwrap_or_default();
+            Some(format!("{holder} {}, role {}{scope}", account.as_str()?, data["role"].as_str()?))
+        }
+    }
+}
+
+/// The key by which a role refers to the template or pool of an event, and its name.
+fn scope_name(kind: &str, data: &str) -> Option<(String, String)> {
+    let data: Value = serde_json::from_str(data).ok()?;
+    let name = data["name"].as_str().or_else(|| data["definition"]["name"].as_str())?;
+    let key = match kind.starts_with("Pool") {
+        true => format!("pool/{}", PoolKey::of(name).0),
+        false => format!("template/{}", TemplateKey::of(name).0),
+    };
+    Some((key, name.to_owned()))
 }
 
 /// How long each was up, and how long it was not though it should have been.
@@ -510,12 +535,13 @@ impl Database {
                 actor: String,
                 address: Option<String>,
                 entities: String,
-                /// Empty unless the event changes a role.
+                /// Empty unless [`change_detail`] reads it.
                 data: String,
             }
         }
         let events: Vec<Event> = query_as(
-            "SELECT at_ms, kind, actor, address, entities, CASE WHEN kind IN ('RoleGranted', 'RoleRevoked') THEN data ELSE '' END AS data \
+            "SELECT at_ms, kind, actor, address, entities, \
+                    CASE WHEN kind IN ('RoleGranted', 'RoleRevoked', 'UserDefined', 'JobOrdered') THEN data ELSE '' END AS data \
              FROM event WHERE at_ms >= $1 AND at_ms < $2 AND (actor LIKE 'root@%' OR actor LIKE 'token/%' OR actor LIKE 'user/%') \
              ORDER BY seq, position",
         )
@@ -526,6 +552,10 @@ impl Database {
         let named = "SELECT 'vm/' || vm_id AS id, name FROM v1_vm_names UNION ALL SELECT 'host/' || host_id, name FROM v1_host_names";
         let names: Vec<(String, String)> = query_as(named).fetch_all(self.pool()).await?;
         let names: BTreeMap<String, String> = names.into_iter().collect();
+        let scopes = "SELECT kind, data FROM event WHERE kind IN ('TemplateDefined', 'TemplateRemoved', 'PoolDefined', 'PoolRemoved')";
+        let scopes: Vec<(String, String)> = query_as(scopes).fetch_all(self.pool()).await?;
+        let scopes: BTreeMap<String, String> =
+            scopes.iter().filter_map(|(kind, data)| scope_name(kind, data)).collect();
         let name = |entity: &str| match (names.get(entity), entity.split_once('/')) {
             (Some(name), Some((kind, _))) => format!("{kind} {name}"),
             _ => entity.replace('/', " "),
@@ -534,7 +564,7 @@ impl Database {
             let at = Timestamp::from_millisecond(event.at_ms).map(|at| at.to_string()).unwrap_or_default();
             let about: Vec<String> =
                 crate::entity_list::split(&event.entities).iter().map(String::as_str).map(name).collect();
-            let (about, detail) = (about.join(", "), role_detail(&event.data));
+            let (about, detail) = (about.join(", "), change_detail(&event.kind, &event.data, &scopes));
             vec![json!(at), json!(event.actor), json!(event.kind), json!(about), json!(event.address), json!(detail)]
         });
         Ok(Report { titles: vec!["at", "who", "what", "about", "address", "detail"], rows: rows.collect() })
@@ -585,6 +615,23 @@ mod tests {
         assert_eq!(outages("Down", 15_000), json!([0, 0.0, 15]));
         assert_eq!(outages("Down", 90_000), json!([1, 20.0, 70]));
         assert_eq!(outages("Up", 15_000), json!([1, 5.0, 0]), "a restart after a crash");
+    }
+
+    #[test]
+    fn a_role_on_a_template_or_pool_names_its_scope() {
+        let names: BTreeMap<String, String> = [
+            scope_name("TemplateDefined", r#"{"definition": {"name": "base"}}"#).unwrap(),
+            scope_name("PoolDefined", r#"{"name": "lab"}"#).unwrap(),
+        ]
+        .into();
+        let detail = |scope: statemachine::state::Scope| {
+            let data = json!({"principal": {"user": "ann@local"}, "role": "admin", "scope": scope});
+            change_detail("RoleRevoked", &data.to_string(), &names).unwrap()
+        };
+        use statemachine::state::Scope::{Pool, Site, Template};
+        assert_eq!(detail(Template(TemplateKey::of("base"))), "user ann@local, role admin on template base");
+        assert_eq!(detail(Pool(PoolKey::of("lab"))), "user ann@local, role admin on pool lab");
+        assert_eq!(detail(Site), "user ann@local, role admin");
     }
 
     #[test]

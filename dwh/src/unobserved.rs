@@ -78,6 +78,9 @@ pub(crate) struct Detector {
 
 impl Detector {
     pub(crate) fn take(&mut self, sample: &Sample) -> Vec<Finding> {
+        let mut sample = sample.clone();
+        // A guest whose lease has expired counts as stopped, however idle it was before.
+        sample.vms.retain(|_, guest| !guest.is_halted());
         let Some(previous) = self.previous.replace(sample.clone()) else { return Vec::new() };
         let (previous_ms, now_ms) = (previous.at.as_millisecond(), sample.at.as_millisecond());
         let period = Period { from_ms: previous_ms + HALF_INTERVAL_MS, to_ms: now_ms - HALF_INTERVAL_MS };

@@ -19,6 +19,8 @@ enum Phase {
     GuestHalted,
     /// The vCPUs run for 1 ms in 10 s.
     GuestNearlyIdle,
+    /// hostd marks the samples, and the log has no sign of a cause.
+    LeaseExpired,
     GuestGone,
     HostOff,
 }
@@ -32,7 +34,8 @@ fn samples(script: &[(Phase, i64)]) -> Vec<Sample> {
         if second % 15 != 0 || phase == Phase::HostOff {
             continue;
         }
-        let guest = VmSample { vcpus: vec![VcpuSample { run_ms, wait_ms: 0 }], ..VmSample::default() };
+        let vcpus = if phase == Phase::LeaseExpired { Vec::new() } else { vec![VcpuSample { run_ms, wait_ms: 0 }] };
+        let guest = VmSample { vcpus, memory_resident_bytes: 1, ..VmSample::default() };
         samples.push(Sample {
             id: second.unsigned_abs(),
             at: jiff::Timestamp::from_millisecond(START_MS + second * 1000).unwrap(),
@@ -106,6 +109,12 @@ async fn a_guest_without_a_lease_whose_vcpus_do_not_run_is_idle() {
 async fn a_highly_available_guest_whose_vcpus_do_not_run_in_a_healthy_site_is_idle() {
     let script = [(Phase::GuestNearlyIdle, 100), (Phase::GuestHalted, 200), (Phase::GuestNearlyIdle, 61)];
     assert_eq!(reported(&script, true).await, [0.0, 0.0]);
+}
+
+#[tokio::test]
+async fn an_idle_guest_whose_lease_expired_is_unknown_without_a_sign_in_the_log() {
+    let script = [(Phase::GuestNearlyIdle, 100), (Phase::LeaseExpired, 60), (Phase::GuestNearlyIdle, 81)];
+    assert_eq!(reported(&script, true).await, [0.0, 60.0]);
 }
 
 /// A network outage can end with the same leader, and without any event.

@@ -214,7 +214,15 @@ impl Daemon {
                 let request =
                     Request { actor: Actor::Root(own), origin: own, idempotency: None, command: command.clone() };
                 if let Decision::Rejected(rejection) = member.fold().decide(&request, member.now_ms()) {
-                    return Err(Problem::from(&rejection));
+                    let mut problem = Problem::from(&rejection);
+                    // A host that was down during its removal never receives that log entry.
+                    if problem.action.is_none() && member.fold().state.hosts.len() > 1 {
+                        problem = problem.action(
+                            "if this host was removed while it was down (`quorate host list` on another host lacks \
+                             it), stop hostd, delete `identity`, `raft` and `marks` in its data directory, and start hostd",
+                        );
+                    }
+                    return Err(problem);
                 }
                 member.hand_over().await;
                 member.propose(Actor::Root(own), None, command).await?

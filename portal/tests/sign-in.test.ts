@@ -278,6 +278,8 @@ test("the second LDAP server is used when the first is silent after the TLS hand
   await once(proxy.listen(0, "127.0.0.1"), "listening");
   context.after(() => proxy.close());
   await setLdap("pair", `ldaps://127.0.0.1:${(proxy.address() as AddressInfo).port},${slapd.urls[1]}`);
+  // A grant to a known user skips the lookup, which the proxy could not serve while this process waits.
+  quorate("user add bob@pair");
   quorate("role grant viewer --user bob@pair");
   isSilent = true;
   assert.equal(await byPassword("bob", "bob's password", "pair"), "bob@pair viewer");
@@ -295,6 +297,10 @@ test("an outage of a directory does not lock out the local users of an address",
   const stopped = await Slapd.start(site.folder, "stopped");
   await setLdap("down", stopped.urls[1]).finally(() => stopped.stop());
   assert.match(quorate("-o json role grant viewer --group unchecked@down"), /cannot check that group unchecked@down exists/);
+  assert.match(quorate("-o json role grant operator --group unchecked@down"), /cannot check that group unchecked@down exists/);
+  assert.match(quorate("-o json role grant viewer --group", "cn=ops, dc=com@down"), /group cn=ops,dc=com@down exists/);
+  assert.match(quorate("-o json role grant viewer --group unchecked"), /if you meant unchecked@down/);
+  assert.match(quorate("-o json role grant viewer --user alcie@corp"), /shows no user alcie/);
   writeFileSync(file("local"), "a local password");
   quorate(`user set fallback --password-file ${file("local")}`);
   const from = async (directory: string) =>

@@ -98,7 +98,7 @@ impl Rehearsal {
             let Some(known) = state.vms.get(&vm) else { continue };
             let why = match evacuation::departure(state, vm, known) {
                 Departure::Stays(why) => why,
-                Departure::Moves => "nothing happens".to_owned(),
+                Departure::Moves => format!("no migration starts; for the reason, run `quorate why {}`", known.name),
                 Departure::Restarts => {
                     rehearsal.shut_down(vm);
                     "it shuts down, and waits for a host".to_owned()

@@ -81,7 +81,7 @@ pub enum Rejection {
     NotFound { noun: Noun, name: String },
     #[error("a {noun} called {name} exists already; choose another name")]
     NameTaken { noun: Noun, name: String },
-    #[error("{field} is not acceptable: {why}")]
+    #[error("{field} {} not acceptable: {why}", verb_for(.field))]
     Invalid { field: String, why: String },
     #[error("the token is refused: {fault}; ask for a new one with `quorate token create`")]
     TokenRefused { fault: TokenFault },
@@ -136,6 +136,10 @@ pub enum RejectionClass {
     Capacity,
     /// A host's report that is too old; nobody needs to act.
     Stale,
+}
+
+fn verb_for(field: &str) -> &'static str {
+    if matches!(field, "options" | "secrets") { "are" } else { "is" }
 }
 
 impl Rejection {

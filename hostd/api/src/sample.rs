@@ -144,6 +144,13 @@ pub struct VmSample {
     pub filesystems: BTreeMap<String, FilesystemSample>,
 }
 
+impl VmSample {
+    /// The process exists and has no vCPU that may run. hostd leaves `vcpus` empty while a guest's lease is expired.
+    pub fn is_halted(&self) -> bool {
+        self.vcpus.is_empty() && self.memory_resident_bytes > 0
+    }
+}
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 pub struct VcpuSample {
     pub run_ms: u64,

@@ -131,8 +131,10 @@ impl VmUsage {
     fn between(before: &VmSample, after: &VmSample, ms: u64) -> VmUsage {
         let vcpus_ms = |vm: &VmSample| vm.vcpus.iter().map(|vcpu| vcpu.run_ms).sum::<u64>();
         let could_ms = ms as f64 * after.vcpus.len().max(1) as f64;
-        let ran = since(vcpus_ms(before), vcpus_ms(after));
         let process = since(before.user_ms + before.system_ms, after.user_ms + after.system_ms);
+        let ran = since(vcpus_ms(before), vcpus_ms(after));
+        // A halted guest's sample has no vCPU counters to subtract.
+        let ran = if before.is_halted() { ran.min(process) } else { ran };
         let disks = after.disks.iter().map(|(id, disk)| {
             (id.clone(), DiskUsage::between(before.disks.get(id).copied().unwrap_or_default(), *disk, ms))
         });
@@ -196,6 +198,13 @@ mod tests {
             disks: BTreeMap::from([("root".to_owned(), disk)]),
             ..VmSample::default()
         }
+    }
+
+    #[test]
+    fn a_guest_that_resumes_is_not_charged_its_earlier_cpu_time() {
+        let halted = VmSample { vcpus: Vec::new(), memory_resident_bytes: 1, ..guest(7, 40_000) };
+        assert_eq!(VmUsage::between(&guest(7, 40_000), &halted, 15_000).cpu_percent, 0.0);
+        assert_eq!(VmUsage::between(&halted, &guest(7, 43_000), 15_000).cpu_percent, 10.0);
     }
 
     #[test]

@@ -75,10 +75,15 @@ fn changed_address(member: &Member, state: &State, host: HostId) -> Option<Strin
 pub fn alarm(member: &Member, state: &State, host: HostId) -> Option<Message> {
     let (current, known) = (changed_address(member, state, host)?, state.hosts.get(&host)?);
     let (name, recorded) = (&known.name, &known.address);
+    let (role, quorum) = match member.raft().voters.contains(&host) {
+        true => ("voter", "; it receives no log entries, so the loss of another voter may cost the site its quorum"),
+        false => ("learner", ""),
+    };
     let text = format!(
-        "host {name} now has the address {current}, but the other hosts connect to its recorded address {recorded}; \
+        "host {name} now has the address {current}, but the other hosts connect to its recorded address {recorded}{quorum}; \
          run `quorate host set {name} --address {current}` on another host, or restore the address in its hostd.toml"
     );
-    let params = [("host", name.clone()), ("current", current), ("recorded", recorded.clone())];
+    let params =
+        [("host", name.clone()), ("current", current), ("recorded", recorded.clone()), ("role", role.to_owned())];
     Some(Message::new("host-address-changed", params, text))
 }

@@ -109,7 +109,10 @@ async fn each_role_on_a_domain_adds_its_operations_on_that_domain_only() {
     site.set_role("storage/gold", Some("viewer")).await;
     assert_eq!(site.names("/v1/storage").await, ["gold"]);
     assert_eq!(site.names("/v1/disks").await, ["web"]);
-    assert_eq!(assert_ok(site.ann(Method::GET, "/v1/disks/web", json!({})).await)["item"]["vms"], json!([]));
+    assert_eq!(
+        assert_ok(site.ann(Method::GET, "/v1/disks/web", json!({})).await)["item"]["vms"],
+        json!(["(hidden VM)"])
+    );
     assert_needs(site.ann(Method::POST, "/v1/disks", new_disk("gold")).await, "operator on the storage domain");
 
     site.set_role("storage/gold", Some("operator")).await;

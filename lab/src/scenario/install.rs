@@ -127,7 +127,7 @@ pub async fn tell(stage: &mut Stage, extra: Extra) -> Result<()> {
     stage.quorate(runner, &["vm", "list"]).await?;
     table.row("the guest", "answers on its console".to_owned(), "goes on");
 
-    stage.say("the remaining hosts have the history, which nobody has enabled");
+    stage.say("the remaining hosts have the history without any setup");
     for host in stage.hosts().filter(|host| *host != leader) {
         let has_all_hosts = async || {
             let report = stage.sh(host, "quorate report hosts -o json").await?;

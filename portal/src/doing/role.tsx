@@ -78,12 +78,7 @@ export function GrantDialog({ vm, close }: { vm: string | undefined; close: () =
         known={users.flatMap((user) => (kind === "user" ? user.name : user.groups))}
         autoFocus
       />
-      <Choice
-        label={texts.role}
-        value={role}
-        change={setRole}
-        of={ROLES.map((it) => [it, `${texts.roleNames[it]}: ${means[it]}`])}
-      />
+      <Choice label={texts.role} value={role} change={setRole} of={ROLES.map((it) => [it, `${texts.roleNames[it]}: ${means[it]}`])} />
       {vm === undefined && (
         <Choice
           label={texts.on}

@@ -39,8 +39,8 @@ export const messagesInKorean: MessageWords = {
   "host-keeps-guests": ({ vm, why }) => `${vm} 가상 머신이 떠나지 못합니다${detail(why)}.`,
   "host-removed": () => "이 호스트는 사이트에서 제거되었습니다. 다시 쓰려면 `quorate leave`를 실행한 뒤 새 토큰으로 참여시키십시오.",
   "host-runs-no-guest": ({ why }) => `이 호스트는 게스트를 실행할 수 없습니다${detail(why)}.`,
-  "host-address-changed": ({ host, current, recorded }) =>
-    `${host} 호스트의 현재 주소는 ${current} 이지만 다른 호스트는 기록된 주소 ${recorded} 로 연결합니다. hostd.toml의 주소를 되돌리거나 다른 호스트에서 실행하십시오: \`quorate host set ${host} --address ${current}\``,
+  "host-address-changed": ({ host, current, recorded, role }) =>
+    `${host} 호스트의 현재 주소는 ${current} 이지만 다른 호스트는 기록된 주소 ${recorded} 로 연결합니다. ${role === "voter" ? "이 호스트는 로그를 받지 못하므로 다른 투표 호스트를 잃으면 정족수를 잃을 수 있습니다. " : ""}hostd.toml의 주소를 되돌리거나 다른 호스트에서 실행하십시오: \`quorate host set ${host} --address ${current}\``,
   "host-misnamed": ({ host, key, configured, known }) =>
     `hostd.toml의 ${key} 값은 ${configured}, 사이트가 아는 값은 ${known} 입니다. 맞추려면: \`quorate host set ${host} --${key} ${configured}\``,
   "no-leader": ({ port }) =>

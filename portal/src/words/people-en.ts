@@ -66,7 +66,7 @@ export const peopleInEnglish = {
   signInWith: (name: string) => `Sign in with ${name}`,
   otherWays: "By a link or a token",
   password: "Password",
-  passwordMeans: "12 letters or more.",
+  passwordMeans: "12 characters or more.",
   changePassword: "Change your password",
   oldPassword: "Present password",
   newPassword: "New password",

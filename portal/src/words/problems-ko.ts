@@ -29,7 +29,8 @@ export const problemsInKorean: MessageWords = {
   "wrong-password": () => "사용자 이름 또는 비밀번호가 올바르지 않습니다.",
   "too-many-tries": () => "로그인 시도가 너무 많습니다. 1분 뒤에 다시 시도하십시오.",
   "foreign-sign-in": () => "이 탭에서 시작한 로그인이 아닙니다. 다시 로그인하십시오.",
-  "no-warehouse": () => "호스트는 하루만 기억합니다. 더 긴 기간을 기록하는 dwhd가 응답하지 않습니다. 호스트에서 확인하십시오: `systemctl status dwhd`",
+  "no-warehouse": () =>
+    "호스트는 하루만 기억합니다. 더 긴 기간을 기록하는 dwhd가 응답하지 않습니다. 호스트에서 확인하십시오: `systemctl status dwhd`",
   "vm-state": ({ name, why }) => `${name} 가상 머신의 지금 상태에서는 할 수 없습니다 (${reasonInKorean(why)}).`,
   "host-state": ({ name, why }) => `${name} 호스트의 지금 상태에서는 할 수 없습니다 (${reasonInKorean(why)}).`,
   "no-host-fits": ({ name, why }) => `${name} 가상 머신을 실행할 수 있는 호스트가 없습니다 (${reasonInKorean(why)}).`,

@@ -42,7 +42,10 @@ const REASONS: readonly (readonly [RegExp, string])[] = [
   [/\bwhen it is lost, no guest restarts elsewhere/g, "어떤 게스트도 다른 호스트에서 다시 시작되지 않습니다"],
   [/\bno other host of the cluster is up and takes guests/g, "클러스터에 게스트를 받을 다른 호스트가 없습니다"],
   [/\bthe site has no quorum without host ([\w.-]+)/g, "$1 호스트가 없으면 정족수가 부족합니다"],
-  [/\bHA is not active for the running guest yet; if this persists, finish any upgrade, then migrate or restart the VM/g, "실행 중인 게스트에 고가용성이 아직 적용되지 않았습니다. 이 상태가 계속되면 업그레이드를 마친 뒤 가상 머신을 마이그레이션하거나 껐다 켜십시오"],
+  [
+    /\bHA is not active for the running guest yet; if this persists, finish any upgrade, then migrate or restart the VM/g,
+    "실행 중인 게스트에 고가용성이 아직 적용되지 않았습니다. 이 상태가 계속되면 업그레이드를 마친 뒤 가상 머신을 마이그레이션하거나 껐다 켜십시오",
+  ],
   [/\bhost (\S+) cannot be fenced/g, "$1 호스트를 펜싱할 수 없습니다"],
   [/; not protected: /g, "; 보호되지 않음: "],
   [/; not verified: /g, "; 검증되지 않은 장치: "],
@@ -52,7 +55,10 @@ const REASONS: readonly (readonly [RegExp, string])[] = [
   [/; (\S+) has not passed a test yet/g, "; $1 장치: 아직 테스트를 통과하지 않음"],
   [/\bwhen it is lost, its guests wait for a person's word/g, "가상 머신은 관리자의 확인을 기다립니다"],
   [/\bits watchdog is suspended since fencing was disarmed/g, "격리를 끈 뒤로 워치독이 일시 중지되어 있습니다"],
-  [/\bhost (\S+) has not resumed its watchdog yet, which takes 12 s after/g, "$1 호스트의 워치독이 아직 재개되지 않았습니다. 다음 명령 뒤 12초가 걸립니다:"],
+  [
+    /\bhost (\S+) has not resumed its watchdog yet, which takes 12 s after/g,
+    "$1 호스트의 워치독이 아직 재개되지 않았습니다. 다음 명령 뒤 12초가 걸립니다:",
+  ],
   [/\bit has no watchdog that would reset it/g, "호스트를 재시작할 워치독이 없습니다"],
   [/\bits clock may stand still while it does not run, as that of a virtual machine/g, "가상 머신처럼 멈춘 동안 시계도 멈출 수 있습니다"],
   // Of who asks.
@@ -69,6 +75,15 @@ const REASONS: readonly (readonly [RegExp, string])[] = [
   [/\bit runs, or may run; stop it first/g, "실행 중이거나 실행 중일 수 있습니다. 먼저 멈추십시오"],
   [/\bit is powering down; start it when it is down/g, "종료 중입니다. 꺼진 뒤에 시작하십시오"],
   [/\bit is powering down; change its devices when it is down/g, "종료 중입니다. 꺼진 뒤에 장치를 바꾸십시오"],
+  [
+    /\bits permit cannot change to this release class; stop and start the VM/g,
+    "실행 중에는 이 해제 방식으로 바꿀 수 없습니다. VM을 중지한 뒤 다시 시작하십시오",
+  ],
+  [
+    /\bits release class cannot change during a migration, suspend or resume/g,
+    "마이그레이션, 절전 또는 재개 중에는 해제 방식을 바꿀 수 없습니다",
+  ],
+  [/\bits release class cannot change until its host responds again/g, "호스트가 다시 응답할 때까지 해제 방식을 바꿀 수 없습니다"],
   [/\bit is suspended on (\S+), and resumes only there/g, "$1 호스트에 절전 상태로 있으며, 그곳에서만 다시 시작합니다"],
   [/\bit is suspended\b/g, "절전 상태입니다"],
   [/\bit is being suspended; wait until that is done/g, "절전으로 들어가는 중입니다. 끝날 때까지 기다리십시오"],

@@ -200,6 +200,12 @@ pub(super) fn schedule(
         eviction: change.eviction.unwrap_or(known.eviction),
         probes: change.probes.clone().unwrap_or_else(|| known.probes.clone()),
     };
+    check_scheduling(&scheduling)?;
+    Ok((scheduling != known).then_some(VmSchedulingChanged { vm, scheduling }))
+}
+
+/// The limits of these settings, which do not depend on the state.
+pub fn check_scheduling(scheduling: &VmScheduling) -> Result<(), Rejection> {
     if scheduling.probes.len() > Probe::MAX {
         return Err(form::invalid("probes", format!("a VM has at most {}", Probe::MAX)));
     }
@@ -207,8 +213,7 @@ pub(super) fn schedule(
         return Err(form::invalid("probe", fault));
     }
     priority(scheduling.priority)?;
-    labels(&scheduling.labels)?;
-    Ok((scheduling != known).then_some(VmSchedulingChanged { vm, scheduling }))
+    labels(&scheduling.labels)
 }
 
 pub(super) fn host_labels(

@@ -29,6 +29,7 @@ mod upgrade;
 mod vm;
 mod webhook;
 
+pub use self::affinity::check_scheduling;
 pub use self::host::HOSTS_MAX;
 pub use self::permission::{Right, Role};
 pub use self::site::FEATURE_LEVEL;

@@ -147,7 +147,11 @@ pub(super) fn role_set(
     let principal = principal.clone();
     match (context.state.roles.get(&(principal.clone(), scope)).copied(), role) {
         (None, None) => {
-            let why = format!("{} was given none there; `quorate role list` shows who was", principal.account());
+            let why = format!(
+                "{} was given none there; `quorate role list` shows the roles on the site, clusters and VMs, and with \
+                 --storage, --template or --pool those on that object",
+                principal.account()
+            );
             Err(form::invalid("role", why))
         }
         (had, _) if had == role => Ok(Decided::nothing()),

@@ -45,6 +45,12 @@ fn check_kdump(context: &Context<'_>, host: HostId, device: &FenceDevice) -> Res
     if !device.secrets.is_empty() {
         return Err(form::invalid("secrets", "fence_kdump takes none; use --option"));
     }
+    if device.options.get("ipport").is_some_and(|port| port.parse::<std::num::NonZeroU16>().is_err()) {
+        return Err(form::invalid("options", "ipport must be 1 to 65535"));
+    }
+    if device.options.get("family").is_some_and(|family| !["auto", "ipv4", "ipv6"].contains(&family.as_str())) {
+        return Err(form::invalid("options", "family must be auto, ipv4 or ipv6"));
+    }
     kdump::Timeouts::of(device).map(drop).map_err(|why| form::invalid("options", why))
 }
 

@@ -202,8 +202,12 @@ pub fn outlook(state: &State, id: HostId) -> String {
 
 fn general_outlook(state: &State, id: HostId) -> String {
     let Some(host) = state.hosts.get(&id) else { return String::new() };
-    let obstacle = obstacle_after_loss(state, id);
     let verified = verified_devices(state, id);
+    // Disarmed fencing comes first: with a verified device, `fencing arm` alone recovers the guests.
+    let obstacle = match (disarmed(state), obstacle_after_loss(state, id)) {
+        (Some(first), Some(second)) if verified.is_empty() && first != second => Some(format!("{first}; {second}")),
+        (first, second) => first.or(second),
+    };
     let unverified = (state.fence_devices.contains(&id) && verified.is_empty()).then(|| no_verified_device(state, id));
     let uses_power = disarmed(state).is_none() && !is_left_to_lease(state, id);
     let devices = Some(&verified).filter(|devices| !devices.is_empty() && uses_power);
@@ -228,6 +232,8 @@ fn general_outlook(state: &State, id: HostId) -> String {
     let by_hand = format!("once you know that it is off: `quorate host fence {} --is-off`", host.name);
     let left = state.permits_on(id).count();
     let leased = released_by(state, id, ReleaseEvidence::Lease);
+    let switched = released_by(state, id, ReleaseEvidence::Power);
+    let waits_for_arming = switched > 0 && !verified.is_empty() && disarmed(state).is_some();
     let failure = state.power_orders.get(&id).and_then(|order| match &order.outcome {
         Some(PowerOutcome::Failed(why)) => Some(format!("its fence devices fail: {why}")),
         _ => None,
@@ -239,8 +245,7 @@ fn general_outlook(state: &State, id: HostId) -> String {
     }
     match (left, leased, obstacle) {
         (0, ..) => format!("it is lost, and no guest waits for it{power}"),
-        (_, 0, _) if state.permits_on(id).any(|(_, vm, _)| vm.spec.highly_available) => {
-            let switched = released_by(state, id, ReleaseEvidence::Power);
+        (_, 0, _) if !waits_for_arming && state.permits_on(id).any(|(_, vm, _)| vm.spec.highly_available) => {
             match switched > 0 && devices.is_some() && power.is_empty() {
                 true => format!("it is lost, with {} to start elsewhere when it is switched off", guests(switched)),
                 false => {
@@ -248,14 +253,14 @@ fn general_outlook(state: &State, id: HostId) -> String {
                 }
             }
         }
-        (_, 0, _) => {
+        (_, 0, _) if !waits_for_arming => {
             format!("it is lost, with {} not highly available, that may run there; {by_hand}", guests(left))
         }
         (_, _, None) => {
             format!("it is lost, with {} to start elsewhere when leases are over{power}", guests(leased))
         }
         (_, _, Some(_)) if devices.is_some() && power.is_empty() => {
-            format!("it is lost, with {} to start elsewhere when it is switched off", guests(leased))
+            format!("it is lost, with {} to start elsewhere when it is switched off", guests(switched))
         }
         (_, _, Some(why)) => format!("it is lost, with {} that must wait: {why}{power}; {by_hand}", guests(left)),
     }

@@ -25,6 +25,9 @@ const TUNING: [&str; 15] = [
     "username",
 ];
 
+/// IPMI's default port. An address selects the same device with and without it.
+const IPMI_PORT: &str = "623";
+
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Target<'a> {
     /// `None` for a device with an address, because several agents can reach the same one.
@@ -42,7 +45,10 @@ impl<'a> Target<'a> {
         // Agents that read a plug as a number take 04 for 4.
         let plugs =
             plugs.map(|plug| if plug.parse::<u32>().is_ok() { plug.trim_start_matches('0') } else { plug }).collect();
-        selectors.retain(|key, _| !is_tuning(key));
+        selectors.retain(|key, value| !is_tuning(key) && (key != "ipport" || *value != IPMI_PORT));
+        if let Some(address) = selectors.get_mut("ip") {
+            *address = without_ipmi_port(address);
+        }
         Target { agent: (!selectors.contains_key("ip")).then_some(device.agent.as_str()), selectors, plugs }
     }
 
@@ -81,10 +87,25 @@ impl<'a> Target<'a> {
 /// Whether the value is the host's name, its address in the site, or an address of one of its NICs.
 fn identifies(state: &State, id: HostId, value: &str) -> bool {
     let Some(host) = state.hosts.get(&id) else { return false };
-    let Ok(ip) = value.parse::<IpAddr>() else { return host.name.eq_ignore_ascii_case(value) };
+    let Ok(ip) = value.parse::<IpAddr>() else { return host.name.eq_ignore_ascii_case(host_name(state, value)) };
     let nics = state.machines.get(&id).into_iter().flat_map(|machine| &machine.nics);
     host.address.parse::<SocketAddr>().is_ok_and(|address| address.ip() == ip)
         || nics.flat_map(|nic| &nic.addresses).any(|network| network.addr() == ip)
+}
+
+/// The first label of a DNS name, unless a host has the full name.
+fn host_name<'a>(state: &State, name: &'a str) -> &'a str {
+    match name.split_once('.') {
+        Some((label, _)) if !state.hosts.values().any(|host| host.name.eq_ignore_ascii_case(name)) => label,
+        _ => name,
+    }
+}
+
+fn without_ipmi_port(address: &str) -> &str {
+    match address.rsplit_once(':') {
+        Some((host, IPMI_PORT)) if !host.contains(':') || host.ends_with(']') => host.trim_matches(['[', ']']),
+        _ => address,
+    }
 }
 
 /// The agents accept `-` for `_`, and older names of some options.

@@ -9,8 +9,13 @@ impl Permit {
 
     /// Only to a class that accepts more kinds of evidence: a vmm cannot give up its lease.
     pub fn can_change_to(&self, class: ReleaseClass) -> bool {
+        Permit::is_live_change(self.release, class)
+    }
+
+    /// Whether a running guest can change between these classes. Any other change applies at its next start.
+    pub fn is_live_change(from: ReleaseClass, to: ReleaseClass) -> bool {
         matches!(
-            (self.release, class),
+            (from, to),
             (ReleaseClass::Operator, ReleaseClass::Power)
                 | (ReleaseClass::Operator | ReleaseClass::Power, ReleaseClass::Lease)
         )

@@ -108,6 +108,12 @@ fn a_cluster_admin_creates_clones_and_resizes() {
     ] {
         host.when_idle(&format!("{admin} {line}"));
     }
+    host.refuses("vm create bad --template base --label a/b", "with these scheduling options");
+    host.refuses("--dry-run vm create bad --template base --label a/b", "with these scheduling options");
+    host.ok("user add tom");
+    host.ok("role grant operator --user tom --template base");
+    let operator = token_options(&folder, &host, "tom", &host.ok("user token tom"));
+    host.refuses(&format!("{operator} vm create bad --template base --priority high"), "needs the role admin");
     assert_eq!(host.names("vm"), ["copy", "empty", "thin", "web"]);
     assert_eq!(host.json("disk show empty-root")["item"]["bytes"], 32 << 20);
     assert!(host.ok(&format!("{admin} template list")).contains("base"));

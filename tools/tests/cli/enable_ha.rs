@@ -40,4 +40,10 @@ fn with_kvm_enabling_ha_protects_a_running_vm_without_a_restart() {
     assert!(call_vmm(&run_dir, "status")["deadline_ns"].is_u64());
     let config: Value = std::fs::read_to_string(run_dir.join("config.json")).unwrap().parse().unwrap();
     assert_eq!(config["release"], "lease", "quorate-watchdog reads this");
+
+    let pending = "release class power applies at the next start; until then the VM still pauses";
+    assert!(!n1.ok("vm show web").contains("applies at the next start"));
+    let warnings = n1.warnings("vm change web --release power");
+    assert!(warnings.contains(pending), "{warnings}");
+    assert!(n1.ok("vm show web").contains(pending));
 }

@@ -260,7 +260,7 @@ fn with_kvm_a_host_keeps_its_power_during_a_crash_dump_and_its_guests_restart_by
     n1.ok(&bmc.add_to("n2"));
     let options = format!("--option ipport={port} --option timeout=5 --option dump_timeout=300");
     n1.ok(&format!("fencing add n2 kdump --agent fence_kdump {options}"));
-    n1.ok("fencing test n2");
+    assert!(n1.ok("fencing test n2").contains("kdump agent is installed"));
     n1.ok("vm start db --host n2 --wait");
 
     let arguments = ["-i", "1", "-p", port.as_str(), "127.0.0.1"];
@@ -290,6 +290,10 @@ fn a_host_that_returns_under_another_address_is_reported_by_every_host() {
     until("n3 is a voter", || n3.json("status")["member"]["voters"].as_array().map_or(0, Vec::len) == 3);
     let recorded = n1.json("host show n3")["item"]["address"].as_str().unwrap().to_owned();
     let current = format!("127.0.0.1:{}", reserve_port());
+    // An orderly stop saves the commit index. Killed in its first second, n3 would not know its own join without a leader.
+    until("n3 has applied its join", || n3.try_to("host show n3").is_ok());
+    folder.sh(&format!("kill -TERM {}", n3.process.id()));
+    n3.process.wait().unwrap();
     folder.sh(&format!("sed -i 's/{recorded}/{current}/' n3/hostd.toml"));
     n3.restart();
 

@@ -1,4 +1,4 @@
-//! What an administrator is told when high availability or a fence device would not work.
+//! The warnings that an administrator gets when high availability or a fence device would not work.
 
 use crate::site::{Folder, reserve_port, until};
 

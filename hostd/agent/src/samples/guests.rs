@@ -6,12 +6,13 @@ use std::time::Duration;
 
 use hostd_api::sample::{DiskSample, FilesystemSample, GuestMemorySample, NicSample, VmSample};
 use serde::Deserialize;
-use statemachine::state::VmSpec;
+use statemachine::state::{GuestStatus, VmSpec};
 use vmm_control::Call;
 use vmm_control::balloon::BalloonCounters;
 
 use super::kernel;
 use super::sizes::Sizes;
+use crate::agent::plan::Phase;
 use crate::agent::{AgentHandle, GuestView};
 use crate::vmm_client::VmmClient;
 
@@ -83,12 +84,14 @@ pub async fn measure(guest: &GuestView, agent: &AgentHandle, spec: Option<&VmSpe
         let sample = FilesystemSample { total_bytes: it.total_bytes, used_bytes: it.used_bytes };
         (it.mountpoint, sample)
     });
+    // The log cannot record this pause without a majority, and the counters look like those of an idle guest.
+    let is_lease_expired = matches!(guest.phase, Phase::Alive { status: GuestStatus::PausedLease, .. });
     VmSample {
         epoch: guest.epoch,
         user_ms: process.user_ms,
         system_ms: process.system_ms,
         memory_resident_bytes: process.resident_bytes,
-        vcpus: process.vcpus,
+        vcpus: if is_lease_expired { Vec::new() } else { process.vcpus },
         disks: counters.disks.into_iter().map(disk).collect(),
         nics: counters.nics.into_iter().map(|(id, nic)| (id, NicSample::from(nic))).collect(),
         memory: counters.balloon.as_ref().and_then(memory),

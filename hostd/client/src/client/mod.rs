@@ -152,6 +152,14 @@ impl Client {
         self.until_settled(request).await
     }
 
+    /// Sends a POST as a dry run, whatever the mode of this client. `Ok` if the request would succeed.
+    pub async fn check_post(&self, path: &[&str], body: &impl Serialize) -> Result<(), ClientError> {
+        match self.attempt(Method::POST, path, body).await {
+            Err(ClientError::Tried(_)) => Ok(()),
+            other => other,
+        }
+    }
+
     /// Asks what a write would do. That stands in the body, so a host that does not know it refuses rather than does it.
     async fn attempt<T>(&self, method: Method, path: &[&str], body: &impl Serialize) -> Result<T, ClientError> {
         let mut fields = match serde_json::to_value(body) {

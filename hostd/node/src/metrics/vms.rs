@@ -128,7 +128,10 @@ impl Of<'_> {
         self.with("mode", "system").count("quorate_vm_cpu_seconds_total", help, seconds(vm.system_ms))?;
         let waited = vm.vcpus.iter().map(|vcpu| vcpu.wait_ms).sum();
         let help = "Time in which vCPUs were ready to run and the host ran something else.";
-        self.count("quorate_vm_cpu_wait_seconds_total", help, seconds(waited))?;
+        // A zero would look like a counter reset.
+        if !vm.is_halted() {
+            self.count("quorate_vm_cpu_wait_seconds_total", help, seconds(waited))?;
+        }
         let help = "Memory of the host that the VM's process has in use.";
         self.gauge("quorate_vm_memory_resident_bytes", help, vm.memory_resident_bytes as f64)?;
         if let Some(memory) = vm.memory {

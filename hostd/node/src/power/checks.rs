@@ -172,7 +172,7 @@ impl Checks {
                 let failure = check.and_then(|check| check.failure(state, *host, check.answers.get(index)?));
                 let why = failure.or(is_disqualified.then_some(REPORTS_OFF));
                 let why = why.or(fencing::is_failing(state, *host, &device.name).then_some(FAILED_LAST_CHECK));
-                alarms.extend(why.map(|why| alarm(&known.name, &device.name, why)));
+                alarms.extend(why.map(|why| alarm(&known.name, &device.name, &device.agent, why)));
             }
         }
         alarms
@@ -183,9 +183,10 @@ impl Checks {
     }
 }
 
-fn alarm(host: &str, device: &str, why: &str) -> Message {
+fn alarm(host: &str, device: &str, agent: &str, why: &str) -> Message {
+    let effect = if agent == kdump::AGENT { "would not wait for a crash dump" } else { "would not switch it off" };
     let text = format!(
-        "fence device {device} of host {host} would not switch it off: {why}; after the fix, run `quorate fencing test {host}`"
+        "fence device {device} of host {host} {effect}: {why}; after the fix, run `quorate fencing test {host}`"
     );
     let params = [("host", host.to_owned()), ("device", device.to_owned()), ("why", why.to_owned())];
     Message::new("fence-device-fails", params, text)

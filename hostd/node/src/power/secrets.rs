@@ -178,7 +178,7 @@ pub async fn fetch(cluster: &dyn Cluster, host: HostId, order: Seq) -> Result<Ve
         }
         tokio::time::sleep(ASK_AGAIN).await;
     }
-    Err(format!("nobody tells the passwords of its fence devices: {why}"))
+    Err(format!("the fence agent was not run, because no voter authorized it: {why}"))
 }
 
 /// The CHAP password of a storage domain, from the leader.

@@ -40,7 +40,36 @@ fn other_spelling<'a>(state: &'a State, group: &Account, is_same: fn(&str, &str)
     })
 }
 
-/// The stored name of the group whose role is set, and a warning for the caller. The first grant to an LDAP group
+/// A warning if a local group without members looks like a directory's group whose `@DIRECTORY` was forgotten.
+fn missing_directory_warning(state: &State, group: &Account) -> Option<String> {
+    if state.users.iter().any(|(_, user)| user.groups.contains(group)) {
+        return None;
+    }
+    let namesake = state.roles.iter().find_map(|((principal, _), _)| match principal {
+        Principal::Group(other) if !other.is_local() && other.name().eq_ignore_ascii_case(group.name()) => Some(other),
+        _ => None,
+    });
+    let meant = match namesake {
+        Some(other) => other.to_string(),
+        None if group.name().contains('=') => format!("{}@DIRECTORY", group.name()),
+        None => return None,
+    };
+    Some(format!("{group} is a local group without members; if you meant {meant}, revoke this role and grant it again"))
+}
+
+/// A warning if an LDAP directory can be searched and lacks the user of a grant. The entry may be created later, so
+/// the grant is not rejected.
+pub(super) async fn unknown_user_warning(writer: &Writer, user: &Account) -> Option<String> {
+    let member = &writer.host.member;
+    let fold = member.fold();
+    if !fold.state.is_ldap(user.directory()) || fold.state.users.get(user).is_some() {
+        return None;
+    }
+    let problem = people::test_user(member, user.directory(), user.name()).await.err()?;
+    (problem.status == 404).then(|| format!("{}; if the name is mistyped, revoke this role", problem.detail))
+}
+
+/// The stored name of the group whose role is set, and a warning for the caller. Every grant to an LDAP group
 /// checks that the group exists. An outage of the directory does not prevent a grant.
 pub(super) async fn role_group(
     writer: &Writer,
@@ -52,7 +81,11 @@ pub(super) async fn role_group(
     let invalid = |why: String| Problem::from(&Rejection::Invalid { field: "group name".to_owned(), why });
     let group = fold.state.resolve_group(typed).map_err(invalid)?;
     let directory = group.directory().to_owned();
-    if fold.state.group_has_role(&group) {
+    if is_grant && group.is_local() && !typed.contains('@') {
+        let warning = missing_directory_warning(&fold.state, &group);
+        return Ok((group, warning));
+    }
+    if fold.state.group_has_role(&group) && !(is_grant && fold.state.is_ldap(&directory)) {
         return Ok((group, None));
     }
     if !fold.state.is_ldap(&directory) {
@@ -68,13 +101,20 @@ pub(super) async fn role_group(
     let name = typed.trim().rsplit_once('@').map_or(typed, |(name, _)| name);
     match people::find_group(member, &directory, name).await {
         Ok(GroupLookup::Found(found)) => {
-            Ok((fold.state.resolve_group(&format!("{found}@{directory}")).map_err(invalid)?, None))
+            let found = fold.state.resolve_group(&format!("{found}@{directory}")).map_err(invalid)?;
+            let warning = (found != group && fold.state.group_has_role(&group)).then(|| {
+                format!("the directory spells this group {found}; the roles of {group} apply to nobody, so revoke them")
+            });
+            Ok((found, warning))
         }
         Ok(GroupLookup::Rejected(why)) => {
             let problem = Problem::new(Code::NotFound, format!("cannot grant a role to group {group}: {why}"));
             Err(problem.action(format!("`quorate directory test USER@{directory}` shows the groups of a user")))
         }
         Err(problem) => {
+            // Members are matched by the text of the DN, which servers send without spaces after commas.
+            let name = people::compact_dn(name);
+            let group = fold.state.resolve_group(&format!("{name}@{directory}")).map_err(invalid)?;
             tracing::warn!(%group, why = problem.detail, "cannot look up an LDAP group; its role is granted unchecked");
             let warning = format!(
                 "cannot check that group {group} exists: {}; check its spelling later with `quorate directory test \

@@ -41,7 +41,12 @@ impl DiskFilter {
         if !is_usable_iso && !managed.contains(&disk.id) && roles.on_domain_of(state, disk.id).is_none() {
             return None;
         }
+        let attached = disk.vms.len();
         disk.vms.retain(|name| state.vm_by_name(name).is_some_and(|(vm, _)| roles.sees(state, vm)));
+        // Without a placeholder the disk would look unused. No VM can have this name.
+        if disk.vms.len() < attached && roles.on_domain_of(state, disk.id).is_some() {
+            disk.vms.insert("(hidden VM)".to_owned());
+        }
         Some(disk)
     }
 }

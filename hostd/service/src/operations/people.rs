@@ -13,7 +13,7 @@ use statemachine::rejection::Noun;
 use statemachine::state::{Account, Directory, DirectoryProtocol, PoolKey, Principal, Roles, Scope, User};
 use statemachine::{Rejection, State, names};
 
-use super::directories::role_group;
+use super::directories::{role_group, unknown_user_warning};
 use super::{Reader, Writer};
 use crate::people::{self, password};
 use crate::power::secrets;
@@ -80,7 +80,11 @@ pub(super) async fn principal(
     is_grant: bool,
 ) -> Result<(Principal, Option<String>), Problem> {
     match (user_name, group_name) {
-        (Some(name), None) => Ok((Principal::User(user(name)?), None)),
+        (Some(name), None) => {
+            let user = user(name)?;
+            let warning = if is_grant { unknown_user_warning(writer, &user).await } else { None };
+            Ok((Principal::User(user), warning))
+        }
         (None, Some(name)) => {
             let (group, warning) = role_group(writer, name, is_grant).await?;
             Ok((Principal::Group(group), warning))

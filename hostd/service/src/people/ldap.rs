@@ -98,6 +98,11 @@ pub(crate) fn is_same_dn(one: &str, other: &str) -> bool {
     super::account::is_dn(one) && super::account::is_dn(other) && dn::is_same(one, other)
 }
 
+/// A DN without the spaces after its commas. Any other text is unchanged.
+pub(crate) fn compact_dn(text: &str) -> String {
+    if super::account::is_dn(text) { dn::compact(text) } else { text.to_owned() }
+}
+
 /// A user who was looked up without their password.
 pub(super) struct UserLookup {
     pub person: Person,

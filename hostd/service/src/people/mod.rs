@@ -35,7 +35,7 @@ use tokio::sync::Semaphore;
 use tokio_util::task::AbortOnDropHandle;
 
 use self::account::{Person, directory_entry, shortened};
-pub(crate) use self::ldap::{GroupLookup, is_same_dn};
+pub(crate) use self::ldap::{GroupLookup, compact_dn, is_same_dn};
 use crate::member::Member;
 use crate::peer::kind;
 use crate::power::secrets;

@@ -26,7 +26,7 @@ pub async fn hash(password: &SecretText) -> Result<Sealed, Problem> {
     // `ü` is one sign on some keyboards and two on others.
     let password = names::normal(password.expose());
     if !LETTERS.contains(&password.chars().count()) {
-        let words = format!("a password has {} to {} letters", LETTERS.start(), LETTERS.end());
+        let words = format!("a password has {} to {} characters", LETTERS.start(), LETTERS.end());
         return Err(Problem::new(Code::BadRequest, words).action("a few words make a good one").about("password"));
     }
     in_turn(move || derive(&password)).await

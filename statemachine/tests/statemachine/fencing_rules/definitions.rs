@@ -4,7 +4,7 @@ use statemachine::fencing::kdump;
 
 use super::*;
 
-fn definition(name: &str, agent: &str, options: &[(&str, &str)]) -> FenceDevice {
+pub(super) fn definition(name: &str, agent: &str, options: &[(&str, &str)]) -> FenceDevice {
     let options = options.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect();
     FenceDevice { name: name.to_owned(), agent: agent.to_owned(), options, secrets: [].into(), order: 1 }
 }
@@ -24,6 +24,9 @@ fn a_device_cannot_name_another_host() {
         &[("ip", "192.0.2.9"), ("port", "host3,host2")],
         &[("plug", "10.0.0.2")],
         &[("uuid", "host2")],
+        &[("ip", "10.0.0.2"), ("ipport", "623")],
+        &[("ip", "10.0.0.2:623")],
+        &[("ip", "192.0.2.9"), ("plug", "host2.example.test")],
     ] {
         let error = rejection(&mut cluster, home, definition("bmc", "fence_virsh", options));
         assert!(error.contains("of host host2, not of host host3"), "{options:?}: {error}");
@@ -33,6 +36,8 @@ fn a_device_cannot_name_another_host() {
         &[("ip", "10.0.0.2"), ("plug", "host3")],
         &[("ip", "10.0.0.2"), ("ipport", "6230")],
         &[("ip", "192.0.2.9"), ("plug", "2")],
+        &[("ip", "10.0.0.2:6230")],
+        &[("ip", "host2.example.test"), ("plug", "host3.example.test")],
     ] {
         add(&mut cluster, home, &definition("bmc", "fence_virsh", options));
     }
@@ -58,6 +63,8 @@ fn hosts_share_a_kdump_definition_and_each_has_one_with_bounded_timeouts() {
         (definition("second", kdump::AGENT, &[]), "kdump device kdump already"),
         (definition("kdump", kdump::AGENT, &[("dump_timeout", "3601")]), "dump_timeout must be 1 to 3600"),
         (definition("kdump", kdump::AGENT, &[("timeout", "1m")]), "timeout must be 1 to 3600"),
+        (definition("kdump", kdump::AGENT, &[("ipport", "99999")]), "options are not acceptable: ipport must be"),
+        (definition("kdump", kdump::AGENT, &[("family", "bogus")]), "family must be auto, ipv4 or ipv6"),
     ] {
         let error = rejection(&mut cluster, home, device);
         assert!(error.contains(expected), "{error}");

@@ -26,6 +26,26 @@ fn gaps(cluster: &Cluster) -> Vec<Gap> {
 }
 
 #[test]
+fn the_outlook_names_disarmed_fencing_first_and_counts_all_guests_of_a_power_off() {
+    let (mut cluster, home) = site_with_guest();
+    let mut cache = Cluster::define_ha("cache", 1, 64);
+    let Command::VmDefine { spec, .. } = &mut cache else { panic!("not a VM definition") };
+    spec.release = Some(ReleaseClass::Power);
+    cluster.root(cache).expect("a definition");
+    starts(&mut cluster, "cache", home);
+    change(&mut cluster, home, |facts| facts.watchdog_timeout_ms = None);
+    add_verified(&mut cluster, home, &super::definitions::definition("bmc", "fence_ipmilan", &[("ip", "192.0.2.9")]));
+    switch(&mut cluster, false);
+    lose(&mut cluster, home);
+    let outlook = fencing::outlook(&cluster.fold.state, home);
+    assert!(outlook.contains("2 guests that must wait: fencing is disarmed"), "{outlook}");
+
+    switch(&mut cluster, true);
+    let outlook = fencing::outlook(&cluster.fold.state, home);
+    assert!(outlook.contains("2 guests to start elsewhere when it is switched off"), "{outlook}");
+}
+
+#[test]
 fn arming_does_not_fence_a_host_until_it_has_resumed_its_watchdog() {
     let (mut cluster, home) = site_with_guest();
     let disarmed_at = switch(&mut cluster, false);

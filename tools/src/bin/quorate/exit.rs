@@ -30,6 +30,9 @@ pub enum Failure {
     /// Asked for and accepted, and then it came differently.
     #[error("{0}")]
     CameDifferently(String),
+    /// A name that the CLI resolves itself does not exist.
+    #[error("{0}")]
+    NotFound(String),
     #[error("{0}")]
     Usage(String),
     #[error("{0}")]
@@ -46,6 +49,7 @@ impl Failure {
             Failure::Client(ClientError::NotAServer { .. } | ClientError::NoServer) => 2,
             Failure::Client(_) | Failure::Local(_) | Failure::CameDifferently(_) | Failure::Output(_) => 1,
             Failure::Usage(_) => 2,
+            Failure::NotFound(_) => 3,
             Failure::WaitedTooLong(_) => 5,
         }
     }

@@ -46,6 +46,21 @@ pub(super) fn is_same(one: &str, other: &str) -> bool {
     parse(&one.to_lowercase()) == parse(&other.to_lowercase())
 }
 
+/// Removes the spaces after each comma that is not escaped.
+pub(super) fn compact(dn: &str) -> String {
+    let (mut is_escaped, mut starts_rdn) = (false, false);
+    let mut compact = dn.to_owned();
+    compact.retain(|character| {
+        if starts_rdn && character == ' ' {
+            return false;
+        }
+        starts_rdn = character == ',' && !is_escaped;
+        is_escaped = character == '\\' && !is_escaped;
+        true
+    });
+    compact
+}
+
 /// `corp.example.com` for an entry below `DC=corp,DC=example,DC=com`.
 pub(super) fn dns_domain(dn: &str) -> String {
     let components = parse(dn).into_iter().flatten().filter(|(name, _)| name.eq_ignore_ascii_case("dc"));
@@ -68,6 +83,11 @@ mod tests {
         ] {
             assert_eq!(naming_value(dn, attribute).as_deref(), value, "{dn}");
         }
+    }
+
+    #[test]
+    fn only_spaces_between_rdns_are_removed() {
+        assert_eq!(compact(r"cn=Ops\, Berlin,  ou=My Groups, dc=com"), r"cn=Ops\, Berlin,ou=My Groups,dc=com");
     }
 
     #[test]

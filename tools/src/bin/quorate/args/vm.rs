@@ -174,7 +174,7 @@ pub struct CreateArgs {
     /// When it runs [default: manual]
     #[arg(long, value_enum)]
     pub run_strategy: Option<Strategy>,
-    /// Name or id of its cluster [default: Default]
+    /// Name or id of its cluster. Conflicts with --template, whose VMs are created in Default [default: Default]
     #[arg(long)]
     pub cluster: Option<String>,
     #[command(flatten)]

@@ -15,7 +15,7 @@ pub async fn resolve(context: &Context, typed: &str) -> Result<ClusterId, Failur
     }
     let clusters = context.client.clusters().await?.items;
     clusters.iter().find(|cluster| cluster.name == typed).map(|cluster| cluster.id).ok_or_else(|| {
-        Failure::Local(format!(
+        Failure::NotFound(format!(
             "cannot find cluster {typed}: it does not exist, or you have no role on it; see `quorate cluster list`"
         ))
     })

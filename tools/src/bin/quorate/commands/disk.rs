@@ -9,6 +9,7 @@ use hostd_api::vm::{NoBody, PlugBody, VmPatch};
 use hostd_api::write::WriteAnswer;
 use statemachine::names;
 use statemachine::storage::{Allocation, DiskContent, ImageFormat, StoredDisk, size_in_words};
+use tools::client::ClientError;
 
 use super::job::{finish, said};
 use super::upload::ImageFile;
@@ -126,7 +127,16 @@ pub async fn find(context: &Context, disk: &str) -> Result<Option<DiskView>, Fai
 }
 
 pub async fn create(context: &Context, body: &DiskCreate) -> Result<WriteAnswer, Failure> {
-    Ok(context.client.post(&["v1", "disks"], body).await?)
+    let mut created = context.client.post(&["v1", "disks"], body).await;
+    if let Err(ClientError::Problem(problem)) = &mut created
+        && problem.status == 403
+        && body.storage.is_none()
+        && body.copy_of.is_none()
+        && !body.with_vm
+    {
+        problem.action = Some("if your role is on a storage domain, name that domain with --storage".to_owned());
+    }
+    Ok(created?)
 }
 
 async fn attach(context: &Context, disk: DiskView, vm: &str, read_only: bool) -> Result<(), Failure> {

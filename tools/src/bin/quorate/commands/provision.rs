@@ -1,12 +1,14 @@
 //! A new VM together with its disks. They are announced, the VM is defined, and only then are files sent: what is wrong with the definition is said
 //! before an upload of an hour, and leaves nothing behind.
 
-use hostd_api::spec::DiskBody;
+use hostd_api::spec::{DiskBody, VmSpecBody};
 use hostd_api::storage::{DiskCreate, DiskView, OriginalBody, VmClone};
 use hostd_api::vm::{VmCreate, VmPatch, VmView};
 use hostd_api::write::WriteAnswer;
+use statemachine::state::VmScheduling;
 use statemachine::storage::{Allocation, DISK_PREFIX, DiskContent, ImageFormat};
-use statemachine::{Seq, names};
+use statemachine::{Seq, decide, names};
+use tools::client::ClientError;
 
 use super::upload::ImageFile;
 use super::{Context, disk, fetch, job};
@@ -32,11 +34,20 @@ pub async fn create(context: &Context, mut body: VmCreate, origin: OriginArgs) -
                 )));
             }
         }
+        check_scheduling(context, &body).await?;
         let clone = VmClone { name: body.name, from: OriginalBody::Template(template), full, storage, spec: body.spec };
         let answer: WriteAnswer = context.client.post(&["v1", "clones"], &clone).await?;
         job::wait(context, answer.seq).await?;
         let rest = VmPatch { run_strategy: Some(body.run_strategy), scheduling: body.scheduling, ..VmPatch::default() };
-        return Ok(context.client.vm_change(&clone.name, &rest).await.map(|_| answer)?);
+        let changed = context.client.vm_change(&clone.name, &rest).await;
+        if changed.is_err() {
+            crate::output::warn(&format!(
+                "vm {0} was created, but its run strategy and scheduling options were not set; run `quorate vm change {0}` \
+                 or `quorate vm delete {0}`",
+                clone.name
+            ));
+        }
+        return Ok(changed.map(|_| answer)?);
     }
     let mut root =
         NewDisk { body: DiskCreate { bytes: size, storage: storage.clone(), ..DiskCreate::default() }, file: None };
@@ -58,6 +69,28 @@ pub async fn create(context: &Context, mut body: VmCreate, origin: OriginArgs) -
     }
     body.spec.disks.get_or_insert_default().insert(0, DiskBody { id: "root".to_owned(), ..DiskBody::default() });
     with_disks(context, body, vec![root], None).await
+}
+
+/// A clone gets its scheduling options in a second request, whose rejection would leave the VM behind.
+async fn check_scheduling(context: &Context, body: &VmCreate) -> Result<(), Failure> {
+    let Some(wanted) = body.scheduling.clone() else { return Ok(()) };
+    let failure =
+        |why: String| Failure::Local(format!("cannot create vm {} with these scheduling options: {why}", body.name));
+    let scheduling = VmScheduling {
+        priority: wanted.priority.unwrap_or(VmScheduling::MEDIUM),
+        labels: wanted.labels.unwrap_or_default(),
+        eviction: wanted.eviction.unwrap_or_default(),
+        probes: wanted.probes.unwrap_or_default(),
+    };
+    decide::check_scheduling(&scheduling).map_err(|rejection| failure(rejection.to_string()))?;
+    // These options need the same role as defining a VM in the cluster. hostd checks the role before the definition, so
+    // any other rejection of this empty one is irrelevant.
+    let empty = VmCreate { spec: VmSpecBody::default(), ..body.clone() };
+    match context.client.check_post(&["v1", "vms"], &empty).await {
+        Err(ClientError::Problem(problem)) if problem.status == 403 => Err(failure(problem.detail)),
+        Ok(()) | Err(ClientError::Problem(_)) => Ok(()),
+        Err(error) => Err(error.into()),
+    }
 }
 
 /// An ISO image is nobody's own, and stays for the next VM.

@@ -128,7 +128,18 @@ async fn change(context: &Context, args: ChangeArgs) -> Result<(), Failure> {
     if patch.spec.is_some() {
         warn_of_boot(context, &args.vm, answer.seq).await;
     }
+    warn_of_pending_release(context, patch.name.as_deref().unwrap_or(&args.vm), answer.seq).await;
     output::done(context.format, &answer, &format!("vm {} is changed (seq {})", args.vm, answer.seq))
+}
+
+/// The change is committed, so a failed read does not fail the command.
+async fn warn_of_pending_release(context: &Context, vm: &str, seq: Seq) {
+    if context.format == Format::Table
+        && let Ok(changed) = context.client.vm(vm, Some(seq)).await
+        && let Some(note) = output::pending_release(&changed.item)
+    {
+        output::advise(context.format, &note);
+    }
 }
 
 /// `name`: the VM's own, for `args` may have its id. `spec`: parts that have several values, as they are now.

@@ -2,7 +2,7 @@ use std::io::Write;
 
 use clap::Parser;
 use hostd_api::vm::{ExitView, MigrationView};
-use statemachine::ids::MigrationId;
+use statemachine::ids::{ClusterId, MigrationId};
 use statemachine::state::{ExitReason, ReleaseClass, VmScheduling};
 use statemachine::{Epoch, HostId, VmId};
 

@@ -47,7 +47,9 @@ impl Show for Vec<DeviceAnswer> {
     fn table(&self) -> String {
         let mut table = Table::with_header(&["DEVICE", "HOST IS", "ERROR"]);
         for answer in self {
-            let power = answer.power.as_ref().map(word);
+            // Only `fence_kdump` returns neither a status nor an error.
+            let kdump = answer.error.is_none().then(|| "not checked (kdump agent is installed)".to_owned());
+            let power = answer.power.as_ref().map(word).or(kdump);
             table.row(vec![answer.device.clone(), or_dash(power), or_dash(answer.error.as_ref())]);
         }
         table.render()

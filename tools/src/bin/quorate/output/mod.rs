@@ -24,7 +24,7 @@ pub use load::{HostLoad, Load, VmLoad};
 pub use people::who_and_what;
 pub use site::disagreement;
 pub use table::{Table, agree};
-pub use vms::exit_line;
+pub use vms::{exit_line, pending_release};
 
 use std::io::{self, Write};
 

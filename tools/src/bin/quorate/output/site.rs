@@ -103,7 +103,7 @@ impl Show for List<ClusterView> {
                 cluster.cpu.name().to_owned(),
                 or_dash(migration.downtime_ms.map(|ms| format!("{ms} ms"))),
                 or_dash(migration.mib_per_second.map(|mib| format!("{mib} MiB/s"))),
-                word(&migration.automatic.unwrap_or(true)),
+                yes_no(migration.automatic.unwrap_or(true)).to_owned(),
                 word(&cluster.scheduling.policy),
                 yes_no(cluster.scheduling.balance).to_owned(),
                 yes_no(cluster.scheduling.ha_reservation).to_owned(),

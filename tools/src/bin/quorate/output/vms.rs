@@ -7,6 +7,7 @@ use hostd_api::vm::{DesiredView, DeviceView, ExitView, SetbackView, VmView};
 use ipnet::IpNet;
 use jiff::Timestamp;
 use statemachine::state::{BlockSize, Discard, Disk, DiskBus, Eviction, GuestFacts, MachineType, OsKind, VmFields};
+use statemachine::state::{Permit, ReleaseClass};
 use statemachine::storage::DISK_PREFIX;
 
 use super::fields::{clock_offset, distance};
@@ -36,6 +37,17 @@ impl Show for List<VmView> {
     }
 }
 
+/// Describes a changed release class that the running guest cannot take over.
+pub fn pending_release(vm: &VmView) -> Option<String> {
+    let defined = vm.spec.release_class();
+    let pause = match vm.release {
+        ReleaseClass::Lease => "; until then the VM still pauses when its host is cut off",
+        _ => "",
+    };
+    (defined != vm.release && !Permit::is_live_change(vm.release, defined))
+        .then(|| format!("release class {} applies at the next start{pause}", word(&defined)))
+}
+
 impl Show for Item<VmView> {
     fn table(&self) -> String {
         let vm = &self.item;
@@ -48,7 +60,8 @@ impl Show for Item<VmView> {
         table.field("host", or_dash(vm.host_name.as_ref()));
         table.field("epoch", or_dash(vm.epoch));
         table.field("observed", or_dash(vm.observed.map(|status| word(&status))));
-        table.field("released by", word(&vm.release));
+        let release_note = pending_release(vm).map(|note| format!(" ({note})")).unwrap_or_default();
+        table.field("released by", format!("{}{release_note}", word(&vm.release)));
         table.field("highly available", yes_no(spec.highly_available));
         table.field("priority", vm.scheduling.priority);
         if !vm.scheduling.labels.is_empty() {
