@@ -281,6 +281,23 @@ fn with_kvm_a_host_keeps_its_power_during_a_crash_dump_and_its_guests_restart_by
     until("n2 is up", || n1.json("host show n2")["item"]["status"] == "Up");
 }
 
+/// A host saves its commit index at most once a second, after a write. Restarted before that and without a leader, it
+/// would not know its own join.
+fn wait_for_saved_commit_index(folder: &Folder, host: &Host, name: &str) {
+    until("the host has applied its join", || host.try_to(&format!("host show {name}")).is_ok());
+    let modified = || fs::metadata(folder.path(name).join("data/raft/meta.redb")).unwrap().modified().unwrap();
+    let mut writes = 0;
+    // The first change may be of a save that began earlier, and the last of one that has not ended.
+    for _ in 0..3 {
+        let before = modified();
+        until("the commit index is saved", || {
+            writes += 1;
+            host.ok(&format!("user add writer{writes}"));
+            modified() != before
+        });
+    }
+}
+
 #[test]
 fn a_host_that_returns_under_another_address_is_reported_by_every_host() {
     let folder = Folder::new();
@@ -290,10 +307,7 @@ fn a_host_that_returns_under_another_address_is_reported_by_every_host() {
     until("n3 is a voter", || n3.json("status")["member"]["voters"].as_array().map_or(0, Vec::len) == 3);
     let recorded = n1.json("host show n3")["item"]["address"].as_str().unwrap().to_owned();
     let current = format!("127.0.0.1:{}", reserve_port());
-    // An orderly stop saves the commit index. Killed in its first second, n3 would not know its own join without a leader.
-    until("n3 has applied its join", || n3.try_to("host show n3").is_ok());
-    folder.sh(&format!("kill -TERM {}", n3.process.id()));
-    n3.process.wait().unwrap();
+    wait_for_saved_commit_index(&folder, &n3, "n3");
     folder.sh(&format!("sed -i 's/{recorded}/{current}/' n3/hostd.toml"));
     n3.restart();
 

@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
 use std::time::{Duration, Instant};
 
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -333,6 +334,22 @@ impl Host {
             }
             self.try_to("vm list").is_ok()
         });
+    }
+}
+
+impl Drop for Folder {
+    /// Kills the vmms that no hostd has stopped, such as one that was being launched when its host was dropped. A
+    /// leaked guest can keep a CPU busy for the rest of the test run.
+    fn drop(&mut self) {
+        let config = format!("\0run\0--config\0{}/", self.0.path().display());
+        for process in fs::read_dir("/proc").into_iter().flatten().flatten() {
+            let pid = process.file_name().to_str().and_then(|name| Pid::from_raw(name.parse().ok()?));
+            let is_ours = fs::read_to_string(process.path().join("cmdline")).is_ok_and(|line| line.contains(&config));
+            if let Some(pid) = pid.filter(|_| is_ours) {
+                // It may have exited by itself.
+                let _ = kill_process(pid, Signal::KILL);
+            }
+        }
     }
 }
 
