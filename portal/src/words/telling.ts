@@ -190,6 +190,7 @@ type ParamName =
   | "place"
   | "port"
   | "recorded"
+  | "role"
   | "round_trip_ms"
   | "seq"
   | "storage"
