@@ -131,6 +131,8 @@ fn with_kvm_a_pool_user_holds_a_vm_until_it_is_returned() {
     take(&bob).expect_err("the only VM is taken");
     host.refuses(&format!("{bob} vm stop lab-1"), "no vm is called lab-1");
 
+    // Only a VM that has run is reset and returned to its pool.
+    until("the VM runs", || host.json("vm show lab-1")["item"]["status"] == "Up");
     host.ok(&format!("{ann} vm stop lab-1 --power-off"));
     until("bob takes the returned VM", || take(&bob).is_ok());
     host.refuses(&format!("{ann} vm stop lab-1"), "no vm is called lab-1");
