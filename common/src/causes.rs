@@ -1,19 +1,19 @@
-//! Errors in full: what happened, and why, in one line.
+//! Formats an error and its chain of causes on one line.
 
 use std::error::Error;
 
-/// An error with its causes. A cause that the error's own words end with is not said twice.
+/// Formats `error` with its causes. Skips a cause that the message already ends with.
 pub fn in_full(error: &dyn Error) -> String {
-    let mut words = error.to_string();
+    let mut message = error.to_string();
     let mut next = error.source();
     while let Some(cause) = next {
-        let more = cause.to_string();
-        if !words.ends_with(&more) {
-            words = format!("{words}: {more}");
+        let cause_message = cause.to_string();
+        if !message.ends_with(&cause_message) {
+            message = format!("{message}: {cause_message}");
         }
         next = cause.source();
     }
-    words
+    message
 }
 
 #[cfg(test)]
@@ -33,7 +33,7 @@ mod tests {
     struct Inner(#[source] io::Error);
 
     #[test]
-    fn causes_follow_and_none_is_said_twice() {
+    fn causes_are_appended_without_duplicates() {
         let error = Outer(Inner(io::Error::other("input/output error")));
         assert_eq!(in_full(&error), "the log cannot be read: a sector is gone: input/output error");
         assert_eq!(in_full(&io::Error::other(error)), "the log cannot be read: a sector is gone: input/output error");

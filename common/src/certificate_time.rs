@@ -8,28 +8,28 @@ use rustls::CertificateError;
 use rustls::pki_types::UnixTime;
 use thiserror::Error;
 
-/// A certificate that is not good now, by the clock that was asked.
+/// A certificate that is expired or not yet valid according to the verifier's clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum WrongTime {
-    #[error("the clock says {now}, and the certificate ended at {end}")]
+    #[error("the current time is {now}, but the certificate expired at {end}")]
     Ended { now: Timestamp, end: Timestamp },
-    #[error("the clock says {now}, and the certificate begins at {begin}")]
+    #[error("the current time is {now}, but the certificate is not valid before {begin}")]
     NotBegun { now: Timestamp, begin: Timestamp },
 }
 
 impl WrongTime {
-    /// What the clock that was asked says.
+    /// The current time according to the verifier's clock.
     pub fn now(self) -> Timestamp {
         match self {
             WrongTime::Ended { now, .. } | WrongTime::NotBegun { now, .. } => now,
         }
     }
 
-    /// Finds it among the causes of a failed connection.
+    /// Searches the causes of a connection error for a certificate validity error.
     pub fn among(error: &(dyn Error + 'static)) -> Option<WrongTime> {
         let mut next = Some(error);
         while let Some(error) = next {
-            // What an I/O error was made of is not among its sources.
+            // `io::Error::source` skips the error that it wraps.
             let inner = error.downcast_ref::<io::Error>().and_then(io::Error::get_ref);
             if let Some(found) = inner.and_then(|inner| WrongTime::among(inner)) {
                 return Some(found);
@@ -56,7 +56,7 @@ impl WrongTime {
     }
 }
 
-/// The time of Unix milliseconds. A wrong clock can exceed the calendar, so the result saturates.
+/// Converts Unix milliseconds. A wrong clock can exceed the supported range, so the result saturates.
 pub fn timestamp(ms: u64) -> Timestamp {
     i64::try_from(ms / 1000).ok().and_then(|s| Timestamp::from_second(s).ok()).unwrap_or(Timestamp::MAX)
 }

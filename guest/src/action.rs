@@ -1,31 +1,31 @@
-//! What follows when a guest says, or shows, that it cannot go on.
+//! Actions for a guest's watchdog expiry or kernel panic.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// The guest's watchdog ran out: nothing in it fed the dog for the time that it chose itself.
+/// The action when the guest's watchdog expires, because the guest did not ping it within the timeout that it set.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum OnWatchdog {
     #[default]
     Reset,
     PowerOff,
-    /// It stands, for somebody to look at it.
+    /// Pause the guest for inspection.
     Pause,
-    /// A non-maskable interrupt, on which a kernel can panic and dump.
+    /// Inject a non-maskable interrupt, so that the kernel can panic and write a dump.
     InjectNmi,
     None,
 }
 
-/// The guest's kernel panicked.
+/// The action when the guest's kernel panics.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum OnPanic {
-    /// It is told, and the guest is left to itself.
+    /// Report the panic and take no other action.
     #[default]
     Report,
     Reset,
     PowerOff,
-    /// It stands, for somebody to look at it.
+    /// Pause the guest for inspection.
     Pause,
 }

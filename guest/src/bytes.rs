@@ -1,4 +1,4 @@
-//! Bytes as the log has them, for tests.
+//! The log's binary encoding, for tests.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;

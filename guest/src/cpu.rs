@@ -1,43 +1,44 @@
-//! The virtual processor.
+//! The virtual CPU: model, topology and limits.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// What of a processor the guest sees, and how much of the host's it gets.
+/// The CPU that the guest sees, and its share of the host's CPUs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 #[schema(as = CpuBody)]
 pub struct Cpu {
     #[schema(value_type = String, example = "cluster")]
     pub model: CpuModel,
-    /// `None`: one socket, a core a vCPU.
+    /// `None`: one socket with one core per vCPU.
     pub topology: Option<Topology>,
-    /// The guest's part of a busy host's processors, beside other guests: cgroup v2's `cpu.weight`. `None`: 100.
+    /// The guest's CPU share relative to other guests on a busy host: cgroup v2's `cpu.weight`. `None`: 100.
     pub weight: Option<u32>,
-    /// At most so much of a host's processors, in percent of one CPU thread: cgroup v2's `cpu.max`.
+    /// The CPU limit, in percent of one host CPU thread: cgroup v2's `cpu.max`.
     pub cap_percent: Option<u32>,
 }
 
 impl Cpu {
-    /// What the kernel takes.
+    /// The kernel's maximum.
     pub const MAX_WEIGHT: u32 = 10_000;
-    /// Less of a thread, and a guest does not get through its timers.
+    /// With less of a thread, a guest cannot keep up with its timer interrupts.
     pub const MIN_CAP_PERCENT: u32 = 5;
 }
 
-/// Features of the virtual processor. A guest moves only between hosts that have all of them.
+/// The CPU model: the features of the vCPUs. A guest migrates only between hosts that have all of them.
 ///
-/// A level of the x86-64 psABI has versions: each has what the one before it has, and none ever changes. A definition that names a level gets
-/// the newest version that all hosts of the cluster can run when the guest starts, and the guest keeps that for as long as it runs, moves and
-/// sleeps. In what a guest was started with, the name of a level is its first version. Append-only: it is stored by number.
+/// Each x86-64 psABI level has versions. A version includes the previous one and never changes. A definition that
+/// specifies a level gets the newest version that all hosts of the cluster support when the guest starts, and the guest
+/// keeps it across migration and suspension. For a started guest, the name of a level means its first version.
+/// Append-only: the model is stored by number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize, ToSchema)]
 pub enum CpuModel {
-    /// What the hosts of the cluster have in common, settled when the guest starts: all of it where they are alike, or else the highest of
-    /// the named ones that all can run.
+    /// The common features of the cluster's hosts, resolved when the guest starts: all features if the hosts are
+    /// identical, otherwise the highest named model that all support.
     #[default]
     #[serde(rename = "cluster")]
     Cluster,
-    /// All that its host has.
+    /// All features of the host.
     #[serde(rename = "host")]
     Host,
     /// The levels of the x86-64 psABI.
@@ -45,16 +46,16 @@ pub enum CpuModel {
     V2,
     #[serde(rename = "x86-64-v3")]
     V3,
-    /// All that its host has, and nested virtualization, with which a guest stays where it is.
+    /// All features of the host, plus nested virtualization. Such a guest cannot migrate.
     #[serde(rename = "host-nested")]
     HostNested,
-    /// With encryption.
+    /// Adds encryption instructions.
     #[serde(rename = "x86-64-v2.2")]
     V2R2,
-    /// With what a kernel needs against speculation.
+    /// Adds the features that a kernel needs to mitigate speculative execution attacks.
     #[serde(rename = "x86-64-v2.3")]
     V2R3,
-    /// Of processors that need less of that.
+    /// For CPUs that need fewer of these mitigations.
     #[serde(rename = "x86-64-v2.4")]
     V2R4,
     #[serde(rename = "x86-64-v3.2")]
@@ -66,7 +67,7 @@ pub enum CpuModel {
 }
 
 impl CpuModel {
-    /// What a definition can say.
+    /// The models that a definition can specify.
     pub const ALL: [CpuModel; 11] = [
         CpuModel::Cluster,
         CpuModel::Host,
@@ -81,7 +82,7 @@ impl CpuModel {
         CpuModel::V3R4,
     ];
 
-    /// Those that mean the same on every host, the highest first.
+    /// The models that are identical on every host, highest first.
     pub const NAMED: [CpuModel; 8] = [
         CpuModel::V3R4,
         CpuModel::V3R3,
@@ -109,7 +110,7 @@ impl CpuModel {
         }
     }
 
-    /// The level that a site needs before this may be in its log.
+    /// The feature level that a site needs before this model may enter its log.
     pub fn feature_level(self) -> u32 {
         match self {
             CpuModel::Cluster | CpuModel::Host | CpuModel::V2 | CpuModel::V3 => 1,
@@ -123,12 +124,12 @@ impl CpuModel {
         }
     }
 
-    /// Whether what a host can run is not the same for all: it says of these which.
+    /// Whether support for this model varies between hosts, so that each host reports it.
     pub fn is_reported(self) -> bool {
         !matches!(self, CpuModel::Cluster | CpuModel::Host)
     }
 
-    /// Versions of the level that it is the name of, the newest first.
+    /// The versions of the level that this model names, newest first.
     pub fn versions(self) -> &'static [CpuModel] {
         match self {
             CpuModel::V3 => &[CpuModel::V3R4, CpuModel::V3R3, CpuModel::V3R2, CpuModel::V3],
@@ -137,13 +138,13 @@ impl CpuModel {
         }
     }
 
-    /// Whether a guest that was started with `granted` has what this definition asks for.
+    /// Whether a guest that was started with `granted` satisfies this model.
     pub fn can_settle_to(self, granted: CpuModel) -> bool {
         self == granted || self == CpuModel::Cluster || self.versions().contains(&granted)
     }
 }
 
-/// Sockets, cores of each, threads of each core: together the vCPUs.
+/// Sockets, cores per socket and threads per core. Their product is the number of vCPUs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[schema(as = TopologyBody)]
@@ -165,7 +166,7 @@ mod tests {
     use crate::bytes::encode;
 
     #[test]
-    fn a_model_keeps_the_number_that_it_is_stored_by() {
+    fn the_stored_number_of_a_model_never_changes() {
         use CpuModel::*;
         let stored = [Cluster, Host, V2, V3, HostNested, V2R2, V2R3, V2R4, V3R2, V3R3, V3R4];
         assert_eq!(stored.len(), CpuModel::ALL.len());

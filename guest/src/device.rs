@@ -1,7 +1,7 @@
-//! Devices: what has an id, and a slot of the machine.
+//! Devices: disks and NICs, each with an ID and a slot of the machine.
 //!
-//! They are stored and said as a list a kind (ADR 0021). A new kind is a variant of [`Device`], a list in [`VmSpec`] and in [`Devices`], and a
-//! line in each function here.
+//! They are stored and serialized as one list per kind (ADR 0021). A new kind needs a variant of [`Device`], a list in
+//! [`VmSpec`] and in [`Devices`], and a line in each function here.
 
 use std::collections::BTreeSet;
 
@@ -34,7 +34,7 @@ impl Device {
     }
 }
 
-/// Devices by their kind.
+/// Devices, grouped by kind.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Devices {
     pub disks: Vec<Disk>,
@@ -58,7 +58,7 @@ impl Devices {
 }
 
 impl VmSpec {
-    /// The ids of its disks and network cards: no two are the same.
+    /// The IDs of the disks and NICs, which are unique within the VM.
     pub fn device_ids(&self) -> impl Iterator<Item = &str> {
         self.disks.iter().map(|disk| disk.id.as_str()).chain(self.nics.iter().map(|nic| nic.id.as_str()))
     }
@@ -68,20 +68,20 @@ impl VmSpec {
         disk.or_else(|| self.nics.iter().find(|nic| nic.id == id).cloned().map(Device::Nic))
     }
 
-    /// The slots that its definition names.
+    /// The slots that the definition assigns explicitly.
     pub fn named_slots(&self) -> impl Iterator<Item = u8> {
         self.disks.iter().filter_map(|disk| disk.slot).chain(self.nics.iter().filter_map(|nic| nic.slot))
     }
 
-    /// Its devices of these ids.
-    pub fn devices_of(&self, is_one: impl Fn(&str) -> bool) -> Devices {
+    /// The devices whose IDs match the predicate.
+    pub fn devices_of(&self, is_selected: impl Fn(&str) -> bool) -> Devices {
         Devices {
-            disks: self.disks.iter().filter(|disk| is_one(&disk.id)).cloned().collect(),
-            nics: self.nics.iter().filter(|nic| is_one(&nic.id)).cloned().collect(),
+            disks: self.disks.iter().filter(|disk| is_selected(&disk.id)).cloned().collect(),
+            nics: self.nics.iter().filter(|nic| is_selected(&nic.id)).cloned().collect(),
         }
     }
 
-    /// Devices that `other` has too get the slots that they have there.
+    /// Copies the slot of each device that `other` also has.
     pub fn take_slots_of(&mut self, other: &VmSpec) {
         let disks = self.disks.iter_mut().map(|disk| (&disk.id, &mut disk.slot));
         let nics = self.nics.iter_mut().map(|nic| (&nic.id, &mut nic.slot));
@@ -96,22 +96,22 @@ impl VmSpec {
         self.device_ids().any(|own| own == id)
     }
 
-    /// The same with these devices more.
+    /// Returns the spec with these devices added.
     pub fn with(mut self, more: &Devices) -> VmSpec {
         self.disks.extend(more.disks.iter().cloned());
         self.nics.extend(more.nics.iter().cloned());
         self
     }
 
-    /// The same without this device.
+    /// Returns the spec without this device.
     pub fn without(mut self, id: &str) -> VmSpec {
         self.disks.retain(|disk| disk.id != id);
         self.nics.retain(|nic| nic.id != id);
         self
     }
 
-    /// The same with every device's slot said, as the vmm gives them out: those that are named first; then disks from the front and network
-    /// cards from the end. `None` when there are not as many.
+    /// Assigns a slot to every device as the VMM does: explicit slots first, then disks from the lowest free slot and
+    /// NICs from the highest. `None` if there are too few slots.
     pub fn with_slots(mut self) -> Option<VmSpec> {
         let seed = self.first_boot.as_ref().map(|_| FirstBoot::SLOT);
         let mut taken: BTreeSet<u8> = self.named_slots().chain(seed).collect();
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn disks_take_the_first_free_slots_and_cards_the_last() {
+    fn disks_take_the_first_free_slots_and_nics_the_last() {
         let spec = VmSpec {
             disks: vec![disk("a", None), disk("b", Some(1)), disk("c", None)],
             nics: vec![nic("lan", None), nic("wan", Some(22)), nic("san", None)],
@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn the_seed_keeps_its_slot_free_and_there_are_not_more_than_there_are() {
+    fn the_seed_slot_is_reserved_and_slots_are_limited() {
         let many = |count: u32| (0..count).map(|n| disk(&format!("d{n}"), None)).collect();
         let first_boot = FirstBoot {
             host_name: "web".to_owned(),

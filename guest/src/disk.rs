@@ -1,7 +1,8 @@
-//! Disks.
+//! The definition of a VM's disks.
 //!
-//! In binary form a disk is a part of specs and of commands, and hosts of all releases read both. So it has the places that it always had, and
-//! what came later goes with its format ([`FormatBytes`]): a disk that uses nothing new has the bytes that it always had, in each of them.
+//! The binary form of a disk is part of specs and commands, which hosts of all releases read. So the original fields
+//! keep their positions, and later fields are encoded with the format ([`FormatBytes`]). A disk that uses no later
+//! field keeps its original bytes.
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use utoipa::ToSchema;
@@ -12,33 +13,35 @@ use crate::{MachineType, is_default};
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(remote = "Self", deny_unknown_fields)]
 pub struct Disk {
-    /// Name within the VM; the guest sees it as the disk's serial.
+    /// The name within the VM. The guest sees it as the disk's serial number.
     pub id: String,
     pub path: String,
     #[serde(default)]
     pub read_only: bool,
-    /// More than one VM may write it (S2's exception).
+    /// More than one VM may write to the disk (the exception to S2).
     #[serde(default)]
     pub shareable: bool,
     #[serde(default)]
     pub format: DiskFormat,
-    /// The chain under a qcow2 image, nearest first. It is only read. What the image's header names is opened only if it is here.
+    /// The read-only backing chain of a qcow2 image, nearest first. A backing file in an image's header is opened only
+    /// if it is listed here.
     #[serde(default)]
     pub backing: Vec<BackingImage>,
     #[serde(default)]
     pub on_error: OnError,
     #[serde(default)]
     pub rate_limit: Option<RateLimit>,
-    /// Where the guest finds it, 1 to [`VmSpec::SLOTS`](crate::VmSpec::SLOTS). `None`: the first slot that is free.
+    /// The slot, 1 to [`VmSpec::SLOTS`](crate::VmSpec::SLOTS). `None`: the first free slot.
     #[serde(default)]
     pub slot: Option<u8>,
-    /// Level 4. Readers of the first release refuse fields that they do not know, so JSON has it where it says something.
+    /// Needs feature level 4. Omitted from JSON at its default, because clients of the first release reject unknown
+    /// fields.
     #[serde(default, skip_serializing_if = "is_default")]
     pub discard: Discard,
-    /// Likewise.
+    /// Needs feature level 4. Omitted from JSON at its default.
     #[serde(default, skip_serializing_if = "is_default")]
     pub block_size: BlockSize,
-    /// Level 8, and likewise.
+    /// Needs feature level 8. Omitted from JSON at its default.
     #[serde(default, skip_serializing_if = "is_default")]
     pub bus: DiskBus,
     #[cfg(test)]
@@ -54,7 +57,7 @@ tagged_fields! {
     #[cfg(test)] 200 => test_flag: bool, level 105;
 }
 
-/// Which driver the guest needs for the disk. An initramfs may hold one of the two only.
+/// The disk interface, which determines the guest's driver. An initramfs may contain only one of the two drivers.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum DiskBus {
@@ -66,24 +69,24 @@ pub enum DiskBus {
 }
 
 impl DiskBus {
-    /// Whatever was written before there was a choice means this one, and readers of then know no other.
+    /// Whether this is the bus that older data implies, and the only one that older readers support.
     pub fn is_default(&self) -> bool {
         *self == DiskBus::default()
     }
 }
 
-/// What becomes of space that the guest says it does not need any more.
+/// How to handle the guest's discard (TRIM) requests.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Discard {
-    /// It goes back to the storage, where that can take it.
+    /// Return the space to the storage, if the storage supports that.
     #[default]
     Unmap,
-    /// The disk keeps it: the guest is not offered to say so.
+    /// Keep the space allocated, and do not offer discard to the guest.
     Ignore,
 }
 
-/// The smallest piece that the guest can read and write. What it finds on the disk depends on it: tables of partitions count in it.
+/// The logical block size. Partition tables count in this unit, so the disk's content depends on it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub enum BlockSize {
     #[default]
@@ -91,13 +94,13 @@ pub enum BlockSize {
     B512,
     #[serde(rename = "4096")]
     B4096,
-    /// As the device under it.
+    /// The block size of the underlying device.
     #[serde(rename = "device")]
     Device,
 }
 
 impl BlockSize {
-    /// `device` is what the storage has.
+    /// `device` is the block size of the underlying storage.
     pub const fn bytes(self, device: u32) -> u32 {
         match self {
             BlockSize::B512 => 512,
@@ -108,10 +111,10 @@ impl BlockSize {
 }
 
 impl Disk {
-    /// What the vmm opens at most; each image costs memory and time.
+    /// The most backing images that the VMM opens. Each costs memory and time.
     pub const MAX_BACKING: usize = 32;
 
-    /// A raw disk of one writer, with everything else as it is by default.
+    /// A non-shareable raw disk, with every other field at its default.
     pub fn raw(id: &str, path: &str) -> Disk {
         Disk {
             id: id.to_owned(),
@@ -131,7 +134,7 @@ impl Disk {
         }
     }
 
-    /// The feature level at which hosts can read it in a command or a spec, as far as that depends on the disk.
+    /// The feature level that hosts need to decode this disk in a command or a spec.
     pub fn feature_level(&self) -> u32 {
         let format = match FormatBytes::of(self) {
             FormatBytes::Raw | FormatBytes::Qcow2 => 1,
@@ -146,7 +149,7 @@ impl Disk {
         format.max(on_error)
     }
 
-    /// The files that it opens.
+    /// The files that the disk opens.
     pub fn volumes(&self) -> impl Iterator<Item = Volume<'_>> {
         let own = Volume { path: &self.path, read_only: self.read_only, shareable: self.shareable };
         let below = self.backing.iter().map(|image| Volume { path: &image.path, read_only: true, shareable: false });
@@ -168,7 +171,7 @@ struct DiskBytes {
     slot: Option<u8>,
 }
 
-/// The format, and behind it what older hosts do not know. A variant's number and fields never change.
+/// The format, followed by the fields that older hosts do not know. A variant's number and fields never change.
 #[derive(Serialize, Deserialize)]
 enum FormatBytes {
     Raw,
@@ -189,7 +192,7 @@ struct Later {
 }
 
 impl FormatBytes {
-    /// The oldest that says all of the disk.
+    /// The oldest variant that can represent the disk.
     fn of(disk: &Disk) -> FormatBytes {
         let Disk { format, discard, block_size, bus, .. } = *disk;
         let later = Later { format, discard, block_size };
@@ -233,7 +236,7 @@ impl From<DiskBytes> for Disk {
     }
 }
 
-// JSON names its fields, and has all of them.
+// JSON is self-describing and uses the struct's own fields.
 impl Serialize for Disk {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match serializer.is_human_readable() {
@@ -261,26 +264,26 @@ pub struct Volume<'a> {
 }
 
 impl Volume<'_> {
-    /// S2: a volume has one writer, unless all who use it say that they share it. A path is taken as one volume wherever it is: two
-    /// hosts may see the same device under it.
+    /// S2: a volume has one writer, unless all its users mark it shareable. Equal paths count as one volume on any
+    /// host, because two hosts may see the same device there.
     pub fn clashes(&self, other: &Volume<'_>) -> bool {
         let both = |of: fn(&Volume<'_>) -> bool| of(self) && of(other);
         let is_same = parts(self.path).eq(parts(other.path));
         is_same && !both(|volume| volume.read_only) && !both(|volume| volume.shareable)
     }
 
-    /// Its path as all ways to spell it have it.
+    /// The normalized path.
     pub fn place(&self) -> String {
         parts(self.path).flat_map(|part| ["/", part]).collect()
     }
 }
 
-/// Two ways to spell one path have the same.
+/// The path's components, ignoring repeated and trailing slashes.
 fn parts(path: &str) -> impl Iterator<Item = &str> {
     path.split('/').filter(|part| !part.is_empty())
 }
 
-/// What the bytes of a file are. Never found out by looking: a guest can write the header of any format into its raw disk.
+/// The image format. Never probed, because a guest can write the header of any format into its raw disk.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum DiskFormat {
@@ -289,7 +292,7 @@ pub enum DiskFormat {
     Qcow2,
 }
 
-/// An image under a qcow2 disk.
+/// A backing image of a qcow2 disk.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[schema(as = BackingImageBody)]
@@ -299,38 +302,38 @@ pub struct BackingImage {
     pub format: DiskFormat,
 }
 
-/// What happens when storage fails a request of the guest: oVirt's error policy. A file system that sees one error turns read-only
-/// and stays so, while a guest that was stopped goes on when the storage is back.
+/// The action when a guest's I/O request fails: oVirt's error policy. A file system that sees one error stays
+/// read-only, whereas a paused guest resumes when the storage recovers.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum OnError {
-    /// The guest is paused; the request is tried again until it succeeds.
+    /// Pause the guest and retry the request until it succeeds.
     #[default]
     Stop,
-    /// The guest is told.
+    /// Report the error to the guest.
     Report,
-    /// The guest is told that it went well.
+    /// Report success to the guest.
     Ignore,
     /// `stop` when there is no space, `report` otherwise.
     Enospc,
-    /// The guest is paused until somebody resumes it. Level 6, as all that follow.
+    /// Pause the guest until a user resumes it. This and the following values need feature level 6.
     LeavePaused,
-    /// As `stop`. Where that goes on for long, the guest's process is ended, and it starts again, on another host if there is one.
+    /// Like `stop`, but if the error persists, kill the guest and restart it, on another host if there is one.
     Kill,
 }
 
-/// How much a disk may do. What is left out has no bound.
+/// I/O limits of a disk. An omitted limit is unlimited.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 #[schema(as = RateLimitBody)]
 pub struct RateLimit {
-    /// Requests a second.
+    /// Requests per second.
     pub iops: Option<u64>,
-    /// Bytes read and written a second.
+    /// Bytes read and written per second.
     pub bytes_per_second: Option<u64>,
-    /// Requests that may go at once after a pause; by default what a tenth of a second gives.
+    /// The burst of requests allowed after an idle period. Default: a tenth of a second at the rate.
     pub burst_iops: Option<u64>,
-    /// Bytes likewise.
+    /// The burst of bytes allowed after an idle period. Default: a tenth of a second at the rate.
     pub burst_bytes: Option<u64>,
 }
 
@@ -339,7 +342,7 @@ impl RateLimit {
     /// The largest request takes four minutes at this rate; a slower disk would look dead to its guest.
     pub const MIN_BYTES_PER_SECOND: u64 = 64 << 10;
     pub const MAX_BYTES_PER_SECOND: u64 = 1 << 40;
-    /// A burst is at least what the rate gives in a hundredth of a second, the step of the vmm's timer.
+    /// A burst is at least a hundredth of a second at the rate, which is the VMM's timer resolution.
     pub const MIN_BURST_OF_RATE: u64 = 100;
 }
 
@@ -348,7 +351,7 @@ mod tests {
     use super::*;
     use crate::bytes::{decode, encode};
 
-    /// As the type was before it had two forms.
+    /// The struct as it was before it had separate JSON and binary forms.
     #[derive(Serialize)]
     struct Former {
         id: String,
@@ -363,7 +366,7 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_that_uses_nothing_new_has_the_bytes_that_it_always_had() {
+    fn a_disk_without_new_features_keeps_its_original_bytes() {
         let base = BackingImage { path: "/srv/base".to_owned(), format: DiskFormat::Raw };
         let chain = Disk { format: DiskFormat::Qcow2, backing: vec![base], slot: Some(3), ..Disk::raw("a", "/a") };
         for disk in [Disk::raw("root", "/srv/root"), chain] {
@@ -375,16 +378,16 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_that_uses_nothing_new_has_the_fields_that_it_always_had() {
+    fn a_disk_without_new_features_keeps_its_original_json_fields() {
         let json = serde_json::to_value(Disk::raw("root", "/srv/root")).unwrap();
         let mut fields: Vec<&str> = json.as_object().unwrap().keys().map(String::as_str).collect();
         fields.sort_unstable();
         let first = ["backing", "format", "id", "on_error", "path", "rate_limit", "read_only", "shareable", "slot"];
-        assert_eq!(fields, first, "a reader of the first release refuses any other");
+        assert_eq!(fields, first, "a client of the first release rejects any other field");
     }
 
     #[test]
-    fn what_is_new_is_read_as_it_was_written() {
+    fn new_fields_round_trip() {
         for format in [DiskFormat::Raw, DiskFormat::Qcow2] {
             let disk = || Disk { format, slot: Some(3), ..Disk::raw("root", "/srv/root") };
             let new = [

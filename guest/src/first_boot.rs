@@ -1,40 +1,42 @@
-//! What a guest is told when it boots for the first time: cloud-init's NoCloud seed, as a small disk of its own.
+//! The cloud-init settings of a VM, which the guest reads from a small NoCloud seed disk.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// The seed is built from this and the VM's id, on every host to the same bytes. A guest applies it once for its id.
+/// cloud-init settings. Every host builds an identical seed disk from these and the VM's ID. A guest applies them once
+/// per ID.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 #[schema(as = FirstBootBody)]
 pub struct FirstBoot {
-    /// Default: it follows from the VM's name, where that can be one.
+    /// Default: derived from the VM's name, if that is a valid hostname.
     #[schema(example = "web1")]
     pub host_name: String,
-    /// May do everything, and logs in by key.
+    /// An administrator account that logs in with an SSH key.
     pub user: Option<FirstUser>,
-    /// Of the cards that are named here; the others are left to the image. A card may have several entries, which count together: one by DHCP
-    /// and others with addresses, or one for each gateway.
+    /// NIC settings. NICs that are not listed keep the image's configuration. Several entries for one NIC are combined:
+    /// for example one with DHCP and others with addresses, or one per gateway.
     pub interfaces: Vec<Interface>,
     /// Name servers, as IP addresses.
     pub dns: Vec<String>,
-    /// The user's own: `#cloud-config`, a script that begins with `#!`, MIME parts, or what else cloud-init knows by its first line; at most 16 KiB.
+    /// User data, at most 16 KiB: `#cloud-config`, a script that starts with `#!`, a MIME message, or any other format
+    /// that cloud-init detects by its first line.
     pub user_data: Option<String>,
 }
 
 impl FirstBoot {
-    /// The slot of the seed's disk, which no other device may have.
+    /// The slot of the seed disk, which no other device may use.
     pub const SLOT: u8 = 16;
     pub const MAX_KEYS: usize = 16;
     /// An RSA key of 16384 bits has 2.8 KiB.
     pub const MAX_KEY_BYTES: usize = 4 << 10;
     pub const MAX_ADDRESSES: usize = 8;
     pub const MAX_DNS: usize = 4;
-    /// As cloud providers take it.
+    /// The usual limit of cloud providers.
     pub const MAX_USER_DATA_BYTES: usize = 16 << 10;
 }
 
-/// A user who may do everything, and logs in by key alone.
+/// An administrator account that logs in only with an SSH key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[schema(as = FirstUserBody)]
@@ -45,14 +47,14 @@ pub struct FirstUser {
     pub ssh_keys: Vec<String>,
 }
 
-/// How the guest is to set up a network card.
+/// The guest's configuration of one NIC.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[schema(as = InterfaceBody)]
 pub struct Interface {
-    /// The card's id in the definition.
+    /// The NIC's ID in the definition.
     pub nic: String,
-    /// As `192.0.2.5/24`, or `dhcp`; none: by DHCP.
+    /// Addresses such as `192.0.2.5/24`, or `dhcp`. Empty means DHCP.
     #[serde(default)]
     pub addresses: Vec<String>,
     #[serde(default)]
@@ -60,7 +62,7 @@ pub struct Interface {
 }
 
 impl FirstBoot {
-    /// Nothing is to be told, and there is to be no seed.
+    /// Whether all settings are empty, so that the VM gets no seed.
     pub fn is_nothing(&self) -> bool {
         let FirstBoot { host_name, user, interfaces, dns, user_data } = self;
         host_name.is_empty() && user.is_none() && interfaces.is_empty() && dns.is_empty() && user_data.is_none()

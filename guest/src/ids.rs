@@ -1,4 +1,4 @@
-//! Who a guest is.
+//! The VM identifier.
 
 use std::fmt;
 use std::str::FromStr;
@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 use uuid::Uuid;
 
-/// A virtual machine; also its SMBIOS UUID.
+/// The ID of a VM, which is also its SMBIOS UUID.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize, ToSchema)]
 #[serde(transparent)]
 pub struct VmId(pub Uuid);

@@ -1,6 +1,6 @@
-//! The bytes of a spec. It carries the number of its layout before its fields, and is always written in the oldest layout that can say it:
-//! a spec that uses nothing new has the bytes that it always had. One of a newer layout enters the log only at the feature level that
-//! [`VmSpec::feature_level`] names.
+//! The binary form of a spec. It starts with a layout number, and always uses the oldest layout that can represent the
+//! spec, so a spec without new features keeps its original bytes. A newer layout enters the log only at the feature
+//! level that [`VmSpec::feature_level`] returns.
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -9,13 +9,13 @@ use crate::{
     VmFields, VmSpec,
 };
 
-/// A spec as it is written into logs and snapshots. A variant's number and fields never change; the first value of a spec is the
-/// variant's number. The first layout begins with what was the machine type's number once, when there was one type and one layout.
+/// A spec as it is stored in logs and snapshots. A variant's number and fields never change. The number comes first,
+/// where the original format, with one machine type and one layout, had the machine type.
 #[derive(Serialize, Deserialize)]
 pub(crate) enum Layout {
     First(First),
     Second(Box<Second>),
-    /// Level 4: the second, of a guest whose network cards are given names.
+    /// Level 4: the second layout, for a guest whose seed names its NICs.
     NamedCards(Box<Second>),
     /// Level 8.
     Third(Box<Third>),
@@ -23,7 +23,7 @@ pub(crate) enum Layout {
     Tagged(Box<Third>, VmFields),
 }
 
-/// `q-direct-1` without network cards.
+/// `q-direct-1` without NICs.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct First {
     vcpus: u32,
@@ -36,7 +36,7 @@ pub(crate) struct First {
     release: Option<ReleaseClass>,
 }
 
-/// A raw disk whose errors stop the guest, as fast as it goes.
+/// A raw disk with `on_error = stop` and no rate limit.
 #[derive(Serialize, Deserialize)]
 struct FirstDisk {
     id: String,
@@ -45,7 +45,8 @@ struct FirstDisk {
     shareable: bool,
 }
 
-/// Level 3: machine types, kinds of disks, network cards, processors, first boots, what follows incidents, how it may be moved.
+/// Level 3: adds machine types, disk formats, NICs, CPU settings, cloud-init, watchdog and panic actions, and the
+/// migration policy.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Second {
     machine: MachineType,
@@ -66,7 +67,7 @@ pub(crate) struct Second {
     migration: MigrationPolicy,
 }
 
-/// A guest with what belongs to firmware: variables that it keeps, CD-ROM drives, other systems than Linux.
+/// Adds firmware settings: UEFI variables, CD-ROM drives, and operating systems other than Linux.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Third {
     second: Second,
@@ -99,7 +100,7 @@ impl From<&FirstDisk> for Disk {
 }
 
 impl First {
-    /// As much of the spec as it can say.
+    /// The part of the spec that this layout can represent.
     fn of(spec: &VmSpec) -> Option<First> {
         let VmSpec { vcpus, memory_mib, kernel, initrd, cmdline, disks, highly_available, release, .. } = spec.clone();
         let disks = disks.iter().map(FirstDisk::of).collect::<Option<Vec<_>>>()?;
@@ -171,7 +172,7 @@ impl From<Third> for VmSpec {
     }
 }
 
-/// The same fields in another order: written twice, so that neither forgets one.
+/// Generates both conversions from one field list, so that neither can miss a field.
 macro_rules! second_is {
     ($($field:ident),* $(,)?) => {
         impl Second {
@@ -210,7 +211,7 @@ second_is!(
 );
 
 impl Layout {
-    /// The oldest that says all of the spec.
+    /// The oldest layout that can represent the spec.
     pub(crate) fn of(spec: &VmSpec) -> Layout {
         let fields = VmFields::of(spec);
         if !fields.is_empty() {
@@ -221,15 +222,15 @@ impl Layout {
         }
         let second = Box::new(Second::of(spec.clone()));
         let names_cards = spec.names_cards;
-        let said = VmSpec { names_cards, ..VmSpec::from((*second).clone()) };
-        match said == *spec {
+        let round_tripped = VmSpec { names_cards, ..VmSpec::from((*second).clone()) };
+        match round_tripped == *spec {
             true if names_cards => Layout::NamedCards(second),
             true => Layout::Second(second),
             false => Layout::Third(Box::new(Third::of(*second, spec))),
         }
     }
 
-    /// The level at which hosts can read it.
+    /// The feature level that hosts need to decode this layout.
     pub(crate) fn feature_level(&self) -> u32 {
         match self {
             Layout::First(_) => 1,
@@ -257,7 +258,7 @@ impl From<Layout> for VmSpec {
     }
 }
 
-// JSON names its fields and needs no layout.
+// JSON is self-describing and needs no layout.
 impl Serialize for VmSpec {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match serializer.is_human_readable() {
@@ -304,7 +305,7 @@ mod tests {
         Nic::new(id, "br0")
     }
 
-    /// As the type was before specs had layouts.
+    /// The struct as it was before specs had layouts.
     #[derive(Serialize)]
     struct Former {
         machine: MachineType,
@@ -326,7 +327,7 @@ mod tests {
         shareable: bool,
     }
 
-    /// One for each thing that only a newer layout can say.
+    /// One disk for each feature that needs a newer layout.
     fn newer_disks() -> [Disk; 5] {
         let limit = RateLimit { iops: Some(100), ..RateLimit::default() };
         let base = BackingImage { path: "/srv/base".to_owned(), format: DiskFormat::Raw };
@@ -341,7 +342,7 @@ mod tests {
     }
 
     #[test]
-    fn a_spec_that_uses_nothing_new_has_the_bytes_that_it_always_had() {
+    fn a_spec_without_new_features_keeps_its_original_bytes() {
         let VmSpec { machine, vcpus, memory_mib, kernel, initrd, cmdline, disks, highly_available, release, .. } =
             spec(Vec::new());
         let disks = disks
@@ -354,7 +355,7 @@ mod tests {
     }
 
     #[test]
-    fn every_layout_is_read_as_it_was_written() {
+    fn every_layout_round_trips() {
         let own = Nic { mac: Some(MacAddr::new(2, 0, 0, 0, 0, 1)), ..nic("own") };
         let with_disk = |disk| VmSpec { disks: vec![disk], ..spec(Vec::new()) };
         let disks = newer_disks().map(with_disk);
@@ -384,8 +385,8 @@ mod tests {
             VmSpec { migration: MigrationPolicy { downtime_ms: Some(9), ..MigrationPolicy::default() }, ..old() },
         ];
         assert!(newer.iter().all(|spec| spec.feature_level() == 3));
-        let cards = spec(vec![nic("lan"), own]);
-        for spec in disks.iter().cloned().chain([old(), cards]).chain(newer) {
+        let with_nics = spec(vec![nic("lan"), own]);
+        for spec in disks.iter().cloned().chain([old(), with_nics]).chain(newer) {
             assert_eq!(decode::<VmSpec>(&encode(&spec)), spec);
             let json = serde_json::to_string(&spec).unwrap();
             assert_eq!(serde_json::from_str::<VmSpec>(&json).unwrap(), spec);
@@ -408,12 +409,12 @@ mod tests {
     }
 
     #[test]
-    fn json_without_what_is_new_is_a_spec_without_it() {
+    fn missing_json_fields_take_their_defaults() {
         let mut json = serde_json::to_value(spec(Vec::new())).unwrap();
         for new in ["nics", "cpu", "pages", "first_boot", "on_watchdog", "on_panic", "migration"] {
             json.as_object_mut().unwrap().remove(new).unwrap();
         }
-        // Readers of earlier releases refuse what they do not know.
+        // Clients of earlier releases reject unknown fields.
         let later = ["uefi_variables", "cdroms", "os", "clock_offset_minutes", "tpm", "secure_boot"];
         assert!(later.iter().all(|later| json.get(later).is_none()));
         json["disks"] = serde_json::json!([{"id": "root", "path": "/srv/root"}]);

@@ -1,9 +1,8 @@
-//! What a guest is made of: one definition, used by the log (`statemachine`), the API (`hostd-api`), the command line and the virtual
-//! machine monitor (`vmm-control`).
+//! The VM definition, shared by the log (`statemachine`), the API (`hostd-api`), the CLI and the VMM (`vmm-control`).
 //!
-//! Everything hangs on [`VmSpec`]. [`layout`](VmSpec) says how it is stored: specs lie in events, in snapshots and under the digest, and
-//! hosts of two releases must agree on the bytes of all three (ADR 0015). A new field of a VM, a disk or a NIC is a field of
-//! its struct and a line in the `tagged_fields!` table below that struct (ADR 0031).
+//! [`VmSpec`] is the root type. [`layout`](VmSpec) defines its binary form: specs are part of events, snapshots and the
+//! digest, and hosts of two releases must agree on the bytes of all three (ADR 0015). To add a field to a VM, a disk or
+//! a NIC, add it to the struct and to the `tagged_fields!` table below that struct (ADR 0031).
 
 mod action;
 #[cfg(test)]

@@ -1,24 +1,24 @@
-//! The machine as a whole: its type, its memory, and who may end it.
+//! Machine-wide settings: machine type, operating system, memory pages and release class.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// The virtual hardware, versioned and frozen: a guest that was defined with one keeps it for life.
+/// The version of the virtual hardware. A machine type never changes, and a VM keeps the one that it was defined with.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 pub enum MachineType {
     #[default]
     #[serde(rename = "q-direct-1")]
     QDirect1,
-    /// SeaBIOS boots its disks, by their boot sectors.
+    /// Boots from disk with SeaBIOS.
     #[serde(rename = "q-bios-1")]
     QBios1,
-    /// OVMF boots its disks, by UEFI.
+    /// Boots from disk with OVMF (UEFI).
     #[serde(rename = "q-uefi-1")]
     QUefi1,
 }
 
 impl MachineType {
-    /// That a site needs before it has a machine with firmware.
+    /// The feature level that a site needs for machines with firmware.
     pub const FIRMWARE_LEVEL: u32 = 8;
 
     pub fn as_str(self) -> &'static str {
@@ -29,12 +29,12 @@ impl MachineType {
         }
     }
 
-    /// It boots what is on its disks, and no kernel of the host.
+    /// Whether the machine boots from its disks, rather than a kernel file on the host.
     pub fn has_firmware(self) -> bool {
         self != MachineType::QDirect1
     }
 
-    /// Its firmware keeps variables: what to boot, and what else the guest sets.
+    /// Whether the firmware stores UEFI variables, such as the boot order.
     pub fn has_variables(self) -> bool {
         self == MachineType::QUefi1
     }
@@ -47,13 +47,13 @@ impl MachineType {
     }
 }
 
-/// The system that a guest is for, where hosts have to know.
+/// The guest's operating system, where it matters to hosts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum OsKind {
     #[default]
     Other,
-    /// It is given what Hyper-V has, by which it tells its time and speaks to the hypervisor.
+    /// Enables the Hyper-V enlightenments for timekeeping and hypercalls.
     Windows,
 }
 
@@ -66,14 +66,14 @@ impl OsKind {
     }
 }
 
-/// What guest memory is made of on its host.
+/// The host page size that backs guest memory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 pub enum MemoryPages {
-    /// Whatever the kernel gives; large ones where it can.
+    /// Any page size; huge pages where the kernel can provide them.
     #[default]
     #[serde(rename = "any")]
     Any,
-    /// Huge pages that the host has set aside for guests.
+    /// Huge pages that the host has reserved for guests.
     #[serde(rename = "2MiB")]
     Mib2,
     #[serde(rename = "1GiB")]
@@ -81,7 +81,7 @@ pub enum MemoryPages {
 }
 
 impl MemoryPages {
-    /// Guest memory is a whole number of them.
+    /// The granularity of guest memory, in MiB.
     pub fn mib(self) -> u64 {
         match self {
             MemoryPages::Any | MemoryPages::Mib2 => 2,
@@ -90,7 +90,7 @@ impl MemoryPages {
     }
 }
 
-/// What may end the right of a host to run it without that host's word. Only a `lease` guest stops by itself.
+/// The evidence needed to end a VM's permit without confirmation from its host. Only a `lease` guest stops by itself.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum ReleaseClass {

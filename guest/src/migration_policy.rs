@@ -1,20 +1,20 @@
-//! How guests may be moved.
+//! The live migration policy.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// What is left out is the cluster's, and what that leaves out is as [`MigrationPolicy::DEFAULT`] says.
+/// Live migration settings. An omitted value is inherited from the cluster, and then from [`MigrationPolicy::DEFAULT`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 #[schema(as = MigrationPolicyBody)]
 pub struct MigrationPolicy {
-    /// The cluster may move it by itself, as from a host that goes into maintenance.
+    /// Whether the cluster may migrate the VM automatically, for example when its host enters maintenance.
     pub automatic: Option<bool>,
-    /// The guest may stand for this long while the last of its memory is sent.
+    /// The maximum downtime while the last of the guest's memory is sent.
     pub downtime_ms: Option<u32>,
-    /// At most so fast.
+    /// The bandwidth limit.
     pub mib_per_second: Option<u32>,
-    /// Given up after so many seconds for each GiB of the guest's memory.
+    /// The migration timeout, in seconds per GiB of guest memory.
     pub seconds_per_gib: Option<u32>,
 }
 
@@ -25,7 +25,7 @@ impl MigrationPolicy {
     pub const MAX_MIB_PER_SECOND: u32 = 100_000;
     pub const MAX_SECONDS_PER_GIB: u32 = 86_400;
 
-    /// This, and where it says nothing, the other.
+    /// Returns this policy, with unset values taken from `other`.
     pub fn or(self, other: MigrationPolicy) -> MigrationPolicy {
         MigrationPolicy {
             automatic: self.automatic.or(other.automatic),
@@ -41,7 +41,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_guest_says_what_its_cluster_does_not_have_to() {
+    fn vm_settings_override_cluster_settings() {
         let cluster =
             MigrationPolicy { automatic: Some(false), mib_per_second: Some(50), ..MigrationPolicy::default() };
         let guest = MigrationPolicy { downtime_ms: Some(20), mib_per_second: Some(10), ..MigrationPolicy::default() };

@@ -1,4 +1,4 @@
-//! Network cards.
+//! The definition of a VM's NICs.
 
 use pnet_base::MacAddr;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -7,19 +7,19 @@ use utoipa::ToSchema;
 use crate::VmId;
 use crate::tagged::tagged_fields;
 
-/// A network card, plugged into a bridge of whatever host the guest runs on.
+/// A NIC, attached to a bridge on the host that runs the guest.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(remote = "Self", deny_unknown_fields)]
 #[schema(as = NicBody)]
 pub struct Nic {
     /// Name within the VM.
     pub id: String,
-    /// Name of the bridge; every host that may run the guest has one of this name.
+    /// The bridge name. It must exist on every host that may run the guest.
     pub bridge: String,
-    /// Hardware address; `None` takes the one of [`Nic::mac_of`].
+    /// The MAC address. `None`: derived by [`Nic::mac_of`].
     #[schema(value_type = Option<String>, example = "52:54:00:12:34:56")]
     pub mac: Option<MacAddr>,
-    /// Where the guest finds it, 1 to [`VmSpec::SLOTS`](crate::VmSpec::SLOTS). `None`: the last slot that is free.
+    /// The slot, 1 to [`VmSpec::SLOTS`](crate::VmSpec::SLOTS). `None`: the last free slot.
     #[serde(default)]
     pub slot: Option<u8>,
     #[cfg(test)]
@@ -36,7 +36,7 @@ tagged_fields! {
 }
 
 impl Nic {
-    /// Linux's IFNAMSIZ, without the zero at the end.
+    /// Linux's IFNAMSIZ, without the terminating NUL.
     pub const MAX_BRIDGE_NAME: usize = 15;
 
     /// A NIC on `bridge`, with every other field at its default.
@@ -49,9 +49,9 @@ impl Nic {
         NicFields::of(self).feature_level()
     }
 
-    /// The address that the guest sees. It follows from the VM and the card, so it stays for life, on every host, without a pool to
-    /// give out. 46 bits of a hash, locally administered and unicast: two of 20,000 cards meet with a chance of 3 in a million, and
-    /// `decide` refuses the second then.
+    /// The MAC address that the guest sees. The default is derived from the VM and NIC IDs, so it is stable on every
+    /// host and needs no MAC pool. It is 46 bits of a hash, locally administered and unicast. The chance of a collision
+    /// among 20,000 NICs is 3 in a million, and `decide` then rejects the second NIC.
     pub fn mac_of(&self, vm: VmId) -> MacAddr {
         self.mac.unwrap_or_else(|| {
             let mut hasher = blake3::Hasher::new();
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn a_card_has_one_address_for_life_and_no_two_have_the_same() {
+    fn derived_mac_addresses_are_stable_and_distinct() {
         let vm = |number| VmId(Uuid::from_u128(number));
         let address = nic("lan").mac_of(vm(1));
         assert_eq!(Nic { bridge: "br1".to_owned(), ..nic("lan") }.mac_of(vm(1)), address);

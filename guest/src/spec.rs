@@ -1,4 +1,4 @@
-//! The definition of a guest.
+//! The definition of a VM.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -10,46 +10,50 @@ use crate::{
     Volume, is_default,
 };
 
-/// What a guest is made of. Frozen into the permit when it starts. The default is an empty one, which no VM can have.
+/// The definition of a VM. It is copied into the permit when the VM starts. The default is empty and not valid for a
+/// VM.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(remote = "Self", deny_unknown_fields)]
 pub struct VmSpec {
     pub machine: MachineType,
     pub vcpus: u32,
     pub memory_mib: u64,
-    /// Host paths, or devices that all hosts share, under the hosts' allowed directories. A machine with firmware has neither.
+    /// The kernel and the initrd are host paths, or devices that all hosts share, under the hosts' allowed directories.
+    /// A machine with firmware has neither.
     pub kernel: String,
     pub initrd: Option<String>,
     pub cmdline: String,
     pub disks: Vec<Disk>,
-    /// Where UEFI firmware keeps its variables: a path as that of a disk. Readers of earlier releases refuse fields that they do not know, so
-    /// JSON has it where it says something.
+    /// The path of the UEFI variable store, in the same form as a disk path. Omitted from JSON if unset, because
+    /// clients of earlier releases reject unknown fields.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub uefi_variables: Option<String>,
-    /// CD-ROM drives, each with the path of the ISO image in it, or with none. Likewise.
+    /// The CD-ROM drives: the path of each drive's ISO image, or an empty string. Omitted from JSON if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub cdroms: Vec<String>,
-    /// The system that it is for. Likewise.
+    /// The guest's operating system. Omitted from JSON at its default.
     #[serde(default, skip_serializing_if = "is_default")]
     pub os: OsKind,
-    /// What its hardware clock is ahead of UTC when it starts, for systems that keep local time there, as Windows does. Likewise.
+    /// The offset of the hardware clock from UTC at start, for systems such as Windows that keep it in local time.
+    /// Omitted from JSON if 0.
     #[serde(default, skip_serializing_if = "is_default")]
     pub clock_offset_minutes: i32,
-    /// It has a TPM 2.0, whose keys are in the file of the UEFI variables. Likewise.
+    /// Adds a TPM 2.0, whose keys are stored in the UEFI variables file. Omitted from JSON if false.
     #[serde(default, skip_serializing_if = "is_default")]
     pub tpm: bool,
-    /// Its firmware starts what is signed, and nothing else. Likewise.
+    /// Enables Secure Boot. Omitted from JSON if false.
     #[serde(default, skip_serializing_if = "is_default")]
     pub secure_boot: bool,
-    /// Its virtio devices serve drivers from before virtio 1.0 too. Likewise.
+    /// Makes the virtio devices transitional, for drivers older than virtio 1.0. Omitted from JSON if false.
     #[serde(default, skip_serializing_if = "is_default")]
     pub virtio_transitional: bool,
-    /// Network cards; without any the guest has no network.
+    /// The NICs. Without any, the guest has no network.
     #[serde(default)]
     pub nics: Vec<Nic>,
-    /// Started again by the cluster when its host is lost, or when it ended though nobody wanted that.
+    /// The cluster restarts the VM when its host fails or the guest stops unexpectedly.
     pub highly_available: bool,
-    /// What may end its permit without its host's word; `None` takes the default of [`VmSpec::release_class`].
+    /// The evidence needed to end the VM's permit without confirmation from its host. `None`: the default of
+    /// [`VmSpec::release_class`].
     pub release: Option<ReleaseClass>,
     #[serde(default)]
     pub cpu: Cpu,
@@ -57,15 +61,15 @@ pub struct VmSpec {
     pub pages: MemoryPages,
     #[serde(default)]
     pub first_boot: Option<FirstBoot>,
-    /// The seed of the first boot gives the guest's network cards names. Settled when the first boot is defined, and
-    /// of no meaning to anybody else, so JSON is without it.
+    /// Whether the cloud-init seed names the guest's NICs. Fixed when the cloud-init settings are defined. Internal, so
+    /// not in JSON.
     #[serde(skip)]
     pub names_cards: bool,
     #[serde(default)]
     pub on_watchdog: OnWatchdog,
     #[serde(default)]
     pub on_panic: OnPanic,
-    /// Before its cluster's.
+    /// Overrides the cluster's migration policy.
     #[serde(default)]
     pub migration: MigrationPolicy,
     #[cfg(test)]
@@ -91,22 +95,23 @@ impl VmSpec {
     pub const MAX_VCPUS: u32 = 64;
     pub const MIN_MEMORY_MIB: u64 = 16;
     pub const MAX_MEMORY_MIB: u64 = 4 << 20;
-    /// A running guest is asked to make do with this at least, or with all of it: with less its kernel cannot give anything back.
+    /// The lowest balloon target, unless the guest has less memory in total. Below it, the guest's kernel cannot
+    /// release memory.
     pub const MIN_MEMORY_TARGET_MIB: u64 = 64;
     pub const MAX_DISKS: usize = 16;
     pub const MAX_NICS: usize = 8;
     pub const MAX_CDROMS: usize = 4;
-    /// Disks and network cards with registers of before virtio 1.0: a bridge hands 4 KiB of I/O ports on at least, and SeaBIOS has room for eight
-    /// times that. The console takes one.
+    /// The most disks and NICs with legacy virtio registers. A PCI bridge forwards at least 4 KiB of I/O ports, and
+    /// SeaBIOS has space for eight such windows. The console uses one.
     pub const MAX_TRANSITIONAL: usize = 7;
     /// A day, on either side of UTC.
     pub const MAX_CLOCK_OFFSET_MINUTES: i32 = 24 * 60;
-    /// Slots of the machine type for both, and for the seed of a first boot.
+    /// The machine's slots for disks, NICs and the cloud-init seed.
     pub const SLOTS: u8 = 23;
-    /// Linux takes 2047 bytes; the host appends the epoch.
+    /// Linux accepts 2047 bytes, and the host appends the epoch.
     pub const MAX_CMDLINE: usize = 2000;
 
-    /// `lease` for highly available guests, `operator` for the rest, where it does not say.
+    /// The release class. Default: `lease` for highly available VMs, otherwise `operator`.
     pub fn release_class(&self) -> ReleaseClass {
         match self.release {
             Some(class) => class,
@@ -122,18 +127,19 @@ impl VmSpec {
         self.disks.iter().flat_map(Disk::volumes).chain(variables).chain(self.media())
     }
 
-    /// Both name the same files, devices and bridges of their hosts.
+    /// Whether both specs use the same host files, devices and bridges.
     pub fn reaches_the_same_as(&self, other: &VmSpec) -> bool {
         let bridges = self.nics.iter().map(|nic| &nic.bridge).eq(other.nics.iter().map(|nic| &nic.bridge));
         bridges && self.volumes().eq(other.volumes()) && (&self.kernel, &self.initrd) == (&other.kernel, &other.initrd)
     }
 
-    /// Its CD-ROM drives, by the names that a vmm has for them, and what is to be in each. No device of a definition has a capital letter.
+    /// The VMM's name and the image of each CD-ROM drive. The names cannot clash with device IDs, which have no capital
+    /// letters.
     pub fn drives(&self) -> impl Iterator<Item = (String, &str)> {
         (1..).zip(&self.cdroms).map(|(number, image): (u32, _)| (format!("CD{number}"), &**image))
     }
 
-    /// The images in its drives.
+    /// The images in the CD-ROM drives.
     pub fn media(&self) -> impl Iterator<Item = Volume<'_>> {
         let images = self.cdroms.iter().filter(|path| !path.is_empty());
         images.map(|path| Volume { path, read_only: true, shareable: false })

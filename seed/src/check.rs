@@ -1,5 +1,5 @@
-//! The rules of a seed. Some are the guest's (a name that Linux takes); the others keep what somebody typed from meaning something
-//! else in the guest, or nothing at all.
+//! Validates a seed. Some rules come from the guest, such as valid Linux names. The others prevent input from being
+//! misinterpreted or ignored in the guest.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -7,7 +7,7 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use crate::error::KeyFault;
 use crate::{Seed, SeedError, User, network, user_data};
 
-/// What `sshd` takes in `authorized_keys`. DSA is left out, since OpenSSH refuses it.
+/// The key types that `sshd` accepts in `authorized_keys`. OpenSSH rejects DSA.
 const KEY_KINDS: [&str; 7] = [
     "ssh-ed25519",
     "ssh-rsa",
@@ -45,7 +45,7 @@ pub fn host_name(name: &str) -> Result<(), SeedError> {
     if let Some(wrong) = name.split('.').find(|label| !is_host_label(label)) {
         return Err(SeedError::HostLabel { label: wrong.to_owned() });
     }
-    // RFC 1123, 2.1: a name is told from an address by its last label.
+    // RFC 1123, 2.1: the last label distinguishes a name from an address.
     let last = name.rsplit('.').next().unwrap_or(name);
     if name.contains('.') && last.bytes().all(|byte| byte.is_ascii_digit()) {
         return Err(SeedError::HostNameIsAddress { name: name.to_owned() });
@@ -88,7 +88,7 @@ fn ssh_key(key: &str) -> Result<(), KeyFault> {
     if key.len() > Seed::MAX_SSH_KEY {
         return Err(KeyFault::Length { length: key.len() });
     }
-    // A second line would be a second key, with options of its own choice.
+    // A second line would inject a second key, with arbitrary options.
     if key.chars().any(breaks_a_line) {
         return Err(KeyFault::Sign);
     }
@@ -102,12 +102,13 @@ fn ssh_key(key: &str) -> Result<(), KeyFault> {
     is_blob_of(kind, &blob).then_some(()).ok_or(KeyFault::Content)
 }
 
-/// For YAML some signs beyond ASCII end a line as well, and some cannot be at all. A comment may have every other: it is somebody's name.
-fn breaks_a_line(sign: char) -> bool {
-    sign.is_control() || matches!(sign, '\u{2028}' | '\u{2029}' | '\u{feff}' | '\u{fffe}' | '\u{ffff}')
+/// YAML treats some non-ASCII characters as line breaks, and forbids others. All other characters are allowed, because
+/// a key comment may be a user's name.
+fn breaks_a_line(ch: char) -> bool {
+    ch.is_control() || matches!(ch, '\u{2028}' | '\u{2029}' | '\u{feff}' | '\u{fffe}' | '\u{ffff}')
 }
 
-/// RFC 4253, 6.6: a key is a row of strings, each after its length in four bytes, and the first is its kind.
+/// RFC 4253, 6.6: a key is a sequence of strings, each with a four-byte length prefix. The first is the key type.
 fn is_blob_of(kind: &str, mut blob: &[u8]) -> bool {
     let mut strings = Vec::new();
     while let Some((length, rest)) = blob.split_first_chunk::<4>() {

@@ -1,4 +1,4 @@
-//! Files as a FAT file system, which every Linux mounts and cloud-init looks for by its label.
+//! Writes the seed's files to a FAT file system, which every Linux can mount and cloud-init finds by its label.
 
 use std::io::{self, Cursor, Write};
 
@@ -8,10 +8,10 @@ use crate::Seed;
 use crate::documents::Document;
 
 const LABEL: [u8; 11] = *b"CIDATA     ";
-/// `CIDA`, and the same for every seed: guests know the disk by its label.
+/// `CIDA`. The same for every seed, because guests identify the disk by its label.
 const VOLUME_ID: u32 = 0x4349_4441;
 
-/// The first day that FAT can say. A time of making would make two images of one seed differ.
+/// Always returns the FAT epoch. Real timestamps would make two images of one seed differ.
 #[derive(Debug)]
 struct NoTime;
 
@@ -27,7 +27,7 @@ impl TimeProvider for NoTime {
     }
 }
 
-/// Every parameter is written out: what the library prefers may change with its version, and the bytes may not.
+/// Sets every parameter explicitly: the library's defaults may change between versions, and the bytes must not.
 pub fn image(documents: &[Document]) -> io::Result<Vec<u8>> {
     let mut disk = Cursor::new(vec![0; Seed::IMAGE_BYTES]);
     let layout = FormatVolumeOptions::new()
@@ -48,7 +48,7 @@ pub fn image(documents: &[Document]) -> io::Result<Vec<u8>> {
     for document in documents {
         let mut file = files.root_dir().create_file(document.name)?;
         file.write_all(&document.content)?;
-        // A file that is dropped is written too, but says nothing of an error.
+        // Dropping the file would also flush it, but ignore errors.
         file.flush()?;
     }
     files.unmount()?;

@@ -1,18 +1,18 @@
-//! The files of the seed, as cloud-init's data source NoCloud reads them.
+//! The files of the seed, in the format of cloud-init's NoCloud data source.
 //!
-//! | file | what it says | when it is there |
+//! | file | content | present |
 //! |---|---|---|
-//! | `meta-data` | instance id and host name | always |
-//! | `user-data` | the owner's part, byte for byte | always; an empty `#cloud-config` without one |
-//! | `vendor-data` | our part: the user with its keys | with a user |
-//! | `network-config` | version 2, cards matched by hardware address, and in the later [`Form`] named | with cards |
+//! | `meta-data` | instance ID and hostname | always |
+//! | `user-data` | the owner's user data, unchanged | always; an empty `#cloud-config` if there is none |
+//! | `vendor-data` | the user and SSH keys | with a user |
+//! | `network-config` | version 2; NICs matched by MAC address, and named in the later [`Form`] | with NICs |
 //!
-//! Our part goes into vendor-data, never into the owner's file. cloud-init applies both, and where both say something the owner's
-//! word holds; that is also its meaning of "vendor": who runs the machine. Merging the two into one file would mean to parse the
-//! owner's YAML or MIME with another parser than the guest's, and to answer for what the two read differently.
+//! Generated settings go into vendor-data, never into the owner's file. cloud-init applies both, and user data wins on
+//! conflict; "vendor" is its term for the operator of the machine. Merging them would mean parsing the owner's YAML or
+//! MIME with a different parser than the guest's, and being responsible for any differences.
 //!
-//! Everything of ours is JSON: YAML of which nothing is left to quoting, since no text in it has control signs or another's line ends
-//! (`check`).
+//! All generated files are JSON. That is valid YAML without quoting ambiguities, because `check` rejects control
+//! characters and Unicode line breaks.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -30,10 +30,10 @@ pub struct Document {
 
 pub fn of(seed: &Seed, form: Form) -> serde_json::Result<Vec<Document>> {
     let meta_data = MetaData { instance_id: &seed.instance_id, local_hostname: &seed.host_name };
-    let owners = seed.user_data.as_deref().unwrap_or("#cloud-config\n{}\n");
+    let user_data = seed.user_data.as_deref().unwrap_or("#cloud-config\n{}\n");
     let mut documents = vec![
         document("meta-data", "", &meta_data)?,
-        Document { name: "user-data", content: owners.as_bytes().to_vec() },
+        Document { name: "user-data", content: user_data.as_bytes().to_vec() },
     ];
     if let Some(user) = &seed.user {
         documents.push(document("vendor-data", "#cloud-config\n", &VendorData { users: [user.into()] })?);
@@ -49,7 +49,8 @@ fn document(name: &'static str, first_line: &str, value: &impl Serialize) -> ser
     Ok(Document { name, content: format!("{first_line}{text}\n").into_bytes() })
 }
 
-// Structs, whose fields keep their order: that of a map of serde_json follows a feature that any crate of a build may switch.
+// Structs keep their field order. The order of a serde_json map depends on a feature that any crate in the build may
+// enable.
 
 #[derive(Serialize)]
 #[serde(rename_all = "kebab-case")]
@@ -82,22 +83,22 @@ impl<'a> From<&'a User> for UserEntry<'a> {
 #[derive(Serialize)]
 struct NetworkConfig<'a> {
     version: u32,
-    ethernets: BTreeMap<String, Card<'a>>,
+    ethernets: BTreeMap<String, Ethernet<'a>>,
 }
 
 impl<'a> NetworkConfig<'a> {
     fn of(interfaces: &'a [Interface], form: Form) -> Self {
-        let card = |(number, interface): (usize, &'a Interface)| {
+        let ethernet = |(number, interface): (usize, &'a Interface)| {
             let name = format!("nic{number}");
             let set_name = (form == Form::NamedCards).then(|| name.clone());
-            (name, Card { set_name, ..interface.into() })
+            (name, Ethernet { set_name, ..interface.into() })
         };
-        NetworkConfig { version: 2, ethernets: interfaces.iter().enumerate().map(card).collect() }
+        NetworkConfig { version: 2, ethernets: interfaces.iter().enumerate().map(ethernet).collect() }
     }
 }
 
 #[derive(Serialize)]
-struct Card<'a> {
+struct Ethernet<'a> {
     r#match: Match,
     #[serde(rename = "set-name", skip_serializing_if = "Option::is_none")]
     set_name: Option<String>,
@@ -105,7 +106,8 @@ struct Card<'a> {
     dhcp4: Option<bool>,
     #[serde(skip_serializing_if = "<[IpNet]>::is_empty")]
     addresses: &'a [IpNet],
-    // netplan would rather have routes, and warns. cloud-init 22.4, of Debian 12, takes a route to `::/0` for one to `::/64`.
+    // netplan prefers routes and prints a warning, but cloud-init 22.4 (Debian 12) misreads a route to `::/0` as
+    // `::/64`.
     #[serde(skip_serializing_if = "Option::is_none")]
     gateway4: Option<Ipv4Addr>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -116,7 +118,7 @@ struct Card<'a> {
     nameservers: Option<NameServers<'a>>,
 }
 
-/// To everywhere, by a gateway that no network of the card has in it.
+/// A default route through a gateway outside the NIC's subnets.
 #[derive(Serialize)]
 #[serde(rename_all = "kebab-case")]
 struct Route {
@@ -135,7 +137,7 @@ struct NameServers<'a> {
     addresses: &'a [IpAddr],
 }
 
-impl<'a> From<&'a Interface> for Card<'a> {
+impl<'a> From<&'a Interface> for Ethernet<'a> {
     fn from(interface: &'a Interface) -> Self {
         let addresses = interface.addresses.fixed();
         let is_far = |gateway: IpAddr| is_on_link(&gateway, addresses);
@@ -143,7 +145,7 @@ impl<'a> From<&'a Interface> for Card<'a> {
         let far6 = interface.gateway6.map(IpAddr::V6).filter(|gateway| is_far(*gateway));
         let route = |to, via: Option<IpAddr>| via.map(|via| Route { to, via, on_link: true });
         let dns = &interface.dns[..];
-        Card {
+        Ethernet {
             r#match: Match { macaddress: interface.mac.to_string() },
             set_name: None,
             dhcp4: interface.addresses.by_dhcp().then_some(true),

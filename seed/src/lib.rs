@@ -1,11 +1,11 @@
-//! The seed of a guest's first boot: a small read-only disk, labelled `CIDATA`, from which cloud-init's data source NoCloud takes
-//! the guest's name, its user with keys, its network, and what the guest's owner wants done.
+//! Builds the cloud-init seed: a small read-only disk labeled `CIDATA`, from which the NoCloud data source reads the
+//! hostname, the user and SSH keys, the network configuration and the user data.
 //!
-//! [`Seed`] -> [`Seed::check`] (every rule and bound) -> `documents` (the files) -> `disk` (a FAT file system) -> bytes.
+//! [`Seed`] -> [`Seed::check`] (validation) -> `documents` (the files) -> `disk` (a FAT file system) -> bytes.
 //!
-//! The same seed gives the same bytes for ever: the target of a migration builds the disk anew, and the guest must not see it
-//! change. So nothing here asks for the time, for random bytes or for the order of a hash map, and `tests/golden.rs` holds the
-//! digests. What a guest remembers of its first boot is [`Seed::instance_id`]: another id is another first boot.
+//! A seed must always give the same bytes, because the target of a migration rebuilds the disk under the running guest.
+//! So nothing here depends on the time, random numbers or hash map order, and `tests/golden.rs` pins the digests. The
+//! guest remembers [`Seed::instance_id`], and runs cloud-init again if it changes.
 
 mod check;
 mod disk;
@@ -21,51 +21,51 @@ use pnet_base::MacAddr;
 
 pub use error::SeedError;
 
-/// What a guest is told at its first boot.
+/// The cloud-init settings of a guest.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Seed {
-    /// The guest applies a seed once for each id. Letters, digits, `-`, `_` and `.`; the VM's id serves.
+    /// The guest applies a seed once per ID. Letters, digits, `-`, `_` and `.`; the VM's ID is suitable.
     pub instance_id: String,
-    /// RFC 1123; with dots the guest takes it as a full name, and what is before the first dot as its own.
+    /// An RFC 1123 name. With dots it is the FQDN, and its first label is the hostname.
     pub host_name: String,
-    /// Without one the image's own default user is made, and nobody holds a key of it.
+    /// If `None`, the image's default user is created, without any SSH key.
     pub user: Option<User>,
-    /// Cards that are not named here are left to the guest; with none it asks DHCP on its first card.
+    /// NICs that are not listed are left to the guest. If the list is empty, the guest uses DHCP on its first NIC.
     pub network: Vec<Interface>,
-    /// The owner's part, handed on as it is: `#cloud-config`, a script (`#!`), a MIME message or what else cloud-init acts on. Where it
-    /// speaks of the same setting as the rest of the seed, it wins.
+    /// The owner's user data, passed unchanged: `#cloud-config`, a script (`#!`), a MIME message or any other
+    /// cloud-init format. It overrides the other settings of the seed.
     pub user_data: Option<String>,
 }
 
-/// The user that somebody logs in as, by key only.
+/// A login account, with SSH key authentication only.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct User {
     pub name: String,
-    /// Public keys, each as its `.pub` file holds it: kind, base64, and a comment or none.
+    /// Public keys as in a `.pub` file: type, base64 and an optional comment.
     pub ssh_keys: Vec<String>,
     /// May become root without a password.
     pub sudo: bool,
 }
 
-/// A network card's part. The guest finds the card by its hardware address, whatever it calls it.
+/// The configuration of one NIC. The guest matches the NIC by its MAC address, not by name.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Interface {
     pub mac: MacAddr,
     pub addresses: Addresses,
-    /// In a network of this card, or on the wire of an address that has none (`/32`); with DHCP the server names it.
+    /// In a subnet of this NIC, or on-link for a `/32` address. With DHCP, the server supplies it.
     pub gateway4: Option<Ipv4Addr>,
-    /// Likewise, or link-local.
+    /// Like `gateway4`, or link-local.
     pub gateway6: Option<Ipv6Addr>,
     pub dns: Vec<IpAddr>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Addresses {
-    /// DHCPv4. IPv6 follows the router's advertisements, as it does everywhere.
+    /// DHCPv4. IPv6 always follows router advertisements.
     Dhcp,
-    /// With their networks: `10.77.9.5/24`.
+    /// Addresses with prefix lengths: `10.77.9.5/24`.
     Static(Vec<IpNet>),
-    /// What DHCP gives, and these.
+    /// DHCP plus these static addresses.
     DhcpAnd(Vec<IpNet>),
 }
 
@@ -82,12 +82,13 @@ impl Addresses {
     }
 }
 
-/// How a seed is written. A guest keeps the form that it began with: its disk must not change under it.
+/// The format version of a seed. A guest keeps the version that it started with, because its disk must not change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Form {
-    /// The guest finds its cards by their addresses, and calls them what it likes.
+    /// The guest matches its NICs by MAC address and chooses their names.
     First,
-    /// It also calls them `nic0`, `nic1` and on: cloud-init before 22.2 sets up no card without a name.
+    /// Also names the NICs `nic0`, `nic1` and so on, because cloud-init before 22.2 does not configure a NIC without a
+    /// name.
     NamedCards,
 }
 
@@ -97,7 +98,7 @@ impl Seed {
     pub const MAX_HOST_NAME: usize = 253;
     /// A label between dots.
     pub const MAX_HOST_LABEL: usize = 63;
-    /// Linux's own.
+    /// The limit of Linux.
     pub const MAX_USER_NAME: usize = 32;
     pub const MAX_SSH_KEYS: usize = 16;
     /// An RSA key of 16384 bits has 2.8 KiB.
@@ -110,24 +111,24 @@ impl Seed {
     /// Every image has this size.
     pub const IMAGE_BYTES: usize = 1 << 20;
 
-    /// RFC 1123, and no address.
+    /// Checks that `name` is an RFC 1123 hostname and not an IP address.
     pub fn check_host_name(name: &str) -> Result<(), SeedError> {
         check::host_name(name)
     }
 
-    /// All rules, and no image: what a definition must meet before it is kept.
+    /// Validates the seed without building the image. A definition must pass before it is stored.
     pub fn check(&self) -> Result<(), SeedError> {
         check::check(self)
     }
 }
 
-/// User data without what keeps a guest from acting on it though nobody sees it. For when it is taken in: of a seed that is kept, every byte
-/// stays.
+/// Removes invisible characters that would make cloud-init ignore the user data. Use it only on input: the bytes of a
+/// stored seed must not change.
 pub fn tidied_user_data(text: &str) -> String {
     user_data::tidied(text)
 }
 
-/// The disk in its first form, [`Seed::IMAGE_BYTES`] long.
+/// Builds the disk in [`Form::First`]. It is [`Seed::IMAGE_BYTES`] long.
 pub fn image(seed: &Seed) -> Result<Vec<u8>, SeedError> {
     image_in(Form::First, seed)
 }

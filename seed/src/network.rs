@@ -1,4 +1,4 @@
-//! The rules of a guest's network cards.
+//! Validates the network configuration of a seed.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
@@ -39,11 +39,11 @@ fn addresses(interface: &Interface, networks: &[IpNet]) -> Result<(), SeedError>
     let mut seen = BTreeSet::new();
     for network in networks {
         let ends = match network {
-            // The first and the last of an IPv4 network are no machine's, except where there is nothing between them.
+            // The network and broadcast addresses are not host addresses, except in /31 and /32.
             IpNet::V4(v4) if v4.prefix_len() < 31 => v4.addr() == v4.network() || v4.addr() == v4.broadcast(),
             _ => false,
         };
-        if ends || !is_of_one_machine(network.addr()) || network.addr().is_loopback() || network.prefix_len() == 0 {
+        if ends || !is_unicast(network.addr()) || network.addr().is_loopback() || network.prefix_len() == 0 {
             return Err(SeedError::Address { address: *network });
         }
         if !seen.insert(network.addr()) {
@@ -67,16 +67,16 @@ fn is_near(gateway: &IpAddr, networks: &[IpNet]) -> bool {
     let is_own = networks.iter().any(|network| network.addr() == *gateway);
     let is_near = networks.iter().any(|network| network.contains(gateway));
     let is_link_local = matches!(gateway, IpAddr::V6(v6) if v6.is_unicast_link_local());
-    let speaks_v6 = networks.iter().any(|network| network.addr().is_ipv6());
-    !is_own && (is_near || is_link_local && speaks_v6)
+    let has_v6 = networks.iter().any(|network| network.addr().is_ipv6());
+    !is_own && (is_near || is_link_local && has_v6)
 }
 
-/// Hosters give a machine one address, `203.0.113.7/32`, and a gateway of another network on the same wire. Where the address has a network
-/// of its own, a gateway outside is a typing error.
+/// Hosting providers assign a single address, `203.0.113.7/32`, with an on-link gateway in another subnet. If the
+/// address has a larger subnet, a gateway outside it is a typo.
 pub fn is_on_link(gateway: &IpAddr, networks: &[IpNet]) -> bool {
     let mut same_family = networks.iter().filter(|network| network.addr().is_ipv4() == gateway.is_ipv4()).peekable();
     same_family.peek().is_some()
-        && is_of_one_machine(*gateway)
+        && is_unicast(*gateway)
         && !gateway.is_loopback()
         && !is_near(gateway, networks)
         && same_family.all(|network| network.prefix_len() == network.max_prefix_len() && network.addr() != *gateway)
@@ -86,12 +86,12 @@ fn name_servers(interface: &Interface) -> Result<(), SeedError> {
     if interface.dns.len() > Seed::MAX_DNS {
         return Err(SeedError::TooManyNameServers { mac: interface.mac, count: interface.dns.len() });
     }
-    match interface.dns.iter().find(|address| !is_of_one_machine(**address)) {
+    match interface.dns.iter().find(|address| !is_unicast(**address)) {
         Some(wrong) => Err(SeedError::NameServer { address: *wrong }),
         None => Ok(()),
     }
 }
 
-fn is_of_one_machine(address: IpAddr) -> bool {
+fn is_unicast(address: IpAddr) -> bool {
     !address.is_unspecified() && !address.is_multicast() && address != IpAddr::V4(Ipv4Addr::BROADCAST)
 }

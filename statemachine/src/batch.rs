@@ -9,7 +9,7 @@ use crate::ids::{HostId, Seq};
 use crate::stamp::Stamp;
 use crate::state::Created;
 
-/// Largest encoded batch that is read. The largest that a command needs: a host comes back that ran every VM of a site.
+/// The largest encoded batch that is read. The worst case is the reboot of a host that ran every VM of a site.
 pub const MAX_BATCH_LEN: usize = 8 << 20;
 
 /// Largest encoded batch that every host of a site at this feature level reads.
@@ -30,7 +30,7 @@ impl std::fmt::Display for ChainHash {
     }
 }
 
-/// The end of the chain: what the next batch must name.
+/// The end of the chain, which the next batch must reference.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Head {
     pub seq: Seq,
@@ -72,7 +72,7 @@ impl std::fmt::Debug for SealedBatch {
 }
 
 impl SealedBatch {
-    /// Takes bytes from a log, a peer or a file as they are; [`SealedBatch::open`] checks them.
+    /// Wraps unchecked bytes from a log, a peer or a file; [`SealedBatch::open`] validates them.
     pub fn from_bytes(bytes: Vec<u8>) -> SealedBatch {
         SealedBatch(bytes)
     }
@@ -85,8 +85,8 @@ impl SealedBatch {
         ChainHash(*blake3::hash(&self.0).as_bytes())
     }
 
-    /// What it claims to follow, without decoding its events: compare-and-append needs no more, so a batch
-    /// that does not fit is a no-op even where its events are unknown.
+    /// The head that this batch references, read without decoding its events. Compare-and-append needs nothing more, so
+    /// a superseded batch is a no-op even if its events are unknown.
     pub fn previous(&self) -> Result<Head, CodecError> {
         self.wire().map(|wire| wire.previous)
     }
@@ -95,7 +95,7 @@ impl SealedBatch {
         self.wire()?.decode()
     }
 
-    /// The batch, if it claims to follow this head; events of one that does not may be unknown.
+    /// Decodes the batch only if it follows `head`, because a superseded batch may contain unknown events.
     pub fn open_after(&self, head: Head) -> Result<Option<Batch>, CodecError> {
         let wire = self.wire()?;
         match wire.previous == head {

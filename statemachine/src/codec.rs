@@ -1,13 +1,13 @@
-//! The one place that knows how bytes look (ADR 0003).
+//! The binary encoding of everything that is stored or sent (ADR 0003).
 //!
-//! Values are `bincode` 2 in its standard configuration. Everything that is stored or sent is wrapped in a *record*:
+//! Values are `bincode` 2 in its standard configuration, wrapped in a *record*:
 //!
 //! ```text
 //! magic "Qr" | version u8 | kind u8 | length u32 LE | crc32c u32 LE | payload
 //! ```
 //!
-//! The checksum covers version, kind, length and payload. Decoding is bounded, refuses trailing bytes
-//! and never panics, whatever the input.
+//! The checksum covers version, kind, length and payload. Decoding is bounded, rejects trailing bytes and never panics
+//! on any input.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -19,7 +19,7 @@ pub const MAGIC: [u8; 2] = *b"Qr";
 pub const RECORD_VERSION: u8 = 1;
 /// Bytes before the payload.
 pub const HEADER_LEN: usize = 12;
-/// Largest payload of any record: 16 MiB. Bulk travels outside records.
+/// The largest payload of any record: 16 MiB. Bulk data is transferred outside records.
 pub const MAX_PAYLOAD: usize = 16 << 20;
 
 /// What a record holds. Append-only: a number is never given a second meaning.
@@ -44,7 +44,7 @@ pub enum RecordKind {
 
 #[derive(Debug, Error, Clone, PartialEq, Eq)]
 pub enum CodecError {
-    #[error("record is cut short: {have} bytes of {need}")]
+    #[error("record is truncated: {have} of {need} bytes")]
     Truncated { have: usize, need: usize },
     #[error("record does not begin with the magic bytes of a Quorate record")]
     BadMagic,
@@ -54,9 +54,9 @@ pub enum CodecError {
     WrongKind { expected: u8, found: u8 },
     #[error("record of {len} bytes exceeds the limit of {limit}")]
     TooLong { len: usize, limit: usize },
-    #[error("record checksum does not match: its bytes were damaged")]
+    #[error("record checksum does not match: the data is corrupt")]
     BadChecksum,
-    #[error("value does not decode: {0}")]
+    #[error("cannot decode value: {0}")]
     BadValue(String),
     #[error("{0} bytes left over after the value")]
     TrailingBytes(usize),
@@ -70,13 +70,13 @@ const CONFIG: bincode::config::Configuration<
     bincode::config::Limit<MAX_PAYLOAD>,
 > = bincode::config::standard().with_limit::<MAX_PAYLOAD>();
 
-/// Encodes a value of ours. Our types hold no map with non-string keys, no untagged enum and no
-/// unsized sequence, so encoding into memory cannot fail.
+/// Encodes a value. Quorate's types contain no map with non-string keys, no untagged enum and no unsized sequence, so
+/// encoding into memory cannot fail.
 pub fn encode<T: Serialize + ?Sized>(value: &T) -> Vec<u8> {
     bincode::serde::encode_to_vec(value, bincode::config::standard()).expect("plain values always encode into memory")
 }
 
-/// Decodes a value, refusing trailing bytes.
+/// Decodes a value, rejecting trailing bytes.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
     if bytes.len() > MAX_PAYLOAD {
         return Err(CodecError::TooLong { len: bytes.len(), limit: MAX_PAYLOAD });
@@ -91,7 +91,7 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
 
 /// Wraps a payload into a record.
 pub fn seal(kind: RecordKind, payload: &[u8]) -> Vec<u8> {
-    debug_assert!(payload.len() <= MAX_PAYLOAD, "callers bound what they seal");
+    debug_assert!(payload.len() <= MAX_PAYLOAD, "callers limit the payload size");
     let mut record = Vec::with_capacity(HEADER_LEN + payload.len());
     record.extend_from_slice(&MAGIC);
     record.push(RECORD_VERSION);
@@ -107,7 +107,7 @@ pub fn seal_value<T: Serialize>(kind: RecordKind, value: &T) -> Vec<u8> {
     seal(kind, &encode(value))
 }
 
-/// Takes the record at the start of `bytes`: its payload, and how many bytes the record used.
+/// Parses the record at the start of `bytes`. Returns its payload and the record's total length.
 pub fn open_prefix(kind: RecordKind, bytes: &[u8], limit: usize) -> Result<(&[u8], usize), CodecError> {
     let Some(header) = bytes.get(..HEADER_LEN) else {
         return Err(CodecError::Truncated { have: bytes.len(), need: HEADER_LEN });
@@ -136,7 +136,7 @@ pub fn open_prefix(kind: RecordKind, bytes: &[u8], limit: usize) -> Result<(&[u8
     Ok((payload, need))
 }
 
-/// Takes a record that must fill `bytes` exactly.
+/// Parses a record that must fill `bytes` exactly.
 pub fn open(kind: RecordKind, bytes: &[u8], limit: usize) -> Result<&[u8], CodecError> {
     let (payload, used) = open_prefix(kind, bytes, limit)?;
     match bytes.len() - used {
@@ -145,7 +145,7 @@ pub fn open(kind: RecordKind, bytes: &[u8], limit: usize) -> Result<&[u8], Codec
     }
 }
 
-/// Takes and decodes a record that must fill `bytes` exactly.
+/// Parses and decodes a record that must fill `bytes` exactly.
 pub fn open_value<T: DeserializeOwned>(kind: RecordKind, bytes: &[u8], limit: usize) -> Result<T, CodecError> {
     decode(open(kind, bytes, limit)?)
 }

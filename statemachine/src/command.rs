@@ -1,4 +1,4 @@
-//! Commands: what somebody wants, or what a host saw. One accepted command is one batch of events.
+//! Commands: user requests, leader tasks and host reports. One accepted command becomes one batch of events.
 
 mod audit;
 mod people;
@@ -30,7 +30,7 @@ pub use request::{Actor, IdempotencyKey, Request};
 pub use storage::{DiskOrigin, DomainChange, NewDisk, Original, StorageCommand, StorageReport};
 pub use vm_change::{LaterChange, MachineChange, VmChange, VmSpecChange};
 
-/// A host's report carries its incarnation and a counter that only rises within it; `decide` drops older ones.
+/// Identifies a host's report by boot id and a counter that increases within that boot; `decide` drops older reports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReportId {
     pub host: HostId,
@@ -38,7 +38,7 @@ pub struct ReportId {
     pub counter: u64,
 }
 
-/// What a host tells about itself when it joins and at each boot.
+/// The facts that a host reports when it joins and at each boot.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct HostFacts {
     pub boot: BootId,
@@ -46,17 +46,17 @@ pub struct HostFacts {
     /// Highest feature level that this build can apply.
     pub feature_level: u32,
     pub version: String,
-    /// CLOCK_BOOTTIME runs while the host does not, as on metal with tsc.
+    /// Whether CLOCK_BOOTTIME advances while the host is not running, as on bare metal with the tsc clocksource.
     pub clock_runs_while_stopped: bool,
-    /// A watchdog is armed, with this timeout.
+    /// The timeout of the host's watchdog, if one is armed.
     pub watchdog_timeout_ms: Option<u32>,
 }
 
-/// A host that asks to belong.
+/// A machine that requests to join the site.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct HostCandidate {
     pub name: String,
-    /// `address:port`, where its 7443 is reached.
+    /// The `address:port` at which other hosts reach its port 7443.
     pub address: String,
     /// blake3 of the host's public key (DER SubjectPublicKeyInfo).
     pub public_key: Fingerprint,
@@ -82,7 +82,7 @@ pub enum Command {
     TokenRevoke {
         token: TokenId,
     },
-    /// Consumes a join token. Asked again with the same key pair it is answered with the same host.
+    /// Consumes a join token. A retry with the same key pair returns the same host.
     HostJoin {
         secret_hash: [u8; 32],
         candidate: HostCandidate,
@@ -99,7 +99,7 @@ pub enum Command {
     HostActivate {
         host: HostId,
     },
-    /// The host is out: its certificate is refused from here on. Needs maintenance, and no guest.
+    /// Removes a host, whose certificate is rejected from then on. The host must be in maintenance and have no guests.
     HostRemove {
         host: HostId,
     },
@@ -107,23 +107,24 @@ pub enum Command {
         host: HostId,
         change: HostChange,
     },
-    /// How many hosts vote: 3 or 5.
+    /// Sets the number of voters: 3 or 5.
     VoterCount {
         voters: u8,
     },
-    /// First command of a host that goes on alone after the majority was lost (`quorate recover`). Every other host is off or
-    /// wiped: a person gave their word. They leave the site, and what ran on them runs no more.
+    /// The first command of a host that continues alone after the loss of the majority (`quorate recover`). An operator
+    /// has confirmed that every other host is powered off or wiped. Those hosts are removed, and their guests count as
+    /// stopped.
     SiteRecover {
         generation: u32,
         ca: Fingerprint,
     },
-    /// First word of a host in an incarnation, or a change of its facts. Another boot id releases its permits.
+    /// A host's first report after a boot, or a change of its facts. A new boot id releases its permits.
     ReportHost {
         report: ReportId,
         facts: HostFacts,
     },
 
-    // -- duties of the leader about hosts, by its monotonic clock
+    // -- host liveness, submitted by the leader based on its monotonic clock
     HostSuspect {
         host: HostId,
     },
@@ -159,7 +160,7 @@ pub enum Command {
     VmReset {
         vm: VmId,
     },
-    /// Duty of the leader: give a VM that should run a host.
+    /// Leader task: place a VM that should be running.
     VmPlace {
         vm: VmId,
     },
@@ -177,18 +178,18 @@ pub enum Command {
         detail: String,
     },
 
-    // -- the site, duties of the leader
-    /// Every host that is not away supports the level.
+    // -- the site: leader tasks
+    /// Activates a feature level that every reachable host supports.
     FeatureLevelActivate {
         level: u32,
     },
     // -- the stream
-    /// Batches up to here are no longer wanted.
+    /// Allows hosts to discard the batches up to `upto`.
     EventsTrim {
         upto: Seq,
     },
 
-    // -- storage manager
+    // -- SPM
     SpmGrant {
         data_center: DataCenterId,
         host: HostId,
@@ -198,26 +199,26 @@ pub enum Command {
     },
 
     // -- since level 3: a variant's number never changes either
-    /// What a guest's agent says of the guest.
+    /// The facts that the guest agent reports.
     ReportVmGuest {
         report: ReportId,
         vm: VmId,
         epoch: Epoch,
         facts: Arc<GuestFacts>,
     },
-    /// The error of a disk that holds a guest, or that none does any more.
+    /// The disk error on which a guest is paused, or `None` once it is cleared.
     ReportVmDiskFault {
         report: ReportId,
         vm: VmId,
         epoch: Epoch,
         fault: Option<DiskFault>,
     },
-    /// Stand still, or go on: after a pause, or where an error of a disk stopped it.
+    /// Pauses a guest, or resumes it after a pause or a disk error.
     VmPause {
         vm: VmId,
         paused: bool,
     },
-    /// Move a running guest; without a host, the scheduler chooses.
+    /// Live-migrates a running guest. Without `host`, the scheduler chooses the target.
     VmMigrate {
         vm: VmId,
         host: Option<HostId>,
@@ -225,32 +226,32 @@ pub enum Command {
     VmCancelMigration {
         vm: VmId,
     },
-    /// The source, now and then.
+    /// Sent periodically by the source.
     ReportMigrationProgress {
         report: ReportId,
         vm: VmId,
         migration: MigrationId,
         progress: MigrationProgress,
     },
-    /// The target: it holds all state, so the source stands still and its disks are quiet.
+    /// Sent by the target once it has loaded all state. The source is then paused and its disks are quiesced.
     ReportMigrationLoaded {
         report: ReportId,
         vm: VmId,
         migration: MigrationId,
     },
-    /// Source or target: it cannot be done.
+    /// Sent by the source or the target when the migration fails.
     ReportMigrationFailed {
         report: ReportId,
         vm: VmId,
         migration: MigrationId,
         detail: String,
     },
-    /// What a guest that runs is to make do with.
+    /// Sets the memory target of a running guest.
     VmMemory {
         vm: VmId,
         mib: u64,
     },
-    /// What became of a device that was to come to a guest, or to leave it.
+    /// The result of a hot-plug or hot-unplug.
     ReportVmDevice {
         report: ReportId,
         vm: VmId,
@@ -258,28 +259,28 @@ pub enum Command {
         device: String,
         word: DeviceReport,
     },
-    /// What a host's processor can be to guests.
+    /// The CPU models that a host can provide to guests.
     ReportProcessor {
         report: ReportId,
         processor: HostProcessor,
     },
-    /// How the guests of a cluster may be moved.
+    /// Sets the migration policy of a cluster.
     ClusterMigrationPolicy {
         cluster: ClusterId,
         policy: MigrationPolicy,
     },
-    /// Put a running guest to sleep: it becomes a file of its host.
+    /// Suspends a running guest to a file on its host.
     VmSuspend {
         vm: VmId,
     },
-    /// Its host: the file is whole, of so many bytes, and the guest stands still.
+    /// Sent by the host once the file is complete and the guest is paused. `bytes` is the file size.
     ReportVmSuspended {
         report: ReportId,
         vm: VmId,
         suspension: MigrationId,
         bytes: u64,
     },
-    /// Its host: it cannot be done.
+    /// Sent by the host when the suspend fails.
     ReportSuspensionFailed {
         report: ReportId,
         vm: VmId,
@@ -292,37 +293,37 @@ pub enum Command {
         host: HostId,
         name: String,
     },
-    /// Where other hosts reach it from here on.
+    /// Changes the address at which other hosts reach a host.
     HostMove {
         host: HostId,
         address: String,
     },
-    /// The host's operating system is about to end.
+    /// The host's operating system is shutting down.
     HostShutDown {
         host: HostId,
         boot: BootId,
     },
-    /// With what the hosts that were asked have against it.
+    /// A placement command with the preflight check failures of the hosts that were queried.
     Considered {
         placing: Placing,
         objections: Vec<Objection>,
     },
 
     // -- since level 5
-    /// The leader has a proof that guests of a host which it lost at this seq run no more.
+    /// The leader has evidence that the guests of a host, unreachable since `lost_at`, have stopped.
     HostFence {
         host: HostId,
         lost_at: Seq,
         evidence: ReleaseEvidence,
     },
-    /// The word of a person that a host which does not answer is off.
+    /// An operator confirms that an unreachable host is powered off.
     HostConfirmOff {
         host: HostId,
     },
     FencingSwitch {
         armed: bool,
     },
-    /// A fence device more, or another of the same name.
+    /// Adds a fence device, or replaces the one with the same name.
     FenceDeviceSet {
         host: HostId,
         device: Box<FenceDevice>,
@@ -331,13 +332,13 @@ pub enum Command {
         host: HostId,
         name: String,
     },
-    /// Have it switched by its fence devices; by another host, which the rules choose where it is left out.
+    /// Powers a host off or on through its fence devices. `by` is the proxy host; without it, `decide` chooses one.
     HostPower {
         host: HostId,
         action: PowerAction,
         by: Option<HostId>,
     },
-    /// What became of the order of that seq; the host that carried it out says so.
+    /// The result of the power order at seq `order`, reported by the proxy host.
     ReportPower {
         by: HostId,
         host: HostId,
@@ -360,45 +361,45 @@ pub enum Command {
         cluster: ClusterId,
         change: ClusterSchedulingChange,
     },
-    /// Its processors have been busy for minutes, or are so no more.
+    /// The host's CPUs have been overloaded for minutes, or no longer are.
     ReportLoad {
         report: ReportId,
         busy: bool,
     },
-    /// The host takes guests again, and those that were moved out of it come back.
+    /// Activates a host and fails back the guests that were evacuated from it.
     HostCallBack {
         host: HostId,
     },
-    /// Its host: the guest has answered its probes, and does so no more.
+    /// Sent by the host when a guest that passed its liveness probes starts to fail them.
     VmUnwell {
         vm: VmId,
         epoch: Epoch,
         detail: String,
     },
-    /// All labels of a host.
+    /// Replaces the labels of a host.
     HostLabels {
         host: HostId,
         labels: BTreeSet<String>,
     },
-    /// Define a VM or change one, with what it asks of the scheduler.
+    /// Defines or changes a VM together with its scheduling settings.
     VmSchedule {
         subject: VmSubject,
         scheduling: VmSchedulingChange,
     },
 
     // -- since level 6
-    /// Upgrade these hosts one after the other, and reboot each if that is wanted; without any, all.
+    /// Upgrades these hosts one at a time, optionally rebooting each. An empty set means all hosts.
     SiteUpgrade {
         hosts: BTreeSet<HostId>,
         reboot: bool,
     },
-    /// Hosts that have not begun are left as they are.
+    /// Cancels the upgrade for hosts that have not started it.
     SiteUpgradeStop,
-    /// Duty of the leader: it is this one's turn.
+    /// Leader task: start the upgrade of the next host.
     HostUpgrade {
         host: HostId,
     },
-    /// The host, of the order of that seq: it is done, or why not.
+    /// The host's result for the upgrade order at seq `order`.
     ReportUpgrade {
         host: HostId,
         order: Seq,
@@ -406,12 +407,12 @@ pub enum Command {
     },
 
     // -- since level 7
-    /// What a host is.
+    /// A host's hardware and operating system inventory.
     ReportMachine {
         report: ReportId,
         machine: Box<HostMachine>,
     },
-    /// Who is sent events by the site itself.
+    /// Creates or replaces a webhook.
     WebhookSet {
         name: String,
         webhook: Box<Webhook>,
@@ -419,32 +420,32 @@ pub enum Command {
     WebhookRemove {
         name: String,
     },
-    /// It has taken all up to there; the leader knew it at `from`.
+    /// The endpoint has accepted all events up to `upto`. The leader last saw the cursor at `from`.
     WebhookAdvance {
         name: String,
         from: Seq,
         upto: Seq,
     },
-    /// What came behind this is sent again.
+    /// Delivers the events after `after` again.
     WebhookResend {
         name: String,
         after: Seq,
     },
-    /// A host has begun to lead.
+    /// A host has become the leader.
     LeaderChange {
         host: HostId,
     },
 
     // -- since level 9
-    /// Let a browser in, with the rights of whoever asks; this is the hash of what it will show.
+    /// Creates a browser session with the caller's permissions. `secret_hash` is the hash of the session secret.
     SignIn {
         secret_hash: [u8; 32],
     },
-    /// A browser about itself.
+    /// Ends the caller's browser session.
     SignOut,
 
     // -- since level 10
-    /// A user more, or a change of one.
+    /// Creates or updates a user.
     UserSet {
         user: Account,
         change: UserChange,
@@ -452,7 +453,7 @@ pub enum Command {
     UserRemove {
         user: Account,
     },
-    /// Let the browser of whoever asks in.
+    /// Creates a browser session for the calling user.
     UserSignIn {
         secret_hash: [u8; 32],
         proof: Proof,
@@ -463,12 +464,12 @@ pub enum Command {
         ttl_ms: u64,
         note: String,
     },
-    /// Of whoever asks, as salted hashes.
+    /// Changes the caller's password. Both values are salted hashes.
     PasswordChange {
         old: Sealed,
         new: Sealed,
     },
-    /// Without a role, the one that they have there is taken away.
+    /// Sets a principal's role on a scope. `None` revokes it.
     RoleSet {
         principal: Principal,
         scope: Scope,
@@ -527,7 +528,8 @@ pub enum Command {
         disarmed_at: Seq,
         is_suspended: bool,
     },
-    /// The running guest qualifies for this release class: for `lease`, its vmm has a deadline and the watchdog follows it.
+    /// The running guest qualifies for this release class: for `lease`, its VMM has a deadline and the watchdog follows
+    /// it.
     ReportVmReleaseClass {
         report: ReportId,
         vm: VmId,
@@ -547,19 +549,19 @@ pub enum VmSubject {
     Change { vm: VmId, change: Box<VmChange> },
 }
 
-/// What may change of what a VM asks of the scheduler; `None` keeps.
+/// A change to a VM's scheduling settings. `None` leaves a field unchanged.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct VmSchedulingChange {
     /// 1 to 100.
     pub priority: Option<u8>,
-    /// All of them.
+    /// Replaces all labels.
     pub labels: Option<BTreeSet<String>>,
     pub eviction: Option<Eviction>,
-    /// All of them.
+    /// Replaces all probes.
     pub probes: Option<Vec<Probe>>,
 }
 
-/// What may change of how a cluster places its guests; `None` keeps.
+/// A change to a cluster's scheduling policy. `None` leaves a field unchanged.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct ClusterSchedulingChange {
     pub policy: Option<PolicyName>,
@@ -569,7 +571,7 @@ pub struct ClusterSchedulingChange {
     pub ha_reservation: Option<bool>,
 }
 
-/// What may change of an affinity group; `None` keeps.
+/// A change to an affinity group. `None` leaves a field unchanged.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct AffinityGroupChange {
     pub name: Option<String>,
@@ -584,7 +586,7 @@ pub struct AffinityGroupChange {
 }
 
 impl Command {
-    /// The feature level from which on every leader can read it.
+    /// The feature level that a leader needs to decode this command.
     pub fn feature_level(&self) -> u32 {
         match self {
             Command::VmDefine { spec, .. } => spec.feature_level(),
@@ -684,7 +686,7 @@ impl Command {
     }
 }
 
-/// What needs a host for a VM: each as the command of its name.
+/// The commands that choose a host for a VM: `VmStart`, `VmPlace` and `VmMigrate`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Placing {
     Start { vm: VmId, host: Option<HostId> },
@@ -708,7 +710,7 @@ impl Placing {
         }
     }
 
-    /// The host that was asked for.
+    /// The host that the caller requested.
     pub fn pinned(self) -> Option<HostId> {
         match self {
             Placing::Start { host, .. } | Placing::Migrate { host, .. } => host,
@@ -717,7 +719,7 @@ impl Placing {
     }
 }
 
-/// Why a host cannot run a VM that it was asked about: no such file, no such bridge, no answer.
+/// A failed preflight check: why a host cannot run a VM, such as a missing file, a missing bridge or no response.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Objection {
     pub host: HostId,
@@ -725,17 +727,17 @@ pub struct Objection {
 }
 
 impl Objection {
-    /// Bytes of the reason.
+    /// The maximum length of `why`, in bytes.
     pub const MAX_WORDS: usize = 256;
-    /// One a host.
+    /// One for each host.
     pub const MAX: usize = HOSTS_MAX;
 }
 
-/// What may change on a host; `None` keeps.
+/// A change to a host. `None` leaves a field unchanged.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct HostChange {
     /// -1 never, 0 to 10.
     pub spm_priority: Option<i8>,
-    /// Hosts of one domain may fail together; empty: it shares none.
+    /// Hosts in one failure domain may fail together. Empty: the host shares none.
     pub failure_domain: Option<String>,
 }

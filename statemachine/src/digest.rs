@@ -77,14 +77,14 @@ impl fmt::Debug for Digest {
     }
 }
 
-/// An entity beside what is known of its canonical encoding.
+/// An entity with the hash and length of its canonical encoding.
 #[derive(Debug, Clone, PartialEq)]
 struct Hashed<V> {
     value: V,
     encoding: Encoding,
 }
 
-/// Hash and length of an entry as it is written down.
+/// The hash and length of an encoded entry.
 #[derive(Debug, Clone, Copy, PartialEq)]
 struct Encoding {
     hash: Digest,
@@ -100,8 +100,8 @@ impl Encoding {
 
 /// Ordered persistent map (O(1) clone) whose [`Digest`] is always current.
 ///
-/// A change of a shared map copies the node of up to 64 entries that it is in. So entities are behind `Arc`, and keys should be
-/// cheap to clone: copying the strings of 63 neighbours for each commit took a fifth of a host's processor.
+/// Changing a shared map copies the affected node of up to 64 entries. So entities are behind `Arc`, and keys should be
+/// cheap to clone: copying the strings of 63 neighbors for each commit took a fifth of a host's CPU time.
 #[derive(Debug, Clone, PartialEq)]
 pub struct DigestMap<K: Ord + Clone, V: Clone> {
     domain: &'static str,
@@ -111,7 +111,7 @@ pub struct DigestMap<K: Ord + Clone, V: Clone> {
 }
 
 impl<K: Ord + Clone, V: Clone + PartialEq> DigestMap<K, V> {
-    /// The keys whose entries differ from those of a later map. Nodes that both share are passed over.
+    /// The keys whose entries differ from those of a later map. Shared nodes are skipped.
     pub fn changed<'a>(&'a self, later: &'a DigestMap<K, V>) -> impl Iterator<Item = &'a K> {
         self.entries.diff(&later.entries).map(|difference| match difference {
             DiffItem::Add(key, _) | DiffItem::Remove(key, _) => key,
@@ -154,7 +154,7 @@ where
         self.entries.iter().map(|(key, entry)| (key, &entry.value))
     }
 
-    /// From this key on, whether it is there or not.
+    /// Iterates from `first` on, whether or not that key exists.
     pub fn iter_from(&self, first: K) -> impl Iterator<Item = (&K, &V)> {
         self.entries.range(first..).map(|(key, entry)| (key, &entry.value))
     }
@@ -177,7 +177,7 @@ where
         Some(Arc::unwrap_or_clone(old).value)
     }
 
-    /// Keeps the entries that this is true of.
+    /// Retains the entries for which `keep` returns true.
     pub fn retain(&mut self, keep: impl Fn(&K, &V) -> bool) {
         let gone: Vec<K> = self.iter().filter(|(key, value)| !keep(key, value)).map(|(key, _)| key.clone()).collect();
         for key in gone {
@@ -205,17 +205,17 @@ where
         self.bytes -= u64::from(encoding.bytes);
     }
 
-    /// What all entries take when they are written down.
+    /// The encoded size of all entries.
     pub fn bytes(&self) -> u64 {
         self.bytes
     }
 
-    /// The sum kept step by step.
+    /// The incrementally maintained digest.
     pub fn digest(&self) -> Digest {
         self.sum
     }
 
-    /// The sum computed again from every entry: equal to [`Self::digest`], or memory lies.
+    /// Recomputes the digest from every entry. Differs from [`Self::digest`] only if memory is corrupt.
     pub fn recompute(&self) -> Digest {
         let mut sum = Digest::default();
         for (key, entry) in &self.entries {

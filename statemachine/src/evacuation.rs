@@ -1,25 +1,25 @@
-//! How guests leave a host that goes into maintenance, and what keeps those that stay.
+//! How guests leave a host that enters maintenance, and what blocks those that stay.
 
 use crate::ids::VmId;
 use crate::state::{Administrative, CpuModel, Desired, Eviction, GuestStatus, Host, State, Vm};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Departure {
-    /// It migrates when there is room.
+    /// The guest is live-migrated when a host has capacity.
     Moves,
-    /// It shuts down there and starts elsewhere.
+    /// The guest is shut down and restarted on another host.
     Restarts,
-    /// Somebody has to do something; the words say what.
+    /// The guest stays, for the given reason, which may require an operator to act.
     Stays(String),
 }
 
-/// Of a guest that is to run, whose host is being emptied or may be.
+/// How a guest that should be running would leave its host in an evacuation.
 pub fn departure(state: &State, id: VmId, vm: &Vm) -> Departure {
     let eviction = state.vm_scheduling.get(&id).map(|scheduling| scheduling.eviction).unwrap_or_default();
     let obstacle = match vm.observed.map(|seen| seen.status) {
         _ if state.moving(id).is_some() => None,
         _ if vm.granted_spec.as_ref().is_some_and(|spec| spec.cpu.model == CpuModel::HostNested) => {
-            Some(format!("it has nested virtualization and cannot move: `quorate vm stop {}`", vm.name))
+            Some(format!("it uses nested virtualization and cannot be migrated; run `quorate vm stop {}`", vm.name))
         }
         _ if has_local_disk(state, vm) => {
             return Departure::Stays(format!(
@@ -27,13 +27,13 @@ pub fn departure(state: &State, id: VmId, vm: &Vm) -> Departure {
                 vm.name
             ));
         }
-        None | Some(GuestStatus::PoweringUp) => return Departure::Stays("it is just starting".to_owned()),
+        None | Some(GuestStatus::PoweringUp) => return Departure::Stays("it is still starting".to_owned()),
         Some(GuestStatus::Up | GuestStatus::PausedUser) => None,
-        Some(_) => Some(format!("it stands still by an error, and cannot move: `quorate vm show {}`", vm.name)),
+        Some(_) => Some(format!("it is paused on an error and cannot be migrated; see `quorate vm show {}`", vm.name)),
     };
-    let by_itself = state.migration_policy(vm).automatic == Some(true);
-    let left_to_you = || Some(format!("it is not moved by itself: `quorate vm migrate {}`", vm.name));
-    match (eviction, obstacle.or_else(|| if by_itself { None } else { left_to_you() })) {
+    let is_automatic = state.migration_policy(vm).automatic == Some(true);
+    let manual_only = || Some(format!("automatic migration is disabled for it; run `quorate vm migrate {}`", vm.name));
+    match (eviction, obstacle.or_else(|| if is_automatic { None } else { manual_only() })) {
         (Eviction::Restart, _) | (Eviction::MigrateOrRestart, Some(_)) => Departure::Restarts,
         (Eviction::Migrate | Eviction::MigrateOrRestart, None) => Departure::Moves,
         (Eviction::Migrate, Some(why)) => Departure::Stays(why),
@@ -45,7 +45,7 @@ fn has_local_disk(state: &State, vm: &Vm) -> bool {
     domains.iter().filter_map(|id| state.domains.get(id)).any(|domain| domain.place.only_host().is_some())
 }
 
-/// Does the guest shut down because its host is emptied? It is wanted all the same, and starts elsewhere.
+/// Whether the guest is shut down to evacuate its host. Its desired state stays running, so it restarts elsewhere.
 pub fn is_evicted(state: &State, id: VmId, vm: &Vm) -> bool {
     let leaves = |host: &Host| host.administrative == Administrative::Maintenance;
     let host = vm.permit.and_then(|permit| state.hosts.get(&permit.host));

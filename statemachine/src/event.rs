@@ -1,16 +1,17 @@
-//! Events: what was decided or seen. Append-only: a kind number and a version never change meaning.
+//! Events: the recorded decisions and observations. Append-only: a kind number and a version never change meaning.
 //!
-//! Each event is stored as (kind, version, payload). A new variant means a new feature level. A new field means a new version: the type as
-//! it was is kept, frozen, with a `From` that up-casts it, and both are named where the event is:
+//! Each event is stored as (kind, version, payload). A new variant needs a new feature level. A new field needs a new
+//! version: the old type is kept, frozen, with a `From` that up-casts it, and the declaration lists both:
 //!
 //! ```text
 //! 41 VmRenamed level 1 version 2 { vm: VmId, name: String, why: String } from { 1 => VmRenamedV1 }
 //! ```
 //!
-//! Every event declares its `level`: the leader logs it only once all hosts support that feature level, because an older host stops at an
-//! event that it cannot decode. `max(|e| ...)` raises the level for content that was added later, such as the layout of a VM's spec.
+//! Every event declares its `level`: the leader logs it only once all hosts support that feature level, because an
+//! older host stops at an event that it cannot decode. `max(|e| ...)` raises the level for content that was added
+//! later, such as the layout of a VM's spec.
 //!
-//! Warehouses keep the JSON of old events as it was, so that a new field also has a `#[serde(default)]`.
+//! Data warehouses keep the JSON of old events unchanged, so a new field also needs `#[serde(default)]`.
 //!
 //! The golden bytes of every version of every variant are kept in `tests/golden/`.
 
@@ -48,7 +49,7 @@ pub struct EncodedEvent {
 }
 
 macro_rules! events {
-    // What is written without a version is at its first.
+    // The default version is 1.
     (@version) => { 1 };
     (@version $version:literal) => { $version };
     ($(
@@ -100,7 +101,7 @@ macro_rules! events {
                 match self { $(Event::$name(_) => stringify!($name),)* }
             }
 
-            /// The fields of each kind, for the description of the API. `named` gets the types that they name.
+            /// The schema of each kind, for the OpenAPI document. The types that they reference are added to `named`.
             pub fn schemas(named: &mut Vec<(String, RefOr<Schema>)>) -> Vec<(&'static str, RefOr<Schema>)> {
                 $(<$name as ToSchema>::schemas(named);)*
                 vec![$((stringify!($name), <$name as PartialSchema>::schema()),)*]
@@ -135,34 +136,36 @@ macro_rules! events {
 }
 
 events! {
-    /// The log of a site begins.
+    /// The site was created. This is the first event of its log.
     1 SiteInitialised level 1 { site: SiteId, name: String, ca: Fingerprint, feature_level: u32 }
     2 DataCenterCreated level 1 { data_center: DataCenterId, name: String }
     3 ClusterCreated level 1 { cluster: ClusterId, data_center: DataCenterId, name: String, scheduling: SchedulingPolicy }
-    /// Hosts need not keep batches up to here any longer.
+    /// Hosts may discard the batches up to `upto`.
     4 EventsTrimmed level 1 { upto: Seq }
-    /// Every host that is not away can apply what this level allows.
+    /// The site moved to this feature level, which every reachable host supports.
     5 FeatureLevelActivated level 1 { level: u32 }
-    /// How many hosts vote, where there are as many.
+    /// The number of voters was set. It applies once the site has that many hosts.
     6 VoterCountChanged level 2 { voters: u8 }
-    /// The majority of the voters was lost for good, and one host went on alone: a new generation, under a new authority.
+    /// The site was recovered on one host after the permanent loss of the voter majority, with a new generation and a
+    /// new CA.
     7 SiteRecovered level 2 { generation: u32, host: HostId, ca: Fingerprint }
-    /// How the guests of a cluster may be moved, where they do not say themselves.
+    /// The cluster's migration policy changed. VMs can override it.
     8 ClusterMigrationPolicyChanged level 3 { cluster: ClusterId, policy: MigrationPolicy }
-    /// Whether hosts that are lost are fenced; a person's word and a new boot count whatever this says.
+    /// Automatic fencing was armed or disarmed. An operator's confirmation and a host reboot release permits in either
+    /// case.
     9 FencingSwitched level 5 { armed: bool }
 
     10 TokenCreated level 1 max(|e| e.purpose.feature_level())
         { token: TokenId, purpose: TokenPurpose, #[schema(ignore)] secret_hash: [u8; 32], expires_ms: u64, note: String }
     11 TokenRevoked level 1 { token: TokenId }
-    /// The token admitted a host and is spent.
+    /// The join token was consumed by a host.
     12 TokenUsed level 1 { token: TokenId, host: HostId }
 
     20 HostJoined level 1 { host: HostId, cluster: ClusterId, candidate: HostCandidate }
     21 CertificateIssued level 1 { host: HostId, serial: String, fingerprint: Fingerprint, not_after_ms: u64 }
-    /// First word of an incarnation, or changed facts.
+    /// A host reported for the first time since its boot, or its facts changed.
     22 HostReported level 1 { host: HostId, counter: u64, facts: HostFacts }
-    /// It came back as another incarnation: nothing of the old one runs.
+    /// The host has a new boot id, so no guest of the previous boot is running.
     23 HostRebooted level 1 { host: HostId, from: BootId, to: BootId }
     24 HostSuspected level 1 { host: HostId }
     25 HostUnreachable level 1 { host: HostId }
@@ -171,21 +174,22 @@ events! {
     28 HostActivated level 1 { host: HostId }
     29 HostRemoved level 1 { host: HostId }
     30 HostSpmPriorityChanged level 1 { host: HostId, priority: i8 }
-    /// Hosts of one domain may fail together: a rack, a power feed. Empty: a domain of its own.
+    /// The host's failure domain, such as a rack or a power feed, changed. Empty: the host shares none.
     31 HostFailureDomainChanged level 2 { host: HostId, domain: String }
-    /// What its processor can be to guests.
+    /// The host reported the CPU models that it can provide to guests.
     32 HostProcessorReported level 3 max(|e| e.processor.feature_level())
         { host: HostId, counter: u64, processor: HostProcessor }
     33 HostRenamed level 4 { host: HostId, name: String }
-    /// It is reached elsewhere from here on.
+    /// The host's address changed.
     34 HostAddressChanged level 4 { host: HostId, address: String }
-    /// This incarnation of it is about to end: its guests leave, or shut down, and start again.
+    /// The host is shutting down. Its guests are migrated, or shut down and restarted.
     35 HostShutdownBegan level 4 { host: HostId, boot: BootId }
-    /// It was lost, and this proves that guests run there no more. Their ends follow, as far as their permits take it for a proof.
+    /// The unreachable host was fenced with this evidence. The exits of the guests whose release class accepts it
+    /// follow.
     36 HostFenced level 5 { host: HostId, evidence: ReleaseEvidence }
-    /// What can switch it off and on: all of them.
+    /// The host's fence devices changed. `devices` is the complete list.
     37 FenceDevicesChanged level 5 { host: HostId, devices: Vec<FenceDevice> }
-    /// The host `by` is to have it switched, and does so when it has applied this.
+    /// The proxy host `by` was ordered to power the host off or on, and does so when it applies this event.
     38 HostPowerOrdered level 5 { host: HostId, action: PowerAction, by: HostId, asked: bool }
     39 HostPowerAnswered level 5 { host: HostId, order: Seq, outcome: PowerOutcome }
 
@@ -200,122 +204,124 @@ events! {
     46 VmDesiredReset level 1 { vm: VmId }
     /// The scheduler's choice, with its reasons.
     47 VmPlaced level 1 { vm: VmId, explanation: Arc<Explanation> }
-    /// The right to run; the epoch is the seq of this batch. At most one a batch.
+    /// The VM may run on the host. The epoch is the seq of this batch, which grants at most one permit.
     48 VmPermitGranted level 1 { vm: VmId, host: HostId, boot: BootId, release: ReleaseClass }
     49 VmPermitReleased level 1 max(|e| e.evidence.feature_level())
         { vm: VmId, epoch: Epoch, evidence: ReleaseEvidence }
     50 VmObservedStatus level 1 { vm: VmId, epoch: Epoch, host: HostId, counter: u64, status: GuestStatus }
     51 VmObservedExit level 1 max(|e| e.reason.feature_level())
         { vm: VmId, epoch: Epoch, host: HostId, counter: u64, reason: ExitReason, detail: String }
-    /// What the guest's agent says of the guest.
+    /// The guest agent reported these facts.
     52 VmObservedGuest level 3 { vm: VmId, epoch: Epoch, host: HostId, counter: u64, facts: Arc<GuestFacts> }
 
-    /// Somebody wants it to stand still, or to go on.
+    /// A pause or resume of the guest was requested.
     53 VmDesiredPause level 3 { vm: VmId, paused: bool }
-    /// A guest sets out for another host; the migration's id is the seq of this batch. The explanation is the choice of the target.
+    /// A live migration started. Its id is the seq of this batch, and `explanation` gives the choice of the target.
     54 MigrationStarted level 3 { vm: VmId, epoch: Epoch, from: HostId, to: HostId, to_boot: BootId, explanation: Arc<Explanation> }
-    /// How far its source is.
+    /// The source reported the progress of the migration.
     55 MigrationProgressed level 3 { vm: VmId, migration: MigrationId, host: HostId, counter: u64, progress: MigrationProgress }
-    /// The right to run is the target's; the epoch is the seq of this batch.
+    /// The permit passed to the target. The new epoch is the seq of this batch.
     56 MigrationCommitted level 3 { vm: VmId, migration: MigrationId, from: HostId, to: HostId, boot: BootId, release: ReleaseClass, counter: u64 }
-    /// The right to run stays where it is.
+    /// The migration was aborted, and the permit stays with the source.
     57 MigrationAborted level 3 { vm: VmId, migration: MigrationId, from: HostId, to: HostId, reason: AbortReason, detail: String }
-    /// The error of a disk that holds the guest, or that none does any more.
+    /// The guest is paused on this disk error, or the error was cleared.
     58 VmObservedDiskFault level 3 { vm: VmId, epoch: Epoch, host: HostId, counter: u64, fault: Option<DiskFault> }
 
     60 SpmGranted level 1 { data_center: DataCenterId, host: HostId }
     61 SpmReleased level 1 { data_center: DataCenterId, host: HostId }
 
-    /// The guest that runs gets these devices, and is to give up those: from here on its host sees to it.
+    /// A hot-plug or hot-unplug of these devices was requested. The guest's host executes it.
     62 VmDesiredDevices level 3 max(|e| e.plug.tagged_fields_level())
         { vm: VmId, epoch: Epoch, plug: Devices, unplug: Vec<String> }
-    /// What became of that, a device an event.
+    /// The host reported the hot-plug status of one device.
     63 VmObservedDevice level 3 { vm: VmId, epoch: Epoch, host: HostId, counter: u64, device: String, word: DeviceReport }
-    /// What the guest that runs is to make do with; all of its memory is the most.
+    /// The memory target of the running guest was set. The maximum is its configured memory.
     64 VmDesiredMemory level 3 { vm: VmId, mib: u64 }
 
-    /// The group is so from here on.
+    /// An affinity group was created or changed.
     69 AffinityGroupDefined level 5 { group: AffinityGroupId, definition: AffinityGroup }
     70 AffinityGroupRemoved level 5 { group: AffinityGroupId }
-    /// What the VM asks of the scheduler.
+    /// The VM's scheduling settings changed.
     71 VmSchedulingChanged level 5 { vm: VmId, scheduling: VmScheduling }
-    /// What the host offers to VMs that ask for it: all of it.
+    /// The host's labels changed. `labels` is the complete set.
     72 HostLabelsChanged level 5 { host: HostId, labels: BTreeSet<String> }
 
-    /// How the cluster places its guests, and what else it does about them.
+    /// The cluster's scheduling policy or options changed.
     73 ClusterSchedulingChanged level 5 { cluster: ClusterId, scheduling: SchedulingPolicy, options: ClusterOptions }
-    /// Its processors have been busy for minutes, or are so no more.
+    /// The host's CPUs have been overloaded for minutes, or no longer are.
     74 HostLoadReported level 5 { host: HostId, counter: u64, busy: bool }
-    /// The guests that were moved out of it are to come back.
+    /// Failback was requested for the guests that were evacuated from the host.
     75 HostGuestsCalledBack level 5 { host: HostId }
-    /// It has answered its probes, and does so no more. Its reset follows.
+    /// The guest failed a liveness probe that it had passed before. Its reset follows.
     76 VmObservedUnwell level 5 { vm: VmId, epoch: Epoch, host: HostId, detail: String }
 
-    /// They are to be upgraded one after the other, and to boot afterwards if that is wanted. None: no other host begins.
+    /// A rolling upgrade of these hosts was ordered, optionally with a reboot of each. An empty set cancels it for
+    /// hosts that have not started.
     77 SiteUpgradeOrdered level 6 { hosts: BTreeSet<HostId>, reboot: bool }
-    /// It runs its upgrade command when it has applied this.
+    /// The host runs its upgrade command when it applies this event.
     78 HostUpgradeBegan level 6 { host: HostId, boot: BootId }
     79 HostUpgradeEnded level 6 { host: HostId, order: Seq, failure: Option<String> }
-    /// What it is: its make, its system, its network cards.
+    /// The host reported its hardware, operating system and network interfaces.
     80 HostMachineReported level 7 { host: HostId, counter: u64, machine: HostMachine }
-    /// It leads from here on.
+    /// The host became the leader.
     81 LeaderChanged level 7 { host: HostId }
 
-    /// A browser is let in: its token has their rights, and ends with them.
+    /// A browser session was created. It has the permissions of the credential in `by`, and ends with it.
     85 SignedIn level 9 max(|e| e.purpose.feature_level())
         { token: TokenId, by: SignedInBy, purpose: TokenPurpose, #[schema(ignore)] secret_hash: [u8; 32], expires_ms: u64, note: String }
 
-    /// A user more, or another definition of one.
+    /// A user was created or changed.
     86 UserDefined level 10 { user: Account, definition: User }
-    /// With their roles and tokens.
+    /// A user was deleted, with their roles and tokens.
     87 UserRemoved level 10 { user: Account }
-    /// The token that this batch makes is a user's.
+    /// The token that this batch creates belongs to this user.
     88 TokenAssigned level 10 { token: TokenId, user: Account }
     89 RoleGranted level 10 max(|e| e.scope.feature_level()) { principal: Principal, scope: Scope, role: UserRole }
     90 RoleRevoked level 10 max(|e| e.scope.feature_level()) { principal: Principal, scope: Scope, role: UserRole }
     91 DirectoryDefined level 10 { name: String, directory: Arc<Directory> }
-    /// With its users, and the roles of its groups.
+    /// A directory was deleted, with its users and the roles of its groups.
     92 DirectoryRemoved level 10 { name: String }
 
-    /// It is sent what happens from here on; one that was there goes on where it is.
+    /// A webhook was created or changed. A new one receives the events after this one; an existing one keeps its
+    /// cursor.
     82 WebhookDefined level 7 { name: String, webhook: Webhook }
     83 WebhookRemoved level 7 { name: String }
-    /// It has taken all up to there, or is to be sent again what came behind.
+    /// The webhook's cursor moved: forward after a delivery, or back for a resend.
     84 WebhookDelivered level 7 { name: String, upto: Seq }
 
-    /// A guest is to be suspended on its host; the suspension's id is the seq of this batch.
+    /// A suspend to disk started. Its id is the seq of this batch.
     65 SuspensionStarted level 3 { vm: VmId, epoch: Epoch, host: HostId }
-    /// Its host has all of it in a file, and it stands still. The batch releases its permit.
+    /// The host saved the paused guest to a file. This batch releases its permit.
     66 SuspensionCompleted level 3 { vm: VmId, suspension: MigrationId, host: HostId, counter: u64, bytes: u64 }
-    /// It goes on, if it is still there.
+    /// The suspend was aborted. The guest resumes, unless it has exited.
     67 SuspensionAborted level 3 { vm: VmId, suspension: MigrationId, host: HostId, reason: AbortReason, detail: String }
-    /// What it had in memory is given up.
+    /// The saved memory of a suspended guest was discarded.
     68 SuspensionDiscarded level 3 { vm: VmId, suspension: MigrationId, host: HostId }
 
-    /// A storage domain is new, or changed.
+    /// A storage domain was created or changed.
     100 DomainDefined level 11 max(|e| e.definition.place.feature_level())
         { domain: DomainId, definition: Domain }
-    /// The site forgets it, with its disks and volumes.
+    /// The storage domain was removed from the site, with its disks and volumes.
     101 DomainRemoved level 11 { domain: DomainId, name: String }
-    /// A host does not reach it, or does again.
+    /// A host lost or regained access to the storage domain.
     102 DomainObserved level 11 { domain: DomainId, name: String, host: HostId, trouble: Option<String> }
     103 DomainSpaceReported level 11 { domain: DomainId, name: String, space: Space, level: SpaceLevel }
-    /// This host writes its records from here on, under this token.
+    /// This host became the domain's metadata owner, with `generation` as its fencing token.
     104 DomainKeeperChanged level 11 { domain: DomainId, host: HostId, generation: u64 }
-    /// A host came back with work whose token is over: an attempt at a job, or a record.
+    /// A job attempt or a metadata write with a stale fencing token was rejected.
     105 StaleWriteRefused level 11 { domain: DomainId, host: HostId, token: u64, job: Option<JobId> }
-    /// A disk is new, or changed.
+    /// A disk was created or changed.
     106 DiskDefined level 11 { disk: DiskId, definition: StoredDisk }
     107 DiskRemoved level 11 { disk: DiskId, name: String }
-    /// A volume is allocated, has grown, or lies on another.
+    /// A volume was allocated, extended or rebased.
     108 VolumeDefined level 11 { volume: VolumeId, definition: StoredVolume }
-    /// Its space is free.
+    /// A volume was deleted and its space freed.
     109 VolumeRemoved level 11 { volume: VolumeId }
-    /// A snapshot is new, or other volumes hold it.
+    /// A snapshot was created, or its volumes were replaced.
     110 SnapshotDefined level 11 max(|e| e.definition.spec.feature_level())
         { vm: VmId, snapshot: SnapshotId, definition: Snapshot }
     111 SnapshotRemoved level 11 { vm: VmId, snapshot: SnapshotId, name: String }
-    /// The VM is as it was then. With its memory it is suspended on this host.
+    /// The VM was restored to the snapshot. With a memory restore, it is now suspended on this host.
     112 SnapshotRestored level 11 { vm: VmId, snapshot: SnapshotId, name: String, host: HostId, suspension: Option<MigrationId> }
     113 SnapshotScheduleChanged level 11 { vm: VmId, schedule: Option<SnapshotSchedule> }
     114 TemplateDefined level 11 max(|e| e.definition.spec.feature_level())
@@ -327,12 +333,12 @@ events! {
     119 JobOrdered level 11 max(|e| e.definition.feature_level())
         { job: JobId, definition: Box<Job> }
     120 JobProgressed level 11 { job: JobId, progress: Progress }
-    /// A step is done, and these are left.
+    /// A step of the job completed, and these steps remain.
     121 JobAdvanced level 11 { job: JobId, steps: Vec<Step> }
     122 JobEnded level 11 { job: JobId, kind: JobKind, subject: String, vm: Option<VmId>, failure: Option<String> }
-    /// A host is to do these tasks; its token is the seq of this batch.
+    /// A host was assigned these tasks. The attempt's token is the seq of this batch.
     123 AttemptBegan level 11 { attempt: Attempt }
-    /// It counts no more. Its volumes stay its own until it has ended.
+    /// The attempt is stale, because its host was fenced. Its volumes stay reserved until it has ended.
     124 AttemptFenced level 11 { job: JobId, token: Seq, host: HostId }
     125 AttemptEnded level 11 { job: JobId, token: Seq, host: HostId, failure: Option<String> }
 
@@ -370,24 +376,24 @@ events! {
     177 GroupMadeCaseSensitive level 12 { group: Account }
 }
 
-/// What proved that an epoch runs no more (invariant R2).
+/// The evidence that the guest of an epoch has stopped (invariant R2).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum ReleaseEvidence {
-    /// The host that ran it said that it has ended.
+    /// The guest's host reported its exit.
     Host,
-    /// The host came back as another incarnation.
+    /// The host rebooted.
     BootId,
-    /// A person gave their word that the host is off, or wiped.
+    /// An operator confirmed that the host is powered off or wiped.
     Operator,
-    /// The host is silent for so long that its guests have stopped by themselves, or its watchdog has reset it.
+    /// The lease expired, so the guests have stopped themselves or the watchdog has reset the host.
     Lease,
-    /// Its fence devices switched it off, and say so.
+    /// The host's fence devices powered it off and confirmed it.
     Power,
 }
 
 impl ReleaseEvidence {
-    /// Does it end a permit of this class?
+    /// Whether this evidence releases a permit of this class.
     pub fn releases(self, class: ReleaseClass) -> bool {
         match self {
             ReleaseEvidence::Host | ReleaseEvidence::BootId | ReleaseEvidence::Operator => true,
@@ -405,7 +411,7 @@ impl ReleaseEvidence {
 }
 
 impl Event {
-    /// Names of the things that the event is about, for filters of the stream: `vm/<id>`, `host/<id>`, ...
+    /// The entities that the event concerns, for stream filters: `vm/<id>`, `host/<id>`, ...
     pub fn entities(&self) -> Vec<String> {
         let host = |id: &HostId| format!("host/{id}");
         let vm = |id: &VmId| format!("vm/{id}");
@@ -575,7 +581,7 @@ mod tests {
     }
 
     #[test]
-    fn an_event_of_an_older_version_is_read_as_one_of_today() {
+    fn an_event_of_an_older_version_is_upcast_to_the_current_one() {
         let old = EncodedEvent { kind: 7, version: 1, payload: codec::encode(&grown::SeenV1 { host: HostId(3) }) };
         let seen = grown::Event::from(grown::Seen { host: HostId(3), times: 1 });
         assert_eq!(grown::Event::decode(&old), Ok(seen.clone()));

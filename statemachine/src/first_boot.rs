@@ -1,7 +1,7 @@
-//! From the definition of a first boot ([`FirstBoot`]) to the seed of cloud-init.
+//! Builds the cloud-init seed from a VM's cloud-init settings ([`FirstBoot`]).
 //!
-//! [`tidied`] takes what people type; [`seed()`] is the one way from a definition to a seed, for who decides whether it is kept and for who
-//! makes the disk. So what is kept can be made.
+//! [`tidied`] normalizes user input. [`seed()`] is used both to validate the settings and to build the seed disk, so
+//! stored settings always produce a seed.
 
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -15,33 +15,31 @@ use crate::state::{FirstBoot, FirstUser, Interface, Nic, VmSpec};
 
 const _: () = assert!(FirstBoot::MAX_KEYS == Seed::MAX_SSH_KEYS && FirstBoot::MAX_KEY_BYTES == Seed::MAX_SSH_KEY);
 
-/// Why a definition makes no seed.
+/// Why a seed cannot be built from the settings.
 #[derive(Debug, Error)]
 pub enum FirstBootError {
-    #[error("{what} {text:?} is not understood: write {example}")]
+    #[error("invalid {what} {text:?}: expected {example}")]
     Malformed { what: &'static str, text: String, example: &'static str },
-    #[error("there is no network card {0}")]
+    #[error("the VM has no NIC {0}")]
     NoCard(String),
-    #[error("the network card {0} is said to use DHCP twice")]
+    #[error("NIC {0} is configured for DHCP twice")]
     SameCard(String),
-    #[error("the network card {card} has two gateways of one family, {one} and {other}: give it one")]
+    #[error("NIC {card} has two gateways of one address family, {one} and {other}; specify only one")]
     Gateways { card: String, one: IpAddr, other: IpAddr },
-    #[error("name servers belong to a network card that is set up here, and none is: name it too, as `NIC=dhcp`")]
+    #[error("name servers require a configured NIC; specify one, such as `NIC=dhcp`")]
     DnsWithoutCard,
-    #[error(
-        "the VM's name cannot be that of its guest: give the guest one of letters a-z, digits and -, with --host-name"
-    )]
+    #[error("the VM name is not a valid hostname; specify one of letters a-z, digits and - with --hostname")]
     HostName,
     #[error("{why}")]
     Seed { why: String },
 }
 
-/// How the seed of a guest is written.
+/// The seed format that this guest uses.
 pub fn form(spec: &VmSpec) -> seed::Form {
     if spec.names_cards { seed::Form::NamedCards } else { seed::Form::First }
 }
 
-/// As it is kept: what is clear is put as the guest needs it, and what is left out follows from the VM.
+/// Normalizes the settings for storage, and derives omitted values from the VM.
 pub fn tidied(first_boot: &FirstBoot, vm: &str, nics: &[Nic]) -> Result<FirstBoot, FirstBootError> {
     let trimmed = |text: &String| text.trim().to_owned();
     let mut tidy = FirstBoot {
@@ -65,15 +63,15 @@ pub fn tidied(first_boot: &FirstBoot, vm: &str, nics: &[Nic]) -> Result<FirstBoo
     Ok(tidy)
 }
 
-/// What the guest is told, with every rule of it met.
+/// Builds and validates the seed.
 pub fn seed(first_boot: &FirstBoot, vm: VmId, nics: &[Nic]) -> Result<Seed, FirstBootError> {
-    let dns = parsed("name server", &first_boot.dns, "an IP address, as 192.0.2.53")?;
-    let mut cards: Vec<(&str, seed::Interface)> = Vec::with_capacity(first_boot.interfaces.len());
+    let dns = parsed("name server", &first_boot.dns, "an IP address, such as 192.0.2.53")?;
+    let mut entries: Vec<(&str, seed::Interface)> = Vec::with_capacity(first_boot.interfaces.len());
     for interface in &first_boot.interfaces {
-        let card = card(interface, vm, nics, &dns)?;
-        match cards.iter_mut().find(|(id, _)| *id == interface.nic) {
-            Some((id, known)) => join(id, known, card)?,
-            None => cards.push((&interface.nic, card)),
+        let entry = seed_interface(interface, vm, nics, &dns)?;
+        match entries.iter_mut().find(|(id, _)| *id == interface.nic) {
+            Some((id, known)) => merge(id, known, entry)?,
+            None => entries.push((&interface.nic, entry)),
         }
     }
     let seed = Seed {
@@ -84,19 +82,19 @@ pub fn seed(first_boot: &FirstBoot, vm: VmId, nics: &[Nic]) -> Result<Seed, Firs
             ssh_keys: user.ssh_keys.clone(),
             sudo: true,
         }),
-        network: cards.iter().map(|(_, card)| card.clone()).collect(),
+        network: entries.iter().map(|(_, entry)| entry.clone()).collect(),
         user_data: first_boot.user_data.clone(),
     };
     match seed.check() {
         Ok(()) => Ok(seed),
-        // People know their cards by name.
+        // Users know NICs by id, not by MAC address.
         Err(error) => Err(FirstBootError::Seed {
-            why: cards.iter().fold(error.to_string(), |why, (id, card)| why.replace(&card.mac.to_string(), id)),
+            why: entries.iter().fold(error.to_string(), |why, (id, entry)| why.replace(&entry.mac.to_string(), id)),
         }),
     }
 }
 
-/// Keys are often given as whole files: a key a line, with comments and blank lines between.
+/// Splits SSH keys that were passed as whole files: one key per line, with comments and blank lines.
 fn tidied_user(user: &FirstUser) -> FirstUser {
     let is_key = |line: &&str| !line.is_empty() && !line.starts_with('#');
     let is_private = |text: &String| text.contains("-----BEGIN");
@@ -107,11 +105,11 @@ fn tidied_user(user: &FirstUser) -> FirstUser {
     FirstUser { name: user.name.trim().to_owned(), ssh_keys: user.ssh_keys.iter().flat_map(lines).collect() }
 }
 
-fn is_blank(sign: char) -> bool {
-    sign.is_whitespace() || sign == '\u{feff}'
+fn is_blank(character: char) -> bool {
+    character.is_whitespace() || character == '\u{feff}'
 }
 
-/// Where `dhcp` stands among addresses, it has an entry of its own.
+/// `dhcp` in a list of static addresses becomes a separate entry.
 fn tidied_interface(interface: &Interface) -> Vec<Interface> {
     let (by_dhcp, fixed): (Vec<&str>, Vec<&str>) = interface
         .addresses
@@ -131,14 +129,22 @@ fn tidied_interface(interface: &Interface) -> Vec<Interface> {
     }
 }
 
-fn card(interface: &Interface, vm: VmId, nics: &[Nic], dns: &[IpAddr]) -> Result<seed::Interface, FirstBootError> {
-    // A card that was unplugged is still on the disk that the guest sees.
+fn seed_interface(
+    interface: &Interface,
+    vm: VmId,
+    nics: &[Nic],
+    dns: &[IpAddr],
+) -> Result<seed::Interface, FirstBootError> {
+    // An unplugged NIC is still listed on the guest's seed disk.
     let gone = || Nic::new(&interface.nic, "");
     let nic = nics.iter().find(|nic| nic.id == interface.nic).cloned().unwrap_or_else(gone);
     let addresses: Vec<IpNet> =
-        parsed("address", &interface.addresses, "it with the length of its network, as 192.0.2.5/24, or dhcp")?;
-    let gateway =
-        interface.gateway.as_ref().map(|text| parse("gateway", text, "an IP address, as 192.0.2.1")).transpose()?;
+        parsed("address", &interface.addresses, "an address with a prefix length, such as 192.0.2.5/24, or dhcp")?;
+    let gateway = interface
+        .gateway
+        .as_ref()
+        .map(|text| parse("gateway", text, "an IP address, such as 192.0.2.1"))
+        .transpose()?;
     let (gateway4, gateway6) = match gateway {
         Some(IpAddr::V4(gateway)) => (Some(gateway), None),
         Some(IpAddr::V6(gateway)) => (None, Some(gateway)),
@@ -153,8 +159,8 @@ fn card(interface: &Interface, vm: VmId, nics: &[Nic], dns: &[IpAddr]) -> Result
     })
 }
 
-/// Two entries of one card.
-fn join(id: &str, known: &mut seed::Interface, more: seed::Interface) -> Result<(), FirstBootError> {
+/// Merges two entries for the same NIC.
+fn merge(id: &str, known: &mut seed::Interface, more: seed::Interface) -> Result<(), FirstBootError> {
     known.addresses = match (std::mem::replace(&mut known.addresses, Addresses::Dhcp), more.addresses) {
         (Addresses::Static(some), Addresses::Static(others)) => Addresses::Static([some, others].concat()),
         (Addresses::DhcpAnd(some), Addresses::Static(others)) => Addresses::DhcpAnd([some, others].concat()),

@@ -1,4 +1,5 @@
-//! State and head of the chain, moved together: compare-and-append (docs/design/hazards.md, *refused proposal*).
+//! The state and the head of the chain, advanced together by compare-and-append (docs/design/hazards.md, *refused
+//! proposal*).
 
 use thiserror::Error;
 
@@ -13,7 +14,7 @@ use crate::rejection::Rejection;
 use crate::stamp::Stamp;
 use crate::state::{Created, Remembered, RememberedKey, State, StateEntry};
 
-/// Remembered answers are kept for a day and up to this many.
+/// Responses to idempotent requests are cached for a day, up to this number.
 pub const REMEMBERED_MAX: usize = 10_000;
 pub const REMEMBERED_FOR_MS: u64 = 24 * 60 * 60 * 1000;
 
@@ -26,47 +27,48 @@ pub struct Fold {
     pub stamp: Stamp,
 }
 
-/// What the decider makes of a request.
+/// The result of deciding a request.
 #[derive(Debug, Clone, PartialEq)]
 #[allow(clippy::large_enum_variant, reason = "most are batches, and none is kept")]
 pub enum Decision {
-    /// A batch to propose, and the answer to give when it is applied.
+    /// A batch to propose, and the response to send once it is applied.
     Batch { batch: Batch, sealed: SealedBatch, answer: Answer },
-    /// The same request was answered before, or nothing needs to change: hold until the head is applied.
+    /// A repeated request, or one that changes nothing. The response is held until the head is applied.
     Settled(Answer),
-    /// No. Also held: it may rest on batches in flight.
+    /// A rejection. Also held, because it may depend on batches in flight.
     Rejected(Rejection),
 }
 
-/// What a caller gets for an accepted command.
+/// The response to an accepted command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Answer {
     pub seq: Seq,
     pub created: Option<Created>,
 }
 
-/// What became of a batch that came out of the log.
+/// The result of applying a batch from the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum Applied {
     Applied(Seq),
-    /// It does not follow the head: a no-op on every host.
+    /// The batch does not follow the head, and is a no-op on every host.
     Superseded,
 }
 
-/// A batch that fits the head and cannot be applied: this host must stop before it, and leave its guests alone.
+/// A batch that follows the head but cannot be applied. This host must stop applying the log, and leave its guests
+/// running.
 #[derive(Debug, Error, Clone, PartialEq, Eq)]
 pub enum ApplyError {
-    #[error("batch {seq} fits the log but does not decode: {source}")]
+    #[error("batch {seq} follows the log head but cannot be decoded: {source}")]
     Undecodable { seq: Seq, source: CodecError },
     #[error(
-        "the site goes to feature level {level} with batch {seq}, and this build knows {FEATURE_LEVEL}; upgrade quorate on this host. \
-         Its guests run on meanwhile, those with a lease as long as it lasts"
+        "batch {seq} raises the site to feature level {level}, and this build supports {FEATURE_LEVEL}; upgrade \
+         quorate on this host. Its guests keep running, those with a lease until it expires"
     )]
     LevelTooHigh { seq: Seq, level: u32 },
 }
 
 impl Fold {
-    /// Decides one request against this fold. Pure: two calls give the same answer.
+    /// Decides one request against this fold. Pure: two calls return the same result.
     pub fn decide(&self, request: &Request, wall_ms: u64) -> Decision {
         let stamp = self.stamp.advance(wall_ms);
         if let Some(settled) = self.remembered(request) {
@@ -88,9 +90,9 @@ impl Fold {
             created: decided.created,
             events: decided.events,
         };
-        let answer = Answer { seq: batch.seq(), created: batch.created };
+        let response = Answer { seq: batch.seq(), created: batch.created };
         let sealed = batch.seal();
-        Decision::Batch { batch, sealed, answer }
+        Decision::Batch { batch, sealed, answer: response }
     }
 
     fn remembered(&self, request: &Request) -> Option<Decision> {
@@ -106,7 +108,7 @@ impl Fold {
     /// Appends a batch that came out of the log, if it follows the head.
     pub fn apply_sealed(&mut self, sealed: &SealedBatch) -> Result<Applied, ApplyError> {
         let seq = self.head.seq.next();
-        // A batch whose header is unreadable cannot be shown not to fit: the host stops.
+        // A batch with an unreadable header might follow the head, so the host stops.
         let follows = sealed.open_after(self.head).map_err(|source| ApplyError::Undecodable { seq, source })?;
         let Some(batch) = follows else { return Ok(Applied::Superseded) };
         let levels = batch.events.iter().filter_map(|event| match event {
@@ -146,7 +148,7 @@ impl Fold {
             self.state.remembered.insert(key, remembered);
             self.state.remembered_order.insert(batch.seq(), key);
         }
-        // At most two leave for each that enters, so forgetting is O(1) a batch.
+        // Evict at most two entries per batch, so that eviction is O(1).
         for _ in 0..2 {
             let Some((seq, key)) = self.state.remembered_order.get_min().copied() else { return };
             let expired = self.state.remembered.get(&key).is_none_or(|old| old.at_ms + REMEMBERED_FOR_MS < now_ms);

@@ -90,15 +90,15 @@ seq_id! {
     AffinityGroupId
 }
 seq_id! {
-    /// One attempt to move a guest, to another host or to sleep: the seq of the batch that began it.
+    /// One migration or suspend of a guest: the seq of the batch that started it.
     MigrationId
 }
 seq_id! {
-    /// Long work on storage: the seq of the batch that ordered it.
+    /// A storage job: the seq of the batch that ordered it.
     JobId
 }
 uuid_id! {
-    /// A storage domain. This id and those of what lies on it go with it to other sites.
+    /// A storage domain. This id and those of its contents are kept when another site imports it.
     DomainId
 }
 uuid_id! {
@@ -122,7 +122,7 @@ uuid_id! {
     SiteId
 }
 uuid_id! {
-    /// One incarnation of a host: `/proc/sys/kernel/random/boot_id`.
+    /// One boot of a host: `/proc/sys/kernel/random/boot_id`.
     BootId
 }
 

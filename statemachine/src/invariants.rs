@@ -37,7 +37,10 @@ fn check_storage(state: &State, found: &mut Vec<Violation>) {
     let frozen: BTreeSet<_> = state.snapshots.values().flat_map(|snapshot| snapshot.all_volumes()).collect();
     for (id, disk) in state.disks.iter() {
         if disk.top.is_some_and(|top| !written.insert(top) || frozen.contains(&top)) {
-            found.push(violation("S2", format!("disk {} writes what another disk or a snapshot is", disk.name)));
+            found.push(violation(
+                "S2",
+                format!("disk {} writes to a volume of another disk or of a snapshot", disk.name),
+            ));
         }
         if state.disk_names.get(&disk.name) != Some(id) || state.disk_names.len() != state.disks.len() {
             found.push(violation("E2", format!("the name index differs from disk {}", disk.name)));
@@ -46,7 +49,7 @@ fn check_storage(state: &State, found: &mut Vec<Violation>) {
     let mut locked = BTreeSet::new();
     for (id, job) in state.jobs.iter().filter(|(_, job)| job.mirror().is_some() || !state.is_queued(job)) {
         if !job.locks.iter().all(|disk| locked.insert(*disk)) {
-            found.push(violation("S1", format!("job {id} has a disk that another has too")));
+            found.push(violation("S1", format!("job {id} locks a disk that another job also locks")));
         }
     }
 }
@@ -59,13 +62,13 @@ pub fn check(state: &State) -> Vec<Violation> {
     check_storage(state, &mut found);
     let index = |(key, remembered): (_, &Remembered)| state.remembered_order.get(&remembered.seq) == Some(key);
     if state.remembered.len() != state.remembered_order.len() || !state.remembered.iter().all(index) {
-        found.push(violation("E2", "the order of remembered answers differs from the answers".to_owned()));
+        found.push(violation("E2", "the idempotency cache differs from its order index".to_owned()));
     }
     if OpenVolumes::of(state.vms.iter()) != state.open_volumes {
         found.push(violation("S2", "the index of open volumes differs from what guests were granted".to_owned()));
     }
     if state.digest() != state.recompute_digest() {
-        found.push(violation("E2", "the digest kept step by step differs from the recomputed one".to_owned()));
+        found.push(violation("E2", "the incremental digest differs from the recomputed one".to_owned()));
     }
     for (name, vm) in state.vm_names.iter() {
         if state.vms.get(vm).is_none_or(|vm| vm.name != *name) {
@@ -75,26 +78,29 @@ pub fn check(state: &State) -> Vec<Violation> {
     let guests = state.guests.iter().map(|(vm, _)| vm).chain(state.pauses.iter().map(|(vm, _)| vm));
     for vm in guests.chain(state.disk_faults.iter().map(|(vm, _)| vm)) {
         if state.vms.get(vm).is_none_or(|vm| vm.permit.is_none()) {
-            found.push(violation("E2", format!("something is known of the guest of vm {vm}, which may not run")));
+            found.push(violation("E2", format!("VM {vm} has guest state but no permit")));
         }
     }
     for (host, loss) in state.losses.iter() {
         if state.hosts.get(host).is_none_or(|host| host.liveness != Liveness::Unreachable) {
-            found.push(violation("E2", format!("host {host} is lost since {}, and answers", loss.at)));
+            found.push(violation(
+                "E2",
+                format!("host {host} is recorded as lost since {}, but is not unreachable", loss.at),
+            ));
         }
     }
     check_migrations(state, &mut found);
     check_suspensions(state, &mut found);
     check_devices(state, &mut found);
-    check_people(state, &mut found);
+    check_users(state, &mut found);
     found
 }
 
-/// No right outlives whom it was given to, or what it was on.
-fn check_people(state: &State, found: &mut Vec<Violation>) {
+/// No token or role outlives its user or its scope.
+fn check_users(state: &State, found: &mut Vec<Violation>) {
     for (id, name) in state.token_users.iter() {
-        let is_welcome = state.users.get(name).is_some_and(|user| !user.disabled);
-        if state.tokens.get(id).is_none_or(|token| token.status == TokenStatus::Valid && !is_welcome) {
+        let is_enabled = state.users.get(name).is_some_and(|user| !user.disabled);
+        if state.tokens.get(id).is_none_or(|token| token.status == TokenStatus::Valid && !is_enabled) {
             found.push(violation("E2", format!("token {id} of {name} is left behind")));
         }
     }
@@ -118,8 +124,8 @@ fn check_people(state: &State, found: &mut Vec<Violation>) {
     }
 }
 
-/// What the log gave to a guest that runs, or wants back, is among what the guest may have open: or S2 would not see it. Each device has
-/// one name and, once anything came or left, one slot.
+/// Every device that is being plugged or unplugged is in the granted spec; otherwise S2 would miss it. Device ids are
+/// unique, and so are slots once they are assigned.
 fn check_devices(state: &State, found: &mut Vec<Violation>) {
     for (id, plugs) in state.plugs.iter() {
         let granted = state.vms.get(id).and_then(|vm| vm.granted_spec.as_ref());
@@ -138,7 +144,8 @@ fn check_devices(state: &State, found: &mut Vec<Violation>) {
     }
 }
 
-/// R2: what moves is a guest under the permit that it left with, to another host; what has arrived is under the one it was given.
+/// R2: a migrating guest holds the permit that it started with, and has a different host as target. After the commit it
+/// holds the new permit.
 fn check_migrations(state: &State, found: &mut Vec<Violation>) {
     for (vm, migration) in state.migrations.iter() {
         let (epoch, host) = match migration.phase {
@@ -153,7 +160,7 @@ fn check_migrations(state: &State, found: &mut Vec<Violation>) {
     }
 }
 
-/// R2: who is being suspended or resumes does it under one permit, on the host of the file; who is suspended has none.
+/// R2: a guest that is suspending or resuming holds one permit, on the host with its file. A suspended guest has none.
 fn check_suspensions(state: &State, found: &mut Vec<Violation>) {
     for (vm, suspension) in state.suspensions.iter() {
         let permit = state.vms.get(vm).and_then(|vm| vm.permit);
@@ -169,10 +176,10 @@ fn check_suspensions(state: &State, found: &mut Vec<Violation>) {
     }
 }
 
-/// R3: what permits take on a host is what the host's record says, and is within its policy.
+/// R3: a host's recorded usage equals the total of its permits.
 ///
-/// A host may shrink (memory taken out, a lower ratio) below what runs there: then nothing new fits, which
-/// [`check_step`] verifies; this checks the books.
+/// A host's capacity may shrink below its usage (memory removed, a lower overcommit ratio). Then nothing new fits,
+/// which [`check_step`] verifies; this checks only the accounting.
 fn check_capacity(state: &State, found: &mut Vec<Violation>) {
     for (id, host) in state.hosts.iter() {
         let mut usage = HostUsage::default();
@@ -185,7 +192,7 @@ fn check_capacity(state: &State, found: &mut Vec<Violation>) {
             usage.vms += 1;
         }
         if usage != host.usage {
-            let what = format!("host {} books {:?}, its permits take {usage:?}", host.name, host.usage);
+            let what = format!("host {} records usage {:?}, but its permits use {usage:?}", host.name, host.usage);
             found.push(violation("R3", what));
         }
     }
@@ -210,7 +217,7 @@ pub fn check_step(before: &State, after: &State) -> Vec<Violation> {
     for (id, vm) in after.vms.iter() {
         let known = before.vms.get(id);
         let old = known.and_then(|vm| vm.permit);
-        check_news_of_a_guest(*id, known, vm, &mut found);
+        check_guest_reports(*id, known, vm, &mut found);
         let Some(new) = vm.permit.filter(|new| old.is_none_or(|old| old.epoch != new.epoch)) else { continue };
         let left = before.moving(*id).filter(|moving| Some(moving.epoch) == old.map(|old| old.epoch));
         let handed_over = left.is_some_and(|moving| moving.to == new.host && moving.to_boot == new.boot);
@@ -234,8 +241,9 @@ pub fn check_step(before: &State, after: &State) -> Vec<Violation> {
     found
 }
 
-/// R2: what is heard of a guest is about the epoch that holds the permit; late words of older epochs change nothing.
-fn check_news_of_a_guest(vm: VmId, before: Option<&Vm>, after: &Vm, found: &mut Vec<Violation>) {
+/// R2: reports about a guest apply only to the epoch that holds the permit; late reports of older epochs change
+/// nothing.
+fn check_guest_reports(vm: VmId, before: Option<&Vm>, after: &Vm, found: &mut Vec<Violation>) {
     let permit = before.and_then(|vm| vm.permit).map(|permit| permit.epoch);
     let exit = after.last_exit.as_ref().filter(|exit| before.and_then(|vm| vm.last_exit.as_ref()) != Some(exit));
     let seen = after.observed.filter(|seen| before.and_then(|vm| vm.observed) != Some(*seen));
@@ -244,7 +252,7 @@ fn check_news_of_a_guest(vm: VmId, before: Option<&Vm>, after: &Vm, found: &mut 
             let holder = permit.map_or("none".to_owned(), |epoch| epoch.to_string());
             found.push(violation(
                 "R2",
-                format!("news of epoch {epoch} of vm {vm} was believed, its permit is {holder}"),
+                format!("a report for epoch {epoch} of VM {vm} was accepted, but its permit is {holder}"),
             ));
         }
     }
@@ -262,7 +270,7 @@ fn check_new_permit(vm: VmId, old: Option<Epoch>, new: Epoch, handed_over: bool,
     }
 }
 
-/// R3: when it was given a place, the guest fitted.
+/// R3: a guest fits its host at the time of placement.
 fn check_fit(after: &State, vm: VmId, host: HostId, found: &mut Vec<Violation>) {
     let Some(known) = after.vms.get(&vm) else { return };
     let placed = after.hosts.get(&host).zip(after.clusters.get(&known.cluster));

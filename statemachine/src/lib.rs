@@ -1,27 +1,28 @@
-//! The pure core of Quorate: what the cluster believes, and every rule about it.
+//! The pure core of Quorate: the replicated state of a site, and every rule that changes it.
 //!
-//! Nothing here does I/O, reads a clock or awaits. The path of data (docs/design/state.md):
+//! Nothing here does I/O, reads a clock or awaits. The data flow (docs/design/state.md):
 //!
 //! ```text
 //! Command --decide--> [Event] --seal--> Batch --(log)--> Fold::apply --evolve--> State
 //! ```
 //!
-//! - [`command`]: what somebody wants, or what a host saw.
-//! - [`mod@decide`]: the rules. A command becomes events, or a [`rejection::Rejection`] in words. Leader only.
-//! - [`event`]: what was decided, append-only and versioned; [`batch`]: one command's events, sealed and chained.
-//! - [`mod@evolve`]: how an event changes [`state::State`]. Total, no rules, cannot fail. Every host.
-//! - [`fold`]: state + head of the chain: compare-and-append.
+//! - [`command`]: user requests and host reports.
+//! - [`mod@decide`]: validation. Turns a command into events or a [`rejection::Rejection`]. Runs on the leader only.
+//! - [`event`]: the append-only, versioned events; [`batch`]: the events of one command, encoded and hash-chained.
+//! - [`mod@evolve`]: applies an event to [`state::State`]. Total and infallible, with no validation. Runs on every
+//!   host.
+//! - [`fold`]: the state with the head of the chain; compare-and-append.
 //! - [`scheduler`]: filters, weights, rank sum, and the explanation that `quorate why` prints.
-//! - [`first_boot`]: the seed of cloud-init, from a definition. What a guest is made of is the crate `guest`.
-//! - [`names`]: what hosts, VMs and their devices may be called.
-//! - [`fencing`]: what can prove that a lost host runs nothing, and why it does not.
-//! - [`evacuation`]: how guests leave a host in maintenance, and what keeps those that stay.
-//! - [`storage`]: domains, disks, snapshots, templates, and the jobs that work on them.
-//! - [`planner`]: the commands that the leader's duties owe the cluster, as a function of the state.
-//! - [`rehearsal`]: what would become of guests if a host were lost, by the same rules.
+//! - [`first_boot`]: builds the cloud-init seed from a definition. The VM spec itself is in the crate `guest`.
+//! - [`names`]: naming rules for hosts, VMs and devices.
+//! - [`fencing`]: the evidence that an unreachable host runs no guests, and the obstacles to getting it.
+//! - [`evacuation`]: how guests leave a host in maintenance, and what blocks them.
+//! - [`storage`]: domains, disks, snapshots, templates, and storage jobs.
+//! - [`planner`]: the commands that leader tasks must submit, as a function of the state.
+//! - [`rehearsal`]: simulates a host failure or maintenance with the same rules.
 //! - [`invariants`]: R2, R3, S1, S2, E2 as functions, shared by tests, fuzzing and the simulation.
-//! - [`view`]: statuses that users see, folded from facts (`Unknown` is never an event).
-//! - [`codec`]: the one place that knows the encoding.
+//! - [`view`]: user-visible statuses, derived from the state (`Unknown` is never an event).
+//! - [`codec`]: the binary encoding.
 //!
 //! Start reading at [`decide::decide`].
 

@@ -3,52 +3,52 @@
 //! A build without the feature `mutants` has none of them: [`is_on`] is the constant `false`. With it, one can be switched on
 //! for the thread that runs a simulation, and nowhere else: no file, flag or environment of a daemon reaches it.
 
-/// One broken rule. docs/design/hazards.md says what most of them prevent.
+/// One deliberately broken rule. docs/design/hazards.md describes what most of the rules prevent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Mutant {
-    /// A vote is answered before it is on disk.
+    /// A vote response is sent before the vote is on disk.
     VoteNotSynced,
-    /// A log entry is said to be durable before it is synced.
+    /// A log entry is reported as durable before it is synced.
     AppendNotSynced,
-    /// A client is told yes when the leader has decided, before a majority has it.
+    /// A request is acknowledged when the leader has decided it, before a majority has stored it.
     AcknowledgeBeforeQuorum,
-    /// A rejection is told before what it rests on is applied.
+    /// A rejection is returned before the batches that it depends on are applied.
     AnswerBeforeGround,
-    /// A decider begins on what happens to be applied.
+    /// A decider starts from the currently applied state, without a barrier.
     DeciderWithoutBarrier,
-    /// A restarted leader leads on in its old term.
+    /// A restarted leader keeps leading in its old term.
     LeaderRestore,
     /// A snapshot installs one segment less than it names.
     SegmentDroppedAtInstall,
-    /// The mark of a used epoch is not looked at.
+    /// The marker of a used epoch is not checked.
     EpochStartedTwice,
     /// A guest is started on a permit without a grant that names it.
     StartWithoutGrant,
-    /// A leader grants by the age of what it heard, without a round.
+    /// A leader issues grants based on the age of its last contact, without a quorum round.
     GrantByAge,
-    /// A host whose loss is being decided is granted on.
+    /// A host keeps getting grants while it is being fenced.
     GrantWhileFencing,
-    /// A lease counts from the answer's arrival.
+    /// A lease is counted from the arrival of the response.
     LeaseFromReceive,
     /// The id of a removed host is given to the next.
     HostIdReused,
-    /// Memory of guests that are placed and not up yet is not booked.
+    /// The memory of guests that are placed but not up yet is not allocated.
     CapacityIgnoresPending,
-    /// An old host's report about an epoch that is over is believed.
+    /// A late report about an ended epoch is accepted.
     LateReportBelieved,
-    /// A guest runs at its target as soon as all of it is there, before the log says whose it is.
+    /// A guest runs on the target as soon as its state is loaded, before the log commits the migration.
     RunBeforeCommit,
-    /// A guest that stands for a migration goes on where it was, though nobody gave the migration up.
+    /// A guest that is paused for a migration resumes on the source without an abort.
     GoOnWithoutAbort,
-    /// A lost host's guests start elsewhere before its last lease is over.
+    /// An unreachable host's guests restart elsewhere before its last lease has expired.
     FencedWithinLease,
-    /// A fence device is believed while a lease of its host may last.
+    /// A fence device is trusted while a lease of its host may still be valid.
     DeviceBelievedAtOnce,
-    /// Storage work counts whatever its token is.
+    /// The result of a storage attempt is accepted regardless of its token.
     TokenNotCompared,
-    /// A host takes a job while another may still be at it.
+    /// A host takes over a job while another may still be working on it.
     TakeoverBeforeEvidence,
-    /// What a fenced host may still write is given to others.
+    /// Volumes that a fenced host may still write are reused.
     FencedVolumesReused,
     /// A fence device is used although it has not reported its running host as on.
     UnverifiedDeviceTrusted,

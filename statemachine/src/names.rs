@@ -1,80 +1,82 @@
-//! Names that people give. One rule a kind, for whoever reads it where it is typed and for [`decide`](mod@crate::decide).
+//! Naming rules for hosts, devices and VMs, shared by input validation and [`decide`](mod@crate::decide).
 
 use seed::Seed;
 use unicode_normalization::UnicodeNormalization;
 use unicode_normalization::char::is_combining_mark;
 
-/// As long as a label of DNS.
+/// The maximum length of a DNS label.
 pub const MAX: usize = 63;
-/// As oVirt, in letters.
+/// The maximum length of a VM name in characters, as in oVirt.
 pub const VM_MAX: usize = 64;
 
-/// A host: as DNS takes it, so capitals are as good as small letters, and mean the same.
+/// Validates a host name by DNS rules, so it is case-insensitive.
 pub fn host(name: &str) -> Result<(), String> {
-    let edge = |sign: char| sign.is_ascii_alphanumeric();
+    let edge = |character: char| character.is_ascii_alphanumeric();
     match is_of(name, edge) {
         true => Ok(()),
-        false => Err(with_proposal(name, edge, |sign| sign, "letters a-z")),
+        false => Err(with_proposal(name, edge, |character| character, "letters a-z")),
     }
 }
 
-/// A disk, a network card: the guest sees a disk's as its serial.
+/// Validates the id of a disk or NIC. The guest sees a disk's id as its serial number.
 pub fn device(name: &str) -> Result<(), String> {
-    let edge = |sign: char| sign.is_ascii_lowercase() || sign.is_ascii_digit();
+    let edge = |character: char| character.is_ascii_lowercase() || character.is_ascii_digit();
     match is_of(name, edge) {
         true => Ok(()),
-        false => Err(with_proposal(name, edge, |sign| sign.to_ascii_lowercase(), "small letters a-z")),
+        false => Err(with_proposal(name, edge, |character| character.to_ascii_lowercase(), "lowercase letters a-z")),
     }
 }
 
 fn is_of(name: &str, edge: impl Fn(char) -> bool) -> bool {
-    let inner = |sign: char| edge(sign) || sign == '-' || sign == '.';
+    let inner = |character: char| edge(character) || character == '-' || character == '.';
     (1..=MAX).contains(&name.len()) && name.chars().all(inner) && name.starts_with(&edge) && name.ends_with(&edge)
 }
 
 fn with_proposal(name: &str, edge: impl Fn(char) -> bool, map: impl Fn(char) -> char, letters: &str) -> String {
-    let known = |sign: char| if edge(map(sign)) || sign == '.' { map(sign) } else { '-' };
+    let known = |character: char| if edge(map(character)) || character == '.' { map(character) } else { '-' };
     let proposal: String = name.chars().take(MAX).map(known).collect();
-    let proposal = proposal.trim_matches(|sign: char| !edge(sign));
-    let why = format!("it has 1 to {MAX} {letters}, digits, - and ., and begins and ends with a letter or digit");
+    let proposal = proposal.trim_matches(|character: char| !edge(character));
+    let why = format!("must be 1 to {MAX} {letters}, digits, - and ., and start and end with a letter or digit");
     match proposal.is_empty() {
         true => why,
-        false => format!("{why}; `{proposal}` would do"),
+        false => format!("{why}; try `{proposal}`"),
     }
 }
 
-/// A VM: as oVirt takes it, letters of any alphabet, digits, `.`, `_`, `+` and `-`. The answer is the name in its normal form (NFC), for
-/// `ü` is one sign on some keyboards and two on others.
+/// Validates a VM name by oVirt's rules: letters of any alphabet, digits, `.`, `_`, `+` and `-`. Returns the name in
+/// NFC, because `ü` is one code point on some keyboards and two on others.
 pub fn vm(name: &str) -> Result<String, String> {
     let name = normal(name);
-    let wrong = name.chars().find(|sign| !is_letter(*sign) && !"._+-".contains(*sign));
+    let wrong = name.chars().find(|character| !is_letter(*character) && !"._+-".contains(*character));
     let is_named = name.chars().any(char::is_alphanumeric) && !name.starts_with(is_combining_mark);
     match wrong {
         None if is_named && name.chars().count() <= VM_MAX => Ok(name),
-        None => {
-            Err(format!("it has 1 to {VM_MAX} letters, digits, -, _, + and ., and one of them is a letter or digit"))
-        }
-        Some(sign) => Err(format!("{sign:?} is in it, and a name has only letters, digits, -, _, + and .")),
+        None => Err(format!("must be 1 to {VM_MAX} letters, digits, -, _, + and ., with at least one letter or digit")),
+        Some(character) => Err(format!("contains {character:?}; only letters, digits, -, _, + and . are allowed")),
     }
 }
 
-/// The form in which names of VMs are kept and looked up.
+/// The normal form (NFC) in which VM names are stored and looked up.
 pub fn normal(name: &str) -> String {
     name.nfc().collect()
 }
 
-/// Of any alphabet, or a digit.
-pub(crate) fn is_letter(sign: char) -> bool {
-    (sign.is_alphabetic() || sign.is_ascii_digit() || is_combining_mark(sign)) && !is_invisible(sign)
+/// Whether the character is a letter of any alphabet, or a digit.
+pub(crate) fn is_letter(character: char) -> bool {
+    (character.is_alphabetic() || character.is_ascii_digit() || is_combining_mark(character))
+        && !is_invisible(character)
 }
 
-/// Letters and marks that nobody sees: with them two names look the same.
-fn is_invisible(sign: char) -> bool {
-    matches!(sign, '\u{34f}' | '\u{115f}' | '\u{1160}' | '\u{17b4}' | '\u{17b5}' | '\u{180b}'..='\u{180f}' | '\u{3164}')
-        || matches!(sign, '\u{fe00}'..='\u{fe0f}' | '\u{ffa0}' | '\u{e0100}'..='\u{e01ef}')
+/// Invisible letters and marks, which would make two different names appear identical.
+fn is_invisible(character: char) -> bool {
+    matches!(
+        character,
+        '\u{34f}' | '\u{115f}' | '\u{1160}' | '\u{17b4}' | '\u{17b5}' | '\u{180b}'..='\u{180f}' | '\u{3164}'
+    ) || matches!(character, '\u{fe00}'..='\u{fe0f}' | '\u{ffa0}' | '\u{e0100}'..='\u{e01ef}')
 }
 
-/// The host name that a VM's name gives its guest, where that is plain: `_` and `+` become `-`, and what is no ASCII has to be asked for.
+/// Derives a guest hostname from a VM name: `_` and `+` become `-`. `None` if the result is invalid, such as for
+/// non-ASCII names.
 pub fn guest_host(vm: &str) -> Option<String> {
     let host = vm.replace(['_', '+'], "-");
     Seed::check_host_name(&host).is_ok().then_some(host)
@@ -85,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn hosts_are_called_as_dns_takes_it() {
+    fn host_names_follow_dns_rules() {
         for name in ["h1", "HV01", "Kvm-1.example.org", "7"] {
             assert_eq!(host(name), Ok(()), "{name}");
         }
@@ -100,18 +102,18 @@ mod tests {
     }
 
     #[test]
-    fn devices_have_small_letters() {
+    fn device_ids_are_lowercase() {
         assert_eq!(device("root.1-a"), Ok(()));
         assert!(device("Root_1").unwrap_err().contains("`root-1`"));
     }
 
     #[test]
-    fn vms_are_called_as_ovirt_takes_it() {
+    fn vm_names_follow_ovirt_rules() {
         for name in ["web1", "Web_01", "웹서버-1", "büro.db+2", "10.0.0.5", "a..b", "हिन्दी", "-x", &"웹".repeat(64)]
         {
             assert_eq!(vm(name).as_deref(), Ok(name));
         }
-        assert_eq!(vm("bu\u{308}ro").as_deref(), Ok("büro"), "what looks the same is the same");
+        assert_eq!(vm("bu\u{308}ro").as_deref(), Ok("büro"), "equivalent spellings are normalized");
         for name in [
             "",
             ".",
@@ -132,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn a_guest_is_called_as_its_vm_where_that_is_plain() {
+    fn the_guest_hostname_is_derived_from_a_suitable_vm_name() {
         for (name, host) in
             [("web1", Some("web1")), ("Web_01", Some("Web-01")), ("db+2.example.org", Some("db-2.example.org"))]
         {

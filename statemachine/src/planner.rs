@@ -1,5 +1,5 @@
-//! What the leader owes the cluster, as a function of the state. The shell issues these commands, with
-//! backoff on its monotonic clock; `decide` judges each again.
+//! The commands that the leader must submit, as a function of the state. The caller submits them with backoff on its
+//! monotonic clock, and `decide` validates each again.
 
 use std::cmp::Reverse;
 
@@ -23,13 +23,13 @@ pub fn due(state: &State, leader: HostId) -> Vec<Command> {
         .collect()
 }
 
-/// Lost hosts that are to be switched off, or on again.
+/// Power orders for unreachable hosts that must be powered off, or on again.
 fn power(state: &State) -> impl Iterator<Item = Command> {
     let due = state.losses.iter().filter_map(|(host, _)| Some((*host, fencing::power_due(state, *host)?)));
     due.map(|(host, (action, by))| Command::HostPower { host, action, by: Some(by) })
 }
 
-/// The level that every host which is not away supports, and the leader knows.
+/// Activates the highest level that the leader and every reachable host support.
 fn feature_level(state: &State) -> Option<Command> {
     let present = state.hosts.values().filter(|host| host.liveness != Liveness::Unreachable);
     let common = present.map(|host| host.facts.feature_level).min()?.min(fencing::highest_safe_level(state));
@@ -37,14 +37,14 @@ fn feature_level(state: &State) -> Option<Command> {
     (common > site.feature_level).then_some(Command::FeatureLevelActivate { level: common })
 }
 
-/// Whoever reads the log sees who leads.
+/// Records the leader, so that readers of the log can see it.
 fn leader_change(state: &State, leader: HostId) -> Option<Command> {
     let site = state.site.as_ref().filter(|site| site.feature_level >= 7)?;
     (state.leaders.get(&site.id) != Some(&leader)).then_some(Command::LeaderChange { host: leader })
 }
 
-/// VMs that should run and have no permit, by priority. One that does not fit is asked for less and less often, so it keeps none behind
-/// it waiting.
+/// Placements for VMs that should run and have no permit, by priority. A VM that does not fit is retried with backoff,
+/// so it does not block the others.
 fn placements(state: &State) -> impl Iterator<Item = Command> {
     let mut waiting: Vec<VmId> = state
         .vms
@@ -56,16 +56,17 @@ fn placements(state: &State) -> impl Iterator<Item = Command> {
     waiting.into_iter().map(|vm| Command::VmPlace { vm })
 }
 
-/// How long a duty waits before its first try: a guest that fails again and again is started less and less often.
-pub fn wait_ms(state: &State, duty: &Command) -> u64 {
-    match duty {
+/// The delay before the first attempt of a command: the restart backoff of a guest, or the retry delay of a fence
+/// device.
+pub fn wait_ms(state: &State, command: &Command) -> u64 {
+    match command {
         Command::VmPlace { vm } => state.setbacks.get(vm).map_or(0, Setback::wait_ms),
         Command::HostPower { host, .. } => state.power_orders.get(host).map_or(0, power_wait_ms),
         _ => 0,
     }
 }
 
-/// A device that fails is asked less and less often.
+/// A failing fence device is retried with exponential backoff.
 fn power_wait_ms(order: &PowerOrder) -> u64 {
     match order.outcome {
         Some(PowerOutcome::Failed(_)) => (1000 << order.failed_before.min(6)).min(60_000),
@@ -73,14 +74,14 @@ fn power_wait_ms(order: &PowerOrder) -> u64 {
     }
 }
 
-/// Guests that may be moved, on hosts that are in maintenance. Their shell asks for each of these at growing distances, whatever becomes of it:
-/// one that cannot be moved now is not tried all the time.
+/// Migrations of the migratable guests on hosts in maintenance. The caller submits each with backoff regardless of its
+/// result, so that a guest that cannot migrate now is not retried constantly.
 pub fn evacuations(state: &State) -> impl Iterator<Item = Command> {
     let leaving = |host: &HostId| {
         let host = state.hosts.get(host);
         host.is_some_and(|host| host.administrative == Administrative::Maintenance && host.liveness == Liveness::Alive)
     };
-    // Those too that are on their way: asked again, nothing happens, and whether it was asked lately is not forgotten.
+    // Includes guests that are already migrating: the repeated command is a no-op, and keeps its backoff state.
     let movable = state.vms.iter().filter(move |(vm, known)| {
         known.desired == Desired::Running
             && known.permit.is_some_and(|permit| leaving(&permit.host))
@@ -89,7 +90,7 @@ pub fn evacuations(state: &State) -> impl Iterator<Item = Command> {
     movable.map(|(vm, _)| Command::VmMigrate { vm: *vm, host: None })
 }
 
-/// Guests that somebody wants back on the host that they had to leave, for the same shell.
+/// Failback migrations to the hosts from which guests were evacuated. Submitted like [`evacuations`].
 pub fn returns(state: &State) -> impl Iterator<Item = Command> {
     let is_back = |host: &HostId| {
         let host = state.hosts.get(host);
@@ -103,14 +104,14 @@ pub fn returns(state: &State) -> impl Iterator<Item = Command> {
     movable.map(|(vm, evacuee)| Command::VmMigrate { vm: *vm, host: Some(evacuee.from) })
 }
 
-/// A guest of each cluster that should be elsewhere, among those that `may` be moved now.
+/// At most one migration per cluster that improves placement, among the guests that `may` allows to migrate now.
 pub fn improvements(state: &State, on: Seq, may: impl Fn(VmId) -> bool) -> impl Iterator<Item = Command> {
     let moves = state.clusters.iter().filter_map(move |(cluster, _)| scheduler::next_move(state, *cluster, &may, on));
     moves.map(|(vm, host)| Command::VmMigrate { vm, host })
 }
 
-/// A data center without a storage manager: by default the leader's host, else the highest priority
-/// (oVirt's `vds_spm_priority`), else the lowest id.
+/// Grants the SPM role in each data center that has no SPM: to the leader's host by default, else by highest priority
+/// (oVirt's `vds_spm_priority`), else by lowest id.
 fn spm_grants(state: &State, leader: HostId) -> impl Iterator<Item = Command> {
     let vacant = state.data_centers.iter().filter(|(_, data_center)| data_center.spm.is_none());
     vacant.filter_map(move |(data_center, _)| {

@@ -1,7 +1,8 @@
-//! What would become of guests if a host were lost or emptied: the commands that would follow are decided on a copy of the state, by the rules and
-//! the scheduler that would decide them, and nobody else hears of it.
+//! Simulates a host failure or maintenance. The resulting commands are decided on a copy of the state, by the real
+//! rules and scheduler, with no effect on the site.
 //!
-//! [`Rehearsal::upcoming`] gives the commands one after the other, so that whoever drives it may ask hosts before each placement, as the leader would.
+//! [`Rehearsal::upcoming`] returns the commands one at a time, so that the caller can run preflight checks before each
+//! placement, as the leader would.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -14,21 +15,21 @@ use crate::planner;
 use crate::rejection::Rejection;
 use crate::state::{ExitReason, Host, Liveness, PowerOutcome};
 
-/// What becomes of a guest.
+/// The simulated outcome for a guest.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Fate {
-    /// It starts there, from its disks.
+    /// The guest restarts on this host.
     Starts(HostId),
-    /// It goes there while it runs.
+    /// The guest is live-migrated to this host.
     Moves(HostId),
-    /// It stays where it is, or down; the words say why.
+    /// The guest stays where it is, or stays down, for the given reason.
     Waits(String),
 }
 
 pub struct Rehearsal {
     fold: Fold,
     wall_ms: u64,
-    /// Who would lead.
+    /// The host that acts as leader in the simulation.
     leader: HostId,
     due: VecDeque<Command>,
     fates: BTreeMap<VmId, Fate>,
@@ -39,7 +40,8 @@ impl Rehearsal {
         Rehearsal { fold: fold.clone(), wall_ms, leader, due: VecDeque::new(), fates: BTreeMap::new() }
     }
 
-    /// These hosts are lost at once, and their fence devices obey unless they failed their last check. `None` where no host would be left.
+    /// Simulates the simultaneous failure of these hosts. Their fence devices work unless they failed their last check.
+    /// `None` if no host would remain.
     pub fn host_loss(fold: &Fold, wall_ms: u64, lost: &[HostId]) -> Option<Rehearsal> {
         let is_left = |(id, host): &(&HostId, &Host)| !lost.contains(id) && host.liveness == Liveness::Alive;
         let leader = *fold.state.hosts.iter().find(is_left)?.0;
@@ -47,7 +49,7 @@ impl Rehearsal {
         let guests = |host: &HostId| fold.state.permits_on(*host).map(|(vm, ..)| vm).collect::<Vec<_>>();
         let guests: Vec<VmId> = lost.iter().flat_map(guests).collect();
         for host in lost {
-            // One that is lost already is news to nobody.
+            // A no-op for a host that is already unreachable.
             let _ = rehearsal.decide(Actor::Duty(leader), Command::HostLost { host: *host });
         }
         for host in lost {
@@ -69,14 +71,14 @@ impl Rehearsal {
         Some(rehearsal)
     }
 
-    /// As the leader would, when time and devices have proven what they can.
+    /// Fences the host as the leader would after lease expiry or a power-off.
     fn fence(&mut self, host: HostId) {
         let has_device = !fencing::working_devices(&self.fold.state, host).is_empty();
         if let Some((action, by)) = fencing::power_due(&self.fold.state, host).filter(|_| has_device) {
             let order = self.decide(Actor::Duty(self.leader), Command::HostPower { host, action, by: Some(by) });
-            if let Ok(answer) = order {
+            if let Ok(response) = order {
                 let outcome = PowerOutcome::Done;
-                let _ = self.decide(Actor::Host(by), Command::ReportPower { by, host, order: answer.seq, outcome });
+                let _ = self.decide(Actor::Host(by), Command::ReportPower { by, host, order: response.seq, outcome });
             }
         }
         while let Some((loss, evidence)) = fencing::wanted(&self.fold.state, host) {
@@ -86,7 +88,7 @@ impl Rehearsal {
         }
     }
 
-    /// The host is emptied by a person.
+    /// Simulates an operator putting the host into maintenance.
     pub fn maintenance(fold: &Fold, wall_ms: u64, host: HostId) -> Result<Rehearsal, Rejection> {
         let mut rehearsal = Rehearsal::of(fold, wall_ms, host);
         rehearsal.decide(Actor::Root(host), Command::HostMaintenance { host })?;
@@ -114,23 +116,23 @@ impl Rehearsal {
         &self.fold
     }
 
-    /// The next command that would be given.
+    /// The next command that the leader would submit.
     pub fn upcoming(&mut self) -> Option<Command> {
         self.due.pop_front()
     }
 
-    /// Has a command of [`Self::upcoming`] decided, as it is or with what hosts have against it.
+    /// Decides a command from [`Self::upcoming`], unchanged or with preflight check failures added.
     pub fn give(&mut self, command: Command) {
         let vm = match command {
             Command::VmPlace { vm, .. } | Command::VmMigrate { vm, .. } => Some(vm),
             _ => None,
         };
         let decided = self.decide(Actor::Duty(self.leader), command);
-        // Others wait for room as well, and may take it; they are not asked about.
+        // Other VMs that wait for capacity may take it too, but they are not part of the result.
         let Some(vm) = vm.filter(|vm| self.fates.contains_key(vm)) else { return };
         let fate = match decided {
             Ok(_) => self.fate_of(vm),
-            Err(refusal) => Fate::Waits(refusal.to_string()),
+            Err(rejection) => Fate::Waits(rejection.to_string()),
         };
         self.fates.insert(vm, fate);
     }
@@ -138,7 +140,7 @@ impl Rehearsal {
     fn fate_of(&mut self, vm: VmId) -> Fate {
         let state = &self.fold.state;
         if let Some(moving) = state.moving(vm).cloned() {
-            self.arrive(vm, moving.id, moving.to);
+            self.complete_migration(vm, moving.id, moving.to);
             return Fate::Moves(moving.to);
         }
         match state.vms.get(&vm).and_then(|vm| vm.permit) {
@@ -147,7 +149,7 @@ impl Rehearsal {
         }
     }
 
-    /// As its host does that is to be empty.
+    /// Simulates the shutdown of a guest by a host that is being evacuated.
     fn shut_down(&mut self, vm: VmId) {
         let state = &self.fold.state;
         let permit = state.vms.get(&vm).and_then(|vm| vm.permit);
@@ -162,8 +164,8 @@ impl Rehearsal {
         }
     }
 
-    /// So that the next one can set out.
-    fn arrive(&mut self, vm: VmId, migration: MigrationId, to: HostId) {
+    /// Completes a migration, so that the next one can start.
+    fn complete_migration(&mut self, vm: VmId, migration: MigrationId, to: HostId) {
         let Some(target) = self.fold.state.hosts.get(&to) else { return };
         let report = ReportId { host: to, boot: target.facts.boot, counter: target.report_counter + 1 };
         let _ = self.decide(Actor::Host(to), Command::ReportMigrationLoaded { report, vm, migration });
@@ -175,16 +177,16 @@ impl Rehearsal {
             _ => self.leader,
         };
         match self.fold.decide(&Request { actor, origin, idempotency: None, command }, self.wall_ms) {
-            Decision::Batch { batch, sealed, answer } => {
+            Decision::Batch { batch, sealed, answer: response } => {
                 self.fold.append(&batch, &sealed);
-                Ok(answer)
+                Ok(response)
             }
-            Decision::Settled(answer) => Ok(answer),
-            Decision::Rejected(refusal) => Err(refusal),
+            Decision::Settled(response) => Ok(response),
+            Decision::Rejected(rejection) => Err(rejection),
         }
     }
 
-    /// What becomes of the guests, once there is no next command.
+    /// The outcome for each guest, once no command remains.
     pub fn fates(self) -> BTreeMap<VmId, Fate> {
         self.fates
     }

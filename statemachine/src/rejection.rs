@@ -1,4 +1,4 @@
-//! Why `decide` says no, in words for the person who asked: what happened, why, what to type next.
+//! The errors of `decide`. Each message gives the user the object, the cause and the next step.
 
 use std::fmt;
 
@@ -8,7 +8,7 @@ use thiserror::Error;
 use crate::ids::{Epoch, MigrationId, Seq};
 use crate::scheduler::Explanation;
 
-/// The kinds of things that have names.
+/// The kinds of named entities.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Noun {
     Host,
@@ -48,7 +48,7 @@ impl fmt::Display for Noun {
     }
 }
 
-/// Why a join or API token is refused.
+/// Why a join or API token is rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TokenFault {
     Unknown,
@@ -63,70 +63,77 @@ impl fmt::Display for TokenFault {
         f.write_str(match self {
             TokenFault::Unknown => "this site never issued it, or it was altered",
             TokenFault::Expired => "it has expired",
-            TokenFault::Used => "it was used by another host, and a token admits one host",
+            TokenFault::Used => "it was already used by another host, and is valid for only one join",
             TokenFault::Revoked => "it was revoked",
             TokenFault::WrongPurpose => "it is not a join token",
         })
     }
 }
 
-/// Hosts send it to each other by the place of its variant: a new one is the last.
+/// Hosts exchange rejections by variant index, so new variants go last.
 #[derive(Debug, Clone, PartialEq, Error, Serialize, Deserialize)]
 pub enum Rejection {
-    #[error("this site is initialised already; add hosts with `quorate token create` here and `quorate join` there")]
+    #[error(
+        "this site is already initialized; add hosts with `quorate token create` here and `quorate join` on the new \
+         host"
+    )]
     AlreadyInitialised,
-    #[error("this site is not initialised; run `quorate init` on its first host")]
+    #[error("this site is not initialized; run `quorate init` on its first host")]
     NotInitialised,
-    #[error("no {noun} is called {name}; `quorate {noun} list` shows what there is")]
+    #[error("{noun} {name} does not exist; see `quorate {}`", list_command(.noun))]
     NotFound { noun: Noun, name: String },
-    #[error("a {noun} called {name} exists already; choose another name")]
+    #[error("{noun} {name} already exists; choose another name")]
     NameTaken { noun: Noun, name: String },
-    #[error("{field} {} not acceptable: {why}", verb_for(.field))]
+    #[error("{field} {} invalid: {why}", verb_for(.field))]
     Invalid { field: String, why: String },
-    #[error("the token is refused: {fault}; ask for a new one with `quorate token create`")]
+    #[error("the token was rejected: {fault}; create a new one with `quorate token create`")]
     TokenRefused { fault: TokenFault },
-    #[error("{who} may not do this: {why}")]
+    #[error("permission denied for {who}: {why}")]
     Forbidden { who: String, why: String },
-    #[error("host {name} is in the wrong state: {why}")]
+    #[error("host {name}: {why}")]
     HostState { name: String, why: String },
-    #[error("vm {name} is in the wrong state: {why}")]
+    #[error("VM {name}: {why}")]
     VmState { name: String, why: String },
-    #[error("no host can run vm {name}: {}", .explanation.summary())]
+    #[error("no host can run VM {name}: {}", .explanation.summary())]
     NoHostFits { name: String, explanation: Box<Explanation> },
     #[error(
-        "disk {path} of vm {name} is held by vm {holder}, which may write it; stop {holder}, or make the disk read-only or shareable"
+        "disk {path} of VM {name} is in use by VM {holder}, which may write it; stop {holder}, or make the disk \
+         read-only or shareable"
     )]
     DiskInUse { name: String, path: String, holder: String },
-    #[error("the address {mac} is that of a network card of vm {holder}; choose another, or none, and one is made")]
+    #[error("MAC address {mac} is in use by VM {holder}; choose another, or omit it to generate one")]
     MacInUse { mac: String, holder: String },
-    #[error("{place} has {limit} migrations under way, and that is the limit; wait for one to end: `quorate vm list`")]
+    #[error(
+        "{place} has reached its limit of {limit} concurrent migrations; wait for one to finish (`quorate vm list`)"
+    )]
     MigrationLimit { place: String, limit: usize },
-    #[error("migration {migration} of vm {name} is over")]
+    #[error("migration {migration} of VM {name} has already ended")]
     StaleMigration { name: String, migration: MigrationId },
     #[error("the idempotency key was used for another request at seq {seq}; use a new key for a new request")]
     IdempotencyConflict { seq: Seq },
-    #[error("the report is older than what is known and was dropped")]
+    #[error("the report is stale and was dropped")]
     StaleReport,
-    #[error("epoch {epoch} is not the current permit of vm {name}; the report was dropped")]
+    #[error("epoch {epoch} is not the current permit of VM {name}; the report was dropped")]
     StaleEpoch { name: String, epoch: Epoch },
     #[error(
         "host {name} was removed from this site at seq {at}; to use the machine again, run `quorate leave` there and join it with a new token"
     )]
     HostRemoved { name: String, at: Seq },
     #[error(
-        "data center {name} has its storage manager on host {holder}; it is released by that host, or when that host is fenced"
+        "host {holder} is the SPM of data center {name}; the role is released by that host, or when that host is \
+         fenced"
     )]
     SpmHeld { name: String, holder: String },
     #[error(
-        "this needs feature level {needed}, and the site is at {level} until every host that is not away supports it; install the newer \
-         quorate on all hosts (`quorate host list` shows versions)"
+        "this needs feature level {needed}, and the site is at {level} until every reachable host supports it; \
+         install the newer quorate on all hosts (`quorate host list` shows versions)"
     )]
     FeatureLevel { needed: u32, level: u32 },
-    #[error("{noun} {name} is in the wrong state: {why}")]
+    #[error("{noun} {name}: {why}")]
     StorageState { noun: Noun, name: String, why: String },
 }
 
-/// What a rejection is, for HTTP statuses and exit codes.
+/// The category of a rejection, for HTTP statuses and exit codes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RejectionClass {
     NotFound,
@@ -134,12 +141,25 @@ pub enum RejectionClass {
     Forbidden,
     Conflict,
     Capacity,
-    /// A host's report that is too old; nobody needs to act.
+    /// A stale host report, which requires no action.
     Stale,
 }
 
+/// The verb that agrees with a field name. Plurals end in `s`, but so do "address", "status" and "guest os".
 fn verb_for(field: &str) -> &'static str {
-    if matches!(field, "options" | "secrets") { "are" } else { "is" }
+    let is_plural = field.ends_with('s') && !["ss", "status", " os"].iter().any(|end| field.ends_with(*end));
+    if is_plural { "are" } else { "is" }
+}
+
+/// The `quorate` subcommand to suggest when an entity is not found.
+fn list_command(noun: &Noun) -> String {
+    match noun {
+        // Data centers have no list command, but `quorate spm` shows each of them.
+        Noun::DataCenter => "spm".to_owned(),
+        Noun::AffinityGroup => "affinity list".to_owned(),
+        Noun::Snapshot => "snapshot list VM".to_owned(),
+        _ => format!("{noun} list"),
+    }
 }
 
 impl Rejection {
@@ -168,7 +188,7 @@ impl Rejection {
         }
     }
 
-    /// A stable name for programs.
+    /// A stable, machine-readable code.
     pub fn code(&self) -> &'static str {
         match self {
             Rejection::AlreadyInitialised => "already-initialised",

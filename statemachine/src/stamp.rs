@@ -1,12 +1,12 @@
-//! Time as the log knows it.
+//! Timestamps in the log.
 
 use serde::{Deserialize, Serialize};
 
-/// When a batch was decided. `at_ms` never runs backwards in the log; `wall_ms` is what the
-/// leader's clock really said (docs/design/hazards.md, *wrong clock*). Both in milliseconds since the Unix epoch.
+/// When a batch was decided. `at_ms` never decreases in the log; `wall_ms` is the actual reading of the leader's clock
+/// (docs/design/hazards.md, *wrong clock*). Both are milliseconds since the Unix epoch.
 ///
-/// Nothing in `decide` may turn a difference of stamps into a safety rule: durations that matter
-/// run on the leader's monotonic clock and enter the log as commands.
+/// Nothing in `decide` may turn a difference of stamps into a safety rule: durations that matter run on the leader's
+/// monotonic clock and enter the log as commands.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
 pub struct Stamp {
     pub at_ms: u64,
@@ -14,7 +14,7 @@ pub struct Stamp {
 }
 
 impl Stamp {
-    /// The stamp that follows `self` when the clock says `wall_ms`: never earlier than `self`.
+    /// The stamp that follows `self` when the clock reads `wall_ms`: never earlier than `self`.
     pub fn advance(self, wall_ms: u64) -> Stamp {
         Stamp { at_ms: self.at_ms.max(wall_ms), wall_ms }
     }

@@ -1,21 +1,21 @@
-//! An upgrade of the site: its hosts one after the other, each by the command that its own administrator chose. The rules (`decide`) and the
-//! leader's duties (`planner`) ask here whose turn it is.
+//! The order of a rolling site upgrade, in which each host runs its configured upgrade command. Used by `decide` and
+//! `planner`.
 
 use crate::ids::HostId;
 use crate::state::{Site, State, UpgradeStep};
 use crate::view::is_up;
 
-/// An upgrade that has neither come to its end nor failed.
+/// Whether an upgrade has neither finished nor failed.
 pub fn is_under_way(state: &State) -> bool {
     let steps = || state.upgrades.values().map(|upgrade| &upgrade.step);
     let left = |step: &UpgradeStep| matches!(step, UpgradeStep::Waits | UpgradeStep::UnderWay { .. });
     steps().any(left) && !steps().any(|step| matches!(step, UpgradeStep::Failed(_)))
 }
 
-/// The host whose turn it is. The leader's own is the last, so that the lead changes once.
+/// The next host to upgrade. The leader is last, so that leadership changes only once.
 pub fn next(state: &State, leader: HostId) -> Option<HostId> {
-    let is_at_it = state.upgrades.values().any(|upgrade| matches!(upgrade.step, UpgradeStep::UnderWay { .. }));
-    if !is_under_way(state) || is_at_it || obstacle(state).is_some() {
+    let is_upgrading = state.upgrades.values().any(|upgrade| matches!(upgrade.step, UpgradeStep::UnderWay { .. }));
+    if !is_under_way(state) || is_upgrading || obstacle(state).is_some() {
         return None;
     }
     let waiting = state.upgrades.iter().filter(|(_, upgrade)| upgrade.step == UpgradeStep::Waits);
@@ -25,21 +25,22 @@ pub fn next(state: &State, leader: HostId) -> Option<HostId> {
 /// Why the next host has to wait.
 fn obstacle(state: &State) -> Option<String> {
     let mut hosts = state.hosts.iter();
-    let away = hosts.find(|(id, _)| state.upgrades.contains(id) && !is_up(state, **id));
-    away.map(|(_, host)| format!("host {} has to be back first", host.name)).or_else(|| shortage(state))
+    let down = hosts.find(|(id, _)| state.upgrades.contains(id) && !is_up(state, **id));
+    down.map(|(_, host)| format!("host {} must be back online first", host.name)).or_else(|| shortage(state))
 }
 
-/// Why the site can do without no other host, where it does without some already: each of those may vote.
+/// Why the site cannot spare another host while some are already down. Any of them may be a voter.
 pub fn shortage(state: &State) -> Option<String> {
-    let away = state.hosts.iter().filter(|(id, _)| !is_up(state, **id));
-    let away: Vec<&str> = away.map(|(_, host)| host.name.as_str()).collect();
+    let down = state.hosts.iter().filter(|(id, _)| !is_up(state, **id));
+    let down: Vec<&str> = down.map(|(_, host)| host.name.as_str()).collect();
     let voters = state.site.as_ref().map_or(Site::VOTERS, |site| site.voters);
     let voters = state.hosts.len().min(usize::from(voters));
-    let left = voters.saturating_sub(away.len() + 1);
-    (!away.is_empty() && 2 * left <= voters).then(|| {
-        let names = away.join(", ");
+    let left = voters.saturating_sub(down.len() + 1);
+    (!down.is_empty() && 2 * left <= voters).then(|| {
+        let names = down.join(", ");
         format!(
-            "without {names} and one host more the others might not decide; bring it back, or remove it from the site"
+            "without {names} and one more host the site could lose quorum; bring it back online, or remove it from \
+             the site"
         )
     })
 }

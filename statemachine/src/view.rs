@@ -8,7 +8,7 @@ use crate::ids::{HostId, VmId};
 use crate::mutant::{self, Mutant};
 use crate::state::{Administrative, Desired, GuestStatus, Host, Liveness, MigrationPhase, State, SuspensionPhase, Vm};
 
-/// oVirt's `VDSStatus`, as far as hosts reach it here.
+/// The subset of oVirt's `VDSStatus` that Quorate uses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub enum HostStatus {
     Initializing,
@@ -17,11 +17,11 @@ pub enum HostStatus {
     Maintenance,
     Connecting,
     NonResponsive,
-    /// It does not reach a required storage domain that others do.
+    /// The host cannot reach a required storage domain that other hosts can.
     NonOperational,
 }
 
-/// oVirt's `VMStatus`, as far as VMs reach it here.
+/// The subset of oVirt's `VMStatus` that Quorate uses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub enum VmStatus {
     Down,
@@ -30,17 +30,17 @@ pub enum VmStatus {
     Up,
     Paused,
     PoweringDown,
-    /// On its way, run by the source still.
+    /// Migrating, and still running on the source.
     MigratingFrom,
-    /// The permit is the target's, which has not said yet that it runs.
+    /// The target holds the permit, and has not reported the guest as running yet.
     MigratingTo,
-    /// It is being suspended.
+    /// Being suspended to disk.
     SavingState,
-    /// It is suspended: a file of its host.
+    /// Suspended to a file on its host.
     Suspended,
-    /// It resumes.
+    /// Resuming from a suspend.
     RestoringState,
-    /// Its host does not answer; it may run.
+    /// The host is unreachable, and the guest may be running.
     Unknown,
 }
 
@@ -98,7 +98,7 @@ pub fn vm_status(state: &State, id: VmId, vm: &Vm) -> VmStatus {
     }
 }
 
-/// It answers, and is not about to end.
+/// Whether the host is responding and not shutting down.
 pub fn is_up(state: &State, id: HostId) -> bool {
     state.hosts.get(&id).is_some_and(|host| host.liveness == Liveness::Alive) && !state.shutdowns.contains(&id)
 }

@@ -1,16 +1,16 @@
-//! What people do not see in a text and parsers stumble over.
+//! Finds invisible and look-alike characters that cause parse errors.
 
 use std::fmt;
 
-/// Why a parser did not understand a text, most likely.
+/// The likely cause of a parse error.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Cause {
     pub line: usize,
-    what: What,
+    kind: Kind,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum What {
+enum Kind {
     Fence,
     Quote(char),
     Space(char),
@@ -21,54 +21,54 @@ enum What {
 impl fmt::Display for Cause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "line {} ", self.line)?;
-        match self.what {
-            What::Fence => f.write_str("is a Markdown fence, no part of the file: take out the lines with ``` or ~~~"),
-            What::Quote(sign) => {
-                let straight = if "‘’‚‛".contains(sign) { '\'' } else { '"' };
-                write!(f, "has the curly quotation mark {sign} of a word processor: write {straight}")
+        match self.kind {
+            Kind::Fence => f.write_str("is a Markdown code fence: remove the lines with ``` or ~~~"),
+            Kind::Quote(ch) => {
+                let straight = if "‘’‚‛".contains(ch) { '\'' } else { '"' };
+                write!(f, "has the curly quotation mark {ch}: write {straight}")
             }
-            What::Space(sign) => {
-                write!(f, "has a sign (U+{:04X}) that only looks like a space: write a space", u32::from(sign))
+            Kind::Space(ch) => {
+                write!(f, "has a non-ASCII space (U+{:04X}): replace it with a normal space", u32::from(ch))
             }
-            What::Invisible(sign) => {
-                write!(f, "has a sign (U+{:04X}) that nobody sees: type the line again", u32::from(sign))
+            Kind::Invisible(ch) => {
+                write!(f, "has an invisible character (U+{:04X}): retype the line", u32::from(ch))
             }
-            What::Tab => f.write_str("begins with a tab: indent it with spaces"),
+            Kind::Tab => f.write_str("starts with a tab: indent it with spaces"),
         }
     }
 }
 
-impl What {
-    fn of(sign: char) -> Option<What> {
-        match sign {
+impl Kind {
+    fn of(ch: char) -> Option<Kind> {
+        match ch {
             '“' | '”' | '„' | '‟' | '‘' | '’' | '‚' | '‛' | '«' | '»' | '″' => {
-                Some(What::Quote(sign))
+                Some(Kind::Quote(ch))
             }
-            '\u{a0}' | '\u{2000}'..='\u{200a}' | '\u{202f}' | '\u{205f}' | '\u{3000}' => Some(What::Space(sign)),
+            '\u{a0}' | '\u{2000}'..='\u{200a}' | '\u{202f}' | '\u{205f}' | '\u{3000}' => Some(Kind::Space(ch)),
             '\u{ad}' | '\u{200b}'..='\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2060}'..='\u{2064}' | '\u{feff}' => {
-                Some(What::Invisible(sign))
+                Some(Kind::Invisible(ch))
             }
             _ => None,
         }
     }
 
-    /// Comments, from `#` on, stop no parser.
-    fn in_line(line: &str) -> Option<What> {
-        let begins = line.trim_start_matches([' ', '\t']);
-        if begins.starts_with("```") || begins.starts_with("~~~") {
-            return Some(What::Fence);
+    /// Ignores comments, from `#` on, because they cause no parse errors.
+    fn in_line(line: &str) -> Option<Kind> {
+        let trimmed = line.trim_start_matches([' ', '\t']);
+        if trimmed.starts_with("```") || trimmed.starts_with("~~~") {
+            return Some(Kind::Fence);
         }
-        if begins.starts_with('#') {
+        if trimmed.starts_with('#') {
             return None;
         }
-        let words = line.split_once(" #").map_or(line, |(words, _)| words);
-        let is_tabbed = !begins.is_empty() && line[..line.len() - begins.len()].contains('\t');
-        words.chars().find_map(What::of).or(is_tabbed.then_some(What::Tab))
+        let content = line.split_once(" #").map_or(line, |(content, _)| content);
+        let is_tabbed = !trimmed.is_empty() && line[..line.len() - trimmed.len()].contains('\t');
+        content.chars().find_map(Kind::of).or(is_tabbed.then_some(Kind::Tab))
     }
 }
 
-/// The first thing in a text that looks like another one. Ask only for a text that a parser refused: what was understood may well have
-/// such signs in its words.
+/// Finds the first look-alike or invisible character. Call it only after a parser has rejected the text, because valid
+/// text may contain such characters in its values.
 pub fn cause(text: &str) -> Option<Cause> {
-    (1..).zip(text.lines()).find_map(|(line, words)| Some(Cause { line, what: What::in_line(words)? }))
+    (1..).zip(text.lines()).find_map(|(line, content)| Some(Cause { line, kind: Kind::in_line(content)? }))
 }

@@ -1,38 +1,38 @@
-//! From bytes to text.
+//! Detects the encoding of a file and decodes it.
 //!
-//! UTF-8 is taken with and without its mark, UTF-16 too, because each can be told for certain. A code page cannot: its bytes are text in
-//! all of them, and another one in each. So nothing is guessed there, and the line is named.
+//! UTF-8 and UTF-16 are accepted with or without a BOM, because both can be detected reliably. A legacy code page
+//! cannot: the same bytes are valid, but different, text in each. So the error reports the line instead of guessing.
 
 use encoding_rs::{Encoding, UTF_16BE, UTF_16LE, WINDOWS_1252};
 use thiserror::Error;
 
-/// Stands for what could not be read.
+/// Replaces undecodable bytes.
 const UNREADABLE: char = char::REPLACEMENT_CHARACTER;
-/// Of a line, in an error.
-const SHOWN_SIGNS: usize = 60;
+/// The maximum characters of a line that an error shows.
+const PREVIEW_CHARS: usize = 60;
 
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum TextError {
     #[error(
-        "line {line} is not UTF-8, but of an older code page (does it read `{looks}`?); save the file as UTF-8, in an editor or with \
-         `iconv -f CP1252 -t UTF-8`"
+        "line {line} is not UTF-8 but a legacy code page (probably `{looks}`); save the file as UTF-8, in an editor \
+         or with `iconv -f CP1252 -t UTF-8`"
     )]
     CodePage {
         line: usize,
-        /// The line in the code page that is likeliest.
+        /// The line decoded as Windows-1252, the most likely code page.
         looks: String,
     },
-    #[error("it is in UTF-32, which hardly a program reads; save it as UTF-8")]
+    #[error("it is in UTF-32, which is not supported; save it as UTF-8")]
     Utf32,
-    #[error("it is in UTF-16 and damaged, a part is missing or was changed; save it again, as UTF-8")]
+    #[error("it is truncated or corrupt UTF-16; save it again as UTF-8")]
     DamagedUtf16,
-    #[error("it is compressed; unpack it first: `gunzip`")]
+    #[error("it is compressed; decompress it with `gunzip`")]
     Compressed,
-    #[error("it is no text: there are zero bytes in it")]
+    #[error("it is not a text file: it contains NUL bytes")]
     NotText,
 }
 
-/// A file's text, with line ends of one kind and without a mark.
+/// A file's text, with normalized line endings and without a BOM.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Text {
     text: String,
@@ -40,7 +40,7 @@ pub struct Text {
 }
 
 impl Text {
-    /// All of it, or nothing.
+    /// Returns the text, or an error if any of it is undecodable.
     pub fn whole(self) -> Result<String, TextError> {
         match self.unreadable {
             Some(error) => Err(error),
@@ -48,13 +48,13 @@ impl Text {
         }
     }
 
-    /// With U+FFFD for what could not be read. That may be in a comment, so a parser may go on: then no value of his may have a part in
-    /// [`Text::unreadable`].
+    /// The text with U+FFFD for undecodable bytes. These may be in a comment, so the caller may parse the text, but
+    /// must then check each value with [`Text::unreadable`].
     pub fn as_str(&self) -> &str {
         &self.text
     }
 
-    /// Why a value that `is_in` it is not what was written.
+    /// The decoding error, if `value` contains undecodable bytes.
     pub fn unreadable(&self, value: &str) -> Option<&TextError> {
         self.unreadable.as_ref().filter(|_| value.contains(UNREADABLE))
     }
@@ -68,22 +68,22 @@ pub fn decode(bytes: &[u8]) -> Result<Text, TextError> {
         return Err(TextError::Compressed);
     }
     let marked = Encoding::for_bom(bytes).map(|(encoding, _)| encoding).filter(|encoding| encoding.name() != "UTF-8");
-    if let Some(utf16) = marked.or_else(|| unmarked_utf16(bytes)) {
+    if let Some(utf16) = marked.or_else(|| utf16_without_bom(bytes)) {
         let (text, damaged) = utf16.decode_with_bom_removal(bytes);
         return match damaged || text.contains('\0') {
             true => Err(TextError::DamagedUtf16),
-            false => Ok(Text { text: with_one_line_end(&text), unreadable: None }),
+            false => Ok(Text { text: normalize(&text), unreadable: None }),
         };
     }
     if bytes.contains(&0) {
         return Err(TextError::NotText);
     }
     let unreadable = std::str::from_utf8(bytes).err().map(|error| code_page(bytes, error.valid_up_to()));
-    Ok(Text { text: with_one_line_end(&String::from_utf8_lossy(bytes)), unreadable })
+    Ok(Text { text: normalize(&String::from_utf8_lossy(bytes)), unreadable })
 }
 
-/// Every second byte of Latin letters is zero in UTF-16, and no text in UTF-8 has one.
-fn unmarked_utf16(bytes: &[u8]) -> Option<&'static Encoding> {
+/// Detects UTF-16 without a BOM: every second byte of Latin text is zero, and UTF-8 text has no zero bytes.
+fn utf16_without_bom(bytes: &[u8]) -> Option<&'static Encoding> {
     let (pairs, rest) = bytes.as_chunks::<2>();
     if pairs.is_empty() || !rest.is_empty() {
         return None;
@@ -101,12 +101,12 @@ fn code_page(bytes: &[u8], at: usize) -> TextError {
     let begin = bytes[..at].iter().rposition(|byte| *byte == b'\n').map_or(0, |end| end + 1);
     let end = bytes[at..].iter().position(|byte| *byte == b'\n').map_or(bytes.len(), |end| at + end);
     let (looks, _) = WINDOWS_1252.decode_without_bom_handling(&bytes[begin..end]);
-    let looks = looks.trim().chars().filter(|sign| !sign.is_control()).take(SHOWN_SIGNS).collect();
+    let looks = looks.trim().chars().filter(|ch| !ch.is_control()).take(PREVIEW_CHARS).collect();
     TextError::CodePage { line, looks }
 }
 
-/// Marks within the text come from files that were joined, or saved twice.
-fn with_one_line_end(text: &str) -> String {
+/// Normalizes line endings and strips leading BOMs. Files that were concatenated or saved twice can have several.
+fn normalize(text: &str) -> String {
     let text = text.trim_start_matches('\u{feff}').replace("\r\n", "\n");
     match text.contains('\n') {
         true => text,

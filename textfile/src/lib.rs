@@ -1,8 +1,8 @@
-//! Text files as people save them. Every program of ours reads settings, definitions, user data, keys and tokens through here, so that a
-//! file means the same to each of them whatever editor it came from.
+//! Decodes hand-edited text files. All Quorate binaries read settings, definitions, user data, keys and tokens through
+//! this crate, so they interpret a file the same way whichever editor saved it.
 //!
-//! [`decode`] (bytes of any encoding that says what it is) -> [`Text`] -> the reader's own parser -> where that fails, [`cause`]: what in
-//! the text looks right to people and is something else to a parser.
+//! [`decode`] turns bytes of any detectable encoding into [`Text`] for the caller's parser. If parsing fails, [`cause`]
+//! finds characters that look correct to a user but not to a parser.
 
 mod cause;
 mod decode;

@@ -1,4 +1,4 @@
-//! Files as editors, shells and web pages leave them.
+//! Tests with files as editors, shells and web pages produce them.
 
 use std::io::Write;
 
@@ -19,7 +19,7 @@ fn whole(bytes: &[u8]) -> Result<String, TextError> {
 }
 
 #[test]
-fn a_file_is_the_same_in_every_encoding_that_can_be_told() {
+fn every_detectable_encoding_decodes_to_the_same_text() {
     let dos = CLEAN.replace('\n', "\r\n");
     let saved = [
         CLEAN.as_bytes().to_vec(),
@@ -38,17 +38,21 @@ fn a_file_is_the_same_in_every_encoding_that_can_be_told() {
 }
 
 #[test]
-fn a_code_page_is_named_with_its_line_and_how_to_save_it() {
+fn a_code_page_error_has_the_line_and_the_fix() {
     let bytes = b"name = \"h1\"\n# J\xfcrgen's host\n";
     let text = decode(bytes).unwrap();
-    assert_eq!(text.as_str(), "name = \"h1\"\n# J\u{fffd}rgen's host\n", "a parser may go on: it is a comment");
+    assert_eq!(
+        text.as_str(),
+        "name = \"h1\"\n# J\u{fffd}rgen's host\n",
+        "a parser can continue: the byte is in a comment"
+    );
     assert!(text.unreadable("h1").is_none() && text.unreadable("J\u{fffd}rgen").is_some());
     let error = text.whole().unwrap_err().to_string();
     assert!(error.contains("line 2") && error.contains("Jürgen") && error.contains("iconv"), "{error}");
 }
 
 #[test]
-fn what_is_no_text_is_called_what_it_is() {
+fn undecodable_files_get_a_specific_error() {
     let cases: [(&[u8], TextError); 5] = [
         (b"\x1f\x8b\x08\0", TextError::Compressed),
         (b"\x7fELF\x02\x01\x01\0\0\0\0", TextError::NotText),
@@ -62,19 +66,19 @@ fn what_is_no_text_is_called_what_it_is() {
 }
 
 #[test]
-fn the_cause_of_a_refusal_is_what_looks_like_something_else() {
+fn confusable_characters_are_reported_as_the_cause() {
     let cases = [
         ("name = “h1”", 1, "write \""),
         ("a: 1\nb: ‘x’", 2, "write '"),
         ("a: 1\nvcpus:\u{a0}2", 2, "U+00A0"),
-        ("a: 1\nb\u{200b}: 2", 2, "nobody sees"),
+        ("a: 1\nb\u{200b}: 2", 2, "invisible character"),
         ("a:\n\tb: 2", 2, "tab"),
         ("\n```yaml\na: 1\n```", 2, "Markdown"),
         ("# “quoted”\na: 1 # «so»\nb: ”", 3, "write \""),
     ];
-    for (text, line, words) in cases {
+    for (text, line, expected) in cases {
         let cause = cause(text).unwrap_or_else(|| panic!("nothing is found in {text:?}"));
-        assert!(cause.line == line && cause.to_string().contains(words), "{text:?}: {cause}");
+        assert!(cause.line == line && cause.to_string().contains(expected), "{text:?}: {cause}");
     }
     for clean in ["", CLEAN, "a: 'b' # “x”\n\t\n", "\"a\":\t1"] {
         assert_eq!(cause(clean), None, "{clean:?}");
@@ -82,7 +86,7 @@ fn the_cause_of_a_refusal_is_what_looks_like_something_else() {
 }
 
 #[test]
-fn a_file_is_read_up_to_its_bound_also_when_it_is_packed() {
+fn the_size_limit_also_applies_to_compressed_files() {
     assert_eq!(read(&b"12345"[..], 5).unwrap(), b"12345");
     assert!(read(&b"123456"[..], 5).unwrap_err().to_string().contains("larger than 5 bytes"));
     let mut packed = GzEncoder::new(Vec::new(), Compression::best());
@@ -90,13 +94,13 @@ fn a_file_is_read_up_to_its_bound_also_when_it_is_packed() {
     let packed = packed.finish().unwrap();
     assert_eq!(unpacked(packed.clone(), 100_000).unwrap().len(), 100_000);
     assert!(unpacked(packed.clone(), 99_999).is_err());
-    assert!(unpacked(packed[..40].to_vec(), 100_000).is_err(), "a part is missing");
+    assert!(unpacked(packed[..40].to_vec(), 100_000).is_err(), "the data is truncated");
     assert_eq!(unpacked(b"plain".to_vec(), 9).unwrap(), b"plain");
 }
 
 proptest! {
     #[test]
-    fn no_bytes_are_too_much_and_utf8_comes_out_as_it_went_in(bytes in any::<Vec<u8>>(), text in "[^\0\r\u{feff}]*") {
+    fn decoding_never_panics_and_utf8_round_trips(bytes in any::<Vec<u8>>(), text in "[^\0\r\u{feff}]*") {
         if let Ok(text) = decode(&bytes) {
             let _ = (cause(text.as_str()), text.whole());
         }

@@ -1,4 +1,4 @@
-//! The longest of everything fits the disk, and one more is refused.
+//! A seed at every limit fits the disk, and exceeding any limit is rejected.
 
 use crate::world::*;
 use pnet_base::MacAddr;
@@ -10,7 +10,7 @@ fn longest_key() -> String {
     format!("{short} {comment}")
 }
 
-fn card(number: usize) -> Interface {
+fn nic(number: usize) -> Interface {
     let byte = u8::try_from(number).expect("a small number");
     let address = |at: usize| format!("2001:db8:ffff:ffff:ffff:ffff:{number:x}fff:f{at:03x}/64");
     Interface {
@@ -34,13 +34,13 @@ fn longest() -> Seed {
             ssh_keys: vec![longest_key(); Seed::MAX_SSH_KEYS],
             sudo: true,
         }),
-        network: (0..Seed::MAX_INTERFACES).map(card).collect(),
+        network: (0..Seed::MAX_INTERFACES).map(nic).collect(),
         user_data: Some(format!("#!{}", "x".repeat(Seed::MAX_USER_DATA - 2))),
     }
 }
 
 #[test]
-fn the_longest_seed_fits_its_disk_and_comes_out_whole() {
+fn the_longest_seed_fits_its_disk_and_round_trips() {
     let seed = longest();
     assert_eq!(seed.host_name.len(), Seed::MAX_HOST_NAME);
     let image = image(&seed);
@@ -53,11 +53,11 @@ fn the_longest_seed_fits_its_disk_and_comes_out_whole() {
     assert_eq!(json(&files, "network-config")["ethernets"].as_object().map(serde_json::Map::len), Some(8));
 }
 
-/// A part of a seed that is made one too long, and what is said of it.
+/// A change that exceeds one limit, and a check for the expected error.
 type Excess = (fn(&mut Seed), fn(&SeedError) -> bool);
 
 #[test]
-fn one_more_is_refused() {
+fn exceeding_a_limit_is_rejected() {
     let cases: [Excess; 9] = [
         (|seed| seed.instance_id.push('i'), |error| matches!(error, SeedError::InstanceId { length: 129 })),
         (|seed| seed.host_name.push('a'), |error| matches!(error, SeedError::HostNameLength { length: 254 })),
@@ -77,7 +77,7 @@ fn one_more_is_refused() {
             |seed| seed.user.as_mut().expect("a user").ssh_keys[3].push('x'),
             |error| matches!(error, SeedError::SshKey { number: 4, .. }),
         ),
-        (|seed| seed.network.push(card(9)), |error| matches!(error, SeedError::TooManyInterfaces { count: 9 })),
+        (|seed| seed.network.push(nic(9)), |error| matches!(error, SeedError::TooManyInterfaces { count: 9 })),
         (
             |seed| seed.network[7].dns.push("9.9.9.9".parse().expect("an address")),
             |error| matches!(error, SeedError::TooManyNameServers { count: 9, .. }),
@@ -94,7 +94,9 @@ fn one_more_is_refused() {
         assert!(is_right(&error), "case {number}: {error}");
     }
     let mut seed = longest();
-    let Addresses::Static(addresses) = &mut seed.network[0].addresses else { unreachable!("cards have addresses") };
+    let Addresses::Static(addresses) = &mut seed.network[0].addresses else {
+        unreachable!("the NICs have static addresses")
+    };
     addresses.push("10.0.0.1/24".parse().expect("an address"));
     assert!(matches!(seed.check(), Err(SeedError::TooManyAddresses { count: 17, .. })));
 }

@@ -1,6 +1,6 @@
-//! The bytes of a seed never change: the target of a migration builds the disk anew under a running guest. A test here that fails
-//! after a change of this crate, or of the crate that writes FAT, says that guests would see their disk change; then the old form
-//! must stay for the guests that run.
+//! The bytes of a seed must never change, because the target of a migration rebuilds the disk under a running guest. If
+//! a change to this crate or to the FAT crate fails a test here, guests would see their disk change. The old format
+//! must then be kept for running guests.
 
 use crate::world::*;
 use seed::{Form, Seed};
@@ -11,7 +11,7 @@ fn digest(seed: &Seed) -> String {
 
 #[test]
 fn the_bytes_of_a_seed_never_change() {
-    let digests = [least(), full(), with_user_data("#!/bin/sh\necho hello\n")].map(|seed| digest(&seed));
+    let digests = [minimal(), full(), with_user_data("#!/bin/sh\necho hello\n")].map(|seed| digest(&seed));
     assert_eq!(
         digests,
         [
@@ -23,7 +23,7 @@ fn the_bytes_of_a_seed_never_change() {
 }
 
 #[test]
-fn the_bytes_of_a_seed_with_named_cards_never_change() {
+fn the_bytes_of_a_seed_with_named_nics_never_change() {
     let disk = seed::image_in(Form::NamedCards, &full()).expect("a seed without fault");
     assert_eq!(
         blake3::hash(&disk).to_hex().as_str(),
@@ -33,6 +33,6 @@ fn the_bytes_of_a_seed_with_named_cards_never_change() {
 
 #[test]
 fn another_seed_is_another_disk() {
-    let other = Seed { instance_id: "i-2".to_owned(), ..least() };
-    assert_ne!(digest(&other), digest(&least()));
+    let other = Seed { instance_id: "i-2".to_owned(), ..minimal() };
+    assert_ne!(digest(&other), digest(&minimal()));
 }

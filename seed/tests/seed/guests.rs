@@ -1,4 +1,4 @@
-//! The disk as programs see it that have nothing of ours in them: util-linux, by which cloud-init finds it, and mtools.
+//! Reads the disk with independent tools: util-linux, which cloud-init uses to find it, and mtools.
 
 use std::path::Path;
 use std::process::Command;
@@ -6,7 +6,7 @@ use std::process::Command;
 use crate::world::*;
 
 fn run(program: &str, arguments: &[&str]) -> String {
-    // Of a user's shell the directories of the administrator may be missing.
+    // A normal user's PATH may lack the sbin directories.
     let path = format!("{}:/usr/sbin:/sbin", std::env::var("PATH").unwrap_or_default());
     let done = Command::new(program).args(arguments).env("PATH", path).output();
     let done = done.unwrap_or_else(|error| panic!("{program}: {error}; `make setup` installs it"));
@@ -24,9 +24,9 @@ fn written(directory: &Path) -> String {
 fn blkid_finds_the_disk_by_the_label_that_cloud_init_looks_for() {
     let directory = tempfile::tempdir().expect("a directory");
     let disk = written(directory.path());
-    let said = run("blkid", &["-p", "-o", "export", &disk]);
+    let output = run("blkid", &["-p", "-o", "export", &disk]);
     for line in ["LABEL=CIDATA", "LABEL_FATBOOT=CIDATA", "TYPE=vfat", "USAGE=filesystem"] {
-        assert!(said.lines().any(|said| said == line), "{line} is not in {said}");
+        assert!(output.lines().any(|output| output == line), "{line} is not in {output}");
     }
 }
 

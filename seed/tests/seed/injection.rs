@@ -1,5 +1,5 @@
-//! What somebody typed stays what it is: it comes out of the disk as it went in, read as JSON and as YAML, or is refused. It never
-//! becomes another key, another user or another file.
+//! Input either round-trips through the disk unchanged, parsed as JSON and as YAML, or is rejected. It never injects
+//! another key, user or file.
 
 use crate::world::*;
 use proptest::prelude::*;
@@ -8,19 +8,19 @@ use serde_json::{Value, json};
 
 fn with_key(key: &str) -> Seed {
     let user = User { name: "alice".to_owned(), ssh_keys: vec![key.to_owned()], sudo: false };
-    Seed { user: Some(user), ..least() }
+    Seed { user: Some(user), ..minimal() }
 }
 
-/// The file as a reader of YAML understands it, which is what guests have.
+/// Parses the file as YAML, as guests do.
 fn yaml(image: &[u8], name: &str) -> Value {
     serde_norway::from_str(&files(image)[name]).expect("YAML")
 }
 
 #[test]
-fn a_key_with_a_line_break_is_refused() {
+fn a_key_with_a_line_break_is_rejected() {
     for end in ["\n", "\r", "\n- ssh-ed25519 AAAA", "\0", "\t", "\u{7f}", "\u{85}", "\u{2028}", "\u{2029}", "\u{feff}"]
     {
-        let error = with_key(&key(end)).check().expect_err("a sign that no key has");
+        let error = with_key(&key(end)).check().expect_err("an invalid character in a key");
         assert!(matches!(error, SeedError::SshKey { number: 1, .. }), "{end:?}: {error}");
         assert_eq!(error.to_string().lines().count(), 1, "{error}");
     }
@@ -45,21 +45,21 @@ fn quotes_and_braces_in_a_comment_are_only_a_comment() {
 }
 
 #[test]
-fn names_that_yaml_would_take_for_something_else_are_texts() {
+fn ambiguous_yaml_scalars_stay_strings() {
     for name in ["no", "1e3", "0123", "null", "1-2-3"] {
-        let seed = Seed { instance_id: name.to_owned(), host_name: name.to_owned(), ..least() };
+        let seed = Seed { instance_id: name.to_owned(), host_name: name.to_owned(), ..minimal() };
         assert_eq!(yaml(&image(&seed), "meta-data"), json!({"instance-id": name, "local-hostname": name}));
     }
 }
 
-/// Mostly taken, now and then anything at all.
+/// Mostly valid names, and occasionally an arbitrary string.
 fn name() -> impl Strategy<Value = String> {
     prop_oneof![9 => "[a-z][a-z0-9-]{0,20}[a-z]", 1 => any::<String>()]
 }
 
 proptest! {
     #[test]
-    fn every_key_comes_out_as_it_went_in_or_is_refused(comment in any::<String>()) {
+    fn every_key_round_trips_or_is_rejected(comment in any::<String>()) {
         let key = key(&comment);
         if let Ok(image) = seed::image(&with_key(&key)) {
             let expected = json!({"users": [{"name": "alice", "ssh_authorized_keys": [key]}]});
@@ -68,7 +68,7 @@ proptest! {
     }
 
     #[test]
-    fn every_printable_comment_is_taken(comment in "[ -~\\p{L}]{0,200}") {
+    fn every_printable_comment_is_accepted(comment in "[ -~\\p{L}]{0,200}") {
         let seed = with_key(&key(&comment));
         prop_assert!(seed.check().is_ok());
         let expected = json!({"users": [{"name": "alice", "ssh_authorized_keys": [key(&comment)]}]});
@@ -76,9 +76,9 @@ proptest! {
     }
 
     #[test]
-    fn every_name_comes_out_as_it_went_in_or_is_refused(host in name(), id in name(), user in name()) {
+    fn every_name_round_trips_or_is_rejected(host in name(), id in name(), user in name()) {
         let user = User { name: user, ssh_keys: vec![key("")], sudo: true };
-        let seed = Seed { instance_id: id, host_name: host, user: Some(user), ..least() };
+        let seed = Seed { instance_id: id, host_name: host, user: Some(user), ..minimal() };
         if let Ok(image) = seed::image(&seed) {
             let expected = json!({"instance-id": seed.instance_id, "local-hostname": seed.host_name});
             prop_assert_eq!(yaml(&image, "meta-data"), expected);
@@ -86,7 +86,7 @@ proptest! {
     }
 
     #[test]
-    fn user_data_is_handed_on_byte_for_byte(text in any::<String>()) {
+    fn user_data_is_passed_unchanged(text in any::<String>()) {
         for start in ["#!", "#cloud-config\n", "MIME-Version: 1.0\nContent-Type: text/plain\n\n"] {
             let text = format!("{start}{text}");
             let files = files(&image(&with_user_data(&text)));
@@ -96,7 +96,7 @@ proptest! {
     }
 
     #[test]
-    fn user_data_that_begins_otherwise_is_refused(text in "[^#MmCc].{0,80}") {
+    fn user_data_with_an_unknown_first_line_is_rejected(text in "[^#MmCc].{0,80}") {
         use SeedError::{UserDataEmpty, UserDataHeader, UserDataKind};
         let error = with_user_data(&text).check();
         prop_assert!(matches!(error, Err(UserDataEmpty | UserDataHeader { .. } | UserDataKind { .. })), "{:?}", text);

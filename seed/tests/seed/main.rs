@@ -1,4 +1,4 @@
-//! What a guest finds on the disk, told area by area.
+//! Tests of the seed disk's content, by area.
 
 mod bounds;
 mod golden;

@@ -1,4 +1,4 @@
-//! What a seed says, and what it refuses to say.
+//! Tests of the seed's content and validation rules.
 
 use std::net::IpAddr;
 
@@ -8,31 +8,31 @@ use seed::{Addresses, Form, Seed, SeedError, User};
 use serde_json::{Value, json};
 
 fn with_host_name(name: &str) -> Seed {
-    Seed { host_name: name.to_owned(), ..least() }
+    Seed { host_name: name.to_owned(), ..minimal() }
 }
 
 fn with_user(name: &str, keys: &[&str]) -> Seed {
     let ssh_keys = keys.iter().map(|key| (*key).to_owned()).collect();
-    Seed { user: Some(User { name: name.to_owned(), ssh_keys, sudo: false }), ..least() }
+    Seed { user: Some(User { name: name.to_owned(), ssh_keys, sudo: false }), ..minimal() }
 }
 
 fn with_addresses(addresses: &[&str]) -> Seed {
     let addresses = addresses.iter().map(|text| text.parse().expect("a network")).collect();
-    with_card(|card| {
-        card.addresses = Addresses::Static(addresses);
-        (card.gateway4, card.gateway6) = (None, None);
+    with_nic(|nic| {
+        nic.addresses = Addresses::Static(addresses);
+        (nic.gateway4, nic.gateway6) = (None, None);
     })
 }
 
 fn with_gateway(gateway: &str) -> Seed {
-    with_card(|card| match gateway.parse().expect("an address") {
-        IpAddr::V4(v4) => card.gateway4 = Some(v4),
-        IpAddr::V6(v6) => card.gateway6 = Some(v6),
+    with_nic(|nic| match gateway.parse().expect("an address") {
+        IpAddr::V4(v4) => nic.gateway4 = Some(v4),
+        IpAddr::V6(v6) => nic.gateway6 = Some(v6),
     })
 }
 
 #[test]
-fn a_full_seed_says_everything_in_its_file() {
+fn a_full_seed_has_every_setting_in_its_file() {
     let files = files(&image(&full()));
     let meta = json!({"instance-id": "6b1f3f0e-4a35-4b7a-9a51-0d5cf7f4c1aa", "local-hostname": "web1.example.org"});
     assert_eq!(json(&files, "meta-data"), meta);
@@ -56,8 +56,8 @@ fn a_full_seed_says_everything_in_its_file() {
 }
 
 #[test]
-fn what_is_not_asked_for_is_left_to_the_guest() {
-    let files = files(&image(&least()));
+fn omitted_settings_are_left_to_the_guest() {
+    let files = files(&image(&minimal()));
     assert_eq!(files.keys().collect::<Vec<_>>(), ["meta-data", "user-data"]);
     assert_eq!(files["user-data"], "#cloud-config\n{}\n");
 }
@@ -76,7 +76,7 @@ fn host_names_are_those_of_rfc_1123() {
 }
 
 #[test]
-fn user_names_are_those_that_every_linux_takes() {
+fn user_names_must_be_portable() {
     for name in ["alice", "_x", "a-b_c9"] {
         assert!(with_user(name, &[&key("")]).check().is_ok(), "{name}");
     }
@@ -90,7 +90,7 @@ fn user_names_are_those_that_every_linux_takes() {
 }
 
 #[test]
-fn keys_are_public_keys_of_a_kind_that_sshd_takes() {
+fn keys_must_be_public_keys_that_sshd_accepts() {
     let rsa = key_of("ssh-rsa", &[1; 2048], "an old one");
     let token = key_of("sk-ssh-ed25519@openssh.com", &[1; 32], "");
     assert!(with_user("alice", &[&key("a b c"), &key("jürgen@büro"), &rsa, &token]).check().is_ok());
@@ -114,18 +114,18 @@ fn keys_are_public_keys_of_a_kind_that_sshd_takes() {
         let error = with_user("alice", &[&key(""), wrong]).check().expect_err("no key");
         assert!(matches!(error, SeedError::SshKey { number: 2, .. }), "{wrong:?}: {error}");
     }
-    for (wrong, words) in [
+    for (wrong, expected) in [
         ("-----BEGIN OPENSSH PRIVATE KEY-----\nb3Bl\n", "private key"),
         ("---- BEGIN SSH2 PUBLIC KEY ----\nAAAA\n", "ssh-keygen -i"),
         (&with_options, "options"),
     ] {
         let error = with_user("alice", &[wrong]).check().expect_err("no key").to_string();
-        assert!(error.contains(words), "{error}");
+        assert!(error.contains(expected), "{error}");
     }
 }
 
 #[test]
-fn addresses_are_of_one_machine_with_its_network() {
+fn addresses_must_be_host_addresses() {
     for good in ["10.77.9.5/24", "10.0.0.0/31", "10.0.0.1/32", "fd00::/64", "2001:db8::1/128"] {
         assert!(with_addresses(&[good]).check().is_ok(), "{good}");
     }
@@ -156,32 +156,32 @@ fn a_gateway_is_one_that_the_guest_can_reach() {
         assert!(matches!(error, Err(SeedError::GatewayOutside { .. })), "{outside}");
     }
     let without_v6 =
-        with_card(|card| card.addresses = Addresses::Static(vec!["10.77.9.5/24".parse().expect("a network")]));
+        with_nic(|nic| nic.addresses = Addresses::Static(vec!["10.77.9.5/24".parse().expect("a network")]));
     assert!(matches!(without_v6.check(), Err(SeedError::GatewayOutside { .. })));
-    let with_dhcp = with_card(|card| card.addresses = Addresses::Dhcp);
+    let with_dhcp = with_nic(|nic| nic.addresses = Addresses::Dhcp);
     assert!(matches!(with_dhcp.check(), Err(SeedError::GatewayOutside { .. })));
 }
 
-/// What the file says of the way to everywhere.
-fn ways_out(addresses: Addresses, gateways: &[&str]) -> Value {
-    let seed = with_card(|card| {
+/// The gateways and default routes in the network configuration.
+fn default_routes(addresses: Addresses, gateways: &[&str]) -> Value {
+    let seed = with_nic(|nic| {
         let parsed = gateways.iter().map(|text| text.parse().expect("an address"));
         let (v4, v6): (Vec<IpAddr>, Vec<IpAddr>) = parsed.partition(IpAddr::is_ipv4);
-        card.addresses = addresses;
-        card.gateway4 = v4.first().map(|gateway| gateway.to_string().parse().expect("IPv4"));
-        card.gateway6 = v6.first().map(|gateway| gateway.to_string().parse().expect("IPv6"));
+        nic.addresses = addresses;
+        nic.gateway4 = v4.first().map(|gateway| gateway.to_string().parse().expect("IPv4"));
+        nic.gateway6 = v6.first().map(|gateway| gateway.to_string().parse().expect("IPv6"));
     });
-    let card = json(&files(&image(&seed)), "network-config")["ethernets"]["nic0"].clone();
-    json!([card["gateway4"], card["gateway6"], card["routes"]])
+    let nic = json(&files(&image(&seed)), "network-config")["ethernets"]["nic0"].clone();
+    json!([nic["gateway4"], nic["gateway6"], nic["routes"]])
 }
 
 #[test]
-fn a_gateway_of_another_network_is_on_the_wire_of_an_address_that_has_none() {
+fn a_single_address_can_have_an_on_link_gateway() {
     let of = |texts: &[&str]| Addresses::Static(texts.iter().map(|text| text.parse().expect("a network")).collect());
     let route = |to: &str, via: &str| json!({"to": to, "via": via, "on-link": true});
-    let hosters = ways_out(of(&["203.0.113.7/32", "2001:db8::7/128"]), &["192.0.2.1", "fe80::1"]);
+    let hosters = default_routes(of(&["203.0.113.7/32", "2001:db8::7/128"]), &["192.0.2.1", "fe80::1"]);
     assert_eq!(hosters, json!([null, "fe80::1", [route("0.0.0.0/0", "192.0.2.1")]]));
-    let v6 = ways_out(of(&["2001:db8::7/128"]), &["2001:db8:1::1"]);
+    let v6 = default_routes(of(&["2001:db8::7/128"]), &["2001:db8:1::1"]);
     assert_eq!(v6, json!([null, null, [route("::/0", "2001:db8:1::1")]]));
     for (addresses, gateway) in [
         (&["203.0.113.7/32", "198.51.100.7/24"][..], "192.0.2.1"),
@@ -189,49 +189,49 @@ fn a_gateway_of_another_network_is_on_the_wire_of_an_address_that_has_none() {
         (&["203.0.113.7/32"], "2001:db8::1"),
         (&["203.0.113.7/32"], "0.0.0.0"),
     ] {
-        let seed = with_card(|card| {
-            card.addresses = of(addresses);
+        let seed = with_nic(|nic| {
+            nic.addresses = of(addresses);
             let gateway: IpAddr = gateway.parse().expect("an address");
-            card.gateway4 = if let IpAddr::V4(v4) = gateway { Some(v4) } else { None };
-            card.gateway6 = if let IpAddr::V6(v6) = gateway { Some(v6) } else { None };
+            nic.gateway4 = if let IpAddr::V4(v4) = gateway { Some(v4) } else { None };
+            nic.gateway6 = if let IpAddr::V6(v6) = gateway { Some(v6) } else { None };
         });
         assert!(matches!(seed.check(), Err(SeedError::GatewayOutside { .. })), "{addresses:?} {gateway}");
     }
 }
 
 #[test]
-fn a_card_can_have_addresses_beside_those_of_dhcp() {
+fn a_nic_can_combine_dhcp_and_static_addresses() {
     let both = Addresses::DhcpAnd(vec!["2001:db8::5/64".parse().expect("a network")]);
-    let seed = with_card(|card| {
-        card.addresses = both;
-        (card.gateway4, card.gateway6) = (None, None);
+    let seed = with_nic(|nic| {
+        nic.addresses = both;
+        (nic.gateway4, nic.gateway6) = (None, None);
     });
-    let card = json(&files(&image(&seed)), "network-config")["ethernets"]["nic0"].clone();
-    assert_eq!((&card["dhcp4"], &card["addresses"]), (&json!(true), &json!(["2001:db8::5/64"])));
+    let nic = json(&files(&image(&seed)), "network-config")["ethernets"]["nic0"].clone();
+    assert_eq!((&nic["dhcp4"], &nic["addresses"]), (&json!(true), &json!(["2001:db8::5/64"])));
 }
 
 #[test]
-fn cards_have_names_where_the_form_says_so() {
+fn nics_are_named_only_in_the_later_form() {
     let disk = seed::image_in(Form::NamedCards, &full()).expect("a seed without fault");
-    let cards = json(&files(&disk), "network-config")["ethernets"].clone();
-    assert_eq!((&cards["nic0"]["set-name"], &cards["nic1"]["set-name"]), (&json!("nic0"), &json!("nic1")));
+    let nics = json(&files(&disk), "network-config")["ethernets"].clone();
+    assert_eq!((&nics["nic0"]["set-name"], &nics["nic1"]["set-name"]), (&json!("nic0"), &json!("nic1")));
     let former = json(&files(&image(&full())), "network-config")["ethernets"].clone();
     assert!(former["nic0"].get("set-name").is_none());
 }
 
 #[test]
-fn a_name_server_is_one_machine() {
+fn a_name_server_must_be_unicast() {
     for wrong in ["0.0.0.0", "255.255.255.255", "224.0.0.251", "::"] {
-        let seed = with_card(|card| card.dns = vec![wrong.parse().expect("an address")]);
+        let seed = with_nic(|nic| nic.dns = vec![wrong.parse().expect("an address")]);
         assert!(matches!(seed.check(), Err(SeedError::NameServer { .. })), "{wrong}");
     }
-    assert!(with_card(|card| card.dns = vec!["127.0.0.53".parse().expect("an address")]).check().is_ok());
+    assert!(with_nic(|nic| nic.dns = vec!["127.0.0.53".parse().expect("an address")]).check().is_ok());
 }
 
 #[test]
-fn cards_are_told_apart_by_their_hardware_addresses() {
+fn mac_addresses_must_be_unicast_and_unique() {
     for wrong in [MacAddr::zero(), MacAddr::broadcast(), MacAddr::new(1, 0, 0x5e, 0, 0, 1)] {
-        assert!(matches!(with_card(|card| card.mac = wrong).check(), Err(SeedError::Mac { .. })), "{wrong}");
+        assert!(matches!(with_nic(|nic| nic.mac = wrong).check(), Err(SeedError::Mac { .. })), "{wrong}");
     }
     let mut seed = full();
     seed.network[1].mac = MAC;
@@ -259,7 +259,7 @@ fn user_data_is_of_a_kind_that_guests_act_on() {
         assert!(with_user_data(good).check().is_ok(), "{good:?}");
     }
     let without_version = "Content-Type: text/x-shellscript\n\nMIME-Version: 1.0\n";
-    for (wrong, words) in [
+    for (wrong, expected) in [
         ("", "empty"),
         ("\n#!/bin/sh", "`#!/bin/sh` for a script"),
         ("echo", "`#!/bin/sh` for a script"),
@@ -274,12 +274,12 @@ fn user_data_is_of_a_kind_that_guests_act_on() {
         (without_version, "MIME"),
     ] {
         let error = with_user_data(wrong).check().expect_err("no guest acts on it").to_string();
-        assert!(error.contains(words), "{wrong:?}: {error}");
+        assert!(error.contains(expected), "{wrong:?}: {error}");
     }
 }
 
 #[test]
-fn what_editors_put_around_user_data_is_taken_away() {
+fn editor_artifacts_are_removed_from_user_data() {
     let tidy = "#!/bin/sh\ntouch /root/made\n";
     for text in [
         tidy.to_owned(),

@@ -1,4 +1,4 @@
-//! Seeds to test with, and the disk as a reader of FAT sees it.
+//! Test seeds, and helpers that read the FAT disk.
 
 use std::collections::BTreeMap;
 use std::io::{Cursor, Read};
@@ -14,7 +14,7 @@ use serde_json::Value;
 pub const MAC: MacAddr = MacAddr(0x52, 0x54, 0, 1, 2, 3);
 pub const OTHER_MAC: MacAddr = MacAddr(0x52, 0x54, 0, 1, 2, 4);
 
-/// A public key of this kind with this content, as its file would hold it.
+/// A public key of this type and content, in the format of a `.pub` file.
 pub fn key_of(kind: &str, content: &[u8], comment: &str) -> String {
     let string = |bytes: &[u8]| [&u32::try_from(bytes.len()).expect("short").to_be_bytes()[..], bytes].concat();
     let blob = [string(kind.as_bytes()), string(content)].concat();
@@ -26,8 +26,8 @@ pub fn key(comment: &str) -> String {
     key_of("ssh-ed25519", &[7; 32], comment)
 }
 
-/// A name and an id: the least that a seed can be.
-pub fn least() -> Seed {
+/// The minimal seed: a hostname and an ID.
+pub fn minimal() -> Seed {
     Seed {
         instance_id: "i-1".to_owned(),
         host_name: "web1".to_owned(),
@@ -37,7 +37,7 @@ pub fn least() -> Seed {
     }
 }
 
-/// Everything that a seed can say.
+/// A seed with every setting.
 pub fn full() -> Seed {
     let parsed = |texts: &[&str]| texts.iter().map(|text| text.parse().expect("an address")).collect();
     Seed {
@@ -61,14 +61,14 @@ pub fn full() -> Seed {
 }
 
 pub fn with_user_data(text: &str) -> Seed {
-    Seed { user_data: Some(text.to_owned()), ..least() }
+    Seed { user_data: Some(text.to_owned()), ..minimal() }
 }
 
-/// A seed with one card, and the card changed.
-pub fn with_card(change: impl FnOnce(&mut Interface)) -> Seed {
+/// A seed with one NIC, modified by `change`.
+pub fn with_nic(change: impl FnOnce(&mut Interface)) -> Seed {
     let mut interface = full().network.swap_remove(0);
     change(&mut interface);
-    Seed { network: vec![interface], ..least() }
+    Seed { network: vec![interface], ..minimal() }
 }
 
 pub fn image(seed: &Seed) -> Vec<u8> {
@@ -89,7 +89,7 @@ pub fn files(image: &[u8]) -> BTreeMap<String, String> {
         .collect()
 }
 
-/// A file of ours as JSON, under its first line if it has one that JSON has not.
+/// Parses a generated file as JSON, skipping a `#cloud-config` line.
 pub fn json(files: &BTreeMap<String, String>, name: &str) -> Value {
     let text = &files[name];
     let text = text.strip_prefix("#cloud-config\n").unwrap_or(text);

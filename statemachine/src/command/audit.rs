@@ -13,7 +13,7 @@ pub enum AuditRecord {
 
 impl AuditRecord {
     pub const FEATURE_LEVEL: u32 = 12;
-    /// In one command.
+    /// The most records in one command.
     pub const MAX: usize = 256;
     /// Bytes of each text field.
     pub const MAX_TEXT: usize = 512;

@@ -1,4 +1,4 @@
-//! What commands about users carry.
+//! The payloads of user management commands.
 
 use std::collections::BTreeSet;
 
@@ -6,23 +6,23 @@ use serde::{Deserialize, Serialize};
 
 use crate::state::{Account, DirectoryEntry, Sealed};
 
-/// What an administrator may change of a user; `None` keeps.
+/// An administrator's change to a user. `None` leaves a field unchanged.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct UserChange {
     pub full_name: Option<String>,
-    /// All local ones.
+    /// Replaces all local groups.
     pub groups: Option<BTreeSet<Account>>,
     pub disabled: Option<bool>,
-    /// Its salted hash.
+    /// The salted hash of the password.
     pub password: Option<Sealed>,
 }
 
-/// Why a host believes that somebody is the user who they say they are.
+/// How a host authenticated a user.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Proof {
-    /// They know the password of this hash.
+    /// The user presented the password with this hash.
     Password(Sealed),
-    /// Their directory says so, and this of them.
+    /// The user's directory authenticated them and returned these attributes.
     Directory { subject: String, full_name: String, groups: BTreeSet<Account> },
 }
 

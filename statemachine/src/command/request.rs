@@ -1,4 +1,4 @@
-//! A command with who asks for it.
+//! A command together with its actor.
 
 use std::net::IpAddr;
 
@@ -8,29 +8,30 @@ use super::Command;
 use crate::ids::{HostId, TokenId};
 use crate::state::Account;
 
-/// Who asks. It is part of every batch, and rules depend on it.
+/// The submitter of a command. Every batch records it, and authorization depends on it.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Actor {
     /// root on a host's Unix socket.
     Root(HostId),
     /// The bearer of an API token.
     Token(TokenId),
-    /// A host about itself and its guests, proven by its certificate.
+    /// A host that reports on itself and its guests, authenticated by its certificate.
     Host(HostId),
-    /// A duty of the leader (planner, grant keeper), which runs on this host.
+    /// A leader task (planner, lease manager) that runs on this host.
     Duty(HostId),
-    /// A machine that joins, before it is a host; the token it shows is in the command.
+    /// A machine that is joining the site. Its token is in the command.
     Joiner,
     /// The bearer of an API token, and the address it came from. Sites below [`Actor::ADDRESS_LEVEL`] have [`Actor::Token`].
     TokenFrom(TokenId, IpAddr),
-    /// A person, by name, so that the log says who it was when their token is long forgotten. Without a token: at their sign-in. Level 10.
+    /// A user, recorded by name so that the log identifies them after their token is deleted. There is no token during
+    /// sign-in. Level 10.
     User { name: Account, token: Option<TokenId>, address: Option<IpAddr> },
 }
 
 impl Actor {
     pub const ADDRESS_LEVEL: u32 = 8;
 
-    /// Without the address: whoever moves is still the same.
+    /// The actor without its address, which is not part of its identity.
     pub fn who(&self) -> Actor {
         match self {
             Actor::TokenFrom(token, _) => Actor::Token(*token),
@@ -39,7 +40,7 @@ impl Actor {
         }
     }
 
-    /// What they have shown.
+    /// The token that the actor presented.
     pub fn token(&self) -> Option<TokenId> {
         match *self {
             Actor::Token(token) | Actor::TokenFrom(token, _) => Some(token),
@@ -58,8 +59,7 @@ impl Actor {
     }
 }
 
-/// A retry with the same key and the same body is answered as the first time was; the same key with another
-/// body is a conflict.
+/// A retry with the same key and body gets the original response; the same key with another body is a conflict.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IdempotencyKey {
     /// Chosen by the client, at most [`IdempotencyKey::MAX_LEN`] bytes.
@@ -72,7 +72,7 @@ impl IdempotencyKey {
     pub const MAX_LEN: usize = 128;
 }
 
-/// A command on its way to the decider.
+/// A command as it is submitted to the decider.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Request {
     pub actor: Actor,

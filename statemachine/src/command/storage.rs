@@ -1,4 +1,4 @@
-//! Commands about storage. Level 11; a new variant is the last.
+//! Storage commands. Level 11; new variants go last.
 
 use serde::{Deserialize, Serialize};
 
@@ -12,7 +12,8 @@ use crate::storage::{
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum StorageCommand {
-    /// The host that asks goes on to make it, or to take it over. `generation` is that of the record that it will write.
+    /// Registers a domain, which the requesting host then formats or takes over. `generation` is that of the metadata
+    /// it will write.
     DomainAdd {
         domain: DomainId,
         name: String,
@@ -20,13 +21,13 @@ pub enum StorageCommand {
         secret: Option<Sealed>,
         generation: u64,
     },
-    /// What its LUNs are, now that they are labelled.
+    /// Records the layout of the domain's LUNs after they were labeled.
     DomainLayOut {
         domain: DomainId,
         luns: Vec<String>,
         layout: BlockLayout,
     },
-    /// A part of what was found on it.
+    /// Imports part of the domain's contents.
     DomainStock {
         domain: DomainId,
         items: Vec<Described>,
@@ -35,12 +36,13 @@ pub enum StorageCommand {
         domain: DomainId,
         change: DomainChange,
     },
-    /// The site forgets it and its disks; nothing on it is touched. `force`: also if it is not detached.
+    /// Removes the domain and its disks from the site without touching the data. `force` also allows an attached
+    /// domain.
     DomainRemove {
         domain: DomainId,
         force: bool,
     },
-    /// Deletes volumes without a use.
+    /// Deletes unused volumes.
     DomainSweep {
         domain: DomainId,
     },
@@ -68,7 +70,7 @@ pub enum StorageCommand {
     DiskMerge {
         disk: DiskId,
     },
-    /// The files that a VM writes become disks. The host that asks has them.
+    /// Converts a VM's writable files, which the requesting host can read, into stored disks.
     DiskAdopt {
         vm: VmId,
         domain: Option<DomainId>,
@@ -95,7 +97,7 @@ pub enum StorageCommand {
         schedule: Option<SnapshotSchedule>,
     },
 
-    /// The first of its name, or its next version.
+    /// Creates a template, or the next version of an existing one.
     TemplateCreate {
         name: String,
         note: String,
@@ -106,7 +108,7 @@ pub enum StorageCommand {
     TemplateRemove {
         template: TemplateId,
     },
-    /// Its disks are copies, or layers on those of a template.
+    /// Clones a VM, with full copies of the disks or with overlays on a template's disks.
     VmClone {
         name: String,
         from: Original,
@@ -119,14 +121,14 @@ pub enum StorageCommand {
         name: String,
         pool: VmPool,
     },
-    /// Its VMs stay.
+    /// Deletes the pool and keeps its VMs.
     PoolRemove {
         name: String,
     },
     PoolTake {
         name: String,
     },
-    /// Makes or starts one VM more.
+    /// Creates or prestarts one more VM of the pool.
     PoolFill {
         name: String,
     },
@@ -137,7 +139,7 @@ pub enum StorageCommand {
     JobCancel {
         job: JobId,
     },
-    /// A host about itself.
+    /// A host's report on its own storage work.
     Report {
         host: HostId,
         report: StorageReport,
@@ -157,7 +159,7 @@ pub enum StorageCommand {
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum StorageReport {
-    /// Why it does not reach the domain, or that it does again.
+    /// The error with which the host cannot reach the domain, or `None` once it can again.
     Reach {
         domain: DomainId,
         trouble: Option<String>,
@@ -166,21 +168,21 @@ pub enum StorageReport {
         domain: DomainId,
         space: Space,
     },
-    /// It wants a generation to write records under.
+    /// The metadata owner requests a new generation for its metadata writes.
     Keep {
         domain: DomainId,
     },
-    /// It has written the last one.
+    /// The metadata owner has written the final metadata of a detaching domain.
     Detached {
         domain: DomainId,
         generation: u64,
     },
-    /// The domain did not take a record of this generation.
+    /// A metadata write with this generation was rejected as stale.
     Refused {
         domain: DomainId,
         generation: u64,
     },
-    /// It wants to attempt the job's next step.
+    /// The host requests an attempt at the job's next step.
     Take {
         job: JobId,
     },
@@ -192,7 +194,7 @@ pub enum StorageReport {
         token: Seq,
         outcome: Outcome,
     },
-    /// A volume that it writes, or its guest, needs so many bytes in all.
+    /// A volume that the host or its guest writes must be extended to `bytes` in total.
     Grow {
         volume: VolumeId,
         bytes: u64,
@@ -203,7 +205,7 @@ pub enum StorageReport {
     },
 }
 
-/// `None` keeps.
+/// A change to a storage domain. `None` leaves a field unchanged.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DomainChange {
     pub name: Option<String>,
@@ -217,14 +219,14 @@ pub struct DomainChange {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewDisk {
     pub name: String,
-    /// Default: the shared one with most space, else one of the host that asks.
+    /// Default: the shared domain with the most free space, else a local one of the requesting host.
     pub domain: Option<DomainId>,
-    /// Default: as what it is made of.
+    /// Default: the size of the source.
     pub bytes: Option<u64>,
     pub allocation: Option<Allocation>,
     pub shareable: bool,
     pub wipe: bool,
-    /// It is deleted with the VM that it is attached to.
+    /// Whether the disk is deleted with the VM that it is attached to.
     pub with_vm: bool,
 }
 
@@ -235,7 +237,7 @@ pub enum DiskOrigin {
     Copy(DiskId),
 }
 
-/// What a template or a clone is made of.
+/// The source of a template or a clone.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Original {
     Vm(VmId),

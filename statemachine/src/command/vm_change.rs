@@ -1,4 +1,4 @@
-//! What somebody changes of a VM that is defined, put over what it is when that is decided.
+//! Partial updates of a VM, applied to its current definition when the command is decided.
 
 mod bytes;
 
@@ -9,19 +9,20 @@ use crate::state::{
     ReleaseClass, RunStrategy, VmFields, VmSpec,
 };
 
-/// What may change on a defined VM; `None` keeps.
+/// A change to a VM. `None` leaves a field unchanged.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct VmChange {
     pub name: Option<String>,
     pub run_strategy: Option<RunStrategy>,
-    /// Takes effect at the next start, but for disks and network cards: those come to a guest that runs, and leave it, at once.
+    /// Takes effect at the next start, except that disks and NICs are hot-plugged and hot-unplugged immediately.
     pub spec: VmSpecChange,
 }
 
 impl VmChange {
-    /// Whether it leaves alone what the VM has of its hosts and may share with others: files, devices, networks, and how it is fenced and moved.
+    /// Whether the change leaves host and shared resources untouched: files, devices, networks, and the fencing and
+    /// migration settings.
     pub(crate) fn is_of_the_guest_alone(&self) -> bool {
-        let rest = VmSpecChange {
+        let remainder = VmSpecChange {
             vcpus: None,
             memory_mib: None,
             cmdline: None,
@@ -30,7 +31,7 @@ impl VmChange {
             on_panic: None,
             ..self.spec.clone()
         };
-        rest == VmSpecChange::default()
+        remainder == VmSpecChange::default()
     }
 
     pub(super) fn feature_level(&self) -> u32 {
@@ -38,8 +39,8 @@ impl VmChange {
     }
 }
 
-/// What may change of what a guest is made of; `None` keeps. It is put over the spec that the VM has when this is decided: of two
-/// who change different things at once, neither undoes the other.
+/// A change to a VM spec. `None` leaves a field unchanged. It is applied to the spec at decision time, so concurrent
+/// changes to different fields do not undo each other.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 pub struct VmSpecChange {
@@ -47,33 +48,33 @@ pub struct VmSpecChange {
     pub vcpus: Option<u32>,
     pub memory_mib: Option<u64>,
     pub kernel: Option<String>,
-    /// An empty path takes it away.
+    /// An empty path removes the initrd.
     pub initrd: Option<String>,
     pub cmdline: Option<String>,
-    /// All of them.
+    /// Replaces all disks.
     pub disks: Option<Vec<Disk>>,
     pub highly_available: Option<bool>,
     pub release: Option<ReleaseClass>,
-    /// All of them.
+    /// Replaces all NICs.
     pub nics: Option<Vec<Nic>>,
     pub cpu: Option<Cpu>,
     pub pages: Option<MemoryPages>,
-    /// An empty one takes it away.
+    /// Empty settings remove the cloud-init configuration.
     pub first_boot: Option<FirstBoot>,
     pub on_watchdog: Option<OnWatchdog>,
     pub on_panic: Option<OnPanic>,
     pub migration: Option<MigrationPolicy>,
-    /// Devices more, beside those that it has.
+    /// Devices to add.
     pub plug: Devices,
-    /// Ids of devices that it is to lose.
+    /// The ids of devices to remove.
     pub unplug: Vec<String>,
     /// The tagged fields to set: every field added after level 11.
     #[serde(default, skip_serializing_if = "VmFields::is_empty")]
     pub fields: VmFields,
 }
 
-/// Another machine type, by the number that it has in specs, and behind those what belongs to machines and came later. A variant's number and
-/// fields never change.
+/// A new machine type, with the variant index that it has in specs, or machine settings that were added later. A
+/// variant's number and fields never change.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MachineChange {
     QDirect1,
@@ -86,9 +87,9 @@ pub enum MachineChange {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct LaterChange {
     pub machine: Option<MachineType>,
-    /// An empty path: beside the first disk.
+    /// An empty path means next to the first disk.
     pub uefi_variables: Option<String>,
-    /// All drives. Media are changed at once, in a guest that has as many.
+    /// Replaces all drives. A running guest with the same number of drives gets the new media immediately.
     pub cdroms: Option<Vec<String>>,
     pub os: Option<OsKind>,
     pub clock_offset_minutes: Option<i32>,
@@ -98,7 +99,7 @@ pub struct LaterChange {
 }
 
 impl MachineChange {
-    /// The shortest that says it.
+    /// The most compact encoding of `later`.
     pub fn of(later: LaterChange) -> Option<MachineChange> {
         let machine = later.machine;
         match later == (LaterChange { machine, ..LaterChange::default() }) {
@@ -135,7 +136,7 @@ impl MachineChange {
         spec.machine = machine.unwrap_or(spec.machine);
         match uefi_variables {
             Some(path) => spec.uefi_variables = (!path.is_empty()).then_some(path),
-            // What belongs to the machine goes with it.
+            // Settings that the new machine type does not support are dropped.
             None if !spec.machine.has_variables() => spec.uefi_variables = None,
             None => {}
         }

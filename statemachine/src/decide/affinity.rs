@@ -1,4 +1,4 @@
-//! Affinity groups, labels and priorities. Rules that no placement could keep are refused when they are written.
+//! Affinity groups, labels and priorities. Rules that no placement could satisfy are rejected when they are defined.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,7 +17,10 @@ pub(super) fn create(
 ) -> Result<Decided, Rejection> {
     let groups = &context.state.affinity_groups;
     if groups.len() >= AffinityGroup::MAX {
-        return Err(form::invalid("affinity group", format!("a site holds at most {}", AffinityGroup::MAX)));
+        return Err(form::invalid(
+            "affinity group",
+            format!("a site can have at most {} affinity groups", AffinityGroup::MAX),
+        ));
     }
     let empty = AffinityGroup {
         name: String::new(),
@@ -32,10 +35,7 @@ pub(super) fn create(
     let named = AffinityGroupChange { name: Some(name.to_owned()), ..change.clone() };
     let definition = changed(context, group, &empty, &named)?;
     if definition.among_vms == Affinity::None && definition.with_hosts == Affinity::None {
-        return Err(form::invalid(
-            "affinity group",
-            "it asks for nothing: say what it wants of its VMs, or of its hosts",
-        ));
+        return Err(form::invalid("affinity group", "the group has no rule; specify a VM policy or a host policy"));
     }
     Ok(Decided::one(AffinityGroupDefined { group, definition }).creating(Created::AffinityGroup(group)))
 }
@@ -81,7 +81,10 @@ fn changed(
     form::name("affinity group", &group.name)?;
     priority(group.priority)?;
     if group.vms.len() > AffinityGroup::MAX_VMS {
-        return Err(form::invalid("affinity group", format!("it has at most {} VMs", AffinityGroup::MAX_VMS)));
+        return Err(form::invalid(
+            "affinity group",
+            format!("a group can have at most {} VMs", AffinityGroup::MAX_VMS),
+        ));
     }
     for vm in &change.add_vms {
         let vm = context.vm(*vm)?;
@@ -97,13 +100,14 @@ fn changed(
     }
     let of_vm = |vm: &VmId| others().filter(|other| other.has_vm(*vm)).count();
     if let Some(vm) = change.add_vms.iter().find(|vm| of_vm(vm) >= AffinityGroup::MAX_OF_VM) {
-        let why = format!("{} is in {} groups, and no VM is in more", context.vm(*vm)?.name, AffinityGroup::MAX_OF_VM);
+        let why =
+            format!("{} is already in {} groups, which is the limit", context.vm(*vm)?.name, AffinityGroup::MAX_OF_VM);
         return Err(form::invalid("affinity group", why));
     }
     let all: Vec<&AffinityGroup> = others().chain([&group]).filter(|it| it.cluster == group.cluster).collect();
-    // Where the others contradict each other already, as after the loss of a host, this one is not to blame.
-    let before = || contradiction(context.state, &all[..all.len() - 1]);
-    match contradiction(context.state, &all).filter(|_| before().is_none()) {
+    // If the other groups already conflict, for example after a host was removed, this group is not the cause.
+    let before = || find_conflict(context.state, &all[..all.len() - 1]);
+    match find_conflict(context.state, &all).filter(|_| before().is_none()) {
         Some(why) => Err(form::invalid("affinity group", why)),
         None => Ok(group),
     }
@@ -122,59 +126,59 @@ fn in_cluster(context: &Context<'_>, name: &str, of: ClusterId, wanted: ClusterI
     }
 }
 
-/// Rules of these groups that can never hold at the same time, whatever hosts there are room on.
-fn contradiction(state: &State, groups: &[&AffinityGroup]) -> Option<String> {
+/// Describes a conflict between the rules of these groups that no amount of host capacity could resolve.
+fn find_conflict(state: &State, groups: &[&AffinityGroup]) -> Option<String> {
     let name = |vm: VmId| state.vms.get(&vm).map_or_else(|| vm.to_string(), |vm| vm.name.clone());
-    // VMs that are to be together, at first hand or by others, are one clump, known by one of them.
-    let mut clumps: BTreeMap<VmId, VmId> = BTreeMap::new();
+    // Union-find: VMs with direct or transitive affinity form one set, identified by one of its members.
+    let mut parents: BTreeMap<VmId, VmId> = BTreeMap::new();
     for group in groups.iter().filter(|group| group.among_vms == Affinity::Together) {
         for pair in group.vms.windows(2) {
-            let (a, b) = (clump(&clumps, pair[0]), clump(&clumps, pair[1]));
+            let (a, b) = (find_root(&parents, pair[0]), find_root(&parents, pair[1]));
             if a != b {
-                clumps.insert(b, a);
+                parents.insert(b, a);
             }
         }
     }
     for group in groups.iter().filter(|group| group.among_vms == Affinity::Apart) {
         let mut seen: BTreeMap<VmId, VmId> = BTreeMap::new();
         for vm in &group.vms {
-            if let Some(other) = seen.insert(clump(&clumps, *vm), *vm) {
+            if let Some(other) = seen.insert(find_root(&parents, *vm), *vm) {
                 let with = groups.iter().find(|it| it.among_vms == Affinity::Together && it.has_vm(*vm));
                 let with = with.map_or("", |it| &it.name);
                 let (a, b) = (name(other), name(*vm));
                 return Some(format!(
-                    "{a} and {b} cannot be apart, as {} has it, and together, as {with} has it",
+                    "{a} and {b} cannot have both anti-affinity (group {}) and affinity (group {with})",
                     group.name
                 ));
             }
         }
     }
-    // Which groups say on which hosts a clump may be; clumps of the same groups have the same answer.
-    let mut asked: BTreeMap<VmId, Vec<usize>> = BTreeMap::new();
+    // The groups that restrict the hosts of each set. Sets with the same groups have the same result.
+    let mut host_rules: BTreeMap<VmId, Vec<usize>> = BTreeMap::new();
     for (index, group) in groups.iter().enumerate().filter(|(_, group)| group.with_hosts.is_hard()) {
         for vm in &group.vms {
-            let by = asked.entry(clump(&clumps, *vm)).or_default();
+            let by = host_rules.entry(find_root(&parents, *vm)).or_default();
             if by.last() != Some(&index) {
                 by.push(index);
             }
         }
     }
-    let asked: BTreeMap<Vec<usize>, VmId> = asked.into_iter().map(|(vm, by)| (by, vm)).collect();
-    for (by, vm) in asked {
+    let host_rules: BTreeMap<Vec<usize>, VmId> = host_rules.into_iter().map(|(vm, by)| (by, vm)).collect();
+    for (by, vm) in host_rules {
         let by: Vec<&AffinityGroup> = by.into_iter().map(|index| groups[index]).collect();
-        let keeps = |host| by.iter().all(|group| group.has_host(host) == group.with_hosts.is_together());
+        let is_allowed = |host| by.iter().all(|group| group.has_host(host) == group.with_hosts.is_together());
         let mut hosts = state.hosts.iter().filter(|(_, host)| by.iter().all(|group| group.cluster == host.cluster));
-        if !hosts.any(|(id, _)| keeps(*id)) {
+        if !hosts.any(|(id, _)| is_allowed(*id)) {
             let by: Vec<&str> = by.iter().map(|group| &*group.name).collect();
-            return Some(format!("no host would be left for {}, by what {} ask", name(vm), by.join(" and ")));
+            return Some(format!("no host for {} would satisfy the rules of {}", name(vm), by.join(" and ")));
         }
     }
     None
 }
 
-fn clump(clumps: &BTreeMap<VmId, VmId>, vm: VmId) -> VmId {
+fn find_root(parents: &BTreeMap<VmId, VmId>, vm: VmId) -> VmId {
     let mut vm = vm;
-    while let Some(next) = clumps.get(&vm) {
+    while let Some(next) = parents.get(&vm) {
         vm = *next;
     }
     vm
@@ -183,11 +187,11 @@ fn clump(clumps: &BTreeMap<VmId, VmId>, vm: VmId) -> VmId {
 fn priority(priority: u8) -> Result<(), Rejection> {
     match (1..=100).contains(&priority) {
         true => Ok(()),
-        false => Err(form::invalid("priority", "it is 1 to 100")),
+        false => Err(form::invalid("priority", "must be 1 to 100")),
     }
 }
 
-/// What the VM asks of the scheduler from here on, if that is news.
+/// The event with the VM's new scheduling settings, or `None` if they are unchanged.
 pub(super) fn schedule(
     context: &Context<'_>,
     vm: VmId,
@@ -207,7 +211,7 @@ pub(super) fn schedule(
 /// The limits of these settings, which do not depend on the state.
 pub fn check_scheduling(scheduling: &VmScheduling) -> Result<(), Rejection> {
     if scheduling.probes.len() > Probe::MAX {
-        return Err(form::invalid("probes", format!("a VM has at most {}", Probe::MAX)));
+        return Err(form::invalid("probes", format!("a VM can have at most {} probes", Probe::MAX)));
     }
     if let Some(fault) = scheduling.probes.iter().find_map(Probe::fault) {
         return Err(form::invalid("probe", fault));
@@ -232,7 +236,7 @@ pub(super) fn host_labels(
 
 fn labels(labels: &BTreeSet<String>) -> Result<(), Rejection> {
     if labels.len() > VmScheduling::MAX_LABELS {
-        return Err(form::invalid("labels", format!("there are more than {}", VmScheduling::MAX_LABELS)));
+        return Err(form::invalid("labels", format!("at most {} are allowed", VmScheduling::MAX_LABELS)));
     }
     labels.iter().try_for_each(|label| form::name("label", label))
 }

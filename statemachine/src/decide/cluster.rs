@@ -1,4 +1,4 @@
-//! Clusters: how their guests are placed.
+//! The scheduling policy of a cluster.
 
 use super::{Context, Decided, form};
 use crate::command::ClusterSchedulingChange;
@@ -21,10 +21,10 @@ pub(super) fn schedule(
     };
     let percent = |field, value, max| match (100..=max).contains(&value) {
         true => Ok(()),
-        false => Err(form::invalid(field, format!("it is 100 to {max} percent"))),
+        false => Err(form::invalid(field, format!("must be 100 to {max} percent"))),
     };
     percent("memory overcommit", scheduling.memory_overcommit_percent, SchedulingPolicy::MAX_MEMORY_PERCENT)?;
-    percent("cpu overcommit", scheduling.cpu_overcommit_percent, SchedulingPolicy::MAX_CPU_PERCENT)?;
+    percent("CPU overcommit", scheduling.cpu_overcommit_percent, SchedulingPolicy::MAX_CPU_PERCENT)?;
     let before = context.state.cluster_options.get(&cluster).copied().unwrap_or_default();
     let options = ClusterOptions {
         balance: change.balance.unwrap_or(before.balance),

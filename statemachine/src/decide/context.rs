@@ -1,4 +1,4 @@
-//! What a rule may look at, and what rules look up in it: each look-up finds its thing, or refuses in words.
+//! The inputs of a rule, with lookup helpers that return either the entity or a rejection.
 
 use std::sync::Arc;
 
@@ -14,21 +14,21 @@ use crate::state::{Cluster, DataCenter, Desired, Host, Permit, State, Vm};
 pub(super) struct Context<'a> {
     pub(super) state: &'a State,
     pub(super) request: &'a Request,
-    /// The seq that the batch will have: ids and epochs are made of it.
+    /// The seq that the batch will have. Ids and epochs are derived from it.
     pub(super) seq: Seq,
     pub(super) stamp: Stamp,
-    /// What hosts that were asked have against a placement.
+    /// The failed preflight checks of the hosts that were queried for a placement.
     pub(super) objections: &'a [Objection],
 }
 
 impl<'a> Context<'a> {
-    /// What the hosts of the site can read.
+    /// The site's feature level, which limits the events that its hosts can read.
     pub(super) fn level(&self) -> u32 {
         self.state.site.as_ref().map_or(site::FEATURE_LEVEL, |site| site.feature_level)
     }
 
-    /// What things that expire go by: the leader's clock. The log's own time stands still, perhaps for years, after a leader whose clock
-    /// was ahead, and nothing would ever expire.
+    /// The leader's wall clock, used for expiry. After a leader whose clock was ahead, the log's time stops advancing,
+    /// possibly for years, so nothing would expire by it.
     pub(super) fn clock_ms(&self) -> u64 {
         self.stamp.wall_ms
     }
@@ -41,7 +41,7 @@ impl<'a> Context<'a> {
         found(self.state.clusters.get(&id), Noun::Cluster, id)
     }
 
-    /// The first cluster, where none is named.
+    /// Validates `id`, or returns the first cluster if there is none.
     pub(super) fn cluster_or_default(&self, id: Option<ClusterId>) -> Result<ClusterId, Rejection> {
         let default = || self.state.clusters.iter().next().map(|(id, _)| *id);
         let id = id.or_else(default).ok_or(Rejection::NotInitialised)?;
@@ -60,7 +60,7 @@ impl<'a> Context<'a> {
         }
     }
 
-    /// Who reports, if it is the host's current incarnation and newer than all that it said before.
+    /// The reporting host, if the report is from its current boot and newer than all of its earlier reports.
     pub(super) fn reporter(&self, report: &ReportId) -> Result<&'a Host, Rejection> {
         let host = self.host(report.host)?;
         match report.boot == host.facts.boot && report.counter > host.report_counter {
@@ -80,37 +80,39 @@ impl<'a> Context<'a> {
         }
     }
 
-    /// Chooses a host for a VM. What is decided of it goes into this batch: the choice holds on exactly the state it was made on.
+    /// Chooses a host for a VM. The result must go into this batch, because it is valid only for the state it was
+    /// computed on.
     pub(super) fn choose_host(
         &self,
         vm: &Vm,
         pinned: Option<HostId>,
     ) -> Result<(HostId, BootId, Arc<Explanation>), Rejection> {
-        let nowhere = |explanation| Rejection::NoHostFits { name: vm.name.clone(), explanation: Box::new(explanation) };
+        let no_host_fits =
+            |explanation| Rejection::NoHostFits { name: vm.name.clone(), explanation: Box::new(explanation) };
         let decided_on = Seq(self.seq.0 - 1);
         let placed = scheduler::place_among(self.state, vm, pinned, self.objections, decided_on);
-        let explanation = placed.map_err(nowhere)?;
+        let explanation = placed.map_err(no_host_fits)?;
         match explanation.chosen.and_then(|id| Some((id, self.state.hosts.get(&id)?.facts.boot))) {
             Some((host, boot)) => Ok((host, boot, Arc::new(explanation))),
-            None => Err(nowhere(explanation)),
+            None => Err(no_host_fits(explanation)),
         }
     }
 }
 
-pub(super) fn found<T>(thing: Option<T>, noun: Noun, id: impl ToString) -> Result<T, Rejection> {
-    thing.ok_or_else(|| Rejection::NotFound { noun, name: id.to_string() })
+pub(super) fn found<T>(entity: Option<T>, noun: Noun, id: impl ToString) -> Result<T, Rejection> {
+    entity.ok_or_else(|| Rejection::NotFound { noun, name: id.to_string() })
 }
 
 pub(super) fn wrong_state(vm: &Vm, why: impl Into<String>) -> Rejection {
     Rejection::VmState { name: vm.name.clone(), why: why.into() }
 }
 
-pub(super) fn is_on_its_way(vm: &Vm) -> Rejection {
-    wrong_state(vm, format!("it is on its way to another host; wait, or `quorate vm cancel-migration {}`", vm.name))
+pub(super) fn migration_in_progress(vm: &Vm) -> Rejection {
+    wrong_state(vm, format!("it is migrating; wait, or run `quorate vm cancel-migration {}`", vm.name))
 }
 
-/// The permit of a VM that runs and is to go on; `to_be` says what is asked of it.
-pub(super) fn running(vm: &Vm, to_be: &str) -> Result<Permit, Rejection> {
-    let why = || format!("only a running VM can be {to_be}; `quorate vm start {}`", vm.name);
+/// The permit of a VM that is running and not being stopped. `operation` completes the error message.
+pub(super) fn running(vm: &Vm, operation: &str) -> Result<Permit, Rejection> {
+    let why = || format!("only a running VM can be {operation}; run `quorate vm start {}`", vm.name);
     vm.permit.filter(|_| vm.desired == Desired::Running).ok_or_else(|| wrong_state(vm, why()))
 }

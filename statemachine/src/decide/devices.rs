@@ -1,9 +1,10 @@
-//! Devices that come to a guest and leave it while it runs, and the memory that it is to make do with.
+//! Device hot-plug and hot-unplug, and the memory target of a running guest.
 //!
-//! A changed definition of a guest that runs is followed at once as far as disks and network cards come or go; a device that only changes
-//! waits for the next start, as everything else does. Slots are said from then on: a guest keeps its PCI addresses when it moves.
+//! When the definition of a running VM changes, added and removed disks and NICs take effect immediately. A modified
+//! device waits for the next start, like every other change. From then on the slots are explicit, so that the guest
+//! keeps its PCI addresses when it migrates.
 
-use super::context::{is_on_its_way, running, wrong_state};
+use super::context::{migration_in_progress, running, wrong_state};
 use super::{Context, Decided, form, suspension, vm};
 use crate::command::ReportId;
 use crate::event::{Event, VmDesiredDevices, VmDesiredMemory, VmObservedDevice};
@@ -11,8 +12,9 @@ use crate::ids::{Epoch, VmId};
 use crate::rejection::Rejection;
 use crate::state::{Desired, DeviceReport, MemoryPages, Plugs, Vm, VmSpec};
 
-/// What the guest that runs is to be told of its new definition, whose devices get their slots here. `None`: it does not run, or has them.
-pub(super) fn follow(
+/// The hot-plug event that applies `wanted` to the running guest; also assigns slots to the devices of `wanted`. `None`
+/// if the guest is not running or already has these devices.
+pub(super) fn hotplug_event(
     context: &Context<'_>,
     vm: VmId,
     known: &Vm,
@@ -22,7 +24,10 @@ pub(super) fn follow(
     let nothing = Plugs::default();
     let leaving = &context.state.plugs.get(&vm).unwrap_or(&nothing).leaving;
     if let Some(id) = wanted.device_ids().find(|id| leaving.contains(*id)) {
-        return Err(wrong_state(known, format!("its device {id} is on its way out; add it when it is gone")));
+        return Err(wrong_state(
+            known,
+            format!("its device {id} is being unplugged; add it after the unplug completes"),
+        ));
     }
     let unplug: Vec<String> = granted.device_ids().filter(|id| !wanted.has_device(id)).map(str::to_owned).collect();
     let is_new = |id: &str| !granted.has_device(id);
@@ -33,10 +38,10 @@ pub(super) fn follow(
         return Err(wrong_state(known, "it is powering down; change its devices when it is down"));
     }
     if context.state.moving(vm).is_some() {
-        return Err(is_on_its_way(known));
+        return Err(migration_in_progress(known));
     }
-    suspension::check_awake(context, vm, known)?;
-    place(granted, wanted)?;
+    suspension::check_not_suspending(context, vm, known)?;
+    assign_slots(granted, wanted)?;
     let plug = wanted.devices_of(is_new);
     vm::check_volumes(context, vm, &known.name, plug.disks.iter().flat_map(|disk| disk.volumes()))?;
     let clashes = plug.disks.iter().flat_map(|disk| disk.volumes()).find(|volume| {
@@ -44,7 +49,8 @@ pub(super) fn follow(
         held.flat_map(|disk| disk.volumes()).any(|held| held.clashes(volume))
     });
     if let Some(volume) = clashes {
-        let why = format!("a disk that is on its way out has {} open; add it again when that one is gone", volume.path);
+        let why =
+            format!("a disk that is being unplugged has {} open; add it again after the unplug completes", volume.path);
         return Err(wrong_state(known, why));
     }
     let unplug = unplug.into_iter().filter(|id| !leaving.contains(id)).collect::<Vec<_>>();
@@ -54,9 +60,9 @@ pub(super) fn follow(
     Ok(Some(VmDesiredDevices { vm, epoch: permit.epoch, plug, unplug }.into()))
 }
 
-/// Devices that the guest has keep the slots where it sees them; new ones get what is free beside them, and beside those that leave.
-fn place(granted: &VmSpec, wanted: &mut VmSpec) -> Result<(), Rejection> {
-    let full = || form::invalid("disks", "the guest has no free slot left; unplug something first");
+/// Existing devices keep their slots. New devices get slots that neither they nor devices being unplugged occupy.
+fn assign_slots(granted: &VmSpec, wanted: &mut VmSpec) -> Result<(), Rejection> {
+    let full = || form::invalid("disks", "the guest has no free PCI slot; unplug a device first");
     let seen = granted.clone().with_slots().ok_or_else(full)?;
     wanted.take_slots_of(&seen);
     let leaving = seen.devices_of(|id| !wanted.has_device(id));
@@ -66,7 +72,7 @@ fn place(granted: &VmSpec, wanted: &mut VmSpec) -> Result<(), Rejection> {
     Ok(())
 }
 
-/// A guest that runs has no medium in one of its drives, though its definition names one.
+/// Whether a drive of the running guest is empty although the definition specifies a medium for it.
 pub(super) fn lacks_medium(context: &Context<'_>, vm: VmId, known: &Vm) -> bool {
     let Some(plugs) = context.state.plugs.get(&vm) else { return false };
     let is_out = |drive: &str| matches!(plugs.reported.get(drive), Some(DeviceReport::NotPlugged(_)));
@@ -79,47 +85,44 @@ pub(super) fn report(
     vm: VmId,
     epoch: Epoch,
     device: &str,
-    word: &DeviceReport,
+    status: &DeviceReport,
 ) -> Result<Decided, Rejection> {
     let known = context.reported_vm(report, vm, epoch)?;
-    if let DeviceReport::NotPlugged(words) | DeviceReport::Kept(words) = word {
-        form::text("words", words, DeviceReport::MAX_WORDS)?;
+    if let DeviceReport::NotPlugged(detail) | DeviceReport::Kept(detail) = status {
+        form::text("device status", detail, DeviceReport::MAX_WORDS)?;
     }
     let plugs = context.state.plugs.get(&vm);
     let reported = plugs.and_then(|plugs| plugs.reported.get(device));
     let leaves = plugs.is_some_and(|plugs| plugs.leaving.contains(device));
     let granted = known.granted_spec.as_ref();
     let has = granted.is_some_and(|spec| spec.has_device(device));
-    // Its medium comes and leaves; the drive stays.
+    // A drive's medium is inserted and ejected; the drive itself stays attached.
     let has_drive = granted.is_some_and(|spec| spec.drives().any(|(id, _)| id == device));
-    let fits = match word {
+    let fits = match status {
         DeviceReport::Unplugged => leaves || has_drive && reported.is_some(),
         DeviceReport::Kept(_) => leaves,
         DeviceReport::Plugged | DeviceReport::NotPlugged(_) => has && !leaves || has_drive,
     };
-    if !fits || reported == Some(word) {
+    if !fits || reported == Some(status) {
         return Ok(Decided::nothing());
     }
-    let (host, counter, device, word) = (report.host, report.counter, device.to_owned(), word.clone());
-    Ok(Decided::one(VmObservedDevice { vm, epoch, host, counter, device, word }))
+    let (host, counter, device, status) = (report.host, report.counter, device.to_owned(), status.clone());
+    Ok(Decided::one(VmObservedDevice { vm, epoch, host, counter, device, word: status }))
 }
 
 pub(super) fn memory(context: &Context<'_>, vm: VmId, mib: u64) -> Result<Decided, Rejection> {
     let known = context.vm(vm)?;
-    running(known, "given memory or asked for it")?;
+    running(known, "given a memory target")?;
     let granted = known.granted_spec.as_ref().unwrap_or(&known.spec);
-    let most = granted.memory_mib;
-    let least = VmSpec::MIN_MEMORY_TARGET_MIB.min(most);
-    if granted.pages != MemoryPages::Any && mib != most {
-        return Err(form::invalid(
-            "memory",
-            "it is in huge pages that its host has set aside, and those are not given back",
-        ));
+    let max = granted.memory_mib;
+    let min = VmSpec::MIN_MEMORY_TARGET_MIB.min(max);
+    if granted.pages != MemoryPages::Any && mib != max {
+        return Err(form::invalid("memory", "the VM uses huge pages reserved on its host, which cannot be reclaimed"));
     }
-    if !(least..=most).contains(&mib) {
-        return Err(form::invalid("memory", format!("{mib} MiB asked for, {least} to {most} are possible")));
+    if !(min..=max).contains(&mib) {
+        return Err(form::invalid("memory", format!("{mib} MiB is out of range; use {min} to {max}")));
     }
-    match context.state.memory_targets.get(&vm).copied().unwrap_or(most) == mib {
+    match context.state.memory_targets.get(&vm).copied().unwrap_or(max) == mib {
         true => Ok(Decided::nothing()),
         false => Ok(Decided::one(VmDesiredMemory { vm, mib })),
     }

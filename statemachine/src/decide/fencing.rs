@@ -1,4 +1,5 @@
-//! Hosts that are lost: what proves that their guests run no more, and what follows (docs/design/permits.md, *Fencing*).
+//! Fencing of unreachable hosts: the evidence that their guests have stopped, and the resulting events
+//! (docs/design/permits.md, *Fencing*).
 
 use super::recover::EVENTS_MAX;
 use super::{Context, Decided};
@@ -10,10 +11,11 @@ use crate::ids::{HostId, Seq};
 use crate::rejection::Rejection;
 use crate::state::{ExitReason, Liveness, Permit};
 
-/// Of one guest's end.
-const EVENTS_OF_A_GUEST: usize = 5;
+/// The most events that the exit of one guest produces.
+const EVENTS_PER_GUEST: usize = 5;
 
-/// By the leader, which has the proof. What was proven once stays so: asked again, the guests follow that the last batch had no room for.
+/// Submitted by the leader, which has the evidence. Recorded evidence stays valid, so repeating the command releases
+/// the guests that did not fit into the previous batch.
 pub(super) fn fence(
     context: &Context<'_>,
     host: HostId,
@@ -26,10 +28,10 @@ pub(super) fn fence(
         let obstacle = match evidence {
             ReleaseEvidence::Lease => fencing::lease_obstacle(context.state, host),
             ReleaseEvidence::Power if !fencing::is_switched_off(context.state, host) => {
-                Some("its fence devices have not switched it off".to_owned())
+                Some("its fence devices have not powered it off".to_owned())
             }
             ReleaseEvidence::Power => fencing::disarmed(context.state),
-            _ => Some("a leader's clock proves nothing of this kind".to_owned()),
+            _ => Some("the leader cannot establish this kind of fencing evidence".to_owned()),
         };
         if let Some(why) = obstacle {
             return Err(Rejection::HostState { name, why });
@@ -42,10 +44,13 @@ pub(super) fn confirm_off(context: &Context<'_>, host: HostId) -> Result<Decided
     let known = context.host(host)?;
     let why = match known.liveness {
         Liveness::Unreachable => return Ok(Decided::many(release(context, host, ReleaseEvidence::Operator))),
-        Liveness::Suspected => "it is silent since a moment ago only; ask again in ten seconds".to_owned(),
-        Liveness::New => "it has never spoken, so nothing runs there".to_owned(),
+        Liveness::Suspected => "it stopped responding only moments ago; retry in 10 seconds".to_owned(),
+        Liveness::New => "it has never reported, so no guests run on it".to_owned(),
         Liveness::Alive => {
-            format!("it answers, so it is not off; to empty it: `quorate host maintenance {}`", known.name)
+            format!(
+                "it is responding, so it is not powered off; to evacuate it, run `quorate host maintenance {}`",
+                known.name
+            )
         }
     };
     Err(Rejection::HostState { name: known.name.clone(), why })
@@ -86,7 +91,7 @@ fn release(context: &Context<'_>, host: HostId, evidence: ReleaseEvidence) -> Ve
     events.extend(managed.map(|(data_center, _)| SpmReleased { data_center: *data_center, host }.into()));
     events.extend(super::storage::fence(context.state, host));
     for (vm, _, Permit { epoch, release, .. }) in context.state.permits_on(host) {
-        if events.len() + EVENTS_OF_A_GUEST > EVENTS_MAX {
+        if events.len() + EVENTS_PER_GUEST > EVENTS_MAX {
             break;
         }
         if evidence.releases(release) {

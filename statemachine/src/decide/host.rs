@@ -1,4 +1,4 @@
-//! Hosts: join, certificates, maintenance, removal, reports, and the leader's word on their silence.
+//! Host commands: join, certificates, maintenance, removal, reports, and the liveness changes that the leader detects.
 
 use super::{Context, Decided, form, migration, session};
 use crate::command::{HostCandidate, HostChange, HostFacts, ReportId};
@@ -17,7 +17,8 @@ use crate::state::{
 };
 use crate::storage::Domain;
 
-/// Hosts of a site. openraft carries the voters and four standby learners, all others pull; 500 were measured.
+/// The most hosts in a site. openraft replicates to the voters and four standby learners, and all other hosts pull the
+/// log. Measured with 500.
 pub const HOSTS_MAX: usize = 500;
 
 pub(super) fn check_candidate(candidate: &HostCandidate) -> Result<(), Rejection> {
@@ -42,8 +43,8 @@ fn check_witness(context: &Context<'_>, candidate: &HostCandidate) -> Result<(),
         Some(Host { name, .. }) => Err(form::invalid(
             "witness",
             format!(
-                "the site has the witness {name} already; to replace it, run `quorate host maintenance {name}` and \
-                 `quorate host remove {name}` first"
+                "the site already has the witness {name}; to replace it, run `quorate host maintenance {name}` and \
+                 `quorate host delete {name}` first"
             ),
         )),
         None => Ok(()),
@@ -55,18 +56,18 @@ pub(super) fn join(
     secret_hash: &[u8; 32],
     candidate: &HostCandidate,
 ) -> Result<Decided, Rejection> {
-    let refused = |fault| Rejection::TokenRefused { fault };
+    let reject = |fault| Rejection::TokenRefused { fault };
     let Some((token, known)) = context.state.token_by_hash(secret_hash) else {
-        return Err(refused(TokenFault::Unknown));
+        return Err(reject(TokenFault::Unknown));
     };
     if known.purpose != TokenPurpose::Join {
-        return Err(refused(TokenFault::WrongPurpose));
+        return Err(reject(TokenFault::WrongPurpose));
     }
     if let TokenStatus::UsedBy(host) = known.status {
         return join_again(context, host, candidate);
     }
     if let Some(fault) = known.fault(context.clock_ms()) {
-        return Err(refused(fault));
+        return Err(reject(fault));
     }
     match candidate.facts.capacity == Capacity::WITNESS {
         true => check_witness(context, candidate)?,
@@ -80,7 +81,7 @@ pub(super) fn join(
         return Err(form::invalid("key", "another host has this key pair; was its state directory copied?"));
     }
     if context.state.hosts.len() >= HOSTS_MAX {
-        let why = format!("this release runs at most {HOSTS_MAX} hosts in a site");
+        let why = format!("this release supports at most {HOSTS_MAX} hosts in a site");
         return Err(Rejection::HostState { name: candidate.name.clone(), why });
     }
     let level = context.level();
@@ -101,13 +102,13 @@ pub(super) fn join(
     Ok(Decided::many(events).creating(Created::Host(host)))
 }
 
-/// The same machine asks again, because the first answer was lost: same key pair, same host.
+/// Handles a join that is retried because the response was lost: the same key pair gets the same host.
 fn join_again(context: &Context<'_>, host: HostId, candidate: &HostCandidate) -> Result<Decided, Rejection> {
     match context.state.hosts.get(&host) {
         Some(known) if known.public_key == candidate.public_key => {
             if known.is_witness() != (candidate.facts.capacity == Capacity::WITNESS) {
                 let flag = if known.is_witness() { "with" } else { "without" };
-                let why = format!("this machine began its join {flag} --witness; repeat it in the same way");
+                let why = format!("this machine started its join {flag} --witness; retry with the same options");
                 return Err(form::invalid("witness", why));
             }
             Ok(Decided::nothing().creating(Created::Host(host)))
@@ -132,7 +133,7 @@ pub(super) fn maintenance(context: &Context<'_>, host: HostId) -> Result<Decided
     match context.host(host)?.administrative {
         Administrative::Active => {
             let mut events: Vec<Event> = vec![HostMaintenanceRequested { host }.into()];
-            // It takes no guest any more, so those on their way to it would stand still for ever.
+            // The host accepts no more guests, so incoming migrations would stay paused forever.
             events.extend(migration::abort_into(context.state, host, AbortReason::Cancelled));
             Ok(Decided::many(events))
         }
@@ -140,7 +141,7 @@ pub(super) fn maintenance(context: &Context<'_>, host: HostId) -> Result<Decided
     }
 }
 
-/// Ends a shutdown too that a host began and did not go through with.
+/// Also clears a shutdown that the host started but did not complete.
 pub(super) fn activate(context: &Context<'_>, host: HostId) -> Result<Decided, Rejection> {
     let shuts_down = context.state.shutdowns.contains(&host);
     match context.host(host)?.administrative {
@@ -149,8 +150,9 @@ pub(super) fn activate(context: &Context<'_>, host: HostId) -> Result<Decided, R
     }
 }
 
-/// As [`activate`]. Guests that went elsewhere since, by anybody's will, stay there.
-pub(super) fn call_back(context: &Context<'_>, host: HostId) -> Result<Decided, Rejection> {
+/// Activates the host and fails back its evacuated guests. Guests that were migrated again since, for any reason, stay
+/// where they are.
+pub(super) fn fail_back(context: &Context<'_>, host: HostId) -> Result<Decided, Rejection> {
     let mut events = activate(context, host)?.events;
     let waits = |evacuee: &Evacuee| evacuee.from == host && !evacuee.is_called;
     if context.state.evacuees.values().any(waits) {
@@ -159,7 +161,8 @@ pub(super) fn call_back(context: &Context<'_>, host: HostId) -> Result<Decided, 
     Ok(Decided::many(events))
 }
 
-/// The word of a host that its operating system ends. What it cannot give away it shuts down, and all of that is still wanted.
+/// The host reports that its operating system is shutting down. It stops the guests that it cannot migrate, and their
+/// desired state stays running.
 pub(super) fn shut_down(context: &Context<'_>, host: HostId, boot: BootId) -> Result<Decided, Rejection> {
     let known = context.host(host)?;
     if known.facts.boot != boot {
@@ -193,7 +196,7 @@ pub(super) fn rename(context: &Context<'_>, host: HostId, name: &str) -> Result<
         return Ok(Decided::nothing());
     }
     form::name("host name", name)?;
-    // Its own name in capitals is its own.
+    // A host may change the case of its own name.
     if context.state.host_by_name(name).is_some_and(|(id, _)| id != host) {
         return Err(Rejection::NameTaken { noun: Noun::Host, name: name.to_owned() });
     }
@@ -211,45 +214,45 @@ pub(super) fn readdress(context: &Context<'_>, host: HostId, address: &str) -> R
 
 fn check_address_is_free(context: &Context<'_>, address: &str) -> Result<(), Rejection> {
     match context.state.hosts.values().find(|host| host.address == address) {
-        Some(twin) => Err(form::invalid("address", format!("{address} is the address of host {}", twin.name))),
+        Some(other) => Err(form::invalid("address", format!("{address} is the address of host {}", other.name))),
         None => Ok(()),
     }
 }
 
 pub(super) fn remove(context: &Context<'_>, host: HostId) -> Result<Decided, Rejection> {
     let known = context.host(host)?;
-    let refused = |why: String| Err(Rejection::HostState { name: known.name.clone(), why });
+    let reject = |why: String| Err(Rejection::HostState { name: known.name.clone(), why });
     if context.state.hosts.len() == 1 {
-        return refused("it is the only host of the site; stop hostd and wipe its state instead".to_owned());
+        return reject("it is the only host in the site; stop hostd and delete its state instead".to_owned());
     }
     if context.state.hosts.iter().all(|(id, other)| *id == host || other.is_witness()) {
-        return refused("only a witness would remain, which cannot run the site; join another host first".to_owned());
+        return reject("only a witness would remain, which cannot run the site; join another host first".to_owned());
     }
     if known.administrative != Administrative::Maintenance {
-        return refused(format!("put it into maintenance first: `quorate host maintenance {}`", known.name));
+        return reject(format!("put it into maintenance first: `quorate host maintenance {}`", known.name));
     }
     if known.usage.vms > 0 {
-        return refused(format!("{} VMs still hold a permit on it; stop them first", known.usage.vms));
+        return reject(format!("{} VMs still hold a permit on it; stop them first", known.usage.vms));
     }
-    let sleeper = context.state.suspensions.iter().find(|(_, it)| it.host == host);
-    if let Some(name) = sleeper.and_then(|(vm, _)| Some(&context.state.vms.get(vm)?.name)) {
-        return refused(format!(
-            "{name} is suspended on it; wake it up there, `quorate vm start {name}`, \
-             or throw its memory away, `quorate vm stop {name} --power-off`"
+    let suspended = context.state.suspensions.iter().find(|(_, it)| it.host == host);
+    if let Some(name) = suspended.and_then(|(vm, _)| Some(&context.state.vms.get(vm)?.name)) {
+        return reject(format!(
+            "VM {name} is suspended on it; resume it with `quorate vm start {name}`, or discard its saved memory \
+             with `quorate vm stop {name} --power-off`"
         ));
     }
     if context.state.data_centers.values().any(|dc| dc.spm.is_some_and(|spm| spm.host == host)) {
-        return refused(
-            "it is the storage manager and gives that up within seconds of maintenance; try again".to_owned(),
+        return reject(
+            "it is the SPM, and releases that role within seconds of entering maintenance; try again".to_owned(),
         );
     }
     if let Some(Domain { name, .. }) = context.state.domains.values().find(|it| it.place.only_host() == Some(host)) {
-        return refused(format!(
-            "storage domain {name} is local to it; move its disks, then `quorate storage remove {name} --force`"
+        return reject(format!(
+            "storage domain {name} is local to it; move its disks, then run `quorate storage delete {name} --force`"
         ));
     }
     let removed = super::storage::forget_host(context, host)?.into_iter().chain([HostRemoved { host }.into()]);
-    Ok(Decided::many(removed.chain(session::ends_with(context, SignedInBy::Root(host))).collect()))
+    Ok(Decided::many(removed.chain(session::revoke_sessions_of(context, SignedInBy::Root(host))).collect()))
 }
 
 pub(super) fn change(context: &Context<'_>, host: HostId, change: &HostChange) -> Result<Decided, Rejection> {
@@ -259,7 +262,7 @@ pub(super) fn change(context: &Context<'_>, host: HostId, change: &HostChange) -
         && priority != known.spm_priority
     {
         if !(-1..=10).contains(&priority) {
-            return Err(form::invalid("spm priority", "it is -1 (never) or 0 to 10"));
+            return Err(form::invalid("SPM priority", "must be -1 (never) or 0 to 10"));
         }
         events.push(HostSpmPriorityChanged { host, priority }.into());
     }
@@ -282,18 +285,21 @@ pub(super) fn report_load(context: &Context<'_>, report: &ReportId, busy: bool) 
     }
 }
 
-pub(super) fn report_processor(
+pub(super) fn report_cpu(
     context: &Context<'_>,
     report: &ReportId,
     processor: &HostProcessor,
 ) -> Result<Decided, Rejection> {
     context.reporter(report)?;
     let HostProcessor { vendor, model_name, models, fingerprint, .. } = processor;
-    for (field, words) in [("vendor", vendor), ("model name", model_name), ("fingerprint", fingerprint)] {
-        form::text(field, words, HostProcessor::MAX_WORDS)?;
+    for (field, text) in [("vendor", vendor), ("model name", model_name), ("fingerprint", fingerprint)] {
+        form::text(field, text, HostProcessor::MAX_WORDS)?;
     }
     if !models.iter().all(|model| model.is_reported()) || models.len() > CpuModel::ALL.len() {
-        return Err(form::invalid("models", "only models that not every host has, each once, say what a host can run"));
+        return Err(form::invalid(
+            "models",
+            "a host must report each CPU model at most once, and none that every host supports",
+        ));
     }
     if context.state.processors.get(&report.host) == Some(processor) {
         return Ok(Decided::nothing());
@@ -310,14 +316,11 @@ pub(super) fn report_machine(
     context.reporter(report)?;
     let HostMachine { manufacturer, product, product_version, serial, os, kernel, nics, .. } = machine;
     let names = nics.iter().flat_map(|nic| [Some(&nic.name), nic.master.as_ref()]).flatten();
-    for words in [manufacturer, product, product_version, serial, os, kernel].into_iter().chain(names) {
-        form::text("machine", words, HostMachine::MAX_WORDS)?;
+    for text in [manufacturer, product, product_version, serial, os, kernel].into_iter().chain(names) {
+        form::text("machine", text, HostMachine::MAX_WORDS)?;
     }
     if nics.len() > HostMachine::MAX_NICS || nics.iter().any(|nic| nic.addresses.len() > HostMachine::MAX_ADDRESSES) {
-        return Err(form::invalid(
-            "machine",
-            "it has more network cards, or more addresses at one, than the log takes",
-        ));
+        return Err(form::invalid("machine", "the report has too many NICs, or too many addresses on one NIC"));
     }
     if context.state.machines.get(&report.host) == Some(machine) {
         return Ok(Decided::nothing());
@@ -332,21 +335,21 @@ pub(super) fn report(context: &Context<'_>, report: &ReportId, facts: &HostFacts
     match (host.is_witness(), facts.capacity == Capacity::WITNESS) {
         (true, true) => {}
         (true, false) if context.state.hosts.len() > 1 => {
-            return Err(form::invalid("capacity", "a witness cannot become a host; remove it and join it again"));
+            return Err(form::invalid("capacity", "a witness cannot become a host; delete it and join it again"));
         }
         _ => form::capacity(&facts.capacity)?,
     }
     form::text("version", &facts.version, 64)?;
     if facts.boot != report.boot {
-        return Err(form::invalid("boot id", "the report and its facts name different incarnations"));
+        return Err(form::invalid("boot id", "the report and its facts have different boot ids"));
     }
     let reported = HostReported { host: report.host, counter: report.counter, facts: facts.clone() };
     if report.boot == host.facts.boot {
         context.reporter(report)?;
-        let news = host.facts != *facts || host.liveness == Liveness::New;
-        return Ok(if news { Decided::one(reported) } else { Decided::nothing() });
+        let has_changed = host.facts != *facts || host.liveness == Liveness::New;
+        return Ok(if has_changed { Decided::one(reported) } else { Decided::nothing() });
     }
-    // A late word of an incarnation that is known to be over must not end the present one.
+    // A delayed report from an earlier boot must not end the current one.
     if host.previous_boots.contains(&report.boot) {
         return Err(Rejection::StaleReport);
     }

@@ -1,15 +1,16 @@
-//! Live migration: a permit goes from one host to another while the guest runs (`docs/protocol/migration.md`).
+//! Live migration: transfers a permit from one host to another while the guest runs (`docs/protocol/migration.md`).
 //!
 //! ```text
 //!            VmMigrate                    ReportMigrationLoaded (the target holds all state)
-//! (none) ───────────────► moving ──────────────────────────────► committed ──► (none, when it is up there)
-//!                           │ cancel, failure, a host lost, the guest's end
-//!                           └──────────► (none): the source goes on
+//! (none) ───────────────► moving ──────────────────────────────► committed ──► (none, once the guest is up)
+//!                           │ cancel, failure, unreachable host, guest exit
+//!                           └──────────► (none): the source resumes
 //! ```
 //!
-//! The log says which of the two it was, once for each id. The source stands still before the target can hold all state, and goes on
-//! only when it has applied the abort; the target runs only when it has applied the commit. So whatever is lost on the way, there
-//! is one runner, or none until evidence releases the permit (R1).
+//! The log records exactly one outcome, commit or abort, for each migration id. The source pauses the guest before the
+//! target can hold all state, and resumes it only after applying the abort. The target runs it only after applying the
+//! commit. So whichever messages are lost, the guest runs on one host, or on none until evidence releases the permit
+//! (R1).
 
 use super::context::wrong_state;
 use super::storage::mirror;
@@ -32,40 +33,41 @@ pub(super) fn start(context: &Context<'_>, vm: VmId, pinned: Option<HostId>) -> 
         context.host(host)?;
     }
     let Some(permit) = known.permit.filter(|_| known.desired == Desired::Running) else {
-        let why = format!("only a running VM can be moved; `quorate vm start {}` chooses a host", known.name);
+        let why = format!("only a running VM can be migrated; `quorate vm start {}` chooses a host", known.name);
         return Err(wrong_state(known, why));
     };
     if known.granted_spec.as_ref().is_some_and(|spec| spec.cpu.model == CpuModel::HostNested) {
         return Err(wrong_state(
             known,
-            "it has nested virtualization (CPU model host-nested), which cannot be moved; shut it down and start it elsewhere",
+            "it uses nested virtualization (CPU model host-nested), which cannot be migrated; shut it down and start \
+             it on another host",
         ));
     }
     match context.state.migrations.get(&vm) {
-        // Asked again for the same, it is under way already.
+        // A repeated request for a migration that is already in progress.
         Some(moving) if moving.is_moving() && pinned.is_none_or(|host| host == moving.to) => {
             return Ok(Decided::nothing());
         }
         Some(_) => {
-            let why = format!("it is on its way already; wait, or `quorate vm cancel-migration {}`", known.name);
+            let why = format!("it is already migrating; wait, or run `quorate vm cancel-migration {}`", known.name);
             return Err(wrong_state(known, why));
         }
-        None => suspension::check_awake(context, vm, known)?,
+        None => suspension::check_not_suspending(context, vm, known)?,
     }
     super::storage::attach::check_idle(context.state, vm, known)?;
     let observed = known.observed.map(|observed| observed.status);
     if !matches!(observed, Some(GuestStatus::Up | GuestStatus::PausedUser)) {
         return Err(wrong_state(
             known,
-            "it is neither up nor paused by its user; a guest that an error holds stays where it is",
+            "it is neither up nor paused by a user; a guest that is paused on an error cannot be migrated",
         ));
     }
     let source = context.host(permit.host)?;
     if source.liveness != Liveness::Alive {
-        return Err(wrong_state(known, format!("its host {} does not answer", source.name)));
+        return Err(wrong_state(known, format!("its host {} is not responding", source.name)));
     }
     if let Actor::Duty(_) = context.request.actor {
-        check_duty(context.state, known)?;
+        check_automatic_allowed(context.state, known)?;
     }
     check_limits(context.state, permit.host, &source.name)?;
     // Copying disks takes long and needs space, so only users start that.
@@ -88,30 +90,33 @@ pub(super) fn start(context: &Context<'_>, vm: VmId, pinned: Option<HostId>) -> 
     Ok(Decided::many(events))
 }
 
-/// By itself the cluster moves guests off hosts that are being emptied and back when they are called, those against whose place an affinity group
-/// is, and to even out a cluster that wants it. Who asks may not have heard yet that the reason is gone.
+/// Automatic migrations evacuate a host, fail guests back, fix affinity violations, or balance a cluster that has
+/// balancing enabled. The requesting task may have seen an older state, in which the reason still applied.
 fn check_reason(state: &State, id: VmId, vm: &Vm, from: HostId, to: HostId) -> Result<(), Rejection> {
     let Some(host) = state.hosts.get(&from) else { return Ok(()) };
-    let is_emptied = host.administrative == Administrative::Maintenance || state.shutdowns.contains(&from);
-    let comes_back = state.evacuees.get(&id).is_some_and(|evacuee| evacuee.is_called && evacuee.from == to);
-    match is_emptied
-        || comes_back
+    let is_evacuating = host.administrative == Administrative::Maintenance || state.shutdowns.contains(&from);
+    let fails_back = state.evacuees.get(&id).is_some_and(|evacuee| evacuee.is_called && evacuee.from == to);
+    match is_evacuating
+        || fails_back
         || scheduler::is_better(state, id, vm, from, to)
         || scheduler::is_misplaced(state, id, vm)
     {
         true => Ok(()),
-        false => Err(wrong_state(vm, format!("it is on {}, which keeps its guests", host.name))),
+        false => Err(wrong_state(vm, format!("there is no reason to migrate it automatically from {}", host.name))),
     }
 }
 
-fn check_duty(state: &State, vm: &Vm) -> Result<(), Rejection> {
+fn check_automatic_allowed(state: &State, vm: &Vm) -> Result<(), Rejection> {
     match state.migration_policy(vm).automatic {
         Some(true) => Ok(()),
-        _ => Err(wrong_state(vm, format!("it is not moved by itself; `quorate vm migrate {}` moves it", vm.name))),
+        _ => Err(wrong_state(
+            vm,
+            format!("automatic migration is disabled for it; run `quorate vm migrate {}`", vm.name),
+        )),
     }
 }
 
-/// How many may be under way at once. Those into one host are the scheduler's to count.
+/// Checks the limits on concurrent migrations. The scheduler enforces the limit on incoming migrations per host.
 fn check_limits(state: &State, from: HostId, name: &str) -> Result<(), Rejection> {
     let out = state.all_moving().filter(|(_, other)| other.from == from).count();
     if out >= Migration::MAX_OUT_OF_HOST {
@@ -133,18 +138,18 @@ pub(super) fn cancel(context: &Context<'_>, vm: VmId) -> Result<Decided, Rejecti
     let known = context.vm(vm)?;
     match abort(context.state, vm, AbortReason::Cancelled) {
         Some(aborted) => Ok(Decided::one(aborted)),
-        None => Err(wrong_state(known, "it is not on its way, or has arrived already")),
+        None => Err(wrong_state(known, "it is not migrating, or the migration has already completed")),
     }
 }
 
-/// The end of a migration that is not committed, as part of a batch that makes it pointless.
+/// The event that aborts an uncommitted migration, for a batch that makes the migration obsolete.
 pub(super) fn abort(state: &State, vm: VmId, reason: AbortReason) -> Option<Event> {
     let moving = state.moving(vm)?;
     let Migration { id: migration, from, to, .. } = *moving;
     Some(MigrationAborted { vm, migration, from, to, reason, detail: String::new() }.into())
 }
 
-/// The ends of all migrations into a host that is not there any more as it was, or takes no guest any more.
+/// Aborts all migrations to a host that is unreachable, has rebooted or no longer accepts guests.
 pub(super) fn abort_into(state: &State, host: HostId, reason: AbortReason) -> impl Iterator<Item = Event> {
     let into = state.all_moving().filter(move |(_, moving)| moving.to == host);
     into.filter_map(move |(vm, _)| abort(state, vm, reason))
@@ -159,13 +164,13 @@ pub(super) fn policy(context: &Context<'_>, cluster: ClusterId, policy: Migratio
     Ok(Decided::one(ClusterMigrationPolicyChanged { cluster, policy }))
 }
 
-fn find_moving<'a>(context: &Context<'a>, vm: VmId, migration: MigrationId) -> Result<&'a Migration, Rejection> {
+fn find_migration<'a>(context: &Context<'a>, vm: VmId, migration: MigrationId) -> Result<&'a Migration, Rejection> {
     let known = context.vm(vm)?;
     let over = || Rejection::StaleMigration { name: known.name.clone(), migration };
     context.state.moving(vm).filter(|moving| moving.id == migration).ok_or_else(over)
 }
 
-/// The target holds everything: the permit is its own from this batch on.
+/// The target has loaded the complete guest state, and holds the permit from this batch on.
 pub(super) fn loaded(
     context: &Context<'_>,
     report: &ReportId,
@@ -174,13 +179,13 @@ pub(super) fn loaded(
 ) -> Result<Decided, Rejection> {
     let target = context.reporter(report)?;
     let known = context.vm(vm)?;
-    let moving = find_moving(context, vm, migration)?;
-    let refused = |why: &str| Err(Rejection::HostState { name: target.name.clone(), why: why.to_owned() });
+    let moving = find_migration(context, vm, migration)?;
+    let reject = |why: &str| Err(Rejection::HostState { name: target.name.clone(), why: why.to_owned() });
     if report.host != moving.to || report.boot != moving.to_boot {
-        return refused("it is not the target of this migration");
+        return reject("it is not the target of this migration");
     }
     if target.liveness != Liveness::Alive {
-        return refused("it is suspected; a guest cannot go to a host that may be lost");
+        return reject("it is suspected to have failed, so a migration to it cannot be committed");
     }
     let Some(permit) = known.permit.filter(|permit| permit.epoch == moving.epoch) else {
         return Err(Rejection::StaleMigration { name: known.name.clone(), migration });
@@ -191,7 +196,7 @@ pub(super) fn loaded(
     Ok(Decided::many(events))
 }
 
-/// Either host says that it cannot be done.
+/// The source or the target reports that the migration failed.
 pub(super) fn failed(
     context: &Context<'_>,
     report: &ReportId,
@@ -200,7 +205,7 @@ pub(super) fn failed(
     detail: &str,
 ) -> Result<Decided, Rejection> {
     context.reporter(report)?;
-    let moving = find_moving(context, vm, migration)?;
+    let moving = find_migration(context, vm, migration)?;
     if ![moving.from, moving.to].contains(&report.host) {
         return Err(Rejection::StaleReport);
     }
@@ -217,12 +222,12 @@ pub(super) fn progressed(
     progress: MigrationProgress,
 ) -> Result<Decided, Rejection> {
     context.reporter(report)?;
-    let moving = find_moving(context, vm, migration)?;
+    let moving = find_migration(context, vm, migration)?;
     if report.host != moving.from {
         return Err(Rejection::StaleReport);
     }
     if progress.throttle_percent > 100 {
-        return Err(form::invalid("throttle", "it is a share of 100"));
+        return Err(form::invalid("throttle", "must be 0 to 100 percent"));
     }
     if moving.progress == Some(progress) {
         return Ok(Decided::nothing());

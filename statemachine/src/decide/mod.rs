@@ -1,8 +1,8 @@
-//! The rules: a request against the state becomes events, or a rejection in words.
+//! Command validation: turns a request and the current state into events, or into a rejection.
 //!
-//! Pure and run by the leader alone; the log carries the events, so replay never decides again.
-//! Each family of commands has a file: [`site`], [`host`], [`vm`], [`migration`], [`suspension`], ...; who may ask
-//! for what is [`permission`]; the form of names, paths and sizes is [`form`].
+//! The rules are pure functions that only the leader runs. The log stores the events, so replay never runs them again.
+//! Each command family has a module: [`site`], [`host`], [`vm`], [`migration`], [`suspension`], ... [`permission`] does
+//! authorization, and [`form`] validates names, paths and sizes.
 
 mod affinity;
 mod audit;
@@ -42,7 +42,7 @@ use crate::rejection::Rejection;
 use crate::stamp::Stamp;
 use crate::state::{Created, State, TokenPurpose};
 
-/// The events of an accepted request; none when it asks for what already is.
+/// The events of an accepted request. Empty if the state already matches the request.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Decided {
     pub events: Vec<Event>,
@@ -77,7 +77,7 @@ pub fn decide(state: &State, request: &Request, seq: Seq, stamp: Stamp) -> Resul
         (true, true) => return Err(Rejection::AlreadyInitialised),
         (true, false) | (false, true) => permission::check(&context)?,
     }
-    let mut decided = judge(&context)?;
+    let mut decided = dispatch(&context)?;
     storage::mirror::end_together(&context, &mut decided.events);
     room::check(state, &decided.events)?;
     let activated = decided.events.iter().filter_map(|event| match event {
@@ -91,12 +91,12 @@ pub fn decide(state: &State, request: &Request, seq: Seq, stamp: Stamp) -> Resul
     }
 }
 
-fn judge(context: &Context<'_>) -> Result<Decided, Rejection> {
+fn dispatch(context: &Context<'_>) -> Result<Decided, Rejection> {
     match &context.request.command {
-        Command::Considered { placing, objections } => considered(context, placing, objections),
+        Command::Considered { placing, objections } => place_with_objections(context, placing, objections),
         Command::SiteInit { site, name, ca, first_host } => site::init(context, *site, name, *ca, first_host),
         Command::TokenCreate { purpose: TokenPurpose::User, .. } => {
-            Err(form::invalid("purpose", "the token of a user is made by `quorate user token NAME`"))
+            Err(form::invalid("purpose", "create a user token with `quorate user token NAME`"))
         }
         Command::TokenCreate { purpose, secret_hash, ttl_ms, note } => {
             site::token_create(context, *purpose, secret_hash, *ttl_ms, note)
@@ -128,8 +128,8 @@ fn judge(context: &Context<'_>) -> Result<Decided, Rejection> {
         }
         Command::HostMaintenance { host } => host::maintenance(context, *host),
         Command::HostActivate { host } => host::activate(context, *host),
-        Command::HostCallBack { host } => host::call_back(context, *host),
-        Command::VmUnwell { vm, epoch, detail } => vm::unwell(context, *vm, *epoch, detail),
+        Command::HostCallBack { host } => host::fail_back(context, *host),
+        Command::VmUnwell { vm, epoch, detail } => vm::event(context, *vm, *epoch, detail),
         Command::HostRemove { host } => host::remove(context, *host),
         Command::HostChange { host, change } => host::change(context, *host, change),
         Command::HostRename { host, name } => host::rename(context, *host, name),
@@ -158,7 +158,7 @@ fn judge(context: &Context<'_>) -> Result<Decided, Rejection> {
         }
         Command::ReportService { host, boot, is_stopped } => host::report_service(context, *host, *boot, *is_stopped),
         Command::HostPower { host, action, by } => power::order(context, *host, *action, *by),
-        Command::ReportPower { by, host, order, outcome } => power::answered(context, *by, *host, *order, outcome),
+        Command::ReportPower { by, host, order, outcome } => power::record_result(context, *by, *host, *order, outcome),
 
         Command::HostLabels { host, labels } => affinity::host_labels(context, *host, labels),
         Command::ClusterSchedule { cluster, change } => cluster::schedule(context, *cluster, change),
@@ -198,7 +198,7 @@ fn judge(context: &Context<'_>) -> Result<Decided, Rejection> {
         Command::ReportVmDevice { report, vm, epoch, device, word } => {
             devices::report(context, report, *vm, *epoch, device, word)
         }
-        Command::ReportProcessor { report, processor } => host::report_processor(context, report, processor),
+        Command::ReportProcessor { report, processor } => host::report_cpu(context, report, processor),
         Command::ReportMachine { report, machine } => host::report_machine(context, report, machine),
         Command::ClusterMigrationPolicy { cluster, policy } => migration::policy(context, *cluster, *policy),
         Command::ReportMigrationProgress { report, vm, migration, progress } => {
@@ -228,19 +228,23 @@ fn judge(context: &Context<'_>) -> Result<Decided, Rejection> {
 
         Command::EventsTrim { upto } => site::events_trim(context, *upto),
 
-        Command::Storage(command) => storage::judge(context, command),
+        Command::Storage(command) => storage::dispatch(context, command),
         Command::SpmGrant { data_center, host } => spm::grant(context, *data_center, *host),
         Command::SpmRelease { data_center } => spm::release(context, *data_center),
     }
 }
 
-fn considered(context: &Context<'_>, placing: &Placing, objections: &[Objection]) -> Result<Decided, Rejection> {
+fn place_with_objections(
+    context: &Context<'_>,
+    placing: &Placing,
+    objections: &[Objection],
+) -> Result<Decided, Rejection> {
     let level = context.state.feature_level();
     if level < 4 {
         return Err(Rejection::FeatureLevel { needed: 4, level });
     }
     if objections.len() > Objection::MAX {
-        return Err(form::invalid("objections", format!("they are more than {}", Objection::MAX)));
+        return Err(form::invalid("objections", format!("at most {} are allowed", Objection::MAX)));
     }
     objections.iter().try_for_each(|it| form::text("objection", &it.why, Objection::MAX_WORDS))?;
     let context = Context { objections, ..*context };
@@ -254,7 +258,7 @@ fn considered(context: &Context<'_>, placing: &Placing, objections: &[Objection]
 fn check_idempotency_key(request: &Request) -> Result<(), Rejection> {
     let Some(idempotency) = &request.idempotency else { return Ok(()) };
     if idempotency.key.is_empty() || idempotency.key.len() > IdempotencyKey::MAX_LEN {
-        return Err(form::invalid("idempotency key", format!("it must have 1 to {} bytes", IdempotencyKey::MAX_LEN)));
+        return Err(form::invalid("idempotency key", format!("must be 1 to {} bytes long", IdempotencyKey::MAX_LEN)));
     }
     Ok(())
 }

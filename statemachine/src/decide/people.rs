@@ -18,28 +18,34 @@ use crate::state::{
     TokenStatus, User, UserRole,
 };
 
-/// Five for each VM of a full site.
+/// Five role assignments for each VM of a full site.
 const ROLES_MAX: usize = 100_000;
 /// The feature level of [`TokenCreatorRecorded`].
 const CREATOR_LEVEL: u32 = 12;
 
-/// A new user, or a change of one. Those of a directory may be set before they sign in for the first time.
+/// Creates or updates a user. A directory user may be configured before their first sign-in.
 pub(super) fn user_set(context: &Context<'_>, name: &Account, change: &UserChange) -> Result<Decided, Rejection> {
     let UserChange { full_name, groups, disabled, password } = change.clone();
     let mut user = context.state.users.get(name).cloned().unwrap_or_default();
     if let Some(groups) = groups {
         if let Some(group) = groups.iter().find(|group| !group.is_local()) {
-            return Err(form::invalid("groups", format!("who is in {group}, its directory says; name a local group")));
+            return Err(form::invalid(
+                "groups",
+                format!("the members of {group} are managed by its directory; specify a local group"),
+            ));
         }
         user.groups.retain(|group| !group.is_local());
         user.groups.extend(groups);
     }
     if password.is_some() && !name.is_local() {
-        return Err(form::invalid("password", format!("that of {name} is kept by its directory; change it there")));
+        return Err(form::invalid(
+            "password",
+            format!("the password of {name} is managed by its directory; change it there"),
+        ));
     }
     user.full_name = full_name.unwrap_or(user.full_name);
     user.disabled = disabled.unwrap_or(user.disabled);
-    // Whoever knew the old password is signed out, except where the new one was typed.
+    // A password change ends all browser sessions except the one that made the change.
     let is_other_browser =
         |token| context.state.sessions.contains(&token) && context.request.actor.token() != Some(token);
     let ends = |token: &TokenId| user.disabled || password.is_some() && is_other_browser(*token);
@@ -65,16 +71,16 @@ pub(super) fn user_remove(context: &Context<'_>, name: &Account) -> Result<Decid
     Ok(revoking(Some(UserRemoved { user: name.clone() }.into()), created))
 }
 
-/// Of whoever asks, who has shown the old one.
+/// Changes the password of the caller, who has presented the old one.
 pub(super) fn password_change(context: &Context<'_>, old: &Sealed, new: &Sealed) -> Result<Decided, Rejection> {
-    let name = asker(context)?;
+    let name = calling_user(context)?;
     check_password(known(context, name)?, name, old)?;
     user_set(context, name, &UserChange { password: Some(new.clone()), ..UserChange::default() })
 }
 
-/// A directory may know thousands who have no business here: somebody whom the site does not know comes in only with a role.
+/// A directory may have thousands of unrelated users, so a user who is new to the site can sign in only with a role.
 pub(super) fn sign_in(context: &Context<'_>, secret_hash: &[u8; 32], proof: &Proof) -> Result<Decided, Rejection> {
-    let name = asker(context)?;
+    let name = calling_user(context)?;
     let before = context.state.users.get(name);
     let mut user = before.cloned().unwrap_or_default();
     check_enabled(&user, name)?;
@@ -82,13 +88,15 @@ pub(super) fn sign_in(context: &Context<'_>, secret_hash: &[u8; 32], proof: &Pro
         Proof::Password(hash) => check_password(&user, name, hash)?,
         Proof::Directory { subject, full_name, groups } => {
             if name.is_local() || groups.iter().any(|group| group.directory() != name.directory()) {
-                return Err(refused(name, "a directory speaks of its own users and groups alone"));
+                return Err(denied(name, "a directory can authenticate only its own users and groups"));
             }
             if user.subject.get_or_insert_with(|| subject.clone()) != subject {
                 let quoted = name.shell_quoted();
-                let why =
-                    format!("another person had this name before; `quorate user remove {quoted}` forgets that one");
-                return Err(refused(name, why));
+                let why = format!(
+                    "this name belonged to a different directory account; delete that user with `quorate user \
+                         delete {quoted}`"
+                );
+                return Err(denied(name, why));
             }
             user.full_name.clone_from(full_name);
             user.groups.retain(Account::is_local);
@@ -97,16 +105,17 @@ pub(super) fn sign_in(context: &Context<'_>, secret_hash: &[u8; 32], proof: &Pro
     }
     if before.is_none() && Roles::of(context.state, name, &user).is_empty() {
         let quoted = name.shell_quoted();
-        let why =
-            format!("they have no role here; an administrator gives one: `quorate role grant viewer --user {quoted}`");
-        return Err(refused(name, why));
+        let why = format!(
+            "the user has no role; an administrator can grant one with `quorate role grant viewer --user {quoted}`"
+        );
+        return Err(denied(name, why));
     }
     let mut decided = session::sign_in_user(context, name, secret_hash)?;
     decided.events.extend(defined(context, name, user)?);
     Ok(decided)
 }
 
-/// For programs and the command line: it has the roles that its user has at each moment.
+/// Creates an API token for scripts and the CLI. The token always has the current roles of its user.
 pub(super) fn token_create(
     context: &Context<'_>,
     name: &Account,
@@ -120,7 +129,7 @@ pub(super) fn token_create(
     Ok(decided)
 }
 
-/// Somebody has one role on a thing, or none.
+/// Grants, replaces or revokes a role. A principal has at most one role on each scope.
 pub(super) fn role_set(
     context: &Context<'_>,
     principal: &Principal,
@@ -138,7 +147,7 @@ pub(super) fn role_set(
         Scope::Domain(domain) => found(context.state.domains.get(&domain), Noun::Domain, domain).map(drop)?,
         Scope::Template(key) => found(context.state.has_template(key).then_some(()), Noun::Template, key.0)?,
     }
-    // A slip of the pen would be a role for whoever is called so one day.
+    // A misspelled name would grant the role to any user who is later created with that name.
     if let Principal::User(name) = principal
         && name.is_local()
     {
@@ -148,16 +157,17 @@ pub(super) fn role_set(
     match (context.state.roles.get(&(principal.clone(), scope)).copied(), role) {
         (None, None) => {
             let why = format!(
-                "{} was given none there; `quorate role list` shows the roles on the site, clusters and VMs, and with \
-                 --storage, --template or --pool those on that object",
+                "{} has no role on that scope; `quorate role list` shows the roles on the site, clusters and VMs, \
+                 and with --storage, --template or --pool those on that object",
                 principal.account()
             );
             Err(form::invalid("role", why))
         }
         (had, _) if had == role => Ok(Decided::nothing()),
-        (None, _) if context.state.roles.len() >= ROLES_MAX => {
-            Err(form::invalid("role", format!("{ROLES_MAX} are given already; give roles to groups, or on clusters")))
-        }
+        (None, _) if context.state.roles.len() >= ROLES_MAX => Err(form::invalid(
+            "role",
+            format!("the limit of {ROLES_MAX} role assignments is reached; grant roles to groups, or on clusters"),
+        )),
         (None, Some(role)) if becomes_case_sensitive(context, &principal) => {
             let marked = GroupMadeCaseSensitive { group: principal.account().clone() };
             Ok(Decided::many(vec![marked.into(), RoleGranted { principal, scope, role }.into()]))
@@ -202,11 +212,13 @@ pub(super) fn directory_filters_set(
 pub(super) fn directory_set(context: &Context<'_>, name: &str, directory: &Directory) -> Result<Decided, Rejection> {
     names::device(name).map_err(|why| form::invalid("directory name", why))?;
     if name == Account::LOCAL {
-        return Err(form::invalid("directory name", "the site's own users are called so; choose another"));
+        return Err(form::invalid("directory name", "the name is reserved for local users; choose another"));
     }
     if codec::encode(directory).len() > Directory::MAX_BYTES {
-        let why =
-            format!("it has more than {} KiB; give only the authority of its certificate", Directory::MAX_BYTES >> 10);
+        let why = format!(
+            "the definition exceeds {} KiB; include only the CA that issued its certificate",
+            Directory::MAX_BYTES >> 10
+        );
         return Err(form::invalid("directory", why));
     }
     if matches!(directory.protocol, DirectoryProtocol::Oidc(_)) && context.state.directory_filters.get(name).is_some() {
@@ -217,7 +229,7 @@ pub(super) fn directory_set(context: &Context<'_>, name: &str, directory: &Direc
     match context.state.directories.get(name) {
         Some(known) if **known == *directory => Ok(Decided::nothing()),
         None if context.state.directories.len() >= Directory::MAX => {
-            Err(form::invalid("directory", format!("a site has at most {}", Directory::MAX)))
+            Err(form::invalid("directory", format!("a site can have at most {} directories", Directory::MAX)))
         }
         _ => Ok(Decided::one(DirectoryDefined { name: name.to_owned(), directory: directory.clone().into() })),
     }
@@ -229,7 +241,8 @@ pub(super) fn directory_remove(context: &Context<'_>, name: &str) -> Result<Deci
     Ok(revoking(Some(DirectoryRemoved { name: name.to_owned() }.into()), created))
 }
 
-/// Browsers and API tokens that were not revoked, the oldest first. Expired ones too: the next leader's clock may be behind.
+/// The user's unrevoked sessions and API tokens, oldest first. Includes expired ones, because the next leader's clock
+/// may be behind.
 pub(super) fn tokens_of(context: &Context<'_>, name: &Account) -> impl Iterator<Item = TokenId> {
     let theirs = context.state.token_users.iter().filter(move |(_, user)| *user == name).map(|(token, _)| *token);
     theirs.filter(|token| context.state.tokens.get(token).is_some_and(|it| it.status == TokenStatus::Valid))
@@ -270,25 +283,26 @@ pub(super) fn revoking(cause: Option<Event>, tokens: BTreeSet<TokenId>) -> Decid
     Decided::many(cause.into_iter().chain(revoked).collect())
 }
 
-/// What makes the user so; nothing where they are.
+/// The event that stores `user`, or `None` if the user is unchanged.
 pub(super) fn defined(context: &Context<'_>, name: &Account, user: User) -> Result<Option<Event>, Rejection> {
     check_principal(context, &Principal::User(name.clone()))?;
     form::text("full name", &user.full_name, User::MAX_TEXT)?;
     form::text("subject", user.subject.as_deref().unwrap_or_default(), User::MAX_TEXT)?;
     if user.groups.len() > User::MAX_GROUPS {
-        return Err(form::invalid("groups", format!("a user is in at most {}", User::MAX_GROUPS)));
+        return Err(form::invalid("groups", format!("a user can be in at most {} groups", User::MAX_GROUPS)));
     }
     user.groups.iter().try_for_each(|group| check_principal(context, &Principal::Group(group.clone())))?;
     match context.state.users.get(name) {
         Some(before) if *before == user => Ok(None),
-        None if context.state.users.len() >= User::MAX => {
-            Err(form::invalid("user", format!("a site has at most {}; `quorate user remove NAME`", User::MAX)))
-        }
+        None if context.state.users.len() >= User::MAX => Err(form::invalid(
+            "user",
+            format!("a site can have at most {} users; delete one with `quorate user delete NAME`", User::MAX),
+        )),
         _ => Ok(Some(UserDefined { user: name.clone(), definition: user }.into())),
     }
 }
 
-/// Is the name as names are kept, and its directory there?
+/// Checks that the name is normalized and that its directory exists.
 fn check_principal(context: &Context<'_>, principal: &Principal) -> Result<(), Rejection> {
     let name = principal.account();
     let (field, normal) = match principal {
@@ -298,7 +312,7 @@ fn check_principal(context: &Context<'_>, principal: &Principal) -> Result<(), R
     };
     let normal = normal.map_err(|why| form::invalid(field, why))?;
     if normal != *name {
-        return Err(form::invalid(field, format!("it is written {normal}")));
+        return Err(form::invalid(field, format!("must be written as {normal}")));
     }
     if context.level() < Account::EXTENDED_LEVEL && !name.is_basic(matches!(principal, Principal::Group(_))) {
         return Err(Rejection::FeatureLevel { needed: Account::EXTENDED_LEVEL, level: context.level() });
@@ -306,25 +320,28 @@ fn check_principal(context: &Context<'_>, principal: &Principal) -> Result<(), R
     if name.is_local() || context.state.directories.get(name.directory()).is_some() {
         return Ok(());
     }
-    let why = format!("{} is no directory of `quorate directory list`; a local name ends in @local", name.directory());
+    let why = format!(
+        "directory {} does not exist (see `quorate directory list`); a local name ends in @local",
+        name.directory()
+    );
     Err(form::invalid(field, why))
 }
 
 fn check_enabled(user: &User, name: &Account) -> Result<(), Rejection> {
     match user.disabled {
-        true => Err(refused(
+        true => Err(denied(
             name,
-            format!("they are disabled; `quorate user set {} --enable` ends that", name.shell_quoted()),
+            format!("the user is disabled; enable it with `quorate user set {} --enable`", name.shell_quoted()),
         )),
         false => Ok(()),
     }
 }
 
-/// The host that compared a password may have been behind the log.
+/// The host that verified the password may have been behind the log, so compare the hash that it used.
 fn check_password(user: &User, name: &Account, compared: &Sealed) -> Result<(), Rejection> {
     match user.password.as_ref() == Some(compared) {
         true => Ok(()),
-        false => Err(refused(name, "their password has just been changed")),
+        false => Err(denied(name, "the password has just been changed")),
     }
 }
 
@@ -332,13 +349,13 @@ fn known<'a>(context: &Context<'a>, name: &Account) -> Result<&'a User, Rejectio
     found(context.state.users.get(name), Noun::User, name)
 }
 
-fn asker<'a>(context: &Context<'a>) -> Result<&'a Account, Rejection> {
+fn calling_user<'a>(context: &Context<'a>) -> Result<&'a Account, Rejection> {
     match &context.request.actor {
         Actor::User { name, .. } => Ok(name),
-        _ => Err(form::invalid("user", "whoever asks this is none")),
+        _ => Err(form::invalid("user", "the caller is not signed in as a user")),
     }
 }
 
-fn refused(name: &Account, why: impl Into<String>) -> Rejection {
+fn denied(name: &Account, why: impl Into<String>) -> Rejection {
     Rejection::Forbidden { who: format!("user {name}"), why: why.into() }
 }

@@ -1,7 +1,8 @@
-//! Who may do what. The leader asks it of every command, and the API of every caller; no other place judges rights.
+//! Authorization. The leader checks every command here, and the API every caller; no other module decides permissions.
 //!
-//! A host speaks for itself alone; duties belong to the leader's planner; tokens act by their purpose, users by their role on what a command
-//! is about. `tests/rights.txt` shows everybody's rights to every command.
+//! A host acts only for itself, and leader tasks belong to the leader's planner. A token is authorized by its purpose,
+//! and a user by their role on the object of the command. `tests/rights.txt` lists the permissions of every actor for
+//! every command.
 
 mod disks;
 mod scope;
@@ -13,28 +14,28 @@ use crate::ids::{HostId, TokenId};
 use crate::rejection::Rejection;
 use crate::state::{Account, Scope, State, TokenPurpose, UserRole};
 
-/// What somebody is to the rules, once it is proven who they are.
+/// The role of an authenticated actor.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Role {
-    /// root on a host, or the bearer of a token that may do the same.
+    /// root on a host, or the bearer of an admin token.
     Administrator,
-    /// The bearer of a token that runs VMs which others define.
+    /// The bearer of an operator token, which can run VMs but not define them.
     Operator,
-    /// The bearer of a token that may only look.
+    /// The bearer of a read-only token.
     Viewer,
     Host(HostId),
-    /// A duty of the leader.
+    /// A leader task.
     Duty,
-    /// A machine that is not a host yet, or anybody else without a name.
+    /// A machine that has not joined yet, or any other anonymous caller.
     Stranger,
 }
 
-/// What the API asks of its callers before it looks at a command.
+/// The permission that the API requires of a caller before it processes a command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Right {
-    /// Read everything that holds no secret.
+    /// Read everything except secrets.
     Look,
-    /// Start, stop and move VMs, and use their consoles and screens.
+    /// Start, stop and migrate VMs, and use their serial and graphical consoles.
     Operate,
     /// Change everything.
     Administer,
@@ -46,7 +47,7 @@ impl From<TokenPurpose> for Role {
             TokenPurpose::Admin => Role::Administrator,
             TokenPurpose::Operator => Role::Operator,
             TokenPurpose::Viewer => Role::Viewer,
-            // By itself that of a user allows nothing.
+            // A user token grants nothing by itself; the user's roles apply.
             TokenPurpose::Join | TokenPurpose::User => Role::Stranger,
         }
     }
@@ -67,7 +68,7 @@ impl Role {
         }
     }
 
-    fn may_store(self, command: &StorageCommand) -> bool {
+    fn may_run_storage_command(self, command: &StorageCommand) -> bool {
         use StorageCommand::*;
         match command {
             Report { host, .. } => self == Role::Host(*host),
@@ -107,7 +108,7 @@ impl Role {
                 let permit = state.vms.get(vm).and_then(|vm| vm.permit);
                 matches!(self, Role::Host(host) if permit.is_none_or(|permit| permit.host == host))
             }
-            // Where nobody manages the storage, there is nothing to give up.
+            // Without an SPM, the release is a no-op that any host may submit.
             Command::SpmRelease { data_center } => {
                 let manager = state.data_centers.get(data_center).and_then(|data_center| data_center.spm);
                 matches!(self, Role::Host(host) if manager.is_none_or(|manager| manager.host == host))
@@ -132,13 +133,13 @@ impl Role {
             Command::VmMigrate { .. } | Command::Considered { placing: Placing::Migrate { .. }, .. } => {
                 self == Role::Duty || self.has(Right::Operate)
             }
-            Command::Storage(command) => self.may_store(command),
+            Command::Storage(command) => self.may_run_storage_command(command),
             Command::HostPower { .. } => matches!(self, Role::Duty | Role::Administrator),
             Command::HostJoin { .. } => self == Role::Stranger,
             Command::SignIn { .. } | Command::SignOut => {
                 matches!(self, Role::Viewer | Role::Operator | Role::Administrator)
             }
-            // Users ask these for themselves, whatever their roles.
+            // Users submit these for themselves, regardless of their roles (see `check_user`).
             Command::UserSignIn { .. } | Command::PasswordChange { .. } => false,
             Command::SiteInit { .. }
             | Command::UserSet { .. }
@@ -191,15 +192,18 @@ impl Role {
 }
 
 impl Request {
-    /// May a peer that proved to be `host` have sent this? A host forwards what its own API, agent or duty asks.
+    /// Whether a peer authenticated as `host` may have sent this request. A host forwards only the requests of its own
+    /// API, agent and leader tasks.
     pub fn may_come_from(&self, host: HostId) -> bool {
-        // Who recovers a site is its only member: nobody else may take the others out of it.
-        speaks_through(&self.actor, host) && !matches!(self.command, Command::SiteRecover { .. })
+        // The recovering host is the site's only member, so no peer may submit the command that removes the other
+        // hosts.
+        may_act_through(&self.actor, host) && !matches!(self.command, Command::SiteRecover { .. })
     }
 }
 
-/// In another's name no host ever speaks. Bearers of tokens and joiners have no host: the one that heard them vouches.
-fn speaks_through(actor: &Actor, host: HostId) -> bool {
+/// A host never acts for another host. Token bearers and joining machines have no host, so the host that received their
+/// request vouches for them.
+fn may_act_through(actor: &Actor, host: HostId) -> bool {
     match actor {
         Actor::Root(own) | Actor::Host(own) | Actor::Duty(own) => *own == host,
         Actor::Token(_) | Actor::TokenFrom(..) | Actor::User { .. } | Actor::Joiner => true,
@@ -209,14 +213,16 @@ fn speaks_through(actor: &Actor, host: HostId) -> bool {
 pub(super) fn check(context: &Context<'_>) -> Result<(), Rejection> {
     let Request { actor, origin, command, .. } = context.request;
     match context.host(*origin) {
-        // The first command of a log makes its first host.
+        // The first command of a log creates its first host.
         Ok(_) => {}
         Err(_) if context.state.site.is_none() => {}
         Err(Rejection::NotFound { .. }) => return Err(forbidden(actor, "its host does not belong to this site")),
         Err(removed) => return Err(removed),
     }
     let role = match *actor {
-        _ if !speaks_through(actor, *origin) => return Err(forbidden(actor, "another host speaks in its name")),
+        _ if !may_act_through(actor, *origin) => {
+            return Err(forbidden(actor, "the request came from a different host"));
+        }
         Actor::User { ref name, token, .. } => return check_user(context, name, token),
         Actor::Root(_) => Role::Administrator,
         Actor::Host(host) => Role::Host(host),
@@ -226,20 +232,20 @@ pub(super) fn check(context: &Context<'_>) -> Result<(), Rejection> {
     };
     match role {
         role if role.may(command, context.state) => Ok(()),
-        Role::Viewer => Err(forbidden(actor, "the token may only look")),
-        Role::Operator => Err(forbidden(actor, "the token may start, stop and move VMs, and no more")),
-        _ => Err(forbidden(actor, "it is not among this actor's rights")),
+        Role::Viewer => Err(forbidden(actor, "the token is read-only")),
+        Role::Operator => Err(forbidden(actor, "the token can only start, stop and migrate VMs")),
+        _ => Err(forbidden(actor, "this actor does not have the required permission")),
     }
 }
 
-/// Of a token that is good, and this user's or nobody's.
+/// The purpose of a token, which must be valid and belong to `user` (to no user, if `None`).
 fn purpose(context: &Context<'_>, id: TokenId, user: Option<&Account>) -> Result<TokenPurpose, Rejection> {
-    let refused = |why| Err(forbidden(&context.request.actor, why));
+    let deny = |why| Err(forbidden(&context.request.actor, why));
     match context.state.tokens.get(&id) {
-        None => refused("the token is unknown; ask for one with `quorate token create --purpose admin`"),
-        Some(token) if token.fault(context.clock_ms()).is_some() => refused("the token is revoked or has expired"),
-        Some(token) if token.purpose == TokenPurpose::Join => refused("the token admits a host and nothing else"),
-        Some(_) if context.state.token_users.get(&id) != user => refused("the token is somebody else's"),
+        None => deny("the token is unknown; create one with `quorate token create --purpose admin`"),
+        Some(token) if token.fault(context.clock_ms()).is_some() => deny("the token is revoked or has expired"),
+        Some(token) if token.purpose == TokenPurpose::Join => deny("the token can only join a host"),
+        Some(_) if context.state.token_users.get(&id) != user => deny("the token belongs to another user"),
         Some(token) => Ok(token.purpose),
     }
 }
@@ -249,14 +255,14 @@ fn check_user(context: &Context<'_>, name: &Account, token: Option<TokenId>) -> 
     let token = match (token, command) {
         (Some(token), _) => token,
         (None, Command::UserSignIn { .. }) => return Ok(()),
-        (None, _) => return Err(forbidden(actor, "they have not signed in")),
+        (None, _) => return Err(forbidden(actor, "the user is not signed in")),
     };
     purpose(context, token, Some(name))?;
     if matches!(command, Command::SignIn { .. } | Command::SignOut | Command::PasswordChange { .. }) {
         return Ok(());
     }
     let needed = [UserRole::Operator, UserRole::Admin].into_iter().find(|role| Role::from(*role).may(command, state));
-    let needed = needed.ok_or_else(|| forbidden(actor, "it is not among this actor's rights"))?;
+    let needed = needed.ok_or_else(|| forbidden(actor, "this actor does not have the required permission"))?;
     let roles = state.roles_of(token);
     if roles.on(state, Scope::Site) >= Some(needed) {
         return Ok(());
@@ -284,7 +290,7 @@ fn forbidden(actor: &Actor, why: &str) -> Rejection {
         Actor::Token(token) | Actor::TokenFrom(token, _) => format!("token {token}"),
         Actor::User { name, .. } => format!("user {name}"),
         Actor::Host(host) => format!("host {host}"),
-        Actor::Duty(host) => format!("the leader's duty on host {host}"),
+        Actor::Duty(host) => format!("the leader task on host {host}"),
         Actor::Joiner => "a machine that is not a host".to_owned(),
     };
     Rejection::Forbidden { who, why: why.to_owned() }

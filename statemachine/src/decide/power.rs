@@ -1,4 +1,4 @@
-//! Fence devices: what they are, orders to them, and what became of those.
+//! Fence devices: their definitions, power orders, and the results of those orders.
 
 use super::{Context, Decided, form};
 use crate::event::{
@@ -25,7 +25,10 @@ pub(super) fn set_device(context: &Context<'_>, host: HostId, device: &FenceDevi
     let known = context.state.fence_devices.get(&host).cloned().unwrap_or_default();
     let mut devices: Vec<FenceDevice> = known.into_iter().filter(|it| it.name != device.name).collect();
     if devices.len() >= FenceDevice::MAX {
-        return Err(form::invalid("fence device", format!("a host has at most {}", FenceDevice::MAX)));
+        return Err(form::invalid(
+            "fence device",
+            format!("a host can have at most {} fence devices", FenceDevice::MAX),
+        ));
     }
     devices.push(device.clone());
     devices.sort_by(|a, b| (a.order, &a.name).cmp(&(b.order, &b.name)));
@@ -39,11 +42,11 @@ fn check_kdump(context: &Context<'_>, host: HostId, device: &FenceDevice) -> Res
         return Err(Rejection::FeatureLevel { needed, level });
     }
     if let Some(other) = kdump::device(context.state, host).filter(|other| other.name != device.name) {
-        let why = format!("the host has the kdump device {} already; use that name to change it", other.name);
+        let why = format!("the host already has the kdump device {}; use that name to change it", other.name);
         return Err(form::invalid("fence device", why));
     }
     if !device.secrets.is_empty() {
-        return Err(form::invalid("secrets", "fence_kdump takes none; use --option"));
+        return Err(form::invalid("secrets", "fence_kdump accepts none; use --option"));
     }
     if device.options.get("ipport").is_some_and(|port| port.parse::<std::num::NonZeroU16>().is_err()) {
         return Err(form::invalid("options", "ipport must be 1 to 65535"));
@@ -59,22 +62,22 @@ fn reject_name_of_another_host(context: &Context<'_>, host: HostId, device: &Fen
     let Some((value, other)) = fencing::Target::of(device).other_host(context.state, host) else { return Ok(()) };
     let why = format!(
         "{value} is the name or an address of host {}, not of host {}; correct the address or plug, or, if the \
-         outlet is only labelled wrongly, give its number",
+         outlet is only mislabeled, specify its number",
         context.host(other)?.name,
         context.host(host)?.name
     );
     Err(form::invalid("fence device", why))
 }
 
-/// A copied definition passes verification, because the other host is on, and then switches that host off.
+/// A copied definition passes verification, because the other host is on, and then powers that host off.
 fn reject_device_of_another_host(context: &Context<'_>, host: HostId, device: &FenceDevice) -> Result<(), Rejection> {
     let target = fencing::Target::of(device);
     let is_same = |other: &&FenceDevice| fencing::Target::of(other).overlaps(&target);
     for (owner, devices) in context.state.fence_devices.iter().filter(|(owner, _)| **owner != host) {
         if let Some(other) = devices.iter().find(is_same) {
             let why = format!(
-                "it has the address and plug of device {} of host {}, and would switch that host off; correct the \
-                 address or plug, or remove the other device first",
+                "it has the address and plug of device {} of host {}, and would power that host off; correct the \
+                 address or plug, or delete the other device first",
                 other.name,
                 context.host(*owner)?.name
             );
@@ -84,8 +87,8 @@ fn reject_device_of_another_host(context: &Context<'_>, host: HostId, device: &F
     Ok(())
 }
 
-/// The log does not say which plug was off. Under another name or in another list it would pass verification once its
-/// machine is on.
+/// The log does not record which plug was off. Under another name or in another list, that plug would pass verification
+/// once its machine is on.
 fn reject_plug_of_disqualified_device(
     context: &Context<'_>,
     host: HostId,
@@ -100,7 +103,8 @@ fn reject_plug_of_disqualified_device(
             let (name, host) = (&known.name, &context.host(host)?.name);
             let why = format!(
                 "it shares a plug or BMC with device {name}, which reported the running host as off; if you have \
-                 checked that the new definition controls only this host, run `quorate fencing remove {host} {name}` first"
+                 checked that the new definition controls only this host, run `quorate fence-device delete {host} \
+                 {name}` first"
             );
             return Err(form::invalid("fence device", why));
         }
@@ -115,7 +119,7 @@ pub(super) fn remove_device(context: &Context<'_>, host: HostId, name: &str) -> 
     devices.retain(|device| device.name != name);
     match devices.len() < count {
         true => Ok(Decided::one(FenceDevicesChanged { host, devices })),
-        false => Err(form::invalid("fence device", format!("host {} has none called {name}", known.name))),
+        false => Err(form::invalid("fence device", format!("host {} has no fence device named {name}", known.name))),
     }
 }
 
@@ -157,47 +161,48 @@ pub(super) fn record_health(
 fn check(device: &FenceDevice) -> Result<(), Rejection> {
     let FenceDevice { name, agent, options, secrets, .. } = device;
     form::name("fence device", name)?;
-    let is_word = |word: &str| {
-        word.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || b"_-".contains(&byte))
+    let is_identifier = |text: &str| {
+        text.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || b"_-".contains(&byte))
     };
-    // It is the name of a program that root runs.
-    if !agent.starts_with("fence_") || !is_word(agent) || agent.len() > 64 {
-        return Err(form::invalid("agent", "it is the name of a program of the fence-agents, such as fence_ipmilan"));
+    // The agent is the name of a binary that runs as root.
+    if !agent.starts_with("fence_") || !is_identifier(agent) || agent.len() > 64 {
+        return Err(form::invalid("agent", "must be the name of a fence agent, such as fence_ipmilan"));
     }
-    if CUT_STORAGE.contains(&agent.as_str()) {
-        let why = format!("{agent} does not switch a host off, so its guests may run on; name one that does");
+    if NON_POWER_AGENTS.contains(&agent.as_str()) {
+        let why =
+            format!("{agent} does not power a host off, so its guests could keep running; use a power fence agent");
         return Err(form::invalid("agent", why));
     }
     if options.len() + secrets.len() > FenceDevice::MAX_OPTIONS {
-        return Err(form::invalid("options", format!("there are more than {}", FenceDevice::MAX_OPTIONS)));
+        return Err(form::invalid("options", format!("at most {} are allowed", FenceDevice::MAX_OPTIONS)));
     }
     for key in options.keys().chain(secrets.keys()) {
-        if key.is_empty() || key.len() > 64 || !is_word(key) {
-            return Err(form::invalid("options", format!("{key:?} is no option of a fence agent; see `man {agent}`")));
+        if key.is_empty() || key.len() > 64 || !is_identifier(key) {
+            return Err(form::invalid("options", format!("{key:?} is not a fence agent option; see `man {agent}`")));
         }
         if let Some(why) = forbidden(key, options.get(key).map(String::as_str)) {
-            return Err(form::invalid("options", format!("{key} is not taken: {why}")));
+            return Err(form::invalid("options", format!("{key} is not allowed: {why}")));
         }
     }
     if let Some((first, second)) = fencing::Target::conflicting_options(device) {
-        let why = format!("{first} and {second} are the same option, with different values; give only one of them");
+        let why = format!("{first} and {second} are the same option, with different values; specify only one of them");
         return Err(form::invalid("options", why));
     }
     if let Some(key) = options.keys().find(|key| key.contains("passw")) {
         return Err(form::invalid(
             "options",
-            format!("everybody could read {key} there; give it as a secret (`--password-file`)"),
+            format!("{key} would be readable by all users; pass it as a secret (`--password-file`)"),
         ));
     }
     options.values().try_for_each(|value| form::text("options", value, FenceDevice::MAX_VALUE))?;
     match secrets.values().all(|secret| secret.0.len() <= 2 * FenceDevice::MAX_VALUE) {
         true => Ok(()),
-        false => Err(form::invalid("secrets", format!("one has at most {} bytes", FenceDevice::MAX_VALUE))),
+        false => Err(form::invalid("secrets", format!("a secret can have at most {} bytes", FenceDevice::MAX_VALUE))),
     }
 }
 
-/// Programs of the fence-agents that cut a host from its storage, or switch nothing.
-const CUT_STORAGE: [&str; 9] = [
+/// Fence agents that only cut a host off from its storage, or that do nothing.
+const NON_POWER_AGENTS: [&str; 9] = [
     "fence_ack_manual",
     "fence_brocade",
     "fence_cisco_mds",
@@ -209,25 +214,26 @@ const CUT_STORAGE: [&str; 9] = [
     "fence_scsi",
 ];
 
-/// Why root's programs are not told this.
+/// The reason why this option must not be passed to a fence agent, which runs as root.
 fn forbidden(key: &str, value: Option<&str>) -> Option<&'static str> {
     let key = key.replace('-', "_");
     match key.as_str() {
         // `api_path` is part of a URL, and `onoff` is what Quorate does in any case.
         "api_path" => None,
         "method" if value == Some("onoff") => None,
-        "action" | "method" => Some("what is switched, and how, is the site's to say"),
-        "missing_as_off" => Some("a wrong plug would count as a host that is off"),
-        "ssh_options" | "exec" | "runonfail" | "runonwarn" => Some(RUNS_PROGRAMS),
-        _ if key.ends_with("_path") || key.ends_with("_script") => Some(RUNS_PROGRAMS),
+        "action" | "method" => Some("Quorate chooses the action and the method"),
+        "missing_as_off" => Some("a wrong plug would be reported as a powered-off host"),
+        "ssh_options" | "exec" | "runonfail" | "runonwarn" => Some(RUNS_COMMANDS),
+        _ if key.ends_with("_path") || key.ends_with("_script") => Some(RUNS_COMMANDS),
         _ if key.starts_with("verbose") || key.starts_with("debug") => Some("it writes passwords into logs"),
         _ => None,
     }
 }
 
-const RUNS_PROGRAMS: &str = "it names programs that would run as root on other hosts";
+const RUNS_COMMANDS: &str = "it specifies commands that would run as root on other hosts";
 
-/// An order: by a person, or by the leader when a host is lost and when it is to come back.
+/// Orders a power action. Submitted by an operator, or by the leader to fence an unreachable host and to power it on
+/// again.
 pub(super) fn order(
     context: &Context<'_>,
     host: HostId,
@@ -235,34 +241,34 @@ pub(super) fn order(
     by: Option<HostId>,
 ) -> Result<Decided, Rejection> {
     let known = context.host(host)?;
-    let refused = |why: String| Err(Rejection::HostState { name: known.name.clone(), why });
+    let reject = |why: String| Err(Rejection::HostState { name: known.name.clone(), why });
     if !context.state.fence_devices.contains(&host) {
-        return refused(format!(
-            "it has no fence device; `quorate fencing add {} NAME --agent fence_ipmilan ...`",
+        return reject(format!(
+            "it has no fence device; add one with `quorate fence-device create {} NAME --agent fence_ipmilan ...`",
             known.name
         ));
     }
     if action == PowerAction::Off && known.liveness != Liveness::Unreachable && known.usage.vms > 0 {
         let guests = fencing::guests(known.usage.vms as usize);
-        return refused(format!(
-            "it answers, with {guests} on it; empty it first: `quorate host maintenance {}`",
+        return reject(format!(
+            "it is responding and has {guests}; evacuate it first with `quorate host maintenance {}`",
             known.name
         ));
     }
-    let asked = by.is_none();
-    if fencing::devices_for(context.state, host, action, asked).is_empty() {
-        return refused(fencing::no_verified_device(context.state, host));
+    let is_manual = by.is_none();
+    if fencing::devices_for(context.state, host, action, is_manual).is_empty() {
+        return reject(fencing::no_verified_device(context.state, host));
     }
-    let able = |proxy: &HostId| fencing::proxies(context.state, host).any(|it| it == *proxy);
-    let by = by.or_else(|| fencing::proxies(context.state, host).next()).filter(able);
+    let is_proxy = |proxy: &HostId| fencing::proxies(context.state, host).any(|it| it == *proxy);
+    let by = by.or_else(|| fencing::proxies(context.state, host).next()).filter(is_proxy);
     match by {
-        Some(by) => Ok(Decided::one(HostPowerOrdered { host, action, by, asked })),
-        None => refused("no other host is up that could speak to its fence device".to_owned()),
+        Some(by) => Ok(Decided::one(HostPowerOrdered { host, action, by, asked: is_manual })),
+        None => reject("no other host is up to act as a proxy for its fence device".to_owned()),
     }
 }
 
-/// By the host that carried it out.
-pub(super) fn answered(
+/// Records the result of a power order, as reported by the proxy host that executed it.
+pub(super) fn record_result(
     context: &Context<'_>,
     by: HostId,
     host: HostId,

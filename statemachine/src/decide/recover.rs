@@ -1,4 +1,4 @@
-//! A site goes on with one host after the majority of its voters was lost for good (`quorate recover`).
+//! Recovers a site on one host after the permanent loss of a majority of its voters (`quorate recover`).
 
 use super::site::FEATURE_LEVEL;
 use super::{Context, Decided, form, migration};
@@ -10,18 +10,19 @@ use crate::rejection::Rejection;
 use crate::state::{AbortReason, ExitReason, Fingerprint, Permit};
 use crate::storage::{Domain, DomainPhase};
 
-/// Events of one batch: the largest, of 79 bytes, leave room below a batch's limit of 1 MiB.
+/// The most events in one batch. At 79 bytes for the largest event, this stays below the batch limit of 1 MiB.
 pub(super) const EVENTS_MAX: usize = 8_000;
 
-/// Begins the generation, and takes out hosts of the last one with all that they held, as many as one batch carries; asked again, the
-/// next of them, until none is left. A host leaves only when its last permit is released.
+/// Starts the new generation and removes the hosts of the previous one, with everything that they held, up to the size
+/// of one batch. Repeating the command continues until none is left. A host is removed only after its last permit is
+/// released.
 pub(super) fn site(context: &Context<'_>, generation: u32, ca: Fingerprint) -> Result<Decided, Rejection> {
     let Some(site) = &context.state.site else { return Err(Rejection::NotInitialised) };
     let mut events: Vec<Event> = Vec::new();
     let before = match generation {
         same if same == site.generation && ca == site.ca => site.recovered_at,
         next if next == site.generation + 1 => {
-            // One host is left, and this build runs on it.
+            // Only one host remains, and it runs this build.
             if site.feature_level < FEATURE_LEVEL {
                 events.push(FeatureLevelActivated { level: FEATURE_LEVEL }.into());
             }
@@ -29,11 +30,12 @@ pub(super) fn site(context: &Context<'_>, generation: u32, ca: Fingerprint) -> R
             context.seq
         }
         _ => {
-            let why = format!("the site is at generation {}, not before {generation}", site.generation);
+            let why = format!("the site is at generation {}, which does not precede {generation}", site.generation);
             return Err(form::invalid("generation", why));
         }
     };
-    // This log may lack entries that the domains have seen. A person says which is right (docs/operations/recovery.md).
+    // This log may lack entries that the domains have seen. An operator decides which is correct
+    // (docs/guides/recovery.md).
     if !events.is_empty() {
         let shared = context
             .state

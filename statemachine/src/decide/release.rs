@@ -1,7 +1,8 @@
-//! The end of a run permit with the end of its guest. Whatever proves that, the same events follow (R2): what was under way with the guest
-//! is off, its end is noted, the permit is free, and who does not start again by itself is wanted no more.
+//! Releases a permit when its guest exits. All kinds of evidence produce the same events (R2): a migration or suspend
+//! in progress is aborted, the exit is recorded, the permit is released, and a VM that does not restart automatically
+//! gets the desired state stopped.
 //!
-//! A guest that is suspended gives its permit back without an end: see [`super::suspension`].
+//! A suspended guest releases its permit without an exit: see [`super::suspension`].
 
 use super::{Context, migration, suspension};
 use crate::evacuation;
@@ -9,7 +10,7 @@ use crate::event::{Event, ReleaseEvidence, VmDesiredChanged, VmObservedExit, VmP
 use crate::state::{AbortReason, Desired, ExitReason, Permit, StopMode, Vm};
 
 impl Context<'_> {
-    /// The events that follow when `evidence` proves that a guest came to this `end`.
+    /// The events for the guest exit `end`, which `evidence` proves.
     pub(super) fn release_permit(&self, end: VmObservedExit, evidence: ReleaseEvidence) -> Vec<Event> {
         let VmObservedExit { vm, epoch, host, reason, .. } = end;
         let (aborted, stopped) = match evidence {
@@ -23,7 +24,8 @@ impl Context<'_> {
         events.extend(suspension::abort(self.state, vm, aborted));
         events.push(end.into());
         events.push(VmPermitReleased { vm, epoch, evidence }.into());
-        // What its host ended to shut down, or to be empty, is still wanted, unless that host is gone for good.
+        // A guest that was stopped for a host shutdown or an evacuation should still run, unless that host is
+        // permanently gone.
         let in_order = |permit: Permit| self.state.shutdowns.get(&host) == Some(&permit.boot);
         let is_ended = |known: &Vm| known.permit.is_some_and(in_order) || evacuation::is_evicted(self.state, vm, known);
         let is_still_wanted = |known: &Vm| reason != ExitReason::HostGone && is_ended(known);

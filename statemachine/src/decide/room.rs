@@ -1,4 +1,5 @@
-//! The state is in the memory of every host, so it has an end: far above what 20,000 VMs bring, and told in words before a host fails.
+//! Limits the size of the state, which every host keeps in memory. The limit is far above the needs of 20,000 VMs, and
+//! produces an error before a host runs out of memory.
 
 use super::form;
 use crate::event::Event;
@@ -8,7 +9,8 @@ use crate::state::State;
 /// 200 KB for each VM of a full site.
 const STATE_BYTES_MAX: u64 = 4 << 30;
 
-/// What users add is refused in a state that is full. Whatever frees room, stops a guest or tells of one is not.
+/// Rejects additions by users when the state is full. Events that free space, stop a guest or report on one are always
+/// accepted.
 pub(super) fn check(state: &State, events: &[Event]) -> Result<(), Rejection> {
     check_below(state, events, STATE_BYTES_MAX)
 }
@@ -29,8 +31,7 @@ fn check_below(state: &State, events: &[Event], limit: u64) -> Result<(), Reject
         return Ok(());
     }
     let why = format!(
-        "the definitions of this site take {} MiB, and its hosts hold no more; delete VMs that are not needed: \
-         `quorate vm delete NAME`",
+        "the definitions of this site use {} MiB, which is the limit; delete unused VMs with `quorate vm delete NAME`",
         state.bytes() >> 20
     );
     Err(form::invalid("site", why))
@@ -45,7 +46,7 @@ mod tests {
     use crate::state::TokenPurpose;
 
     #[test]
-    fn a_full_state_takes_nothing_more_and_still_lets_go() {
+    fn a_full_state_rejects_additions_and_accepts_removals() {
         let token = TokenId(1);
         let created = TokenCreated {
             token,
@@ -59,8 +60,8 @@ mod tests {
         let bytes = state.bytes();
         assert!(bytes > 32, "a token has a hash, {bytes}");
         assert_eq!(check_below(&state, &[created.clone().into()], bytes + 1), Ok(()));
-        let refused = check_below(&state, &[created.into()], bytes).expect_err("it is full").to_string();
-        assert!(refused.contains("quorate vm delete"), "{refused}");
+        let error = check_below(&state, &[created.into()], bytes).expect_err("the state is full").to_string();
+        assert!(error.contains("quorate vm delete"), "{error}");
         assert_eq!(check_below(&state, &[TokenRevoked { token }.into()], bytes), Ok(()));
     }
 }

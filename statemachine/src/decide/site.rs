@@ -13,19 +13,19 @@ use crate::state::{
     Created, Fingerprint, Liveness, SchedulingPolicy, SignedInBy, Site, Token, TokenPurpose, TokenStatus,
 };
 
-/// The feature level that a new site starts at: everything this build writes.
+/// The feature level of a new site, which covers everything that this build writes.
 ///
 /// - 2: voter count, failure domains, recovery.
-/// - 3: network cards, kinds of disks, migration, suspension.
-/// - 4: versions of processor models; hosts that shut down, move and are renamed; guests that fail wait longer each time; names for
-///   the network cards of a first boot; a disk's discards and block size.
-/// - 5: fencing, the scheduler's rules for groups, hosts and clusters, probes.
-/// - 6: upgrades of the site; disks that leave a guest paused or end it; hosts that are lost again and again stay off.
-/// - 7: what machines hosts are; who leads; webhooks.
-/// - 8: where the bearers of tokens ask from; machines with firmware.
-/// - 9: browsers that sign in.
+/// - 3: NICs, disk types, migration, suspend.
+/// - 4: versioned CPU models; host shutdown, address change and rename; restart backoff; NIC names for cloud-init; disk
+///   discard and block size.
+/// - 5: fencing, scheduling rules for groups, hosts and clusters, probes.
+/// - 6: site upgrades; disk error policies that pause or stop a guest; repeatedly failing hosts stay powered off.
+/// - 7: host hardware inventory; leader changes; webhooks.
+/// - 8: client addresses of token bearers; machine types with firmware.
+/// - 9: browser sessions.
 /// - 10: operators; users, roles and directories.
-/// - 11: storage domains, and all that is on them.
+/// - 11: storage domains and their contents.
 /// - 12: verified and failing fence devices; witnesses; the announced stop of hostd; VM generation IDs; cursors that
 ///   differ after a recovery; UEFI variables that a VM keeps while it boots by BIOS; migration with local disks; queued
 ///   moves; several iSCSI portals, LUNs named by WWID, and LUNs that grow; roles on pools; token creators, directory
@@ -36,9 +36,9 @@ pub const FEATURE_LEVEL: u32 =
     if guest::TAGGED_FIELDS_LEVEL > LISTED_LEVEL { guest::TAGGED_FIELDS_LEVEL } else { LISTED_LEVEL };
 /// The last level in the list above.
 const LISTED_LEVEL: u32 = 12;
-/// Tokens that are remembered at once; old ones that cannot be used any more make room.
+/// The most valid tokens at one time. Expired, used and revoked tokens do not count.
 const TOKENS_MAX: usize = 1000;
-/// Those of users are counted apart, so that a busy morning keeps no host from joining.
+/// User tokens are counted separately, so that many sign-ins cannot prevent a host from joining.
 const USER_TOKENS_MAX: usize = 10_000;
 const TTL_MAX_MS: u64 = 10 * 365 * 24 * 60 * 60 * 1000;
 
@@ -64,7 +64,7 @@ pub(super) fn init(
     Ok(Decided::many(events).creating(Created::Host(host)))
 }
 
-/// One level may be skipped: each allows what those below it do.
+/// Records the new leader, unless it is unchanged.
 pub(super) fn leader_change(context: &Context<'_>, host: HostId) -> Result<Decided, Rejection> {
     context.host(host)?;
     let site = context.state.site.as_ref().map(|site| site.id);
@@ -77,7 +77,7 @@ pub(super) fn feature_level_activate(context: &Context<'_>, level: u32) -> Resul
         return Ok(Decided::nothing());
     }
     if level > FEATURE_LEVEL {
-        return Err(form::invalid("feature level", format!("the leader knows levels up to {FEATURE_LEVEL}")));
+        return Err(form::invalid("feature level", format!("the leader supports levels up to {FEATURE_LEVEL}")));
     }
     let lacks = |host: &&crate::state::Host| host.liveness != Liveness::Unreachable && host.facts.feature_level < level;
     match context.state.hosts.values().find(lacks) {
@@ -91,7 +91,7 @@ pub(super) fn feature_level_activate(context: &Context<'_>, level: u32) -> Resul
 
 pub(super) fn voter_count(context: &Context<'_>, voters: u8) -> Result<Decided, Rejection> {
     if ![Site::VOTERS, Site::VOTERS_MAX].contains(&voters) {
-        return Err(form::invalid("voters", "3 or 5 hosts vote"));
+        return Err(form::invalid("voters", "must be 3 or 5"));
     }
     match context.state.site.as_ref().is_some_and(|site| site.voters != voters) {
         true => Ok(Decided::one(VoterCountChanged { voters })),
@@ -99,7 +99,7 @@ pub(super) fn voter_count(context: &Context<'_>, voters: u8) -> Result<Decided, 
     }
 }
 
-/// Trims rise, and end before the batch that decides them: a cursor at the head stays good.
+/// The trim point only advances, and stays before the preceding batch, so that a cursor at the head remains valid.
 pub(super) fn events_trim(context: &Context<'_>, upto: Seq) -> Result<Decided, Rejection> {
     if upto.next() >= context.seq {
         let why = format!("events up to {upto} cannot be trimmed by batch {}", context.seq);
@@ -120,7 +120,7 @@ pub(super) fn token_create(
 ) -> Result<Decided, Rejection> {
     form::text("note", note, form::NOTE_MAX)?;
     if ttl_ms == 0 || ttl_ms > TTL_MAX_MS {
-        return Err(form::invalid("ttl", "a token lives from one millisecond to ten years"));
+        return Err(form::invalid("ttl", "must be between 1 millisecond and 10 years"));
     }
     check_new_token(context, purpose, secret_hash)?;
     let token = TokenId(context.seq.0);
@@ -138,31 +138,31 @@ pub(super) fn token<'a>(context: &Context<'a>, id: TokenId) -> Result<&'a Token,
     found(context.state.tokens.get(&id), Noun::Token, id)
 }
 
-/// Is there room for one more, and is its secret its own?
+/// Checks that the token limit is not reached and that the secret is unique.
 pub(super) fn check_new_token(
     context: &Context<'_>,
     purpose: TokenPurpose,
     secret_hash: &[u8; 32],
 ) -> Result<(), Rejection> {
     if context.state.token_by_hash(secret_hash).is_some() {
-        return Err(form::invalid("secret", "this secret is in use; ask again"));
+        return Err(form::invalid("secret", "this secret is already in use; try again"));
     }
     let live = context.state.tokens.values().filter(|token| token.fault(context.clock_ms()).is_none());
     let is_of_user = purpose == TokenPurpose::User;
-    let most = if is_of_user { USER_TOKENS_MAX } else { TOKENS_MAX };
-    if live.filter(|token| (token.purpose == TokenPurpose::User) == is_of_user).count() >= most {
-        let why = format!("{most} are valid already; revoke some with `quorate token revoke`");
+    let limit = if is_of_user { USER_TOKENS_MAX } else { TOKENS_MAX };
+    if live.filter(|token| (token.purpose == TokenPurpose::User) == is_of_user).count() >= limit {
+        let why = format!("the limit of {limit} valid tokens is reached; revoke some with `quorate token revoke`");
         return Err(form::invalid("token", why));
     }
     Ok(())
 }
 
-/// With it end the browsers that signed in with it.
+/// Also revokes the browser sessions that signed in with the token.
 pub(super) fn token_revoke(context: &Context<'_>, id: TokenId) -> Result<Decided, Rejection> {
     match token(context, id)?.status {
         TokenStatus::Valid => {
             let revoked = std::iter::once(TokenRevoked { token: id }.into());
-            Ok(Decided::many(revoked.chain(session::ends_with(context, SignedInBy::Token(id))).collect()))
+            Ok(Decided::many(revoked.chain(session::revoke_sessions_of(context, SignedInBy::Token(id))).collect()))
         }
         TokenStatus::UsedBy(_) | TokenStatus::Revoked => Ok(Decided::nothing()),
     }

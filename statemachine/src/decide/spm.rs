@@ -1,4 +1,5 @@
-//! The storage pool manager: one a data center, sticky, its token the seq of the grant (S1).
+//! The storage pool manager (SPM). Each data center has one, the role is sticky, and its fencing token is the seq of
+//! the grant (S1).
 
 use super::{Context, Decided};
 use crate::event::{SpmGranted, SpmReleased};
@@ -18,13 +19,13 @@ pub(super) fn grant(context: &Context<'_>, data_center: DataCenterId, host: Host
         return Err(Rejection::SpmHeld { name: known.name.clone(), holder });
     }
     if !view::may_be_spm(candidate) {
-        let why = "a storage manager is up, not in maintenance, and has a priority of 0 or more".to_owned();
+        let why = "the SPM must be up, not in maintenance, and have an SPM priority of 0 or more".to_owned();
         return Err(Rejection::HostState { name: candidate.name.clone(), why });
     }
     Ok(Decided::one(SpmGranted { data_center, host }))
 }
 
-/// By the host that holds it and by nobody else: only that host knows that its storage work has ended.
+/// Only the SPM itself may release the role, because only that host knows that its storage work has ended.
 pub(super) fn release(context: &Context<'_>, data_center: DataCenterId) -> Result<Decided, Rejection> {
     match context.data_center(data_center)?.spm {
         Some(SpmPermit { host, .. }) => Ok(Decided::one(SpmReleased { data_center, host })),

@@ -1,18 +1,18 @@
-//! Suspension: a running guest becomes a file of its host, and goes on from there when it is started.
+//! Suspend to disk: a running guest is saved to a file on its host, and resumes from that file at the next start.
 //!
 //! ```text
-//!         VmSuspend            ReportSuspended              VmStart                  it is up
+//!         VmSuspend            ReportSuspended              VmStart                  guest is up
 //! (none) ──────────► saving ─────────────────────► suspended ───────► resuming ─────────────────► (none)
-//!                      │ it ends, is stopped,         ▲ │               │ │ anything else that ends it
-//!                      │ or cannot be saved           │ │ pulled plug   │ └──────────────────────► (none): its memory is lost
+//!                      │ guest exit, stop,            ▲ │               │ │ any other exit
+//!                      │ or failed save               │ │ power-off     │ └──────────────────────► (none): memory is lost
 //!                      ▼                              │ └──► (none)     │
-//!                    (none): it goes on               └─────────────────┘ it did not run
+//!                    (none): aborted                  └─────────────────┘ guest did not run
 //! ```
 //!
-//! The guest stands still from before its file is whole until the log says what became of that (R1). A file is used for one run: once the
-//! guest may have run from it, it is a past in which its disks were others.
+//! The guest is paused from before its file is complete until the log records the outcome (R1). A file is used for one
+//! run only: once the guest may have run from it, the file no longer matches the disks.
 
-use super::context::{is_on_its_way, running, wrong_state};
+use super::context::{migration_in_progress, running, wrong_state};
 use super::{Context, Decided, form};
 use crate::command::ReportId;
 use crate::event::{
@@ -36,29 +36,32 @@ pub(super) fn start(context: &Context<'_>, vm: VmId) -> Result<Decided, Rejectio
     let permit = running(known, "suspended")?;
     super::storage::attach::check_idle(context.state, vm, known)?;
     if context.state.migrations.contains(&vm) {
-        return Err(is_on_its_way(known));
+        return Err(migration_in_progress(known));
     }
     if context.state.plugs.get(&vm).is_some_and(|plugs| !plugs.coming.is_empty() || !plugs.leaving.is_empty()) {
-        return Err(wrong_state(known, format!("a device is on its way; see `quorate vm show {}`", known.name)));
+        return Err(wrong_state(
+            known,
+            format!("a hot-plug or hot-unplug is in progress; see `quorate vm show {}`", known.name),
+        ));
     }
     if known.observed.map(|observed| observed.status) != Some(GuestStatus::Up) {
-        return Err(wrong_state(known, "it is not up; a guest that stands still, or boots, cannot be suspended"));
+        return Err(wrong_state(known, "it is not up; a paused or booting guest cannot be suspended"));
     }
     let home = context.host(permit.host)?;
     if home.liveness != Liveness::Alive {
-        return Err(wrong_state(known, format!("its host {} does not answer", home.name)));
+        return Err(wrong_state(known, format!("its host {} is not responding", home.name)));
     }
     Ok(Decided::one(SuspensionStarted { vm, epoch: permit.epoch, host: permit.host }))
 }
 
-/// The end of one that is not suspended yet, as part of a batch that makes it pointless.
+/// The event that aborts a suspend in progress, for a batch that makes the suspend obsolete.
 pub(super) fn abort(state: &State, vm: VmId, reason: AbortReason) -> Option<Event> {
     let Suspension { id: suspension, host, .. } = *state.suspensions.get(&vm).filter(|it| it.is_saving())?;
     Some(SuspensionAborted { vm, suspension, host, reason, detail: String::new() }.into())
 }
 
-/// Nothing may change about a guest that is being suspended or resuming.
-pub(super) fn check_awake(context: &Context<'_>, vm: VmId, known: &Vm) -> Result<(), Rejection> {
+/// Rejects changes to a guest that is being suspended or is resuming.
+pub(super) fn check_not_suspending(context: &Context<'_>, vm: VmId, known: &Vm) -> Result<(), Rejection> {
     let why = match context.state.suspensions.get(&vm).map(|suspension| &suspension.phase) {
         Some(SuspensionPhase::Saving { .. }) => "it is being suspended; wait until that is done",
         Some(SuspensionPhase::Resuming { .. }) => "it is resuming; wait until it is up",
@@ -67,7 +70,7 @@ pub(super) fn check_awake(context: &Context<'_>, vm: VmId, known: &Vm) -> Result
     Err(wrong_state(known, why))
 }
 
-/// What a stop does to a guest that is not awake: its memory goes only with a plug that is pulled.
+/// The effect of a stop on a suspension. Only a power-off discards the saved memory.
 pub(super) fn stop(context: &Context<'_>, vm: VmId, known: &Vm, mode: StopMode) -> Result<Option<Event>, Rejection> {
     let Some(suspension) = context.state.suspensions.get(&vm) else { return Ok(None) };
     let discarded = || SuspensionDiscarded { vm, suspension: suspension.id, host: suspension.host };
@@ -75,13 +78,16 @@ pub(super) fn stop(context: &Context<'_>, vm: VmId, known: &Vm, mode: StopMode) 
         (SuspensionPhase::Saving { .. }, _) => Ok(abort(context.state, vm, AbortReason::Cancelled)),
         (SuspensionPhase::Suspended(_), StopMode::PowerOff) => Ok(Some(discarded().into())),
         (SuspensionPhase::Resuming { .. }, StopMode::PowerOff) => Ok(None),
-        (SuspensionPhase::Resuming { .. }, StopMode::Shutdown) => check_awake(context, vm, known).map(|()| None),
-        // It could not resume, and is not to try again.
+        (SuspensionPhase::Resuming { .. }, StopMode::Shutdown) => {
+            check_not_suspending(context, vm, known).map(|()| None)
+        }
+        // The resume failed, and the stop prevents another attempt.
         (SuspensionPhase::Suspended(_), StopMode::Shutdown) if known.desired == Desired::Running => Ok(None),
         (SuspensionPhase::Suspended(_), StopMode::Shutdown) => {
             let name = &known.name;
             let why = format!(
-                "it is suspended; `quorate vm start {name}` wakes it up, `quorate vm stop {name} --power-off` throws its memory away"
+                "it is suspended; resume it with `quorate vm start {name}`, or discard its saved memory with \
+                 `quorate vm stop {name} --power-off`"
             );
             Err(wrong_state(known, why))
         }
@@ -94,7 +100,8 @@ fn find_saving<'a>(context: &Context<'a>, vm: VmId, suspension: MigrationId) -> 
     context.state.suspensions.get(&vm).filter(|it| it.id == suspension && it.is_saving()).ok_or_else(over)
 }
 
-/// Its host has all of it, and it stands still: the permit ends. One that always runs becomes one that never does, as by a stop.
+/// The host has saved the complete state of the paused guest, so the permit is released. As with a stop, the run
+/// strategy `always` becomes `halted`.
 pub(super) fn completed(
     context: &Context<'_>,
     report: &ReportId,

@@ -1,4 +1,4 @@
-//! An upgrade of the site.
+//! The rolling upgrade of a site.
 
 use std::collections::BTreeSet;
 
@@ -9,36 +9,36 @@ use crate::rejection::Rejection;
 use crate::state::UpgradeStep;
 use crate::{upgrade, view};
 
-/// Of these hosts; of all that answer, where none is named.
+/// Starts an upgrade of `hosts`, or of all hosts that are up if `hosts` is empty.
 pub(super) fn order(context: &Context<'_>, hosts: &BTreeSet<HostId>, reboot: bool) -> Result<Decided, Rejection> {
     let state = context.state;
-    let refused = |name: &str, why: String| Err(Rejection::HostState { name: name.to_owned(), why });
+    let reject = |name: &str, why: String| Err(Rejection::HostState { name: name.to_owned(), why });
     let name = |id: &HostId| state.hosts.get(id).map(|host| host.name.clone()).unwrap_or_default();
-    let at_it = state.upgrades.iter().find(|(_, upgrade)| matches!(upgrade.step, UpgradeStep::UnderWay { .. }));
-    if let Some((id, _)) = at_it {
-        return refused(&name(id), "it is being upgraded; wait until that has ended".to_owned());
+    let upgrading = state.upgrades.iter().find(|(_, upgrade)| matches!(upgrade.step, UpgradeStep::UnderWay { .. }));
+    if let Some((id, _)) = upgrading {
+        return reject(&name(id), "it is being upgraded; wait for the upgrade to finish".to_owned());
     }
     if upgrade::is_under_way(state) {
         let waits = state.upgrades.iter().find(|(_, upgrade)| upgrade.step == UpgradeStep::Waits);
-        let why = "an upgrade of the site has not come to it yet; to call that off: `quorate site upgrade --stop`";
-        return refused(&waits.map(|(id, _)| name(id)).unwrap_or_default(), why.to_owned());
+        let why = "it is queued in a site upgrade; to cancel that, run `quorate site upgrade --stop`";
+        return reject(&waits.map(|(id, _)| name(id)).unwrap_or_default(), why.to_owned());
     }
     let is_up = |id: &HostId| view::is_up(state, *id);
     for id in hosts {
         let host = context.host(*id)?;
         if !is_up(id) {
-            return refused(&host.name, "it does not answer; leave it out, or bring it back first".to_owned());
+            return reject(&host.name, "it is not responding; omit it, or bring it back online first".to_owned());
         }
     }
     let all = state.hosts.iter().map(|(id, _)| *id).filter(is_up);
     let hosts = if hosts.is_empty() { all.collect() } else { hosts.clone() };
     match upgrade::shortage(state) {
-        Some(why) => Err(form::invalid("an upgrade of the site now", why)),
+        Some(why) => Err(form::invalid("site upgrade", why)),
         None => Ok(Decided::one(SiteUpgradeOrdered { hosts, reboot })),
     }
 }
 
-/// A host that is at it goes on; those that wait are left alone.
+/// Cancels the upgrade for queued hosts. A host that is already upgrading continues.
 pub(super) fn stop(context: &Context<'_>) -> Result<Decided, Rejection> {
     match upgrade::is_under_way(context.state) {
         true => Ok(Decided::one(SiteUpgradeOrdered { hosts: BTreeSet::new(), reboot: false })),
@@ -46,16 +46,18 @@ pub(super) fn stop(context: &Context<'_>) -> Result<Decided, Rejection> {
     }
 }
 
-/// Duty of the leader.
+/// Submitted by a leader task to start the upgrade of the next host.
 pub(super) fn begin(context: &Context<'_>, host: HostId) -> Result<Decided, Rejection> {
     let known = context.host(host)?;
     match upgrade::next(context.state, context.request.origin) == Some(host) {
         true => Ok(Decided::one(HostUpgradeBegan { host, boot: known.facts.boot })),
-        false => Err(Rejection::HostState { name: known.name.clone(), why: "it is not its turn".to_owned() }),
+        false => {
+            Err(Rejection::HostState { name: known.name.clone(), why: "it is not the next host to upgrade".to_owned() })
+        }
     }
 }
 
-/// The host's own word.
+/// Records the result that the upgraded host reports.
 pub(super) fn ended(
     context: &Context<'_>,
     host: HostId,

@@ -1,8 +1,8 @@
-//! Virtual machines: definition, desire, permits, and what their hosts saw.
+//! VM commands: definition, desired state, permits, and the status that hosts report.
 
 use std::sync::Arc;
 
-use super::context::{is_on_its_way, running, wrong_state};
+use super::context::{migration_in_progress, running, wrong_state};
 use super::storage::attach;
 use super::{Context, Decided, affinity, devices, form, migration, suspension};
 use crate::command::{ReportId, VmChange, VmSchedulingChange, VmSubject};
@@ -19,7 +19,7 @@ use crate::state::{
 };
 use crate::storage::{Step, Then, disks_of};
 
-/// Definitions in a site.
+/// The most VMs in a site.
 const VMS_MAX: usize = 20_000;
 
 /// The id of the VM that this batch defines. Only the import of a domain can bring back a VM whose seq was lost.
@@ -38,21 +38,21 @@ pub(super) fn define(
 ) -> Result<Decided, Rejection> {
     let name = &*form::vm_name(context, name)?;
     let (vm, mut spec) = (new_id(context), spec.clone());
-    let mut events = attach::settle(context, vm, name, &mut spec)?;
+    let mut events = attach::resolve_disks(context, vm, name, &mut spec)?;
     let spec = form::vm_spec(context, name, &spec, None)?;
     if context.state.vm_by_name(name).is_some() {
         return Err(Rejection::NameTaken { noun: Noun::Vm, name: name.to_owned() });
     }
     let cluster = context.cluster_or_default(cluster)?;
-    check_room(context, vm, &spec)?;
+    check_can_define(context, vm, &spec)?;
     events.push(VmDefined { vm, name: name.to_owned(), cluster, spec: Arc::new(spec), run_strategy }.into());
     Ok(Decided::many(events).creating(Created::Vm(vm)))
 }
 
-/// For one VM more, and the addresses of its cards.
-pub(super) fn check_room(context: &Context<'_>, vm: VmId, spec: &VmSpec) -> Result<(), Rejection> {
+/// Checks that the site can hold another VM and that its MAC addresses are unused.
+pub(super) fn check_can_define(context: &Context<'_>, vm: VmId, spec: &VmSpec) -> Result<(), Rejection> {
     if context.state.vms.len() >= VMS_MAX {
-        return Err(form::invalid("vm", format!("a site holds at most {VMS_MAX} VMs")));
+        return Err(form::invalid("vm", format!("a site can have at most {VMS_MAX} VMs")));
     }
     check_macs(context, vm, spec)
 }
@@ -68,14 +68,14 @@ pub(super) fn change(context: &Context<'_>, vm: VmId, change: &VmChange) -> Resu
         events.push(VmRenamed { vm, name: name.clone() }.into());
     }
     if let Some(id) = change.spec.unplug.iter().find(|id| !known.spec.has_device(id)) {
-        return Err(form::invalid("unplug", format!("{} has no disk or network card {id}", known.name)));
+        return Err(form::invalid("unplug", format!("{} has no disk or NIC {id}", known.name)));
     }
     let mut spec = change.spec.over(&known.spec);
     if !change.spec.names_variables() && spec.uefi_variables.is_none() {
         spec.uefi_variables = form::retained_variables(context, &known.spec).map(str::to_owned);
     }
-    events.extend(attach::settle(context, vm, &known.name, &mut spec)?);
-    // A definition that comes once more as it is: its host is to try again, or to put in again what the guest has ejected.
+    events.extend(attach::resolve_disks(context, vm, &known.name, &mut spec)?);
+    // Setting the same media again makes the host retry the insertion, or reinsert a medium that the guest ejected.
     let wants_media_again = change.spec.names_media() && devices::lacks_medium(context, vm, known);
     if spec != *known.spec {
         // A restore replaces the definition when it ends, and was authorized against the definition at its start.
@@ -86,7 +86,7 @@ pub(super) fn change(context: &Context<'_>, vm: VmId, change: &VmChange) -> Resu
         }
         spec = form::vm_spec(context, change.name.as_ref().unwrap_or(&known.name), &spec, Some(&known.spec))?;
         check_macs(context, vm, &spec)?;
-        let desired = devices::follow(context, vm, known, &mut spec)?;
+        let desired = devices::hotplug_event(context, vm, known, &mut spec)?;
         check_media(context, vm, known, &spec)?;
         let spec = Arc::new(spec);
         events.push(VmSpecChanged { vm, spec: Arc::clone(&spec) }.into());
@@ -102,7 +102,7 @@ pub(super) fn change(context: &Context<'_>, vm: VmId, change: &VmChange) -> Resu
             RunStrategy::Halted => Some(Desired::Stopped(StopMode::Shutdown)),
             RunStrategy::Manual => None,
         };
-        if let Some(desired) = desired.filter(|desired| is_news(known, *desired)) {
+        if let Some(desired) = desired.filter(|desired| changes_desired(known, *desired)) {
             if matches!(desired, Desired::Stopped(_)) {
                 events.extend(migration::abort(context.state, vm, AbortReason::Cancelled));
                 events.extend(suspension::abort(context.state, vm, AbortReason::Cancelled));
@@ -113,20 +113,20 @@ pub(super) fn change(context: &Context<'_>, vm: VmId, change: &VmChange) -> Resu
     Ok(Decided::many(events))
 }
 
-/// Media come at once to a guest that runs, and to one that is suspended.
+/// Validates a media change, which applies immediately to a running or suspended guest.
 fn check_media(context: &Context<'_>, vm: VmId, known: &Vm, spec: &VmSpec) -> Result<(), Rejection> {
     let changes = |held: &VmSpec| held.cdroms.len() == spec.cdroms.len() && held.cdroms != spec.cdroms;
     if !context.state.held_spec(&vm, known).is_some_and(|held| changes(held)) {
         return Ok(());
     }
     if context.state.moving(vm).is_some() {
-        return Err(is_on_its_way(known));
+        return Err(migration_in_progress(known));
     }
-    suspension::check_awake(context, vm, known)?;
+    suspension::check_not_suspending(context, vm, known)?;
     check_volumes(context, vm, &known.name, spec.media())
 }
 
-/// Defines a VM, or changes it, with what it asks of the scheduler.
+/// Defines or changes a VM together with its scheduling settings.
 pub(super) fn schedule(
     context: &Context<'_>,
     subject: &VmSubject,
@@ -144,16 +144,16 @@ pub(super) fn schedule(
     Ok(decided)
 }
 
-/// Two cards of one address on a network take each other's frames, so a site has every address once.
+/// MAC addresses are unique in a site, because two NICs with one address on a network receive each other's frames.
 pub(super) fn check_macs(context: &Context<'_>, vm: VmId, spec: &VmSpec) -> Result<(), Rejection> {
     for (index, nic) in spec.nics.iter().enumerate() {
         let mac = nic.mac_of(vm);
         let same = |other: &&Nic, of: VmId| other.mac_of(of) == mac;
         if spec.nics[..index].iter().any(|other| same(&other, vm)) {
-            return Err(form::invalid("nic mac", format!("{mac} is listed twice")));
+            return Err(form::invalid("MAC address", format!("{mac} is listed twice")));
         }
         for (id, other) in context.state.vms.iter().filter(|(id, _)| **id != vm) {
-            // What it runs or is suspended with keeps its address until it stops.
+            // A running or suspended guest keeps its old address until it stops.
             let held = context.state.held_spec(id, other).into_iter().flat_map(|spec| &spec.nics);
             if other.spec.nics.iter().chain(held).any(|nic| same(&nic, *id)) {
                 return Err(Rejection::MacInUse { mac: mac.to_string(), holder: other.name.clone() });
@@ -163,8 +163,8 @@ pub(super) fn check_macs(context: &Context<'_>, vm: VmId, spec: &VmSpec) -> Resu
     Ok(())
 }
 
-/// Asking for what is wanted already changes nothing, and a pulled plug is not put back by the button.
-fn is_news(vm: &Vm, desired: Desired) -> bool {
+/// Whether `desired` changes the desired state. A shutdown request does not override a power-off.
+fn changes_desired(vm: &Vm, desired: Desired) -> bool {
     let settled = match (vm.desired, desired) {
         (Desired::Running, Desired::Running) => true,
         (Desired::Stopped(_), Desired::Stopped(StopMode::Shutdown)) => true,
@@ -176,15 +176,15 @@ fn is_news(vm: &Vm, desired: Desired) -> bool {
 pub(super) fn delete(context: &Context<'_>, vm: VmId) -> Result<Decided, Rejection> {
     let known = context.vm(vm)?;
     if known.permit.is_some() {
-        let why = format!("it runs, or may run; stop it first: `quorate vm stop {}`", known.name);
+        let why = format!("it is running, or may be running; stop it first: `quorate vm stop {}`", known.name);
         return Err(wrong_state(known, why));
     }
-    let mut events = attach::remains(context.state, vm, known)?;
+    let mut events = attach::cleanup_events(context.state, vm, known)?;
     events.push(VmDeleted { vm }.into());
     Ok(Decided::many(events))
 }
 
-/// Starting a VM that never runs makes it one that always does, as `virtctl start` does for KubeVirt.
+/// Starting a `halted` VM sets its run strategy to `always`, as `virtctl start` does in KubeVirt.
 pub(super) fn start(context: &Context<'_>, vm: VmId, pinned: Option<HostId>) -> Result<Decided, Rejection> {
     let known = context.vm(vm)?;
     if let Some(host) = pinned {
@@ -197,7 +197,7 @@ pub(super) fn start(context: &Context<'_>, vm: VmId, pinned: Option<HostId>) -> 
     Ok(decided)
 }
 
-/// The leader finds it a host.
+/// Sets the desired state to running. The leader places the VM later.
 pub(super) fn want_running(context: &Context<'_>, vm: VmId) -> Result<Decided, Rejection> {
     let known = context.vm(vm)?;
     let mut events: Vec<Event> = Vec::new();
@@ -226,7 +226,7 @@ pub(super) fn place(context: &Context<'_>, vm: VmId) -> Result<Decided, Rejectio
 /// Chooses a host and grants the permit.
 fn permit(context: &Context<'_>, vm: VmId, known: &Vm, pinned: Option<HostId>) -> Result<Vec<Event>, Rejection> {
     if context.state.waits_for_storage(vm, known) {
-        // It is placed when storage is done. A wish for a host would not be remembered until then.
+        // The VM is placed when its storage job ends. A requested host would not be remembered until then.
         return pinned.map_or(Ok(()), |_| attach::check_idle(context.state, vm, known)).map(|()| Vec::new());
     }
     let (mut known, mut pinned) = (known.clone(), pinned);
@@ -246,7 +246,7 @@ fn permit(context: &Context<'_>, vm: VmId, known: &Vm, pinned: Option<HostId>) -
     Ok(vec![VmPlaced { vm, explanation }.into(), VmPermitGranted { vm, host, boot, release }.into()])
 }
 
-/// Refuses what would give a volume a second writer (S2).
+/// Rejects volumes that would get a second writer (S2).
 pub(super) fn check_volumes<'a>(
     context: &Context<'_>,
     vm: VmId,
@@ -270,7 +270,7 @@ pub(super) fn check_volumes<'a>(
     Ok(())
 }
 
-/// Stopping a VM that always runs makes it one that never does, as `virtctl stop` does for KubeVirt.
+/// Stopping an `always` VM sets its run strategy to `halted`, as `virtctl stop` does in KubeVirt.
 pub(super) fn stop(context: &Context<'_>, vm: VmId, mode: StopMode) -> Result<Decided, Rejection> {
     let known = context.vm(vm)?;
     let mut events: Vec<Event> = Vec::new();
@@ -280,7 +280,7 @@ pub(super) fn stop(context: &Context<'_>, vm: VmId, mode: StopMode) -> Result<De
     }
     let desired = Desired::Stopped(mode);
     let down_already = known.permit.is_none() && matches!(known.desired, Desired::Stopped(_));
-    if is_news(known, desired) && !down_already {
+    if changes_desired(known, desired) && !down_already {
         events.extend(migration::abort(context.state, vm, AbortReason::Cancelled));
         events.push(VmDesiredChanged { vm, desired }.into());
     }
@@ -291,14 +291,14 @@ pub(super) fn reset(context: &Context<'_>, vm: VmId) -> Result<Decided, Rejectio
     let known = context.vm(vm)?;
     running(known, "reset")?;
     if context.state.moving(vm).is_some() {
-        return Err(is_on_its_way(known));
+        return Err(migration_in_progress(known));
     }
-    suspension::check_awake(context, vm, known)?;
+    suspension::check_not_suspending(context, vm, known)?;
     Ok(Decided::one(VmDesiredReset { vm }))
 }
 
-/// The word of its host. A guest that stands still owes no answer.
-pub(super) fn unwell(context: &Context<'_>, vm: VmId, epoch: Epoch, detail: &str) -> Result<Decided, Rejection> {
+/// Resets a guest whose host reports a failed liveness probe. A paused guest is not expected to respond.
+pub(super) fn event(context: &Context<'_>, vm: VmId, epoch: Epoch, detail: &str) -> Result<Decided, Rejection> {
     let known = context.vm(vm)?;
     let Some(permit) = known.permit.filter(|permit| permit.epoch == epoch) else { return Err(Rejection::StaleReport) };
     let is_up = known.observed.is_some_and(|observed| observed.status == GuestStatus::Up);
@@ -307,16 +307,17 @@ pub(super) fn unwell(context: &Context<'_>, vm: VmId, epoch: Epoch, detail: &str
     }
     form::text("detail", detail, form::DETAIL_MAX)?;
     let mut decided = reset(context, vm)?;
-    let unwell = VmObservedUnwell { vm, epoch, host: permit.host, detail: detail.to_owned() };
-    decided.events.insert(0, unwell.into());
+    let event = VmObservedUnwell { vm, epoch, host: permit.host, detail: detail.to_owned() };
+    decided.events.insert(0, event.into());
     Ok(decided)
 }
 
-/// Going on is news to a guest that its user paused, and to one that an error of a disk holds: that is tried again at once.
+/// A resume applies to a guest that a user paused, and to one paused on a disk error, whose I/O is then retried
+/// immediately.
 pub(super) fn pause(context: &Context<'_>, vm: VmId, paused: bool) -> Result<Decided, Rejection> {
     let known = context.vm(vm)?;
     running(known, "paused or resumed")?;
-    suspension::check_awake(context, vm, known)?;
+    suspension::check_not_suspending(context, vm, known)?;
     let wanted = context.state.pauses.get(&vm).is_some_and(|pause| pause.wanted);
     let held = known.observed.is_some_and(|observed| observed.status == GuestStatus::PausedIo);
     match wanted == paused && (paused || !held) {
@@ -339,7 +340,7 @@ pub(super) fn report_status(
     Ok(Decided::one(VmObservedStatus { vm, epoch, host: report.host, counter: report.counter, status }))
 }
 
-/// A guest's own word: bounded, recorded, and the ground of no decision.
+/// Records the facts that a guest reports about itself. Their size is limited, and no decision depends on them.
 pub(super) fn report_guest(
     context: &Context<'_>,
     report: &ReportId,
@@ -393,7 +394,7 @@ pub(super) fn report_release_class(
     if !context.state.can_change_permit(vm) {
         return Err(wrong_state(known, "its release class cannot change during a migration, suspend or resume"));
     }
-    // The evidence against a lost host is chosen for the classes that its permits had at the loss.
+    // The evidence for fencing a host is chosen for the classes that its permits had when it became unreachable.
     if context.host(report.host)?.liveness != Liveness::Alive {
         return Err(wrong_state(known, "its release class cannot change until its host responds again"));
     }
@@ -410,7 +411,7 @@ pub(super) fn report_exited(
 ) -> Result<Decided, Rejection> {
     context.reported_vm(report, vm, epoch)?;
     if reason == ExitReason::HostRebooted {
-        return Err(form::invalid("exit reason", "a reboot is told by a new boot id, not by a guest's exit"));
+        return Err(form::invalid("exit reason", "a host reboot is reported by a new boot id, not by a guest exit"));
     }
     form::text("detail", detail, form::DETAIL_MAX)?;
     let (host, counter, detail) = (report.host, report.counter, detail.to_owned());

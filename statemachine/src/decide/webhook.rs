@@ -1,4 +1,4 @@
-//! Webhooks: who is told of events by the site itself, and how far each is.
+//! Webhooks: the endpoints to which the site delivers events, and the delivery cursor of each.
 
 use super::{Context, Decided, form};
 use crate::event::{Event, WebhookDefined, WebhookDelivered, WebhookRemoved};
@@ -10,11 +10,14 @@ pub(super) fn set(context: &Context<'_>, name: &str, webhook: &Webhook) -> Resul
     form::name("webhook", name)?;
     form::text("url", &webhook.shown_url, Webhook::MAX_URL)?;
     if let Some(unknown) = webhook.kinds.iter().find(|kind| !Event::KINDS.iter().any(|(_, name)| name == kind)) {
-        return Err(form::invalid("kinds", format!("no event is a {unknown}; `quorate events` shows what there is")));
+        return Err(form::invalid(
+            "kinds",
+            format!("unknown event kind {unknown}; `quorate events` shows the kinds of recorded events"),
+        ));
     }
     let known = context.state.webhooks.get(&name.to_owned());
     if known.is_none() && context.state.webhooks.len() >= Webhook::MAX {
-        return Err(form::invalid("webhook", format!("a site has at most {}", Webhook::MAX)));
+        return Err(form::invalid("webhook", format!("a site can have at most {} webhooks", Webhook::MAX)));
     }
     Ok(match known == Some(webhook) {
         true => Decided::nothing(),
@@ -27,22 +30,23 @@ pub(super) fn remove(context: &Context<'_>, name: &str) -> Result<Decided, Rejec
     Ok(Decided::one(WebhookRemoved { name: name.to_owned() }))
 }
 
-/// By the leader, which knew it at `from`: if somebody has sent it back since, that counts.
+/// Advances the cursor from `from`, where the leader last saw it. A resend that moved the cursor since takes
+/// precedence.
 pub(super) fn advance(context: &Context<'_>, name: &str, from: Seq, upto: Seq) -> Result<Decided, Rejection> {
     if cursor(context, name)? != from {
         return Err(Rejection::StaleReport);
     }
-    moved(context, name, upto)
+    set_cursor(context, name, upto)
 }
 
 pub(super) fn resend(context: &Context<'_>, name: &str, after: Seq) -> Result<Decided, Rejection> {
     if after >= context.seq {
-        return Err(form::invalid("after", "it is a seq that has been"));
+        return Err(form::invalid("after", "must be a seq that is already in the log"));
     }
-    moved(context, name, after)
+    set_cursor(context, name, after)
 }
 
-fn moved(context: &Context<'_>, name: &str, upto: Seq) -> Result<Decided, Rejection> {
+fn set_cursor(context: &Context<'_>, name: &str, upto: Seq) -> Result<Decided, Rejection> {
     Ok(match cursor(context, name)? == upto {
         true => Decided::nothing(),
         false => Decided::one(WebhookDelivered { name: name.to_owned(), upto }),
@@ -51,5 +55,5 @@ fn moved(context: &Context<'_>, name: &str, upto: Seq) -> Result<Decided, Reject
 
 fn cursor(context: &Context<'_>, name: &str) -> Result<Seq, Rejection> {
     let known = context.state.webhook_cursors.get(&name.to_owned()).copied();
-    known.ok_or_else(|| form::invalid("webhook", format!("there is none called {name}; `quorate webhook list`")))
+    known.ok_or_else(|| form::invalid("webhook", format!("webhook {name} does not exist; see `quorate webhook list`")))
 }

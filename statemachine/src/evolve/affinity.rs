@@ -1,4 +1,4 @@
-//! Groups lose the VMs and hosts that are no more.
+//! Removes deleted VMs and hosts from affinity groups.
 
 use crate::ids::{AffinityGroupId, HostId, VmId};
 use crate::state::{AffinityGroup, State};
@@ -15,6 +15,6 @@ pub(super) fn forget_host(state: &mut State, host: HostId) {
     }
 }
 
-fn groups(state: &State, has_it: impl Fn(&AffinityGroup) -> bool) -> Vec<AffinityGroupId> {
-    state.affinity_groups.iter().filter(|(_, group)| has_it(group)).map(|(id, _)| *id).collect()
+fn groups(state: &State, contains: impl Fn(&AffinityGroup) -> bool) -> Vec<AffinityGroupId> {
+    state.affinity_groups.iter().filter(|(_, group)| contains(group)).map(|(id, _)| *id).collect()
 }

@@ -1,4 +1,4 @@
-//! Devices that come to guests which run, leave them, or fail them.
+//! Applies hot-plug, hot-unplug and disk error events.
 
 use std::sync::Arc;
 
@@ -21,7 +21,7 @@ pub(super) fn desired(state: &mut State, e: &event::VmDesiredDevices) {
 }
 
 pub(super) fn observed(state: &mut State, e: &event::VmObservedDevice) {
-    host::heard(state, e.host, e.counter);
+    host::record_report(state, e.host, e.counter);
     let mut plugs = state.plugs.get(&e.vm).cloned().unwrap_or_default();
     if e.word == DeviceReport::Unplugged {
         plugs.leaving.remove(&e.device);
@@ -40,12 +40,12 @@ pub(super) fn observed(state: &mut State, e: &event::VmObservedDevice) {
     }
 }
 
-/// The images of its definition were named again. A drive that does not have its own is unplugged from here on, until its host says more.
-pub(super) fn want_media_again(state: &mut State, vm: VmId) {
+/// Handles media that were set again. A drive that lacks its medium counts as unplugged until its host reports again.
+pub(super) fn reinsert_media(state: &mut State, vm: VmId) {
     let (Some(spec), Some(mut plugs)) = (running_spec(state, vm), state.plugs.get(&vm).cloned()) else { return };
     for (drive, _) in spec.drives().filter(|(_, image)| !image.is_empty()) {
-        if let Some(word @ DeviceReport::NotPlugged(_)) = plugs.reported.get_mut(&drive) {
-            *word = DeviceReport::Unplugged;
+        if let Some(status @ DeviceReport::NotPlugged(_)) = plugs.reported.get_mut(&drive) {
+            *status = DeviceReport::Unplugged;
         }
     }
     state.plugs.insert(vm, plugs);
@@ -58,7 +58,7 @@ fn change_running_spec(state: &mut State, vm: VmId, change: impl FnOnce(VmSpec) 
 }
 
 pub(super) fn observed_disk_fault(state: &mut State, e: &event::VmObservedDiskFault) {
-    host::heard(state, e.host, e.counter);
+    host::record_report(state, e.host, e.counter);
     match &e.fault {
         Some(fault) => state.disk_faults.insert(e.vm, fault.clone()),
         None => drop(state.disk_faults.remove(&e.vm)),

@@ -1,4 +1,4 @@
-//! Hosts: what they said, what is thought of them, and what is asked of them.
+//! Applies host events: reports, liveness, fencing and administrative state.
 
 use std::collections::BTreeSet;
 
@@ -35,8 +35,8 @@ pub(super) fn certificate_issued(state: &mut State, e: &event::CertificateIssued
     state.hosts.update(&e.host, |host| host.certificate = Some(certificate));
 }
 
-/// Its word was the newest: older ones that are still under way are dropped.
-pub(super) fn heard(state: &mut State, host: HostId, counter: u64) {
+/// Records the counter of the host's newest report, so that older ones in flight are dropped.
+pub(super) fn record_report(state: &mut State, host: HostId, counter: u64) {
     state.hosts.update(&host, |host| host.report_counter = counter);
 }
 
@@ -50,18 +50,18 @@ pub(super) fn reported(state: &mut State, e: &event::HostReported) {
     });
 }
 
-pub(super) fn processor_reported(state: &mut State, e: &event::HostProcessorReported) {
-    heard(state, e.host, e.counter);
+pub(super) fn cpu_reported(state: &mut State, e: &event::HostProcessorReported) {
+    record_report(state, e.host, e.counter);
     state.processors.insert(e.host, e.processor.clone());
 }
 
 pub(super) fn machine_reported(state: &mut State, e: &event::HostMachineReported) {
-    heard(state, e.host, e.counter);
+    record_report(state, e.host, e.counter);
     state.machines.insert(e.host, e.machine.clone());
 }
 
 pub(super) fn load_reported(state: &mut State, e: &event::HostLoadReported, at: At) {
-    heard(state, e.host, e.counter);
+    record_report(state, e.host, e.counter);
     match e.busy {
         true => state.busy_hosts.insert(e.host, at.seq),
         false => drop(state.busy_hosts.remove(&e.host)),
@@ -88,20 +88,20 @@ pub(super) fn set_liveness(state: &mut State, host: HostId, liveness: Liveness, 
     state.hosts.update(&host, |host| host.liveness = liveness);
     match liveness {
         Liveness::Unreachable => note_losses(state, at),
-        // Silent so far because it is being switched off, perhaps.
+        // The host may be unresponsive because it is being powered off, so keep its power order.
         Liveness::Suspected => {}
         Liveness::New | Liveness::Alive => forget_loss(state, host),
     }
 }
 
-/// It is heard, or gone for good.
+/// Clears the fencing state of a host that responds again or was removed.
 fn forget_loss(state: &mut State, host: HostId) {
     state.losses.remove(&host);
     state.power_orders.remove(&host);
 }
 
 /// `On` holds while the agent and its options are unchanged, `Off` while the device controls the same machine. Secrets
-/// count for neither, because a repeated `fencing add` encrypts the same password anew.
+/// count for neither, because a repeated `fence-device create` encrypts the same password differently.
 pub(super) fn fence_devices_changed(state: &mut State, e: &event::FenceDevicesChanged, at: At) {
     let before = state.fence_devices.remove(&e.host).unwrap_or_default();
     let is_unchanged = |name: &String| e.devices.iter().any(|device| device.name == *name && before.contains(device));
@@ -154,7 +154,8 @@ pub(super) fn power_ordered(state: &mut State, e: &event::HostPowerOrdered, at: 
     state.power_orders.insert(e.host, order);
 }
 
-/// Of hosts that were lost before the site knew losses, they begin with that.
+/// Records a loss for each unreachable host that has none. For hosts that failed before level 5, it starts with that
+/// level.
 pub(super) fn note_losses(state: &mut State, at: At) {
     if state.feature_level() < 5 {
         return;
@@ -170,11 +171,11 @@ pub(super) fn fenced(state: &mut State, e: &event::HostFenced, at: At) {
     let is_new = state.losses.get(&e.host).is_some_and(|loss| loss.evidence.is_none());
     state.losses.update(&e.host, |loss| loss.evidence = Some(e.evidence));
     if is_new && state.feature_level() >= 6 {
-        let mut lately = state.fencings.get(&e.host).cloned().unwrap_or_default();
-        lately.push(at.at_ms);
-        let too_many = lately.len().saturating_sub(fencing::OFTEN);
-        lately.drain(..too_many);
-        state.fencings.insert(e.host, lately);
+        let mut recent = state.fencings.get(&e.host).cloned().unwrap_or_default();
+        recent.push(at.at_ms);
+        let too_many = recent.len().saturating_sub(fencing::OFTEN);
+        recent.drain(..too_many);
+        state.fencings.insert(e.host, recent);
     }
 }
 
@@ -184,7 +185,7 @@ pub(super) fn maintenance_requested(state: &mut State, e: &event::HostMaintenanc
 
 pub(super) fn activated(state: &mut State, e: &event::HostActivated) {
     state.shutdowns.remove(&e.host);
-    // Whom nobody calls is at home elsewhere.
+    // Guests without a failback request stay on their new hosts.
     state.evacuees.retain(|_, evacuee| evacuee.from != e.host || evacuee.is_called);
     state.hosts.update(&e.host, |host| host.administrative = Administrative::Active);
 }
@@ -208,6 +209,6 @@ pub(super) fn removed(state: &mut State, e: &event::HostRemoved, at: At) {
     state.domain_troubles.retain(|(host, _), _| *host != e.host);
     state.fencings.remove(&e.host);
     state.removed_hosts.insert(e.host, at.seq);
-    // Their files are gone with it.
+    // The suspend files are lost with the host.
     state.suspensions.retain(|_, suspension| suspension.host != e.host);
 }

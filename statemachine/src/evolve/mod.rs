@@ -1,7 +1,7 @@
-//! How an event changes the state. Total and without rules: an event about something that is not there
-//! changes nothing, and nothing here can fail.
+//! Applies events to the state. Total and without validation: an event about a missing entity changes nothing, and
+//! nothing here can fail.
 //!
-//! [`evolve`] itself says what sets one thing; what changes more has a function in the file of its family.
+//! [`evolve`] handles simple events inline, and delegates the others to the module of their family.
 
 mod affinity;
 mod devices;
@@ -18,7 +18,7 @@ use crate::event::Event;
 use crate::ids::Seq;
 use crate::state::{Liveness, Pause, SpmPermit, State, TokenStatus, UpgradeStep, VmScheduling};
 
-/// Where in the log an event stands.
+/// The position of an event in the log.
 #[derive(Debug, Clone, Copy)]
 pub struct At {
     pub seq: Seq,
@@ -30,7 +30,7 @@ pub fn evolve(state: &mut State, event: &Event, at: At) {
         Event::SiteInitialised(e) => site::initialised(state, e),
         Event::FeatureLevelActivated(e) => {
             site::update(state, |site| site.feature_level = e.level);
-            usage::book_again(state);
+            usage::recompute(state);
             host::note_losses(state, at);
         }
         Event::VoterCountChanged(e) => site::update(state, |site| site.voters = e.voters),
@@ -71,7 +71,7 @@ pub fn evolve(state: &mut State, event: &Event, at: At) {
         Event::HostJoined(e) => host::joined(state, e),
         Event::CertificateIssued(e) => host::certificate_issued(state, e),
         Event::HostReported(e) => host::reported(state, e),
-        Event::HostProcessorReported(e) => host::processor_reported(state, e),
+        Event::HostProcessorReported(e) => host::cpu_reported(state, e),
         Event::HostMachineReported(e) => host::machine_reported(state, e),
         Event::LeaderChanged(e) => site::leader_changed(state, e),
         Event::WebhookDefined(e) => {
@@ -92,7 +92,7 @@ pub fn evolve(state: &mut State, event: &Event, at: At) {
         Event::HostRecovered(e) => host::set_liveness(state, e.host, Liveness::Alive, at),
         Event::HostMaintenanceRequested(e) => host::maintenance_requested(state, e),
         Event::HostActivated(e) => host::activated(state, e),
-        Event::HostGuestsCalledBack(e) => migration::called_back(state, e),
+        Event::HostGuestsCalledBack(e) => migration::failback_requested(state, e),
         Event::HostRenamed(e) => state.hosts.update(&e.host, |host| host.name = e.name.clone()),
         Event::HostAddressChanged(e) => state.hosts.update(&e.host, |host| host.address = e.address.clone()),
         Event::HostFailureDomainChanged(e) => state.hosts.update(&e.host, |it| it.failure_domain = e.domain.clone()),
@@ -141,7 +141,7 @@ pub fn evolve(state: &mut State, event: &Event, at: At) {
         Event::VmPermitReleased(e) => vm::permit_released(state, e),
         Event::VmObservedStatus(e) => vm::observed_status(state, e, at),
         Event::VmObservedExit(e) => vm::observed_exit(state, e, at),
-        // What follows from it stands beside it.
+        // The reset is a separate event in the same batch.
         Event::VmObservedUnwell(_) => {}
         Event::VmObservedGuest(e) => vm::observed_guest(state, e),
         Event::VmPermitChanged(e) => vm::permit_changed(state, e),
@@ -161,11 +161,11 @@ pub fn evolve(state: &mut State, event: &Event, at: At) {
         Event::DomainDefined(e) => storage::domain_defined(state, e),
         Event::DomainRemoved(e) => storage::domain_removed(state, e),
         Event::DomainObserved(e) => storage::domain_observed(state, e),
-        Event::DomainSpaceReported(e) => storage::note(state, e.domain, |facts| facts.space = Some(e.space)),
-        Event::DomainKeeperChanged(e) => storage::note(state, e.domain, |facts| {
+        Event::DomainSpaceReported(e) => storage::update_facts(state, e.domain, |facts| facts.space = Some(e.space)),
+        Event::DomainKeeperChanged(e) => storage::update_facts(state, e.domain, |facts| {
             (facts.generation, facts.keeper) = (e.generation, Some((e.host, at.seq)));
         }),
-        Event::StaleWriteRefused(e) => storage::note(state, e.domain, |facts| facts.stale_writes += 1),
+        Event::StaleWriteRefused(e) => storage::update_facts(state, e.domain, |facts| facts.stale_writes += 1),
         Event::DiskDefined(e) => storage::disk_defined(state, e),
         Event::DiskRemoved(e) => storage::disk_removed(state, e),
         Event::VolumeDefined(e) => state.volumes.insert(e.volume, e.definition.clone()),

@@ -1,4 +1,4 @@
-//! The site, what it is divided into, and its tokens.
+//! Applies events of the site, its data centers and clusters, and its tokens.
 
 use super::At;
 use crate::event::{self, SignedIn, TokenCreated};
@@ -59,7 +59,7 @@ pub(super) fn watchdog_changed(state: &mut State, e: &event::HostWatchdogChanged
     }
 }
 
-/// Without hosts an upgrade ends: whoever is at it goes on, and what is gone is not waited for.
+/// An order without hosts cancels the upgrade. A host that is upgrading continues, unless it is unreachable.
 pub(super) fn upgrade_ordered(state: &mut State, e: &event::SiteUpgradeOrdered) {
     let State { upgrades, hosts, .. } = state;
     let is_away = |id: &HostId| hosts.get(id).is_none_or(|host| host.liveness == Liveness::Unreachable);
@@ -104,7 +104,8 @@ pub(super) fn token_created(state: &mut State, e: &event::TokenCreated, at: At) 
     forget_old_tokens(state, at.at_ms);
 }
 
-/// Those that ended are forgotten: who they were is in the log. Their time is that of this sign-in, by the clock that decided it.
+/// Also deletes ended sessions, which the log still records. Expiry is judged at the time of this sign-in, by the clock
+/// that decided it.
 pub(super) fn signed_in(state: &mut State, e: &event::SignedIn, at: At) {
     let now_ms = e.expires_ms.saturating_sub(Session::LASTS_MS);
     let State { sessions, tokens, .. } = state;
@@ -118,7 +119,7 @@ pub(super) fn signed_in(state: &mut State, e: &event::SignedIn, at: At) {
     state.sessions.insert(token, Session { by });
 }
 
-/// Tokens that nobody can use any more make room, the oldest first. At most two leave for each that comes.
+/// Evicts unusable tokens, oldest first, and at most two for each new token.
 fn forget_old_tokens(state: &mut State, now_ms: u64) {
     if state.feature_level() < 4 || state.tokens.len() <= Token::KEPT {
         return;

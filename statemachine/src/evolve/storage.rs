@@ -19,7 +19,7 @@ pub(super) fn domain_removed(state: &mut State, e: &event::DomainRemoved) {
     state.roles.retain(|(_, scope), _| *scope != Scope::Domain(e.domain));
     state.domain_troubles.retain(|(_, domain), _| *domain != e.domain);
     state.volumes.retain(|_, volume| volume.domain != e.domain);
-    // A disk that was moved half way keeps its other half from being taken for unused.
+    // A partly moved disk is kept, so that its volumes on other domains are not considered unused.
     let left: std::collections::BTreeSet<_> = state.volumes.values().map(|volume| volume.disk).collect();
     state.disks.retain(|id, disk| state.domains.contains(&disk.domain) || left.contains(id));
     state.disk_names.retain(|_, disk| state.disks.contains(disk));
@@ -41,7 +41,7 @@ pub(super) fn domain_observed(state: &mut State, e: &event::DomainObserved) {
     }
 }
 
-pub(super) fn note(state: &mut State, domain: DomainId, change: impl FnOnce(&mut DomainFacts)) {
+pub(super) fn update_facts(state: &mut State, domain: DomainId, change: impl FnOnce(&mut DomainFacts)) {
     let mut facts = state.facts_of_domain(domain);
     change(&mut facts);
     state.domain_facts.insert(domain, facts);
@@ -61,7 +61,7 @@ pub(super) fn disk_removed(state: &mut State, e: &event::DiskRemoved) {
     }
 }
 
-/// With its memory, the guest is suspended on the host that has loaded that.
+/// After a memory restore, the guest is suspended on the host that loaded the memory.
 pub(super) fn snapshot_restored(state: &mut State, e: &event::SnapshotRestored) {
     let (Some(snapshot), Some(id)) = (state.snapshots.get(&(e.vm, e.snapshot)), e.suspension) else { return };
     let bytes = snapshot.memory.and_then(|volume| state.volumes.get(&volume)).map_or(0, |volume| volume.bytes);
@@ -75,18 +75,18 @@ pub(super) fn attempt_began(state: &mut State, e: &event::AttemptBegan, at: At) 
 }
 
 pub(super) fn attempt_fenced(state: &mut State, e: &event::AttemptFenced) {
-    let_go(state, e.token, None);
+    release_job(state, e.token, None);
     state.attempts.update(&e.token, |attempt| attempt.fenced = true);
 }
 
 pub(super) fn attempt_ended(state: &mut State, e: &event::AttemptEnded) {
-    let_go(state, e.token, e.failure.clone());
+    release_job(state, e.token, e.failure.clone());
     state.attempts.remove(&e.token);
 }
 
-fn let_go(state: &mut State, token: Seq, trouble: Option<String>) {
+fn release_job(state: &mut State, token: Seq, error: Option<String>) {
     if let Some(job) = state.current_attempt(token).map(|(attempt, _)| attempt.job) {
-        state.jobs.update(&job, |job| (job.attempt, job.trouble) = (None, trouble));
+        state.jobs.update(&job, |job| (job.attempt, job.trouble) = (None, error));
     }
 }
 

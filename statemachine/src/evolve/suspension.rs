@@ -1,4 +1,4 @@
-//! Guests that are suspended and resume.
+//! Applies suspend and resume events.
 
 use std::sync::Arc;
 
@@ -14,22 +14,22 @@ pub(super) fn started(state: &mut State, e: &event::SuspensionStarted, at: At) {
 }
 
 pub(super) fn completed(state: &mut State, e: &event::SuspensionCompleted) {
-    host::heard(state, e.host, e.counter);
+    host::record_report(state, e.host, e.counter);
     if let Some(spec) = running_spec(state, e.vm) {
         let saved = Saved { bytes: e.bytes, spec };
         state.suspensions.update(&e.vm, |it| it.phase = SuspensionPhase::Suspended(saved));
     }
 }
 
-/// A suspended guest gets the permit of this epoch: what it is made of.
-pub(super) fn wake(state: &mut State, vm: VmId, epoch: Epoch) -> Option<Arc<VmSpec>> {
+/// Starts the resume of a suspended guest under the permit of this epoch, and returns its saved spec.
+pub(super) fn start_resume(state: &mut State, vm: VmId, epoch: Epoch) -> Option<Arc<VmSpec>> {
     let saved = state.suspensions.get(&vm)?.suspended()?.clone();
     let spec = saved.spec.clone();
     state.suspensions.update(&vm, |it| it.phase = SuspensionPhase::Resuming { epoch, saved });
     Some(spec)
 }
 
-/// A suspended guest is to resume with something else.
+/// Replaces the spec with which a suspended guest will resume.
 pub(super) fn change_spec(state: &mut State, vm: VmId, spec: Arc<VmSpec>) {
     state.suspensions.update(&vm, |it| {
         if let SuspensionPhase::Suspended(saved) = &mut it.phase {
@@ -46,8 +46,8 @@ pub(super) fn resuming_in(state: &State, vm: VmId, epoch: Epoch) -> Option<Saved
     }
 }
 
-/// A guest that was to resume under this permit never ran, so its file is as good as before.
-pub(super) fn sleep_on(state: &mut State, vm: VmId, epoch: Epoch) {
+/// Returns a guest to suspended if it never ran under this permit, because its file is still valid.
+pub(super) fn cancel_resume(state: &mut State, vm: VmId, epoch: Epoch) {
     if let Some(saved) = resuming_in(state, vm, epoch) {
         state.suspensions.update(&vm, |it| it.phase = SuspensionPhase::Suspended(saved));
     }

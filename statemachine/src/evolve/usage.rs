@@ -1,9 +1,9 @@
-//! The books of hosts: what the guests take that run on them, or are on their way to them (R3).
+//! Host resource accounting: the allocations of guests that run on a host or migrate to it (R3).
 
 use crate::ids::{HostId, VmId};
 use crate::state::{HostUsage, Migration, State, Vm, VmSpec};
 
-pub(super) fn take(state: &mut State, host: HostId, spec: &VmSpec) {
+pub(super) fn allocate(state: &mut State, host: HostId, spec: &VmSpec) {
     let memory_mib = state.booked_mib(spec);
     state.hosts.update(&host, |host| {
         host.usage.vcpus += spec.vcpus;
@@ -12,7 +12,7 @@ pub(super) fn take(state: &mut State, host: HostId, spec: &VmSpec) {
     });
 }
 
-pub(super) fn give_back(state: &mut State, host: HostId, spec: &VmSpec) {
+pub(super) fn release(state: &mut State, host: HostId, spec: &VmSpec) {
     let memory_mib = state.booked_mib(spec);
     state.hosts.update(&host, |host| {
         host.usage.vcpus = host.usage.vcpus.saturating_sub(spec.vcpus);
@@ -21,8 +21,8 @@ pub(super) fn give_back(state: &mut State, host: HostId, spec: &VmSpec) {
     });
 }
 
-/// At another feature level other things count.
-pub(super) fn book_again(state: &mut State) {
+/// Recomputes all allocations, because the accounting rules depend on the feature level.
+pub(super) fn recompute(state: &mut State) {
     let runs = |(_, vm): (_, &Vm)| Some((vm.permit?.host, vm.granted_spec.clone()?));
     let comes = |(vm, moving): (VmId, &Migration)| Some((moving.to, state.vms.get(&vm)?.granted_spec.clone()?));
     let held = state.vms.iter().filter_map(runs).chain(state.all_moving().filter_map(comes)).collect::<Vec<_>>();
@@ -30,6 +30,6 @@ pub(super) fn book_again(state: &mut State) {
         state.hosts.update(&host, |host| host.usage = HostUsage::default());
     }
     for (host, spec) in held {
-        take(state, host, &spec);
+        allocate(state, host, &spec);
     }
 }

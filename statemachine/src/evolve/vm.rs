@@ -1,4 +1,4 @@
-//! Virtual machines: definition, desire, permits, and what their hosts saw.
+//! Applies VM events: definition, desired state, permits, and the status that hosts report.
 
 use std::sync::Arc;
 
@@ -43,14 +43,14 @@ pub(super) fn renamed(state: &mut State, e: &event::VmRenamed) {
 pub(super) fn spec_changed(state: &mut State, e: &event::VmSpecChanged) {
     state.setbacks.remove(&e.vm);
     if state.vms.get(&e.vm).is_some_and(|vm| vm.spec == e.spec) {
-        devices::want_media_again(state, e.vm);
+        devices::reinsert_media(state, e.vm);
     }
     state.vms.update(&e.vm, |vm| vm.spec = e.spec.clone());
     change_media(state, e.vm);
 }
 
-/// A guest that runs has its media changed at once, where it has as many drives. So has one that is suspended: it resumes only with the medium
-/// that it uses, and a definition that names another has to be mended before.
+/// Applies a media change immediately to a running guest with the same number of drives. Also applies it to a suspended
+/// guest, which can resume only if its medium is available, so a wrong one must be fixable beforehand.
 fn change_media(state: &mut State, vm: VmId) {
     let Some(known) = state.vms.get(&vm) else { return };
     let (Some(held), cdroms) = (state.held_spec(&vm, known), &known.spec.cdroms) else { return };
@@ -93,21 +93,21 @@ pub(super) fn desired_changed(state: &mut State, e: &event::VmDesiredChanged, at
 
 pub(super) fn permit_granted(state: &mut State, e: &event::VmPermitGranted, at: At) {
     let epoch = Epoch::from(at.seq);
-    // It starts where it is best off now.
+    // A new placement supersedes any failback.
     state.evacuees.remove(&e.vm);
-    let woken = suspension::wake(state, e.vm, epoch);
-    let Some(spec) = woken.or_else(|| settled_spec(state, e.vm)) else { return };
+    let resumed = suspension::start_resume(state, e.vm, epoch);
+    let Some(spec) = resumed.or_else(|| settled_spec(state, e.vm)) else { return };
     state.reopen(e.vm, Some(&spec));
     state.vms.update(&e.vm, |vm| {
         vm.permit = Some(Permit { epoch, host: e.host, boot: e.boot, release: e.release });
         vm.granted_spec = Some(spec.clone());
         vm.observed = None;
     });
-    usage::take(state, e.host, &spec);
+    usage::allocate(state, e.host, &spec);
 }
 
 pub(super) fn permit_changed(state: &mut State, e: &event::VmPermitChanged) {
-    host::heard(state, e.host, e.counter);
+    host::record_report(state, e.host, e.counter);
     state.vms.update(&e.vm, |vm| {
         let Some(permit) = vm.permit.as_mut().filter(|permit| permit.epoch == e.epoch) else { return };
         permit.release = e.release;
@@ -120,7 +120,7 @@ pub(super) fn permit_changed(state: &mut State, e: &event::VmPermitChanged) {
     });
 }
 
-/// What a guest that starts now is made of: its definition, with the processor that it gets in its cluster.
+/// The spec for a guest that starts now: its definition, with the CPU model resolved for its cluster.
 fn settled_spec(state: &State, vm: VmId) -> Option<Arc<VmSpec>> {
     let Vm { cluster, spec, .. } = state.vms.get(&vm)?;
     let model = state.settled_model(*cluster, spec.cpu.model);
@@ -130,7 +130,7 @@ fn settled_spec(state: &State, vm: VmId) -> Option<Arc<VmSpec>> {
     Some(Arc::new(VmSpec { cpu: Cpu { model, ..spec.cpu }, ..VmSpec::clone(spec) }))
 }
 
-/// What the guest that holds a permit is made of.
+/// The spec with which the permit was granted.
 pub(super) fn running_spec(state: &State, vm: VmId) -> Option<Arc<VmSpec>> {
     state.vms.get(&vm)?.granted_spec.clone()
 }
@@ -139,7 +139,7 @@ pub(super) fn permit_released(state: &mut State, e: &event::VmPermitReleased) {
     let permit = state.vms.get(&e.vm).and_then(|vm| vm.permit);
     let Some(permit) = permit.filter(|permit| permit.epoch == e.epoch) else { return };
     if let Some(spec) = running_spec(state, e.vm) {
-        usage::give_back(state, permit.host, &spec);
+        usage::release(state, permit.host, &spec);
     }
     state.reopen(e.vm, None);
     state.vms.update(&e.vm, |vm| {
@@ -159,7 +159,7 @@ pub(super) fn permit_released(state: &mut State, e: &event::VmPermitReleased) {
 }
 
 pub(super) fn observed_status(state: &mut State, e: &event::VmObservedStatus, at: At) {
-    host::heard(state, e.host, e.counter);
+    host::record_report(state, e.host, e.counter);
     if e.status != GuestStatus::PoweringUp {
         let arrived = MigrationPhase::Committed { epoch: e.epoch };
         if state.migrations.get(&e.vm).is_some_and(|migration| migration.phase == arrived) {
@@ -168,14 +168,14 @@ pub(super) fn observed_status(state: &mut State, e: &event::VmObservedStatus, at
         if suspension::resuming_in(state, e.vm, e.epoch).is_some() {
             state.suspensions.remove(&e.vm);
         }
-        note_beginning(state, e.vm, at);
+        record_first_run(state, e.vm, at);
     }
     state.vms.update(&e.vm, |vm| {
         vm.observed = Some(Observed { epoch: e.epoch, host: e.host, status: e.status, at: at.seq });
     });
 }
 
-fn note_beginning(state: &mut State, vm: VmId, at: At) {
+fn record_first_run(state: &mut State, vm: VmId, at: At) {
     let has_variables = running_spec(state, vm).is_some_and(|spec| spec.machine.has_variables());
     if has_variables && state.feature_level() >= 8 && !state.begun.contains(&vm) {
         state.begun.insert(vm, at.seq);
@@ -183,13 +183,13 @@ fn note_beginning(state: &mut State, vm: VmId, at: At) {
 }
 
 pub(super) fn observed_exit(state: &mut State, e: &event::VmObservedExit, at: At) {
-    // What ends with its host is no fault of the guest, and no word of that host.
+    // An exit caused by a host failure is not the guest's fault, and was not reported by that host.
     if !matches!(e.reason, ExitReason::HostRebooted | ExitReason::HostGone | ExitReason::HostFenced) {
-        note_setback(state, e, at);
-        host::heard(state, e.host, e.counter);
+        record_restart_backoff(state, e, at);
+        host::record_report(state, e.host, e.counter);
     }
     if e.reason == ExitReason::StartFailed {
-        suspension::sleep_on(state, e.vm, e.epoch);
+        suspension::cancel_resume(state, e.vm, e.epoch);
     }
     let exit = Exit { epoch: e.epoch, host: e.host, reason: e.reason, detail: e.detail.clone(), at: at.seq };
     state.vms.update(&e.vm, |vm| {
@@ -198,20 +198,20 @@ pub(super) fn observed_exit(state: &mut State, e: &event::VmObservedExit, at: At
     });
 }
 
-/// An end that nobody wanted makes the next start wait.
-fn note_setback(state: &mut State, exit: &event::VmObservedExit, at: At) {
+/// An unexpected exit increases the restart backoff.
+fn record_restart_backoff(state: &mut State, exit: &event::VmObservedExit, at: At) {
     let wanted = state.vms.get(&exit.vm).is_some_and(|vm| vm.desired == Desired::Running);
     if state.feature_level() < 4 || !wanted || state.shutdowns.contains(&exit.host) {
         return;
     }
     let before = state.setbacks.get(&exit.vm).cloned().unwrap_or_default();
-    // Its storage may be whole elsewhere.
+    // Its storage may be accessible from another host.
     let lost_storage = state.feature_level() >= 6 && state.disk_faults.contains(&exit.vm);
     let failed_on = (lost_storage || exit.reason == ExitReason::StartFailed).then_some(exit.host);
     state.setbacks.insert(exit.vm, before.again(at.at_ms, failed_on));
 }
 
 pub(super) fn observed_guest(state: &mut State, e: &event::VmObservedGuest) {
-    host::heard(state, e.host, e.counter);
+    host::record_report(state, e.host, e.counter);
     state.guests.insert(e.vm, e.facts.clone());
 }

@@ -1,5 +1,6 @@
-//! `fence_kdump`, the one fence device that switches nothing: it delays the power-off of a lost host while that host
-//! writes a crash dump. Its messages are unauthenticated UDP, so they are never evidence that a guest has stopped.
+//! `fence_kdump`, the one fence device that does not control power: it delays the power-off of an unreachable host
+//! while that host writes a crash dump. Its messages are unauthenticated UDP, so they are never evidence that a guest
+//! has stopped.
 
 use std::ops::RangeInclusive;
 
@@ -9,7 +10,7 @@ use crate::state::{FenceDevice, PowerAction, PowerOrder, State};
 pub const AGENT: &str = "fence_kdump";
 /// The agent's option for the seconds that it waits for one message.
 pub const MESSAGE_TIMEOUT: &str = "timeout";
-/// Quorate's option for the seconds from the first message until the host is switched off in any case.
+/// Quorate's option for the seconds from the first message until the host is powered off in any case.
 pub const DUMP_TIMEOUT: &str = "dump_timeout";
 
 /// The agent's own default.

@@ -1,5 +1,5 @@
-//! What the site can know of a host that does not answer: whether a proof is to be had that its guests run no more, and what is missing
-//! for one. The rules (`decide`), the leader's duties (`planner`) and clock, and the sentences that people read all ask here.
+//! Fencing of unreachable hosts: which evidence can prove that their guests have stopped, and what prevents it. Used by
+//! `decide`, `planner`, the leader's timers, and user-facing status messages.
 
 pub mod kdump;
 pub mod protection;
@@ -16,30 +16,30 @@ use crate::ids::{HostId, Seq};
 use crate::state::{FenceDevice, Host, Liveness, Loss, PowerAction, PowerOrder, PowerOutcome, ReleaseClass, State};
 use crate::view::is_up;
 
-/// Why the silence of this host proves nothing, however long it lasts. `None`: its guests with a lease stop by themselves, and where one
-/// does not, its watchdog resets it.
+/// Why lease expiry cannot fence this host. `None` if it can: guests with a lease stop themselves, and the watchdog
+/// resets the host if one does not.
 pub fn lease_obstacle(state: &State, host: HostId) -> Option<String> {
-    let obstacle = state.hosts.get(&host).and_then(unfit).or_else(|| disarmed(state));
-    obstacle.or_else(|| suspended_watchdog(state, host)).or_else(|| storm_with(state, None))
+    let obstacle = state.hosts.get(&host).and_then(hardware_obstacle).or_else(|| disarmed(state));
+    obstacle.or_else(|| suspended_watchdog(state, host)).or_else(|| suspected_partition(state, None))
 }
 
 /// [`lease_obstacle`] as it would be once this host is lost too.
 fn obstacle_after_loss(state: &State, host: HostId) -> Option<String> {
-    lease_obstacle(state, host).or_else(|| storm_with(state, Some(host)))
+    lease_obstacle(state, host).or_else(|| suspected_partition(state, Some(host)))
 }
 
-/// What a host lacks for it.
-fn unfit(host: &Host) -> Option<String> {
+/// The hardware requirement for lease expiry that the host lacks.
+fn hardware_obstacle(host: &Host) -> Option<String> {
     match (host.facts.watchdog_timeout_ms, host.facts.clock_runs_while_stopped) {
-        (None, _) => Some("it has no watchdog that would reset it".to_owned()),
-        (_, false) => Some("its clock may stand still while it does not run, as that of a virtual machine".to_owned()),
+        (None, _) => Some("it has no watchdog to reset it".to_owned()),
+        (_, false) => Some("its clock may stop while it is not running, as in a VM".to_owned()),
         (Some(_), true) => None,
     }
 }
 
 pub(crate) fn disarmed(state: &State) -> Option<String> {
     let since = state.disarmed.values().next()?;
-    Some(format!("fencing is disarmed since seq {since}; `quorate fencing arm` ends that"))
+    Some(format!("fencing is disarmed since seq {since}; enable it with `quorate fencing arm`"))
 }
 
 /// The feature level from which hosts suspend their watchdogs while fencing is disarmed.
@@ -65,18 +65,18 @@ fn suspended_watchdog(state: &State, host: HostId) -> Option<String> {
     state.suspended_watchdogs.contains(&host).then(|| "its watchdog is suspended since fencing was disarmed".to_owned())
 }
 
-/// Where half of the hosts are silent, it is more likely that the network failed than that they did: guests that stand still for want of a
-/// leader go on by themselves when it is back. `also_lost` counts as silent too.
-fn storm_with(state: &State, also_lost: Option<HostId>) -> Option<String> {
+/// If half of the hosts are unreachable, a network failure is more likely than host failures, and guests that paused
+/// without a leader resume when it returns. `also_lost` counts as unreachable too.
+fn suspected_partition(state: &State, also_lost: Option<HostId>) -> Option<String> {
     let lost =
         state.hosts.iter().filter(|(id, host)| host.liveness == Liveness::Unreachable || Some(**id) == also_lost);
     let lost = lost.count();
     let all = state.hosts.len();
     (lost > 1 && 2 * lost >= all)
-        .then(|| format!("{lost} of {all} hosts are silent, so the network may have failed and not they"))
+        .then(|| format!("{lost} of {all} hosts are unreachable, which suggests a network failure"))
 }
 
-/// How many permits on this host a proof of this kind would end.
+/// The number of permits on this host that this kind of evidence would release.
 fn released_by(state: &State, host: HostId, evidence: ReleaseEvidence) -> usize {
     state.permits_on(host).filter(|(_, _, permit)| evidence.releases(permit.release)).count()
 }
@@ -97,7 +97,7 @@ pub(crate) fn highest_safe_level(state: &State) -> u32 {
     }
 }
 
-/// What may be proven of this host, in its time, if anything waits for that.
+/// The evidence to obtain for this host, if a guest or a storage role is waiting for it.
 pub fn wanted(state: &State, host: HostId) -> Option<(Loss, ReleaseEvidence)> {
     let loss = *state.losses.get(&host)?;
     if let Some(evidence) = loss.evidence.filter(|known| released_by(state, host, *known) > 0) {
@@ -111,7 +111,7 @@ pub fn wanted(state: &State, host: HostId) -> Option<(Loss, ReleaseEvidence)> {
     proves.then_some((loss, ReleaseEvidence::Lease))
 }
 
-/// Verified fence devices have switched the host off since it was lost.
+/// Whether verified fence devices have powered the host off since it became unreachable.
 pub fn is_switched_off(state: &State, host: HostId) -> bool {
     let order = order_of_loss(state, host, PowerAction::Off);
     order.is_some_and(|order| order.outcome == Some(PowerOutcome::Done) && is_evidence(state, host, order))
@@ -122,7 +122,8 @@ fn order_of_loss(state: &State, host: HostId, action: PowerAction) -> Option<&Po
     state.power_orders.get(&host).filter(|order| order.at > loss.at && order.action == action)
 }
 
-/// Hosts that can speak to the fence devices of this one, the nearest first. A witness gets no credentials.
+/// The hosts that can operate this host's fence devices, those of the same cluster first. A witness gets no
+/// credentials.
 pub fn proxies(state: &State, host: HostId) -> impl Iterator<Item = HostId> + use<> {
     let cluster = state.hosts.get(&host).map(|host| host.cluster);
     let up = state.hosts.iter().filter(|(id, it)| **id != host && is_up(state, **id) && !it.is_witness());
@@ -131,14 +132,15 @@ pub fn proxies(state: &State, host: HostId) -> impl Iterator<Item = HostId> + us
     up.into_iter().map(|(_, id)| id)
 }
 
-/// A host that was fenced so many times within an hour is not switched on any more: whatever ails it, its guests are better off elsewhere.
+/// A host that was fenced this many times within an hour is not powered on again, because its guests are safer
+/// elsewhere.
 pub const OFTEN: usize = 4;
-const WITHIN_MS: u64 = 60 * 60 * 1000;
+const FENCING_WINDOW_MS: u64 = 60 * 60 * 1000;
 
-fn is_lost_again_and_again(state: &State, host: HostId) -> bool {
+fn is_fenced_repeatedly(state: &State, host: HostId) -> bool {
     let times = state.fencings.get(&host).map_or(&[][..], Vec::as_slice);
     let [first, .., last] = times else { return false };
-    times.len() >= OFTEN && last.saturating_sub(*first) < WITHIN_MS
+    times.len() >= OFTEN && last.saturating_sub(*first) < FENCING_WINDOW_MS
 }
 
 /// Whether the host is left to lease expiry although it has a fence device. A power-off would release no additional
@@ -149,13 +151,14 @@ fn is_left_to_lease(state: &State, host: HostId) -> bool {
     is_harmful && classes().all(|class| class != ReleaseClass::Power) && obstacle_after_loss(state, host).is_none()
 }
 
-/// How the power of a lost host is to be switched now, and by whom: off while highly available guests wait for that, and on once they are free.
+/// The power action that is due for an unreachable host, and its proxy: off while highly available guests wait for
+/// that, and on once they are released.
 pub fn power_due(state: &State, host: HostId) -> Option<(PowerAction, HostId)> {
     let loss = state.losses.get(&host)?;
     if !state.fence_devices.contains(&host) || disarmed(state).is_some() {
         return None;
     }
-    // A host that is cut off may run others' guests, which nobody would start elsewhere.
+    // A partitioned host may still run guests that nothing would restart elsewhere.
     let is_empty = || state.permits_on(host).next().is_none();
     let waits = || released_by(state, host, ReleaseEvidence::Power) > 0 || manages_storage(state, host) && is_empty();
     let is_to_return = || {
@@ -164,7 +167,7 @@ pub fn power_due(state: &State, host: HostId) -> Option<(PowerAction, HostId)> {
     };
     let action = match loss.evidence {
         None | Some(ReleaseEvidence::Lease) if waits() && !is_left_to_lease(state, host) => PowerAction::Off,
-        Some(_) if is_to_return() && !is_lost_again_and_again(state, host) => PowerAction::On,
+        Some(_) if is_to_return() && !is_fenced_repeatedly(state, host) => PowerAction::On,
         _ => return None,
     };
     if devices_for(state, host, action, false).is_empty() {
@@ -174,17 +177,18 @@ pub fn power_due(state: &State, host: HostId) -> Option<(PowerAction, HostId)> {
     let proxies: Vec<HostId> = proxies(state, host).collect();
     let failed = match last.map(|order| (&order.outcome, order)) {
         None => 0,
-        // The devices changed under the order, so the host is switched off again by those that are verified now.
+        // The devices changed during the order, so the host is powered off again by those that are verified now.
         Some((Some(PowerOutcome::Done), order)) if action == PowerAction::Off && !is_evidence(state, host, order) => 0,
         Some((Some(PowerOutcome::Done), _)) => return None,
-        // Whoever is at it says how it ended, while it lives.
+        // A proxy that is still up will report the result.
         Some((None, order)) if proxies.contains(&order.by) => return None,
         Some((_, order)) => order.failed_before + 1,
     };
     Some((action, *proxies.get(failed as usize % proxies.len().max(1))?))
 }
 
-/// One or two sentences for people: of a host that is lost, what becomes of its guests; of another, what would.
+/// A user-facing summary of what happens to the guests of an unreachable host, or what would happen if a reachable one
+/// failed.
 pub fn outlook(state: &State, id: HostId) -> String {
     let held = state.permits_on(id).filter(|(_, _, permit)| permit.release == ReleaseClass::Storage);
     let held: Vec<&str> = held.map(|(_, vm, _)| vm.name.as_str()).collect();
@@ -216,53 +220,64 @@ fn general_outlook(state: &State, id: HostId) -> String {
         let outlook = match (Some(&working).filter(|devices| !devices.is_empty() && uses_power), obstacle) {
             (Some(devices), _) => {
                 format!(
-                    "when it is lost, {} switches it off, and its highly available guests start elsewhere",
+                    "if it fails, {} powers it off, and its highly available guests restart elsewhere",
                     names(devices)
                 )
             }
-            (None, None) => {
-                "when it is lost, its highly available guests start elsewhere within half a minute".to_owned()
-            }
-            (None, Some(why)) => format!("when it is lost, its guests wait for a person's word: {why}"),
+            (None, None) => "if it fails, its highly available guests restart elsewhere within 30 seconds".to_owned(),
+            (None, Some(why)) => format!("if it fails, its guests need manual fencing: {why}"),
         };
         let unverified = unverified.or_else(|| Some(format!("not verified: {}", unverified_devices(state, id)?)));
         let problems = unverified.into_iter().chain(failing_devices(state, id));
         return outlook + &problems.map(|why| format!("; {why}")).collect::<String>();
     }
-    let by_hand = format!("once you know that it is off: `quorate host fence {} --is-off`", host.name);
+    let manual_step =
+        format!("after verifying that it is powered off, run `quorate host fence {} --confirm-off`", host.name);
     let left = state.permits_on(id).count();
     let leased = released_by(state, id, ReleaseEvidence::Lease);
     let switched = released_by(state, id, ReleaseEvidence::Power);
     let waits_for_arming = switched > 0 && !verified.is_empty() && disarmed(state).is_some();
     let failure = state.power_orders.get(&id).and_then(|order| match &order.outcome {
-        Some(PowerOutcome::Failed(why)) => Some(format!("its fence devices fail: {why}")),
+        Some(PowerOutcome::Failed(why)) => Some(format!("its fence devices failed: {why}")),
         _ => None,
     });
     let power = unverified.or(failure).map(|why| format!("; {why}")).unwrap_or_default();
-    if is_switched_off(state, id) && is_lost_again_and_again(state, id) {
+    if is_switched_off(state, id) && is_fenced_repeatedly(state, id) {
         let on = format!("`quorate host power {} on`", host.name);
-        return format!("it was lost {OFTEN} times within an hour, and stays off; once you have looked after it: {on}");
+        return format!(
+            "it was fenced {OFTEN} times within an hour, and stays powered off; after repairing it, run {on}"
+        );
     }
     match (left, leased, obstacle) {
-        (0, ..) => format!("it is lost, and no guest waits for it{power}"),
+        (0, ..) => format!("it is unreachable, and no guest is waiting for failover{power}"),
         (_, 0, _) if !waits_for_arming && state.permits_on(id).any(|(_, vm, _)| vm.spec.highly_available) => {
             match switched > 0 && devices.is_some() && power.is_empty() {
-                true => format!("it is lost, with {} to start elsewhere when it is switched off", guests(switched)),
+                true => {
+                    format!("it is unreachable, with {} to restart elsewhere once it is powered off", guests(switched))
+                }
                 false => {
-                    format!("it is lost, with {} that lease expiry does not release{power}; {by_hand}", guests(left))
+                    format!(
+                        "it is unreachable, with {} that lease expiry does not release{power}; {manual_step}",
+                        guests(left)
+                    )
                 }
             }
         }
         (_, 0, _) if !waits_for_arming => {
-            format!("it is lost, with {} not highly available, that may run there; {by_hand}", guests(left))
+            format!(
+                "it is unreachable, with {} without HA that may still be running there; {manual_step}",
+                guests(left)
+            )
         }
         (_, _, None) => {
-            format!("it is lost, with {} to start elsewhere when leases are over{power}", guests(leased))
+            format!("it is unreachable, with {} to restart elsewhere once the leases expire{power}", guests(leased))
         }
         (_, _, Some(_)) if devices.is_some() && power.is_empty() => {
-            format!("it is lost, with {} to start elsewhere when it is switched off", guests(switched))
+            format!("it is unreachable, with {} to restart elsewhere once it is powered off", guests(switched))
         }
-        (_, _, Some(why)) => format!("it is lost, with {} that must wait: {why}{power}; {by_hand}", guests(left)),
+        (_, _, Some(why)) => {
+            format!("it is unreachable, with {} that must wait: {why}{power}; {manual_step}", guests(left))
+        }
     }
 }
 

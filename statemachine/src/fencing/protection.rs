@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use super::verification::{failing_devices, no_verified_device, working_devices};
-use super::{disarmed, proxies, unfit};
+use super::{disarmed, hardware_obstacle, proxies};
 use crate::ids::{HostId, VmId};
 use crate::state::{Liveness, ReleaseClass, RunStrategy, State, Vm};
 use crate::storage::disks_of;
@@ -19,7 +19,7 @@ use crate::storage::disks_of;
 pub enum Gap {
     NotHighlyAvailable,
     /// HA was enabled after the guest started, and its host has not changed the permit yet. That takes a few seconds,
-    /// but needs feature level 12 and a vmm that can arm a lease.
+    /// but needs feature level 12 and a VMM that can arm a lease.
     StartedWithoutHa,
     /// Nothing produces evidence for the release class `storage`.
     StorageClass,
@@ -28,7 +28,7 @@ pub enum Gap {
         host: String,
     },
     NoOtherHost,
-    /// Other hosts take guests, but none of them reaches all storage domains of the VM.
+    /// Other hosts accept guests, but none of them reaches all storage domains of the VM.
     StorageUnreachable,
     NoQuorum {
         host: String,
@@ -54,7 +54,7 @@ impl fmt::Display for Gap {
             Gap::LocalDisk { disk, host } => {
                 write!(f, "disk {disk} is on the local storage of host {host}; run `quorate disk move {disk} DOMAIN`")
             }
-            Gap::NoOtherHost => f.write_str("no other host of the cluster is up and takes guests"),
+            Gap::NoOtherHost => f.write_str("no other host of the cluster is up and accepts guests"),
             Gap::StorageUnreachable => f.write_str("no other host reaches its storage; see `quorate storage list`"),
             Gap::NoQuorum { host } => write!(f, "the site has no quorum without host {host}"),
             Gap::Disarmed => f.write_str("fencing is disarmed; run `quorate fencing arm`"),
@@ -146,7 +146,7 @@ impl<'a> Protection<'a> {
         }
         let is_site_wide = |gap: &Gap| matches!(gap, Gap::NoOtherHost | Gap::NoQuorum { .. });
         let mut outlook = match self.host_gaps(id, true).into_iter().find(is_site_wide) {
-            Some(gap) => format!("when it is lost, no guest restarts elsewhere: {gap}"),
+            Some(gap) => format!("if it fails, no guest restarts elsewhere: {gap}"),
             None => super::outlook(state, id) + &self.exceptions(id),
         };
         if let Some(voter) = self.single_voter() {
@@ -191,10 +191,10 @@ impl<'a> Protection<'a> {
 
     fn host_gaps(&self, host: HostId, has_lease: bool) -> Vec<Gap> {
         let mut known = self.host_gaps.borrow_mut();
-        known.entry((host, has_lease)).or_insert_with(|| self.judge_host(host, has_lease)).clone()
+        known.entry((host, has_lease)).or_insert_with(|| self.compute_host_gaps(host, has_lease)).clone()
     }
 
-    fn judge_host(&self, id: HostId, has_lease: bool) -> Vec<Gap> {
+    fn compute_host_gaps(&self, id: HostId, has_lease: bool) -> Vec<Gap> {
         let state = self.state;
         let Some(host) = state.hosts.get(&id) else { return Vec::new() };
         let mut others = state.hosts.iter().filter(|(other, it)| **other != id && it.cluster == host.cluster);
@@ -207,14 +207,14 @@ impl<'a> Protection<'a> {
         }
         gaps.extend(disarmed(state).map(|_| Gap::Disarmed));
         let no_lease = match has_lease {
-            true => unfit(host).or_else(|| super::storm_with(state, Some(id))),
+            true => hardware_obstacle(host).or_else(|| super::suspected_partition(state, Some(id))),
             false => Some("release class `power` requires a fence device".to_owned()),
         };
         let has_device = !working_devices(state, id).is_empty() && proxies(state, id).next().is_some();
         if let Some(why) = no_lease.filter(|_| !has_device) {
             let devices = match state.fence_devices.contains(&id) {
                 true => failing_devices(state, id).unwrap_or_else(|| no_verified_device(state, id)),
-                false => "add a fence device with `quorate fencing add`".to_owned(),
+                false => "add a fence device with `quorate fence-device create`".to_owned(),
             };
             gaps.push(Gap::NoFencing { host: host.name.clone(), why: format!("{why}; {devices}") });
         } else if !has_device && state.disarmed.is_empty() && state.suspended_watchdogs.contains(&id) {

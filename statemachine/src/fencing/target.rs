@@ -6,7 +6,8 @@ use std::net::{IpAddr, SocketAddr};
 use crate::ids::HostId;
 use crate::state::{FenceDevice, State};
 
-/// Options of the fence agents that say how to reach a device, not which one. An unknown option is taken to select.
+/// Fence agent options that specify how to reach a device, not which one. An unknown option is assumed to select a
+/// device.
 const TUNING: [&str; 15] = [
     "auth",
     "cipher",

@@ -62,7 +62,7 @@ pub(crate) fn working_devices(state: &State, host: HostId) -> Vec<&FenceDevice> 
 pub(super) fn failing_devices(state: &State, host: HostId) -> Option<String> {
     let devices: Vec<&str> = state.failing_fence_devices.get(&host)?.iter().map(String::as_str).collect();
     let name = &state.hosts.get(&host)?.name;
-    Some(format!("fence device {} failed its last check; run `quorate fencing test {name}`", devices.join(", ")))
+    Some(format!("fence device {} failed its last check; run `quorate fence-device test {name}`", devices.join(", ")))
 }
 
 /// The devices that a power order may use: the verified ones.
@@ -97,14 +97,14 @@ pub(super) fn unverified_devices(state: &State, host: HostId) -> Option<String> 
 /// Why no fence device of this host can fence it, and the next step.
 pub fn no_verified_device(state: &State, host: HostId) -> String {
     if power_devices(state, host).next().is_none() {
-        return "it has no fence device that switches its power; add one with `quorate fencing add`".to_owned();
+        return "it has no fence device that controls its power; add one with `quorate fence-device create`".to_owned();
     }
     let name = state.hosts.get(&host).map_or("", |host| host.name.as_str());
     let problems = unverified_devices(state, host).unwrap_or_default();
     let checks = state.fence_device_checks.get(&host);
     let next = match checks.is_some_and(|checks| checks.reported.values().any(|power| *power == PowerAction::Off)) {
-        true => "correct the address or plug with `quorate fencing add`".to_owned(),
-        false => format!("while the host is up, run `quorate fencing test {name}`"),
+        true => "correct the address or plug with `quorate fence-device create`".to_owned(),
+        false => format!("while the host is up, run `quorate fence-device test {name}`"),
     };
     format!("its fence devices are not verified ({problems}); {next}")
 }

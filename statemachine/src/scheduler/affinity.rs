@@ -1,37 +1,38 @@
-//! What affinity groups say about a VM's place, worked out once for all hosts.
+//! The affinity rules that constrain a VM's placement, computed once for all hosts.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::ids::{AffinityGroupId, HostId, VmId};
-use crate::scheduler::reservation::Room;
+use crate::scheduler::reservation::Resources;
 use crate::state::{Administrative, Affinity, AffinityGroup, Host, Liveness, State};
 
-/// What the groups of one VM, and of those that must be with it, ask of its host.
+/// The placement rules from the groups of one VM, and of the VMs that must share its host.
 pub(crate) struct Rules<'a> {
     rules: Vec<Rule<'a>>,
-    /// It is the first of them, and the others wait for room beside it.
-    pub to_follow: Room,
-    /// What any of them needs.
+    /// If this VM is the first of its affinity set to start, the capacity that the waiting members need on the same
+    /// host.
+    pub to_follow: Resources,
+    /// The labels that any VM of the affinity set requires.
     pub labels: BTreeSet<&'a str>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum About {
+pub(crate) enum RuleKind {
     OtherVms,
     Hosts,
 }
 
 struct Rule<'a> {
     group: &'a AffinityGroup,
-    about: About,
+    about: RuleKind,
     affinity: Affinity,
     /// Where the group's other VMs are, or the group's hosts.
-    hosts: BTreeMap<HostId, Mates>,
+    hosts: BTreeMap<HostId, GroupMembers>,
 }
 
-/// VMs of a group on one host: one of them by name, and how many they are.
+/// The VMs of a group on one host: one representative, and their count.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
-struct Mates {
+struct GroupMembers {
     first: VmId,
     count: u32,
 }
@@ -39,101 +40,106 @@ struct Mates {
 impl<'a> Rules<'a> {
     pub fn of(state: &'a State, vm: VmId) -> Rules<'a> {
         let own: Vec<&AffinityGroup> = state.affinity_groups.values().filter(|group| group.has_vm(vm)).collect();
-        let clump = match own.iter().any(|group| group.among_vms == Affinity::Together) {
-            true => clump(state, vm),
+        let affinity_set = match own.iter().any(|group| group.among_vms == Affinity::Together) {
+            true => affinity_set(state, vm),
             false => BTreeSet::from([vm]),
         };
-        let of_any = match clump.len() {
+        let of_any = match affinity_set.len() {
             1 => own.clone(),
             _ => state.affinity_groups.values().collect(),
         };
         let mut rules: Vec<Rule<'a>> = Vec::new();
         for group in of_any.into_iter().filter(|group| group.with_hosts != Affinity::None) {
-            let binds_others = group.with_hosts.is_hard() && clump.iter().any(|vm| group.has_vm(*vm));
+            let binds_others = group.with_hosts.is_hard() && affinity_set.iter().any(|vm| group.has_vm(*vm));
             if binds_others || group.has_vm(vm) {
-                let hosts = group.hosts.iter().map(|host| (*host, Mates::default())).collect();
-                rules.push(Rule { group, about: About::Hosts, affinity: group.with_hosts, hosts });
+                let hosts = group.hosts.iter().map(|host| (*host, GroupMembers::default())).collect();
+                rules.push(Rule { group, about: RuleKind::Hosts, affinity: group.with_hosts, hosts });
             }
         }
-        let may_go = |host: &HostId| rules.iter().all(|rule| !rule.affinity.is_hard() || rule.keeps(*host));
+        let may_go = |host: &HostId| rules.iter().all(|rule| !rule.affinity.is_hard() || rule.is_satisfied_on(*host));
         let mut among_vms = Vec::new();
-        let mut is_first = clump.len() > 1;
+        let mut is_first = affinity_set.len() > 1;
         for group in own.into_iter().filter(|group| group.among_vms != Affinity::None) {
             let affinity = group.among_vms;
             let members: Vec<VmId> = match affinity == Affinity::Together {
-                true => clump.iter().copied().collect(),
+                true => affinity_set.iter().copied().collect(),
                 false => group.vms.clone(),
             };
             let others = places(state, members, affinity).filter(|(other, _)| *other != vm);
-            // Whom a host is not for, nobody follows there; the first of a group is free to go anywhere.
+            // A VM does not follow another to a host that its rules exclude. The first VM of a group can go anywhere.
             let others = others.filter(|(_, host)| affinity != Affinity::Together || may_go(host));
             let hosts = best_for(affinity, by_host(others));
             is_first &= affinity != Affinity::Together || hosts.is_empty();
-            if let Some(hosts) = beside(state, &hosts).filter(|_| !affinity.is_together()) {
-                among_vms.push(Rule { group, about: About::OtherVms, affinity: Affinity::PreferApart, hosts });
+            if let Some(hosts) = same_failure_domain(state, &hosts).filter(|_| !affinity.is_together()) {
+                among_vms.push(Rule { group, about: RuleKind::OtherVms, affinity: Affinity::PreferApart, hosts });
             }
             if !hosts.is_empty() {
-                among_vms.push(Rule { group, about: About::OtherVms, affinity, hosts });
+                among_vms.push(Rule { group, about: RuleKind::OtherVms, affinity, hosts });
             }
         }
         rules.extend(among_vms);
-        let scheduling = clump.iter().filter_map(|vm| state.vm_scheduling.get(vm));
+        let scheduling = affinity_set.iter().filter_map(|vm| state.vm_scheduling.get(vm));
         let labels = scheduling.flat_map(|it| &it.labels).map(String::as_str).collect();
-        let waiting = clump.iter().filter(|other| **other != vm && is_first).filter_map(|other| state.vms.get(other));
-        let to_follow = waiting.filter(|other| other.waits()).map(|other| Room::of(state, &other.spec)).sum();
+        let waiting =
+            affinity_set.iter().filter(|other| **other != vm && is_first).filter_map(|other| state.vms.get(other));
+        let to_follow = waiting.filter(|other| other.waits()).map(|other| Resources::of(state, &other.spec)).sum();
         Rules { rules, to_follow, labels }
     }
 
-    /// Why a rule that must hold would not hold there.
-    pub fn objection(&self, state: &State, about: About, host: HostId) -> Option<String> {
+    /// The hard rule that a placement on `host` would violate, as a message.
+    pub fn objection(&self, state: &State, about: RuleKind, host: HostId) -> Option<String> {
         let hard = |rule: &&Rule<'_>| rule.about == about && rule.affinity.is_hard();
-        let broken = self.rules.iter().filter(hard).find(|rule| !rule.keeps(host))?;
+        let broken = self.rules.iter().filter(hard).find(|rule| !rule.is_satisfied_on(host))?;
         let group = &broken.group.name;
         let mate = broken.hosts.get(&host).or_else(|| broken.hosts.values().next()).map(|mates| mates.first);
         let mate = mate.and_then(|vm| state.vms.get(&vm)).map_or("another VM", |vm| &vm.name);
         Some(match (about, broken.affinity.is_together()) {
-            (About::OtherVms, true) => format!("{mate} is on another host, and group {group} keeps them together"),
-            (About::OtherVms, false) => format!("{mate} is there, and group {group} keeps them apart"),
-            (About::Hosts, true) => format!("group {group} is for other hosts"),
-            (About::Hosts, false) => format!("group {group} keeps its VMs off it"),
+            (RuleKind::OtherVms, true) => {
+                format!("{mate} is on another host, and group {group} requires affinity with it")
+            }
+            (RuleKind::OtherVms, false) => {
+                format!("{mate} runs there, and group {group} requires anti-affinity with it")
+            }
+            (RuleKind::Hosts, true) => format!("group {group} requires other hosts"),
+            (RuleKind::Hosts, false) => format!("group {group} excludes this host"),
         })
     }
 
     pub fn have_preferences(&self) -> bool {
-        self.to_follow != Room::default() || self.rules.iter().any(|rule| !rule.affinity.is_hard())
+        self.to_follow != Resources::default() || self.rules.iter().any(|rule| !rule.affinity.is_hard())
     }
 
-    /// The priorities of all preferences that would not be kept there.
+    /// The total priority of the soft rules that a placement on `host` would violate.
     pub fn broken_preferences(&self, host: HostId) -> u64 {
-        let broken = self.rules.iter().filter(|rule| !rule.affinity.is_hard() && !rule.keeps(host));
+        let broken = self.rules.iter().filter(|rule| !rule.affinity.is_hard() && !rule.is_satisfied_on(host));
         broken.map(|rule| u64::from(rule.group.priority)).sum()
     }
 }
 
 impl Rule<'_> {
-    fn keeps(&self, host: HostId) -> bool {
+    fn is_satisfied_on(&self, host: HostId) -> bool {
         self.hosts.contains_key(&host) == self.affinity.is_together()
     }
 }
 
-/// The VM with all that must be on its host, at first hand or by others.
-fn clump(state: &State, vm: VmId) -> BTreeSet<VmId> {
-    let mut clump = BTreeSet::from([vm]);
+/// The VM and all VMs that must share its host, directly or transitively.
+fn affinity_set(state: &State, vm: VmId) -> BTreeSet<VmId> {
+    let mut affinity_set = BTreeSet::from([vm]);
     let mut groups: Vec<&AffinityGroup> =
         state.affinity_groups.values().filter(|group| group.among_vms == Affinity::Together).collect();
     loop {
         let (joins, others): (Vec<_>, Vec<_>) =
-            groups.into_iter().partition(|group| clump.iter().any(|vm| group.has_vm(*vm)));
+            groups.into_iter().partition(|group| affinity_set.iter().any(|vm| group.has_vm(*vm)));
         if joins.is_empty() {
-            return clump;
+            return affinity_set;
         }
-        clump.extend(joins.into_iter().flat_map(|group| &group.vms));
+        affinity_set.extend(joins.into_iter().flat_map(|group| &group.vms));
         groups = others;
     }
 }
 
-/// Where these VMs are. One that moves is at both ends to those that are to be apart from it, and at its target to those that are to follow it;
-/// whom a host is about to lose, nobody follows there. One that is suspended is where it resumes.
+/// The hosts of these VMs. A migrating VM counts on both hosts for anti-affinity, and on its target for affinity.
+/// Affinity ignores hosts that are about to lose their guests. A suspended VM counts on the host where it resumes.
 fn places(state: &State, vms: Vec<VmId>, affinity: Affinity) -> impl Iterator<Item = (VmId, HostId)> + '_ {
     let stays = |host: &HostId| {
         let stays = |it: &Host| it.administrative == Administrative::Active && it.liveness != Liveness::Unreachable;
@@ -151,19 +157,22 @@ fn places(state: &State, vms: Vec<VmId>, affinity: Affinity) -> impl Iterator<It
     })
 }
 
-fn by_host(places: impl Iterator<Item = (VmId, HostId)>) -> BTreeMap<HostId, Mates> {
-    let mut hosts: BTreeMap<HostId, Mates> = BTreeMap::new();
+fn by_host(places: impl Iterator<Item = (VmId, HostId)>) -> BTreeMap<HostId, GroupMembers> {
+    let mut hosts: BTreeMap<HostId, GroupMembers> = BTreeMap::new();
     for (vm, host) in places {
-        let mates = hosts.entry(host).or_insert(Mates { first: vm, count: 0 });
+        let mates = hosts.entry(host).or_insert(GroupMembers { first: vm, count: 0 });
         mates.count += 1;
     }
     hosts
 }
 
-/// Hosts that may fail together with these. VMs that are to be apart had better not be there either.
-fn beside(state: &State, hosts: &BTreeMap<HostId, Mates>) -> Option<BTreeMap<HostId, Mates>> {
+/// The hosts in the same failure domains as `hosts`, which anti-affinity VMs prefer to avoid too.
+fn same_failure_domain(
+    state: &State,
+    hosts: &BTreeMap<HostId, GroupMembers>,
+) -> Option<BTreeMap<HostId, GroupMembers>> {
     let domain = |host: &HostId| state.hosts.get(host).map(|host| &*host.failure_domain).filter(|it| !it.is_empty());
-    let domains: BTreeMap<&str, Mates> =
+    let domains: BTreeMap<&str, GroupMembers> =
         hosts.iter().filter_map(|(host, mates)| Some((domain(host)?, *mates))).collect();
     if domains.is_empty() {
         return None;
@@ -172,24 +181,24 @@ fn beside(state: &State, hosts: &BTreeMap<HostId, Mates>) -> Option<BTreeMap<Hos
     Some(state.hosts.iter().filter_map(|(id, host)| Some((*id, mates(host)?))).collect())
 }
 
-/// VMs that are to be together and are not meet where most of them are.
-fn best_for(affinity: Affinity, mut hosts: BTreeMap<HostId, Mates>) -> BTreeMap<HostId, Mates> {
-    let most = hosts.values().map(|mates| mates.count).max().unwrap_or_default();
-    hosts.retain(|_, mates| !affinity.is_together() || mates.count == most);
+/// For an affinity group that is spread out, keeps only the hosts that run most of its VMs.
+fn best_for(affinity: Affinity, mut hosts: BTreeMap<HostId, GroupMembers>) -> BTreeMap<HostId, GroupMembers> {
+    let max = hosts.values().map(|mates| mates.count).max().unwrap_or_default();
+    hosts.retain(|_, mates| !affinity.is_together() || mates.count == max);
     hosts
 }
 
-/// A VM that is not where a rule of its group wants it.
+/// A VM whose placement violates a rule of its group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Breach {
     pub vm: VmId,
     pub host: HostId,
     pub affinity: Affinity,
-    /// Another VM of the group that it is to be with, or not with; none where the rule is about hosts.
+    /// The other VM in the violated rule, or `None` if the rule is about hosts.
     pub mate: Option<VmId>,
 }
 
-/// What of a group's rules is not so now, of VMs that run.
+/// The current violations of a group's rules by running VMs.
 pub fn breaches(state: &State, group: AffinityGroupId) -> Vec<Breach> {
     let Some(group) = state.affinity_groups.get(&group) else { return Vec::new() };
     let running = || {

@@ -1,31 +1,34 @@
-//! Guests that should be elsewhere: because an affinity group says so, or to even out a cluster that wants it.
+//! Chooses guests to migrate automatically, to fix an affinity violation or to balance a cluster that has balancing
+//! enabled.
 //!
-//! Balance goes by what was promised to guests, not by what they do this minute, and a move must leave its two hosts nearer to the policy's aim than
-//! before ([`is_better`]). So moves come to an end, and none undoes another.
+//! Balancing uses allocated resources, not current load, and a migration must bring its two hosts closer to the
+//! policy's goal ([`is_better`]). So migrations converge, and none undoes another.
 
 use crate::ids::{ClusterId, HostId, Seq, VmId};
-use crate::scheduler::affinity::{self, About, Rules};
+use crate::scheduler::affinity::{self, RuleKind, Rules};
 use crate::scheduler::filters::{memory_limit_mib, vcpu_limit};
 use crate::scheduler::{place, place_in_full};
 use crate::state::{
     Cluster, CpuModel, Desired, GuestStatus, Host, HostUsage, Liveness, PolicyName, SchedulingPolicy, State, Vm, VmSpec,
 };
 
-/// Hosts whose shares of promises, in thousandths, are no further apart are even.
+/// Hosts whose allocation, in thousandths, differs by at most this are balanced.
 const EVEN_SHARE: u64 = 200;
 /// oVirt's `MigrationThreshold` and `HighVmCount`.
 const EVEN_GUESTS: u64 = 5;
 const MANY_GUESTS: u64 = 10;
-/// To save power, hosts below the first are emptied, and none is filled beyond the second: `LowUtilization`, `HighUtilization`.
+/// To save power, hosts below the first are evacuated, and none is filled beyond the second: `LowUtilization`,
+/// `HighUtilization`.
 const LOW_SHARE: u64 = 200;
 const HIGH_SHARE: u64 = 800;
-/// Hosts to leave, and guests of each, that are looked at: the next look begins with other guests.
+/// The most source hosts, and guests on each, that one scan considers. The next scan starts with other guests.
 const HOSTS_TRIED: usize = 16;
 const GUESTS_TRIED: usize = 8;
-/// Guests of groups with a broken rule that are looked at.
-const GUESTS_JUDGED: usize = 64;
+/// The most guests of violated groups that one scan considers.
+const VIOLATORS_TRIED: usize = 64;
 
-/// The next guest of the cluster that should move, among those that `may` now, and where to if that is no matter of rules alone.
+/// The next guest of the cluster to migrate, among those that `may` allows, with a target host if the reason is
+/// balancing.
 pub fn next_move(
     state: &State,
     cluster: ClusterId,
@@ -33,33 +36,33 @@ pub fn next_move(
     on: Seq,
 ) -> Option<(VmId, Option<HostId>)> {
     let may = |vm: &VmId, known: &Vm| may(*vm) && is_movable(state, *vm, known);
-    let put_right = || put_right(state, cluster, &may, on).map(|vm| (vm, None));
-    put_right().or_else(|| even_out(state, cluster, &may, on).map(|(vm, to)| (vm, Some(to))))
+    let find_violation = || find_violation(state, cluster, &may, on).map(|vm| (vm, None));
+    find_violation().or_else(|| find_balancing_move(state, cluster, &may, on).map(|(vm, to)| (vm, Some(to))))
 }
 
 type May<'a> = &'a dyn Fn(&VmId, &Vm) -> bool;
 
-/// Guests that run against a rule of their groups, as after the rule was written.
-fn put_right(state: &State, cluster: ClusterId, may: May<'_>, on: Seq) -> Option<VmId> {
+/// Finds a guest that violates a hard rule of its groups, such as one that was added while it ran.
+fn find_violation(state: &State, cluster: ClusterId, may: May<'_>, on: Seq) -> Option<VmId> {
     let groups = state.affinity_groups.iter().filter(|(_, group)| group.cluster == cluster);
     let broken =
         groups.filter(|(id, _)| affinity::breaches(state, **id).iter().any(|breach| breach.affinity.is_hard()));
     let mut members: Vec<VmId> = broken.flat_map(|(_, group)| group.vms.iter().copied()).collect();
     rotate(&mut members, on);
     let misplaced = members.into_iter().filter_map(|vm| Some((vm, state.vms.get(&vm)?)));
-    let mut misplaced = misplaced.filter(|(vm, known)| may(vm, known)).take(GUESTS_JUDGED);
+    let mut misplaced = misplaced.filter(|(vm, known)| may(vm, known)).take(VIOLATORS_TRIED);
     misplaced
         .find(|(vm, known)| is_misplaced(state, *vm, known) && place(state, known, None, on).is_ok())
         .map(|it| it.0)
 }
 
-/// So that the next look begins with others.
+/// Rotates the list, so that the next scan starts with other guests.
 fn rotate<T>(guests: &mut [T], on: Seq) {
     let first = usize::try_from(on.0).unwrap_or_default() % guests.len().max(1);
     guests.rotate_left(first);
 }
 
-fn even_out(state: &State, id: ClusterId, may: May<'_>, on: Seq) -> Option<(VmId, HostId)> {
+fn find_balancing_move(state: &State, id: ClusterId, may: May<'_>, on: Seq) -> Option<(VmId, HostId)> {
     let cluster = state.clusters.get(&id).filter(|_| state.cluster_options.get(&id).is_some_and(|it| it.balance))?;
     let members = state.hosts.iter().filter(|(host, known)| known.cluster == id && state.takes_guests(**host));
     let members = members.filter(|(_, known)| known.usage.vms > 0);
@@ -94,14 +97,14 @@ fn is_movable(state: &State, vm: VmId, known: &Vm) -> bool {
         && state.migration_policy(known).automatic == Some(true)
 }
 
-/// Is the guest against a rule of its groups where it is?
+/// Whether the guest violates a hard rule of its groups on its current host.
 pub(crate) fn is_misplaced(state: &State, id: VmId, vm: &Vm) -> bool {
     let Some(permit) = vm.permit else { return false };
     let rules = Rules::of(state, id);
-    [About::OtherVms, About::Hosts].into_iter().any(|about| rules.objection(state, about, permit.host).is_some())
+    [RuleKind::OtherVms, RuleKind::Hosts].into_iter().any(|about| rules.objection(state, about, permit.host).is_some())
 }
 
-/// Would the move bring the two hosts nearer to what the cluster's policy wants, and break no preference more?
+/// Whether the migration brings both hosts closer to the policy's goal without violating more soft rules.
 pub(crate) fn is_better(state: &State, id: VmId, vm: &Vm, from: HostId, to: HostId) -> bool {
     is_better_by(state, vm, &Rules::of(state, id), from, to)
 }
@@ -133,7 +136,7 @@ fn is_better_by(state: &State, vm: &Vm, preferences: &Rules<'_>, from: HostId, t
     }
 }
 
-/// What the policy counts of a host, without guests that are on their way from it.
+/// The host's load as the policy measures it, excluding guests that are migrating away.
 fn load(state: &State, cluster: &Cluster, id: HostId, host: &Host) -> u64 {
     let mut usage = host.usage;
     for (vm, _) in state.all_moving().filter(|(_, moving)| moving.from == id) {
@@ -151,7 +154,7 @@ fn load(state: &State, cluster: &Cluster, id: HostId, host: &Host) -> u64 {
     }
 }
 
-/// The larger of its shares of vCPUs and of memory that are promised, in thousandths.
+/// The larger of the host's allocated shares of vCPUs and of memory, in thousandths.
 fn share(usage: HostUsage, host: &Host, policy: &SchedulingPolicy) -> u64 {
     let vcpus = u64::from(usage.vcpus) * 1000 / vcpu_limit(host, policy).max(1);
     let memory = usage.memory_mib.saturating_mul(1000) / memory_limit_mib(host, policy).max(1);

@@ -12,7 +12,7 @@ use crate::state::PolicyName;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Explanation {
     pub policy: PolicyName,
-    /// The state that it was decided on.
+    /// The seq of the state on which the decision was made.
     pub decided_on: Seq,
     pub considered: u32,
     pub chosen: Option<HostId>,
@@ -73,8 +73,8 @@ impl Explanation {
         let hosts: usize = self.filtered.iter().map(|count| count.hosts as usize).sum();
         match hosts.saturating_sub(reasons.len()) {
             0 => {}
-            1 => reasons.push("and 1 host more".to_owned()),
-            more => reasons.push(format!("and {more} hosts more")),
+            1 => reasons.push("and 1 more host".to_owned()),
+            more => reasons.push(format!("and {more} more hosts")),
         }
         reasons.join("; ")
     }
@@ -111,7 +111,7 @@ mod tests {
         (2..9).for_each(|host| tally.count(FilterName::Memory, &format!("n{host}"), "too small".to_owned()));
         let explanation = Explanation { considered: 8, filtered: tally.into_counts(), ..Explanation::nowhere(Seq(1)) };
         let expected =
-            "n1: in maintenance; n2: too small; n3: too small; n4: too small; n5: too small; and 3 hosts more";
+            "n1: in maintenance; n2: too small; n3: too small; n4: too small; n5: too small; and 3 more hosts";
         assert_eq!(explanation.summary(), expected);
     }
 }

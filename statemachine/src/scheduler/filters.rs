@@ -1,12 +1,13 @@
-//! Filters: what excludes a host. Names and order follow oVirt's units; the first objection counts.
+//! Filters that exclude hosts from a placement. Names and order follow oVirt's units; the first failing filter is
+//! reported.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::affinity::About;
-use super::{Candidate, Question};
+use super::affinity::RuleKind;
+use super::{Candidate, PlacementQuery};
 use crate::mutant::{self, Mutant};
 use crate::state::{Administrative, Host, Liveness, Migration, PolicyName, SchedulingPolicy};
 use crate::storage::disks_of;
@@ -14,32 +15,32 @@ use crate::storage::disks_of;
 /// Append-only: it is stored in explanations.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 pub enum FilterName {
-    /// The host is not `Up`: oVirt looks at such hosts before any unit.
+    /// The host is not `Up`. oVirt excludes such hosts before any unit.
     HostStatus,
     ClusterInMaintenance,
     PinToHost,
     Cpu,
     CpuOverload,
     Memory,
-    /// Level 3: a running guest does not go to its own host, nor where enough are on their way to already.
+    /// Level 3: the guest already runs on the host, or the host has reached its limit of incoming migrations.
     Migration,
-    /// Level 3: the host's processor has not what the guest's is to have.
+    /// Level 3: the host's CPU does not support the guest's CPU model.
     Processor,
-    /// Level 4: the host was asked and cannot: no such file, no such bridge, no answer.
+    /// Level 4: the host failed a preflight check, such as a missing file, a missing bridge or no response.
     HostRefuses,
-    /// Level 4: it could not be started there, and others are left.
+    /// Level 4: the VM failed to start on the host, and other hosts remain.
     StartFailed,
-    /// Level 5: a VM of one of its affinity groups is there, or is not.
+    /// Level 5: the placement would violate a VM-to-VM affinity or anti-affinity rule.
     VmAffinity,
-    /// Level 5: the host is of one of its affinity groups, or is not.
+    /// Level 5: the placement would violate a VM-to-host affinity or anti-affinity rule.
     VmToHostAffinity,
-    /// Level 5: the host lacks a label that it asks for.
+    /// Level 5: the host lacks a label that the VM requires.
     Labels,
-    /// Level 5: its processors have been busy for minutes, and others are left.
+    /// Level 5: the host's CPUs have been overloaded for minutes, and other hosts remain.
     Busy,
-    /// Level 5: its room is kept for highly available guests of a host that is lost.
+    /// Level 5: the host's capacity is reserved for HA failover.
     HaReservation,
-    /// Level 11: the host does not reach a storage domain of its disks, or a required one.
+    /// Level 11: the host cannot reach a storage domain of the VM's disks, or a required one.
     Storage,
 }
 
@@ -66,8 +67,8 @@ impl fmt::Display for FilterName {
     }
 }
 
-type Objection = Option<String>;
-type Filter = fn(&Question<'_>, &Candidate<'_>) -> Objection;
+type FilterFailure = Option<String>;
+type Filter = fn(&PlacementQuery<'_>, &Candidate<'_>) -> FilterFailure;
 
 const FILTERS: &[(FilterName, Filter)] = &[
     (FilterName::PinToHost, pin_to_host),
@@ -78,37 +79,37 @@ const FILTERS: &[(FilterName, Filter)] = &[
     (FilterName::Labels, labels),
     (FilterName::VmToHostAffinity, vm_to_host_affinity),
     (FilterName::VmAffinity, vm_affinity),
-    (FilterName::Processor, processor),
+    (FilterName::Processor, cpu_model),
     (FilterName::Cpu, cpu),
     (FilterName::CpuOverload, cpu_overload),
     (FilterName::Memory, memory),
-    (FilterName::HostRefuses, host_refuses),
+    (FilterName::HostRefuses, preflight),
 ];
 
-pub(super) fn first_objection(question: &Question<'_>, candidate: &Candidate<'_>) -> Option<(FilterName, String)> {
+pub(super) fn first_failure(query: &PlacementQuery<'_>, candidate: &Candidate<'_>) -> Option<(FilterName, String)> {
     if mutant::is_on(Mutant::WitnessSchedulable) && candidate.host.is_witness() {
         return None;
     }
-    FILTERS.iter().find_map(|(name, filter)| filter(question, candidate).map(|reason| (*name, reason)))
+    FILTERS.iter().find_map(|(name, filter)| filter(query, candidate).map(|reason| (*name, reason)))
 }
 
-fn pin_to_host(question: &Question<'_>, candidate: &Candidate<'_>) -> Objection {
-    let pinned = question.pinned?;
-    (pinned != candidate.id).then(|| "another host was asked for".to_owned())
+fn pin_to_host(query: &PlacementQuery<'_>, candidate: &Candidate<'_>) -> FilterFailure {
+    let pinned = query.pinned?;
+    (pinned != candidate.id).then(|| "another host was requested".to_owned())
 }
 
-fn migration(question: &Question<'_>, candidate: &Candidate<'_>) -> Objection {
-    let permit = question.vm.permit?;
+fn migration(query: &PlacementQuery<'_>, candidate: &Candidate<'_>) -> FilterFailure {
+    let permit = query.vm.permit?;
     if permit.host == candidate.id {
-        return Some("the guest is there".to_owned());
+        return Some("the guest already runs there".to_owned());
     }
-    let into = question.state.all_moving().filter(|(_, other)| other.to == candidate.id).count();
-    (into >= Migration::MAX_INTO_HOST).then(|| format!("{into} guests are on their way to it"))
+    let into = query.state.all_moving().filter(|(_, other)| other.to == candidate.id).count();
+    (into >= Migration::MAX_INTO_HOST).then(|| format!("{into} guests are already migrating to it"))
 }
 
-/// A host whose processors are busy takes no new guest while another can. Returns those that are left out.
-pub(super) fn leave_out_busy<'a>(question: &Question<'_>, passed: &mut Vec<Candidate<'a>>) -> Vec<Candidate<'a>> {
-    let is_busy = |candidate: &Candidate<'_>| question.state.busy_hosts.contains(&candidate.id);
+/// Excludes hosts with overloaded CPUs, unless no other host remains. Returns the excluded hosts.
+pub(super) fn leave_out_busy<'a>(query: &PlacementQuery<'_>, passed: &mut Vec<Candidate<'a>>) -> Vec<Candidate<'a>> {
+    let is_busy = |candidate: &Candidate<'_>| query.state.busy_hosts.contains(&candidate.id);
     if passed.iter().all(is_busy) {
         return Vec::new();
     }
@@ -117,28 +118,28 @@ pub(super) fn leave_out_busy<'a>(question: &Question<'_>, passed: &mut Vec<Candi
     left_out
 }
 
-/// A VM that could not be started goes to a host where it was not tried; if there is none, to the one that failed longest ago.
-/// Returns those that are left out.
-pub(super) fn leave_out_failed<'a>(question: &Question<'_>, passed: &mut Vec<Candidate<'a>>) -> Vec<Candidate<'a>> {
-    let setback = question.state.setbacks.get(&question.id);
-    let Some(setback) = setback.filter(|_| question.vm.permit.is_none()) else { return Vec::new() };
-    let failed_at = |candidate: &Candidate<'_>| setback.hosts.iter().position(|host| *host == candidate.id);
+/// After a failed start, prefers hosts that were not tried, or else the one that failed longest ago. Returns the
+/// excluded hosts.
+pub(super) fn leave_out_failed<'a>(query: &PlacementQuery<'_>, passed: &mut Vec<Candidate<'a>>) -> Vec<Candidate<'a>> {
+    let backoff = query.state.setbacks.get(&query.id);
+    let Some(backoff) = backoff.filter(|_| query.vm.permit.is_none()) else { return Vec::new() };
+    let failed_at = |candidate: &Candidate<'_>| backoff.hosts.iter().position(|host| *host == candidate.id);
     let Some(best) = passed.iter().map(failed_at).min() else { return Vec::new() };
     let (kept, left_out) = std::mem::take(passed).into_iter().partition(|candidate| failed_at(candidate) == best);
     *passed = kept;
     left_out
 }
 
-fn host_refuses(question: &Question<'_>, candidate: &Candidate<'_>) -> Objection {
-    question.objections.iter().find(|objection| objection.host == candidate.id).map(|objection| objection.why.clone())
+fn preflight(query: &PlacementQuery<'_>, candidate: &Candidate<'_>) -> FilterFailure {
+    query.objections.iter().find(|objection| objection.host == candidate.id).map(|objection| objection.why.clone())
 }
 
-fn host_status(question: &Question<'_>, candidate: &Candidate<'_>) -> Objection {
+fn host_status(query: &PlacementQuery<'_>, candidate: &Candidate<'_>) -> FilterFailure {
     if candidate.host.is_witness() {
         return Some("is a witness".to_owned());
     }
-    if question.state.shutdowns.contains(&candidate.id) {
-        return Some("shuts down".to_owned());
+    if query.state.shutdowns.contains(&candidate.id) {
+        return Some("is shutting down".to_owned());
     }
     if candidate.host.administrative == Administrative::Maintenance {
         return Some("in maintenance".to_owned());
@@ -146,81 +147,81 @@ fn host_status(question: &Question<'_>, candidate: &Candidate<'_>) -> Objection 
     match candidate.host.liveness {
         Liveness::Alive => None,
         Liveness::New => Some("has not reported yet".to_owned()),
-        Liveness::Suspected | Liveness::Unreachable => Some("does not answer".to_owned()),
+        Liveness::Suspected | Liveness::Unreachable => Some("is not responding".to_owned()),
     }
 }
 
-fn cluster_in_maintenance(question: &Question<'_>, _: &Candidate<'_>) -> Objection {
-    let maintenance = question.cluster.scheduling.policy == PolicyName::ClusterMaintenance;
-    (maintenance && question.vm.permit.is_none() && !question.vm.spec.highly_available)
+fn cluster_in_maintenance(query: &PlacementQuery<'_>, _: &Candidate<'_>) -> FilterFailure {
+    let maintenance = query.cluster.scheduling.policy == PolicyName::ClusterMaintenance;
+    (maintenance && query.vm.permit.is_none() && !query.vm.spec.highly_available)
         .then(|| "the cluster is in maintenance and starts highly available VMs only".to_owned())
 }
 
-fn storage(question: &Question<'_>, candidate: &Candidate<'_>) -> Objection {
-    let state = question.state;
-    let domains = state.domains_under(disks_of(question.spec()));
+fn storage(query: &PlacementQuery<'_>, candidate: &Candidate<'_>) -> FilterFailure {
+    let state = query.state;
+    let domains = state.domains_under(disks_of(query.spec()));
     let lacking = domains.into_iter().find_map(|domain| state.out_of_reach(domain, candidate.id));
     lacking.or_else(|| state.lacks_storage(candidate.id))
 }
 
-fn labels(question: &Question<'_>, candidate: &Candidate<'_>) -> Objection {
-    let wanted = &question.affinity.labels;
-    let there = question.state.host_labels.get(&candidate.id);
+fn labels(query: &PlacementQuery<'_>, candidate: &Candidate<'_>) -> FilterFailure {
+    let wanted = &query.affinity.labels;
+    let there = query.state.host_labels.get(&candidate.id);
     let missing = wanted.iter().find(|label| there.is_none_or(|there| !there.contains(**label)))?;
     Some(format!("it has no label {missing}"))
 }
 
-fn vm_to_host_affinity(question: &Question<'_>, candidate: &Candidate<'_>) -> Objection {
-    question.affinity.objection(question.state, About::Hosts, candidate.id)
+fn vm_to_host_affinity(query: &PlacementQuery<'_>, candidate: &Candidate<'_>) -> FilterFailure {
+    query.affinity.objection(query.state, RuleKind::Hosts, candidate.id)
 }
 
-fn vm_affinity(question: &Question<'_>, candidate: &Candidate<'_>) -> Objection {
-    question.affinity.objection(question.state, About::OtherVms, candidate.id)
+fn vm_affinity(query: &PlacementQuery<'_>, candidate: &Candidate<'_>) -> FilterFailure {
+    query.affinity.objection(query.state, RuleKind::OtherVms, candidate.id)
 }
 
-/// Hosts that have not said what they can run are taken at their word later: their vmm refuses what it cannot be.
-fn processor(question: &Question<'_>, candidate: &Candidate<'_>) -> Objection {
-    let there = question.state.processors.get(&candidate.id)?;
-    let model = question.model;
+/// A host that has not reported its CPU passes; its VMM rejects an unsupported model at start.
+fn cpu_model(query: &PlacementQuery<'_>, candidate: &Candidate<'_>) -> FilterFailure {
+    let there = query.state.processors.get(&candidate.id)?;
+    let model = query.model;
     if !there.runs(model) {
-        return Some(format!("its processor cannot be {}", model.name()));
+        return Some(format!("its CPU does not support model {}", model.name()));
     }
-    let from = question.state.processors.get(&question.vm.permit?.host)?;
+    let from = query.state.processors.get(&query.vm.permit?.host)?;
     there.takes(model, from).err().map(str::to_owned)
 }
 
 /// A guest never has more vCPUs than its host has threads.
-fn cpu(question: &Question<'_>, candidate: &Candidate<'_>) -> Objection {
-    let (wanted, threads) = (question.spec().vcpus, candidate.host.facts.capacity.cpu_threads);
-    (wanted > threads).then(|| format!("{wanted} vCPUs wanted, {threads} CPU threads there"))
+fn cpu(query: &PlacementQuery<'_>, candidate: &Candidate<'_>) -> FilterFailure {
+    let (wanted, threads) = (query.spec().vcpus, candidate.host.facts.capacity.cpu_threads);
+    (wanted > threads).then(|| format!("{wanted} vCPUs requested, but it has {threads} CPU threads"))
 }
 
-fn cpu_overload(question: &Question<'_>, candidate: &Candidate<'_>) -> Objection {
-    let limit = vcpu_limit(candidate.host, &question.cluster.scheduling);
+fn cpu_overload(query: &PlacementQuery<'_>, candidate: &Candidate<'_>) -> FilterFailure {
+    let limit = vcpu_limit(candidate.host, &query.cluster.scheduling);
     let used = u64::from(candidate.host.usage.vcpus);
-    let wanted = u64::from(question.spec().vcpus);
-    (used + wanted > limit).then(|| format!("{wanted} vCPUs wanted, {} of {limit} free", limit.saturating_sub(used)))
+    let wanted = u64::from(query.spec().vcpus);
+    (used + wanted > limit).then(|| format!("{wanted} vCPUs requested, {} of {limit} free", limit.saturating_sub(used)))
 }
 
-fn memory(question: &Question<'_>, candidate: &Candidate<'_>) -> Objection {
-    let limit = memory_limit_mib(candidate.host, &question.cluster.scheduling);
+fn memory(query: &PlacementQuery<'_>, candidate: &Candidate<'_>) -> FilterFailure {
+    let limit = memory_limit_mib(candidate.host, &query.cluster.scheduling);
     let used = if mutant::is_on(Mutant::CapacityIgnoresPending) { 0 } else { candidate.host.usage.memory_mib };
-    let wanted = question.state.booked_mib(question.spec());
+    let wanted = query.state.booked_mib(query.spec());
     (used.saturating_add(wanted) > limit)
-        .then(|| format!("{wanted} MiB wanted, {} of {limit} MiB free", limit.saturating_sub(used)))
+        .then(|| format!("{wanted} MiB requested, {} of {limit} MiB free", limit.saturating_sub(used)))
 }
 
-/// vCPUs that may be promised on a host (invariant R3).
+/// The vCPUs that may be allocated on a host (invariant R3).
 pub(crate) fn vcpu_limit(host: &Host, policy: &SchedulingPolicy) -> u64 {
     u64::from(host.facts.capacity.cpu_threads) * u64::from(policy.cpu_overcommit_percent) / 100
 }
 
-/// Memory that may be promised on a host, MiB (invariant R3).
+/// The memory that may be allocated on a host, in MiB (invariant R3).
 pub(crate) fn memory_limit_mib(host: &Host, policy: &SchedulingPolicy) -> u64 {
     host.facts.capacity.memory_mib.saturating_mul(u64::from(policy.memory_overcommit_percent)) / 100
 }
 
-/// Do the promises made on a host stay within its policy?
+/// Whether the allocations on a host are within its policy's limits.
 pub(crate) fn within_limits(host: &Host, policy: &SchedulingPolicy) -> bool {
     u64::from(host.usage.vcpus) <= vcpu_limit(host, policy) && host.usage.memory_mib <= memory_limit_mib(host, policy)
 }

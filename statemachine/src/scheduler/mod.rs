@@ -1,9 +1,9 @@
-//! Placement: filters, then weights, then the sum of ranks, as oVirt does it.
+//! Placement: filters, then weights, then the sum of ranks, as in oVirt.
 //!
-//! A pure function of the state at [`Explanation::decided_on`] and of what hosts that were asked have against it, so it
-//! gives the same table everywhere and at any time. Ranks make units of different scales combine safely: each unit orders
+//! A pure function of the state at [`Explanation::decided_on`] and of the hosts' preflight check failures, so it gives
+//! the same result everywhere and at any time. Ranks let units with different scales combine safely: each unit orders
 //! the hosts, a host's rank is the number of hosts it beats, ranks are multiplied by the unit's factor and summed, the
-//! highest sum wins, and the lowest host id decides between equals.
+//! highest total wins, and the lowest host id breaks ties.
 
 mod affinity;
 mod balance;
@@ -26,23 +26,23 @@ use crate::command::Objection;
 use crate::ids::{HostId, Seq, VmId};
 use crate::state::{Cluster, CpuModel, Host, State, Vm, VmSpec};
 
-/// Everything a unit may look at.
-pub(crate) struct Question<'a> {
+/// The inputs of every filter and weight unit.
+pub(crate) struct PlacementQuery<'a> {
     pub state: &'a State,
     pub cluster: &'a Cluster,
     pub id: VmId,
     pub vm: &'a Vm,
-    /// The operator asked for this host.
+    /// The host that the operator requested.
     pub pinned: Option<HostId>,
-    /// What hosts that were asked have against it.
+    /// The preflight check failures of the hosts that were queried.
     pub objections: &'a [Objection],
     pub affinity: affinity::Rules<'a>,
-    /// The processor that the guest has, or gets where it starts.
+    /// The guest's CPU model, or the one that it gets when it starts.
     pub model: CpuModel,
 }
 
-impl Question<'_> {
-    /// What the guest takes on a host: of a guest that runs, what it runs with.
+impl PlacementQuery<'_> {
+    /// The spec that determines the guest's resource needs: the granted one if it is running.
     fn spec(&self) -> &VmSpec {
         self.vm.granted_spec.as_ref().unwrap_or(&self.vm.spec)
     }
@@ -53,12 +53,12 @@ pub(crate) struct Candidate<'a> {
     pub host: &'a Host,
 }
 
-/// Chooses a host for `vm`, another one if it holds a permit, or says why none fits. `decided_on` is the seq of `state`.
+/// Chooses a host for `vm`, other than its current one, or explains why none fits. `decided_on` is the seq of `state`.
 pub fn place(state: &State, vm: &Vm, pinned: Option<HostId>, decided_on: Seq) -> Result<Explanation, Explanation> {
     place_among(state, vm, pinned, &[], decided_on)
 }
 
-/// The same among the hosts that have nothing against it.
+/// Like [`place`], excluding the hosts that failed a preflight check.
 pub fn place_among(
     state: &State,
     vm: &Vm,
@@ -73,7 +73,7 @@ pub fn place_among(
     }
 }
 
-/// The same decision with the rank of every host that passed, not of the best alone.
+/// Like [`place`], and also returns the rank of every host that passed the filters.
 pub fn place_in_full(
     state: &State,
     vm: &Vm,
@@ -83,7 +83,7 @@ pub fn place_in_full(
     rank_among(state, vm, pinned, &[], decided_on)
 }
 
-/// The decision and the rank of every host that passed, among those that have nothing against it.
+/// Like [`place_in_full`], excluding the hosts that failed a preflight check.
 pub fn rank_among(
     state: &State,
     vm: &Vm,
@@ -100,7 +100,7 @@ pub fn rank_among(
         Some(granted) => granted.cpu.model,
         None => state.settled_model(vm.cluster, vm.spec.cpu.model),
     };
-    let question = Question { state, cluster, id, vm, pinned, objections, affinity, model };
+    let query = PlacementQuery { state, cluster, id, vm, pinned, objections, affinity, model };
     let members = state.hosts.iter().filter(|(_, host)| host.cluster == vm.cluster);
     let mut considered = 0;
     let mut filtered = explanation::FilterTally::default();
@@ -108,20 +108,20 @@ pub fn rank_among(
     for (id, host) in members {
         considered += 1;
         let candidate = Candidate { id: *id, host };
-        match filters::first_objection(&question, &candidate) {
+        match filters::first_failure(&query, &candidate) {
             Some((filter, reason)) => filtered.count(filter, &host.name, reason),
             None => passed.push(candidate),
         }
     }
-    for candidate in filters::leave_out_failed(&question, &mut passed) {
-        filtered.count(FilterName::StartFailed, &candidate.host.name, "it could not be started there".to_owned());
+    for candidate in filters::leave_out_failed(&query, &mut passed) {
+        filtered.count(FilterName::StartFailed, &candidate.host.name, "the VM failed to start there".to_owned());
     }
-    for candidate in filters::leave_out_busy(&question, &mut passed) {
-        filtered.count(FilterName::Busy, &candidate.host.name, "its processors have been busy for minutes".to_owned());
+    for candidate in filters::leave_out_busy(&query, &mut passed) {
+        filtered.count(FilterName::Busy, &candidate.host.name, "its CPUs have been overloaded for minutes".to_owned());
     }
-    let mut ranked = weights::rank(&question, &passed);
-    for host in reservation::leave_out_reserved(&question, &mut ranked) {
-        let why = "its room is kept for highly available guests of a lost host";
+    let mut ranked = weights::rank(&query, &passed);
+    for host in reservation::leave_out_reserved(&query, &mut ranked) {
+        let why = "its capacity is reserved for HA failover";
         filtered.count(FilterName::HaReservation, &host.name, why.to_owned());
     }
     let explanation = Explanation {

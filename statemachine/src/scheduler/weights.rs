@@ -6,8 +6,8 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::reservation::Room;
-use super::{Candidate, Question, RankedHost, UnitRank, filters};
+use super::reservation::Resources;
+use super::{Candidate, PlacementQuery, RankedHost, UnitRank, filters};
 use crate::state::PolicyName;
 
 /// Append-only: it is stored in explanations. Names are oVirt's.
@@ -29,7 +29,7 @@ impl fmt::Display for WeightName {
 }
 
 /// Lower is better.
-type Score = fn(&Question<'_>, &Candidate<'_>) -> u64;
+type Score = fn(&PlacementQuery<'_>, &Candidate<'_>) -> u64;
 
 struct Unit {
     name: WeightName,
@@ -37,9 +37,9 @@ struct Unit {
     score: Score,
 }
 
-const EVEN_CPU: Unit = Unit { name: WeightName::OptimalForEvenDistributionCpu, factor: 2, score: promised_cpu };
+const EVEN_CPU: Unit = Unit { name: WeightName::OptimalForEvenDistributionCpu, factor: 2, score: allocated_cpu };
 const EVEN_MEMORY: Unit =
-    Unit { name: WeightName::OptimalForEvenDistributionMemory, factor: 1, score: promised_memory };
+    Unit { name: WeightName::OptimalForEvenDistributionMemory, factor: 1, score: allocated_memory };
 const SAVING_CPU: Unit = Unit { name: WeightName::OptimalForPowerSavingCpu, factor: 2, score: free_cpu };
 const SAVING_MEMORY: Unit = Unit { name: WeightName::OptimalForPowerSavingMemory, factor: 1, score: free_memory };
 const EVEN_GUESTS: Unit = Unit { name: WeightName::OptimalForEvenGuestDistribution, factor: 1, score: guests };
@@ -53,28 +53,28 @@ fn units(policy: PolicyName) -> &'static [Unit] {
     }
 }
 
-/// Preferences of affinity groups decide before all others: one rank of theirs weighs more than every rank of the policy.
-fn preferences(question: &Question<'_>, candidates: usize, by_policy: &[Unit]) -> Option<Unit> {
+/// Soft affinity rules take precedence: one of their ranks outweighs all ranks of the policy.
+fn preferences(query: &PlacementQuery<'_>, candidates: usize, by_policy: &[Unit]) -> Option<Unit> {
     let others: u32 = by_policy.iter().map(|unit| unit.factor).sum();
     let factor = 1 + others * candidates as u32;
-    let score: Score = |question, candidate| {
-        // Those that must be with it need room beside it.
-        let needed = Room::of(question.state, question.spec()).and(question.affinity.to_follow);
-        let has_room = Room::left(candidate.host, &question.cluster.scheduling).has(needed);
-        question.affinity.broken_preferences(candidate.id) + if has_room { 0 } else { 100 }
+    let score: Score = |query, candidate| {
+        // VMs that must share its host need capacity there too.
+        let needed = Resources::of(query.state, query.spec()).and(query.affinity.to_follow);
+        let fits = Resources::left(candidate.host, &query.cluster.scheduling).has(needed);
+        query.affinity.broken_preferences(candidate.id) + if fits { 0 } else { 100 }
     };
-    question.affinity.have_preferences().then_some(Unit { name: WeightName::Affinity, factor, score })
+    query.affinity.have_preferences().then_some(Unit { name: WeightName::Affinity, factor, score })
 }
 
 /// Hosts from best to worst.
-pub(super) fn rank(question: &Question<'_>, candidates: &[Candidate<'_>]) -> Vec<RankedHost> {
+pub(super) fn rank(query: &PlacementQuery<'_>, candidates: &[Candidate<'_>]) -> Vec<RankedHost> {
     let mut ranked: Vec<RankedHost> = candidates
         .iter()
         .map(|it| RankedHost { host: it.id, name: it.host.name.clone(), total: 0, units: Vec::new() })
         .collect();
-    let by_policy = units(question.cluster.scheduling.policy);
-    for unit in preferences(question, candidates.len(), by_policy).iter().chain(by_policy) {
-        let scores: Vec<u64> = candidates.iter().map(|it| (unit.score)(question, it)).collect();
+    let by_policy = units(query.cluster.scheduling.policy);
+    for unit in preferences(query, candidates.len(), by_policy).iter().chain(by_policy) {
+        let scores: Vec<u64> = candidates.iter().map(|it| (unit.score)(query, it)).collect();
         let mut sorted = scores.clone();
         sorted.sort_unstable();
         for (host, score) in ranked.iter_mut().zip(scores) {
@@ -88,29 +88,28 @@ pub(super) fn rank(question: &Question<'_>, candidates: &[Candidate<'_>]) -> Vec
     ranked
 }
 
-/// Promised vCPUs in thousandths of the host's limit, as they would be with this VM.
-fn promised_cpu(question: &Question<'_>, candidate: &Candidate<'_>) -> u64 {
-    let limit = filters::vcpu_limit(candidate.host, &question.cluster.scheduling).max(1);
-    (u64::from(candidate.host.usage.vcpus) + u64::from(question.vm.spec.vcpus)) * 1000 / limit
+/// Allocated vCPUs, including this VM's, in thousandths of the host's limit.
+fn allocated_cpu(query: &PlacementQuery<'_>, candidate: &Candidate<'_>) -> u64 {
+    let limit = filters::vcpu_limit(candidate.host, &query.cluster.scheduling).max(1);
+    (u64::from(candidate.host.usage.vcpus) + u64::from(query.vm.spec.vcpus)) * 1000 / limit
 }
 
-fn promised_memory(question: &Question<'_>, candidate: &Candidate<'_>) -> u64 {
-    let limit = filters::memory_limit_mib(candidate.host, &question.cluster.scheduling).max(1);
-    candidate.host.usage.memory_mib.saturating_add(question.state.booked_mib(&question.vm.spec)).saturating_mul(1000)
-        / limit
+fn allocated_memory(query: &PlacementQuery<'_>, candidate: &Candidate<'_>) -> u64 {
+    let limit = filters::memory_limit_mib(candidate.host, &query.cluster.scheduling).max(1);
+    candidate.host.usage.memory_mib.saturating_add(query.state.booked_mib(&query.vm.spec)).saturating_mul(1000) / limit
 }
 
-fn free_cpu(question: &Question<'_>, candidate: &Candidate<'_>) -> u64 {
-    1000u64.saturating_sub(promised_cpu(question, candidate))
+fn free_cpu(query: &PlacementQuery<'_>, candidate: &Candidate<'_>) -> u64 {
+    1000u64.saturating_sub(allocated_cpu(query, candidate))
 }
 
-fn free_memory(question: &Question<'_>, candidate: &Candidate<'_>) -> u64 {
-    1000u64.saturating_sub(promised_memory(question, candidate))
+fn free_memory(query: &PlacementQuery<'_>, candidate: &Candidate<'_>) -> u64 {
+    1000u64.saturating_sub(allocated_memory(query, candidate))
 }
 
-/// Guests on the host; a storage manager counts as some more (oVirt `SpmVmGrace`).
-fn guests(question: &Question<'_>, candidate: &Candidate<'_>) -> u64 {
-    let is_spm = question.state.data_centers.values().any(|dc| dc.spm.is_some_and(|spm| spm.host == candidate.id));
-    let grace = if is_spm { question.cluster.scheduling.spm_vm_grace } else { 0 };
+/// The number of guests on the host. The SPM counts as additional guests (oVirt `SpmVmGrace`).
+fn guests(query: &PlacementQuery<'_>, candidate: &Candidate<'_>) -> u64 {
+    let is_spm = query.state.data_centers.values().any(|dc| dc.spm.is_some_and(|spm| spm.host == candidate.id));
+    let grace = if is_spm { query.cluster.scheduling.spm_vm_grace } else { 0 };
     u64::from(candidate.host.usage.vms) + u64::from(grace)
 }

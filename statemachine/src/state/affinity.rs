@@ -1,4 +1,4 @@
-//! Affinity groups: VMs that belong together or apart, and the hosts that are for them.
+//! Affinity groups: affinity and anti-affinity rules among VMs, and between VMs and hosts.
 
 use std::fmt;
 
@@ -7,11 +7,11 @@ use utoipa::ToSchema;
 
 use crate::ids::{ClusterId, HostId, VmId};
 
-/// What a group asks. A preference gives way where it must; the others hold, or the VM does not run.
+/// The rule of a group. A soft rule (`prefer-`) may be violated; a VM that would violate a hard rule does not start.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Affinity {
-    /// Nothing.
+    /// No rule.
     #[default]
     None,
     Together,
@@ -46,23 +46,23 @@ impl fmt::Display for Affinity {
 pub struct AffinityGroup {
     pub name: String,
     pub cluster: ClusterId,
-    /// 1 to 100: of preferences that cannot all be kept, those of higher groups are.
+    /// 1 to 100. When soft rules conflict, groups with a higher priority win.
     pub priority: u8,
-    /// Are its VMs on one host, or each on another?
+    /// Whether the VMs share one host (affinity) or run on different hosts (anti-affinity).
     pub among_vms: Affinity,
-    /// Are its VMs on its hosts, or on others?
+    /// Whether the VMs run on the group's hosts or avoid them.
     pub with_hosts: Affinity,
-    /// Each once, in order.
+    /// Sorted and without duplicates.
     pub vms: Vec<VmId>,
     pub hosts: Vec<HostId>,
 }
 
 impl AffinityGroup {
-    /// In a site.
+    /// The most groups in a site.
     pub const MAX: usize = 1000;
-    /// VMs of one.
+    /// The most VMs in a group.
     pub const MAX_VMS: usize = 1000;
-    /// That one VM is in.
+    /// The most groups that one VM can be in.
     pub const MAX_OF_VM: usize = 16;
     pub const DEFAULT_PRIORITY: u8 = 50;
 

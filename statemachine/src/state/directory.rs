@@ -1,4 +1,4 @@
-//! Who vouches for people: LDAP servers, Active Directory among them, and providers of OpenID Connect.
+//! External user directories: LDAP servers, including Active Directory, and OpenID Connect providers.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -8,16 +8,16 @@ use super::{Account, Principal, Scope, Sealed, State};
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Directory {
     pub protocol: DirectoryProtocol,
-    /// The authorities of its certificates, as PEM; empty: those that the hosts trust.
+    /// The CA certificates to trust, as PEM. Empty: the hosts' trust store.
     pub ca: String,
     /// The password of `bind_dn`, or the secret of `client_id`.
     pub secret: Option<Sealed>,
 }
 
 impl Directory {
-    /// Of one site.
+    /// The most directories in a site.
     pub const MAX: usize = 16;
-    /// All that is said of one, as it is stored.
+    /// The maximum encoded size of a definition.
     pub const MAX_BYTES: usize = 32 << 10;
 }
 
@@ -31,15 +31,15 @@ pub enum DirectoryProtocol {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct LdapDirectory {
-    /// Asked in this order until one answers: `ldaps://`, or `ldap://` with StartTLS.
+    /// Tried in this order until one responds: `ldaps://`, or `ldap://` with StartTLS.
     pub urls: Vec<String>,
-    /// Users are looked for below it.
+    /// The search base for users.
     pub base_dn: String,
-    /// Groups below this; without it, below `base_dn`.
+    /// The search base for groups. Default: `base_dn`.
     pub group_base_dn: Option<String>,
-    /// Who searches; without it, nobody in particular.
+    /// The DN to bind as for searches. Default: an anonymous bind.
     pub bind_dn: Option<String>,
-    /// Has a user's name; without it `uid`, or `sAMAccountName` in Active Directory.
+    /// The attribute with the user name. Default: `uid`, or `sAMAccountName` in Active Directory.
     pub user_attribute: Option<String>,
 }
 
@@ -48,13 +48,13 @@ pub struct LdapDirectory {
 pub struct OidcProvider {
     pub issuer: String,
     pub client_id: String,
-    /// Divided by blanks; without them `openid profile email`.
+    /// Separated by spaces. Default: `openid profile email`.
     pub scopes: Option<String>,
-    /// Has a user's name; without it `preferred_username`.
+    /// The claim with the user name. Default: `preferred_username`.
     pub user_claim: Option<String>,
-    /// Has the names of a user's groups; without it `groups`.
+    /// The claim with the user's group names. Default: `groups`.
     pub groups_claim: Option<String>,
-    /// Where browsers are sent, as the issuer said when this was set.
+    /// The URL to which browsers are redirected, as discovered from the issuer when the directory was set.
     #[serde(default)]
     pub authorization_endpoint: String,
 }
@@ -84,7 +84,7 @@ pub struct LdapFilters {
 
 impl LdapFilters {
     pub(crate) const FEATURE_LEVEL: u32 = 12;
-    /// Of one filter.
+    /// The maximum length of one filter.
     pub(crate) const MAX_BYTES: usize = 2048;
 }
 

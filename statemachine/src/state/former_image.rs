@@ -1,8 +1,9 @@
-//! The state as one value, as snapshots hold it below feature level 4 (ADR 0017): plain entries, encoded by [`crate::codec`], in the
-//! oldest layout that can say them (ADR 0015). The first value is the number of the layout; of the first layout there are two, because
-//! its first value was the site, which is or is not there.
+//! The legacy snapshot format below feature level 4 (ADR 0017): the whole state as one value, encoded by
+//! [`crate::codec`] in the oldest layout that can represent it (ADR 0015). The first value is the layout number. The
+//! first layout has two numbers, because its first value was an optional site.
 //!
-//! It is read for ever and never grows: maps that came later have no entries where it is written.
+//! The format stays readable forever and is never extended: maps that were added later are empty at the levels that
+//! write it.
 
 use std::sync::Arc;
 
@@ -20,7 +21,7 @@ use crate::ids::{ClusterId, DataCenterId, HostId, Seq, TokenId, VmId};
 pub enum StateImage {
     WithoutSite(Box<Entries>),
     WithSite(Box<(Site, Entries)>),
-    /// With what only level 3 can say.
+    /// Includes the maps that were added at level 3.
     Level3(Box<(Option<Site>, Entries, Newer)>),
 }
 
@@ -123,7 +124,7 @@ impl From<StateImage> for State {
             suspensions: DigestMap::from_entries("suspension", newer.suspensions),
             remembered_order: entries.remembered.iter().map(|(key, remembered)| (remembered.seq, *key)).collect(),
             remembered: DigestMap::from_entries("remembered", entries.remembered),
-            // What came later.
+            // Maps that were added later.
             ..State::default()
         }
     }
@@ -136,7 +137,7 @@ mod tests {
     use crate::ids::{BootId, Epoch, MigrationId, SiteId};
     use crate::state::{Fingerprint, MigrationPhase, MigrationProgress, SuspensionPhase};
 
-    /// As the image was before it had layouts.
+    /// The image format before it had layout numbers.
     #[derive(Serialize)]
     struct Former {
         site: Option<Site>,
@@ -167,19 +168,19 @@ mod tests {
             let entries = match image.clone() {
                 StateImage::WithoutSite(entries) => *entries,
                 StateImage::WithSite(both) => both.1,
-                StateImage::Level3(_) => panic!("no guest said anything"),
+                StateImage::Level3(_) => panic!("the state has no level 3 entries"),
             };
             assert_eq!(codec::encode(&image), codec::encode(&Former { site: state.site, entries }));
         }
     }
 
     #[test]
-    fn what_is_known_of_guests_that_run_is_kept() {
-        let said = |state: &mut State| {
+    fn the_state_of_running_guests_survives_a_round_trip() {
+        let reported = |state: &mut State| {
             let facts = GuestFacts { hostname: Some("web1".to_owned()), ..GuestFacts::default() };
             state.guests.insert(VmId::default(), Arc::new(facts));
         };
-        let moves = |state: &mut State| {
+        let migrating = |state: &mut State| {
             let migration = Migration {
                 id: MigrationId(9),
                 epoch: Epoch(7),
@@ -191,16 +192,16 @@ mod tests {
             };
             state.migrations.insert(VmId::default(), migration);
         };
-        let stands = |state: &mut State| state.pauses.insert(VmId::default(), Pause { wanted: true, at: Seq(8) });
+        let paused = |state: &mut State| state.pauses.insert(VmId::default(), Pause { wanted: true, at: Seq(8) });
         let waits = |state: &mut State| {
             let fault = DiskFault { disk: "root".to_owned(), what: "no space".to_owned(), no_space: true };
             state.disk_faults.insert(VmId::default(), fault);
         };
-        let sleeps = |state: &mut State| {
+        let suspending = |state: &mut State| {
             let phase = SuspensionPhase::Saving { epoch: Epoch(7) };
             state.suspensions.insert(VmId::default(), Suspension { id: MigrationId(9), host: HostId(1), phase });
         };
-        let known: [&dyn Fn(&mut State); 5] = [&said, &moves, &stands, &waits, &sleeps];
+        let known: [&dyn Fn(&mut State); 5] = [&reported, &migrating, &paused, &waits, &suspending];
         for (site, known) in [false, true].into_iter().flat_map(|site| known.map(|known| (site, known))) {
             let mut state = state(site);
             known(&mut state);

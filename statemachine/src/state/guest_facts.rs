@@ -1,8 +1,8 @@
-//! What a guest's agent says of the guest: name, operating system, addresses, file systems.
+//! The facts that a guest agent reports: hostname, operating system, addresses and file systems.
 //!
-//! A guest is not trusted. Whatever it says is bounded here: a host cleans it before it reports it, and [`GuestFacts::check`] holds for
-//! everything that enters the log. Lists are sets, so two facts that say the same are equal whatever order the guest told them in.
-//! What changes without end (used bytes, traffic) is a sample and not a fact.
+//! A guest is not trusted, so every field is bounded: the host sanitizes the facts before it reports them, and
+//! [`GuestFacts::check`] holds for everything that enters the log. Lists are sets, so equality does not depend on the
+//! guest's ordering. Constantly changing values (used bytes, traffic) are metrics and not facts.
 
 use std::collections::BTreeSet;
 
@@ -13,13 +13,13 @@ use utoipa::ToSchema;
 
 use crate::rejection::Rejection;
 
-/// What a guest is, by its own word.
+/// The facts that a guest reports about itself.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct GuestFacts {
     pub hostname: Option<String>,
     pub os: Option<GuestOs>,
-    /// Those that carry traffic: the loopback is left out.
+    /// The network interfaces, excluding loopback.
     pub interfaces: BTreeSet<GuestInterface>,
     pub filesystems: BTreeSet<GuestFilesystem>,
 }
@@ -51,19 +51,19 @@ pub struct GuestInterface {
 #[serde(deny_unknown_fields)]
 pub struct GuestFilesystem {
     pub mountpoint: String,
-    /// As the guest calls it: `ext4`, `xfs`, `NTFS`.
+    /// The file system type as the guest names it: `ext4`, `xfs`, `NTFS`.
     pub kind: String,
     pub total_bytes: Option<u64>,
 }
 
 impl GuestFacts {
-    /// That a site needs before they enter its log.
+    /// The feature level that a site needs to log guest facts.
     pub const FEATURE_LEVEL: u32 = 3;
     /// RFC 1035 allows 253.
     pub const MAX_HOSTNAME_BYTES: usize = 253;
     pub const MAX_OS_TEXT_BYTES: usize = 128;
     pub const MAX_INTERFACES: usize = 16;
-    /// Windows calls them in sentences; Linux takes 15 bytes.
+    /// Windows uses long descriptive names; Linux allows 15 bytes.
     pub const MAX_INTERFACE_NAME_BYTES: usize = 64;
     /// IPv6 with privacy addresses has eight or more.
     pub const MAX_ADDRESSES: usize = 16;
@@ -71,14 +71,15 @@ impl GuestFacts {
     pub const MAX_MOUNTPOINT_BYTES: usize = 255;
     pub const MAX_FILESYSTEM_KIND_BYTES: usize = 32;
 
-    /// Whether a character of a guest may be shown to people: no control characters, and none that hide or turn round others.
+    /// Whether a character from a guest is safe to display: not a control, invisible or bidirectional formatting
+    /// character.
     pub fn is_plain(c: char) -> bool {
         let unseen =
             matches!(c, '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2060}'..='\u{2069}' | '\u{feff}');
         !c.is_control() && !unseen
     }
 
-    /// The bounds of what enters the log.
+    /// Checks the limits for facts that enter the log.
     pub fn check(&self) -> Result<(), Rejection> {
         if let Some(hostname) = &self.hostname {
             text("guest host name", hostname, Self::MAX_HOSTNAME_BYTES)?;
@@ -109,7 +110,7 @@ impl GuestFacts {
     }
 }
 
-/// Whether this can be the address under which somebody else reaches the guest, or its own link does.
+/// Whether the guest can be reached at this address from another machine, at least on its link.
 pub fn names_an_interface(address: &IpNet) -> bool {
     let ip = address.addr();
     !ip.is_loopback() && !ip.is_unspecified() && !ip.is_multicast()
@@ -121,18 +122,18 @@ fn invalid(field: &str, why: String) -> Rejection {
 
 fn text(field: &str, text: &str, max: usize) -> Result<(), Rejection> {
     if text.is_empty() || text.len() > max {
-        return Err(invalid(field, format!("it has {} bytes, 1 to {max} are allowed", text.len())));
+        return Err(invalid(field, format!("it is {} bytes long; 1 to {max} are allowed", text.len())));
     }
     match text.chars().all(GuestFacts::is_plain) {
         true => Ok(()),
-        false => Err(invalid(field, "it holds a control character".to_owned())),
+        false => Err(invalid(field, "must not contain control characters".to_owned())),
     }
 }
 
 fn count(field: &str, count: usize, max: usize) -> Result<(), Rejection> {
     match count <= max {
         true => Ok(()),
-        false => Err(invalid(field, format!("{count} are listed, at most {max} are kept"))),
+        false => Err(invalid(field, format!("{count} are listed; at most {max} are allowed"))),
     }
 }
 
@@ -158,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn order_of_telling_makes_no_difference() {
+    fn the_reported_order_does_not_affect_equality() {
         let one = interface("eth0", &["10.0.0.5/24", "fe80::1/64"]);
         let other = interface("eth0", &["fe80::1/64", "10.0.0.5/24"]);
         assert_eq!(one, other);
@@ -186,7 +187,7 @@ mod tests {
             os: Some(GuestOs { kernel: Some(text.into()), ..GuestOs::default() }),
             ..facts()
         };
-        let cards =
+        let with_interfaces =
             |interfaces: &[GuestInterface]| GuestFacts { interfaces: interfaces.iter().cloned().collect(), ..facts() };
         let mount = |mountpoint: &str, kind: &str| {
             let filesystem = GuestFilesystem { mountpoint: mountpoint.into(), kind: kind.into(), total_bytes: None };
@@ -201,12 +202,12 @@ mod tests {
             name("a\u{1b}[2Jb"),
             name("a\u{202e}b"),
             os(&long),
-            cards(&many),
-            cards(&[interface(&long, &[])]),
-            cards(&[interface("eth0", &addresses)]),
-            cards(&[interface("eth0", &["127.0.0.1/8"])]),
-            cards(&[interface("eth0", &["ff02::1/64"])]),
-            cards(&[interface("eth0", &[]), interface("eth0", &["10.0.0.1/24"])]),
+            with_interfaces(&many),
+            with_interfaces(&[interface(&long, &[])]),
+            with_interfaces(&[interface("eth0", &addresses)]),
+            with_interfaces(&[interface("eth0", &["127.0.0.1/8"])]),
+            with_interfaces(&[interface("eth0", &["ff02::1/64"])]),
+            with_interfaces(&[interface("eth0", &[]), interface("eth0", &["10.0.0.1/24"])]),
             mount(&long, "ext4"),
             mount("/", ""),
             mount("/a\nb", "ext4"),

@@ -1,4 +1,4 @@
-//! A host as the log knows it.
+//! The replicated state of a host.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -16,18 +16,18 @@ pub struct Host {
     /// The newest certificate that was issued to it.
     pub certificate: Option<Certificate>,
     pub facts: HostFacts,
-    /// Incarnations that are over, newest last; a late word of one of them is dropped.
+    /// The ids of earlier boots, newest last. A late report from one of them is dropped.
     pub previous_boots: Vec<BootId>,
     /// Highest counter of this boot's reports; older reports are dropped.
     pub report_counter: u64,
-    /// What its administrator wants.
+    /// The state that an administrator has set.
     pub administrative: Administrative,
-    /// What the leader sees of it.
+    /// The reachability that the leader observes.
     pub liveness: Liveness,
     /// oVirt's range: -1 never, 0 .. 10, default 5.
     pub spm_priority: i8,
     pub usage: HostUsage,
-    /// Hosts of one domain may fail together; empty: it shares none.
+    /// Hosts in one failure domain may fail together. Empty: the host shares none.
     pub failure_domain: String,
 }
 
@@ -53,7 +53,7 @@ pub struct Certificate {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 pub struct Capacity {
     pub cpu_threads: u32,
-    /// Memory for guests in MiB: what the host has, less what it keeps for itself.
+    /// Memory for guests in MiB: the total, less the memory reserved for the host.
     pub memory_mib: u64,
 }
 
@@ -62,7 +62,7 @@ impl Capacity {
     pub const WITNESS: Capacity = Capacity { cpu_threads: 0, memory_mib: 0 };
 }
 
-/// Resources that run permits on this host have taken, pending starts included.
+/// The resources allocated to permits on this host, including pending starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 pub struct HostUsage {
     pub vcpus: u32,
@@ -82,8 +82,8 @@ pub enum Liveness {
     /// Joined, never reported.
     New,
     Alive,
-    /// Silent for 5 s.
+    /// No response for 5 s.
     Suspected,
-    /// Silent for 10 s.
+    /// No response for 10 s.
     Unreachable,
 }

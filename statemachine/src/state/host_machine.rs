@@ -1,4 +1,4 @@
-//! The machine of a host, for people and reports. Nothing is decided by it.
+//! A host's hardware and operating system inventory, for display and reports.
 
 use std::collections::BTreeSet;
 
@@ -7,7 +7,7 @@ use pnet_base::MacAddr;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// Words that nobody knows are empty, numbers zero.
+/// A host's inventory. Unknown strings are empty, and unknown numbers are zero.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct HostMachine {
@@ -15,36 +15,36 @@ pub struct HostMachine {
     pub product: String,
     pub product_version: String,
     pub serial: String,
-    /// As people call it: `Debian GNU/Linux 13 (trixie)`.
+    /// The display name of the operating system: `Debian GNU/Linux 13 (trixie)`.
     pub os: String,
     /// Release of the kernel.
     pub kernel: String,
     pub sockets: u16,
-    /// Of all sockets.
+    /// The total across all sockets.
     pub cores: u16,
-    /// All that it has; what guests may have is its capacity.
+    /// The total memory. The part available to guests is in the host's capacity.
     pub memory_mib: u64,
     pub swap_mib: u64,
     pub nics: BTreeSet<HostNic>,
 }
 
-/// A card, a bond, a VLAN or a bridge.
+/// A physical NIC, a bond, a VLAN or a bridge.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct HostNic {
     pub name: String,
     #[schema(value_type = Option<String>, example = "52:54:00:12:34:56")]
     pub mac: Option<MacAddr>,
-    /// `None`: its driver does not know.
+    /// Absent if the driver does not report a speed.
     pub speed_mbps: Option<u32>,
-    /// What it is a part of: a bond or a bridge.
+    /// The bond or bridge that the interface belongs to.
     pub master: Option<String>,
     #[schema(value_type = Vec<String>, example = json!(["192.0.2.11/24"]))]
     pub addresses: BTreeSet<IpNet>,
 }
 
 impl HostMachine {
-    /// That a site needs before it enters its log.
+    /// The feature level that a site needs to log the inventory.
     pub const FEATURE_LEVEL: u32 = 7;
     pub const MAX_WORDS: usize = 128;
     pub const MAX_NICS: usize = 64;

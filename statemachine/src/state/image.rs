@@ -45,7 +45,7 @@ macro_rules! maps {
             }
         }
 
-        /// A variant's number and fields never change; what a value holds is versioned where it lies (ADR 0015).
+        /// A variant's number and fields never change; each value type does its own versioning (ADR 0015).
         #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
         pub enum StateEntry {
             Site(Box<Site>),
@@ -53,8 +53,8 @@ macro_rules! maps {
         }
 
         impl State {
-            /// All that the state is, in an order that is the same on every host. The site comes first: its feature level says
-            /// whether a build can know the rest.
+            /// All entries of the state, in the same order on every host. The site comes first, because its feature
+            /// level determines whether a build can decode the others.
             pub fn entries(&self) -> impl Iterator<Item = StateEntry> + '_ {
                 let State { site, $($field,)* remembered_order: _, open_volumes: _ } = self;
                 let entries = site.iter().map(|site| StateEntry::Site(Box::new(site.clone())));
@@ -66,7 +66,7 @@ macro_rules! maps {
                 entries.chain(maps.into_iter().flatten())
             }
 
-            /// Puts one of [`Self::entries`] back.
+            /// Restores one of [`Self::entries`].
             pub fn restore(&mut self, entry: StateEntry) {
                 if let StateEntry::Remembered(key, remembered) = &entry {
                     self.remembered_order.insert(remembered.seq, *key);
@@ -80,7 +80,7 @@ macro_rules! maps {
                 }
             }
 
-            /// What the entries of all maps take when they are written down.
+            /// The encoded size of the entries of all maps.
             pub fn bytes(&self) -> u64 {
                 0 $(+ self.$field.bytes())*
             }
@@ -94,13 +94,13 @@ macro_rules! maps {
     };
 }
 
-// `Entry: field as "digest domain", Key => Value`. The domain is hashed into the digest, so it never changes.
-// The place of a line is the number that snapshots hold: a new map is a new last line, and none is ever moved or taken away.
+// `Entry: field as "digest domain", Key => Value`. The domain is hashed into the digest, so it never changes. A line's
+// position is the variant number in snapshots: add new maps at the end, and never move or remove one.
 maps! {
     DataCenter: data_centers as "data_center", DataCenterId => DataCenter;
     Cluster: clusters as "cluster", ClusterId => Cluster;
     Host: hosts as "host", HostId => Host;
-    /// Hosts that were removed, and when: a valid certificate of one of these is refused by name.
+    /// Removed hosts, with the seq of the removal. Their certificates are rejected by name even while valid.
     RemovedHost: removed_hosts as "removed_host", HostId => Seq;
     Token: tokens as "token", TokenId => Token;
     Vm: vms as "vm", VmId => Vm;
@@ -109,33 +109,33 @@ maps! {
     Remembered: remembered as "remembered", RememberedKey => Remembered;
     /// The last report of the guest agent, for VMs that hold a permit. Level 3.
     Guest: guests as "guest", VmId => Arc<GuestFacts>;
-    /// Guests on their way, and those that have not come up at their target yet. Level 3.
+    /// Migrations in progress, including committed ones whose guest is not up on the target yet. Level 3.
     Migration: migrations as "migration", VmId => Migration;
     /// The last pause or resume request, for VMs that hold a permit. Level 3.
     Pause: pauses as "pause", VmId => Pause;
-    /// Errors of disks that hold guests. Level 3.
+    /// The disk errors on which guests are paused. Level 3.
     DiskFault: disk_faults as "disk_fault", VmId => DiskFault;
-    /// Devices that come and leave while their guests run. Level 3.
+    /// The hot-plug state of running guests. Level 3.
     Plugs: plugs as "plugs", VmId => Plugs;
-    /// What users want guests that run to make do with, in MiB. Level 3.
+    /// The memory targets of running guests, in MiB. Level 3.
     MemoryTarget: memory_targets as "memory_target", VmId => u64;
-    /// What hosts' processors can be to guests. Level 3.
+    /// The CPU capabilities of hosts. Level 3.
     Processor: processors as "processor", HostId => HostProcessor;
-    /// How the guests of clusters may be moved. Level 3.
+    /// The migration policies of clusters. Level 3.
     MigrationPolicy: migration_policies as "migration_policy", ClusterId => MigrationPolicy;
-    /// Guests that are being suspended, are suspended, or resume. Level 3.
+    /// Guests that are suspending, suspended or resuming. Level 3.
     Suspension: suspensions as "suspension", VmId => Suspension;
-    /// Hosts that shut down, each in the incarnation that does. Level 4.
+    /// Hosts that are shutting down, with their boot id. Level 4.
     Shutdown: shutdowns as "shutdown", HostId => BootId;
     /// Restart backoff of guests in a crash loop. Level 4.
     Setback: setbacks as "setback", VmId => Setback;
-    /// Hosts that are unreachable, and what became of that. Level 5.
+    /// Unreachable hosts and their fencing evidence. Level 5.
     Loss: losses as "loss", HostId => Loss;
     /// Since when fencing is disabled for the site. Level 5.
     Disarmed: disarmed as "disarmed", SiteId => Seq;
-    /// What can switch hosts off and on. Level 5.
+    /// The fence devices of hosts. Level 5.
     FenceDevices: fence_devices as "fence_devices", HostId => Vec<FenceDevice>;
-    /// The last order to those, of hosts that were not heard since. Level 5.
+    /// The last power order for each host that has not responded since. Level 5.
     PowerOrder: power_orders as "power_order", HostId => PowerOrder;
     /// Level 5.
     AffinityGroup: affinity_groups as "affinity_group", AffinityGroupId => AffinityGroup;
@@ -143,40 +143,40 @@ maps! {
     VmScheduling: vm_scheduling as "vm_scheduling", VmId => VmScheduling;
     /// Labels of hosts, which VMs can require. Level 5.
     HostLabels: host_labels as "host_labels", HostId => BTreeSet<String>;
-    /// What clusters do about their guests beside placing them. Level 5.
+    /// The balancing and HA reservation options of clusters. Level 5.
     ClusterOptions: cluster_options as "cluster_options", ClusterId => ClusterOptions;
-    /// Hosts whose processors have been busy for minutes, and since when. Level 5.
+    /// Hosts whose CPUs have been overloaded for minutes, and since when. Level 5.
     BusyHost: busy_hosts as "busy_host", HostId => Seq;
-    /// Guests that were moved out of hosts that were to be empty, while they run elsewhere. Level 5.
+    /// Evacuated guests that are running on other hosts. Level 5.
     Evacuee: evacuees as "evacuee", VmId => Evacuee;
     /// The last upgrade of the site, host by host. Level 6.
     Upgrade: upgrades as "upgrade", HostId => HostUpgrade;
     /// Stamps of the last times that hosts were fenced. Level 6.
     Fencings: fencings as "fencings", HostId => Vec<u64>;
-    /// What hosts are. Level 7.
+    /// The inventory of hosts. Level 7.
     Machine: machines as "machine", HostId => HostMachine;
-    /// The site, and who led it last. Level 7.
+    /// The last recorded leader of the site. Level 7.
     Leader: leaders as "leader", SiteId => HostId;
-    /// Who is sent events, by name. Level 7.
+    /// Webhooks, by name. Level 7.
     Webhook: webhooks as "webhook", String => Webhook;
-    /// What each of them has taken. Level 7.
+    /// The last seq delivered to each webhook. Level 7.
     WebhookCursor: webhook_cursors as "webhook_cursor", String => Seq;
-    /// VMs with UEFI that have run, and when that was seen first: what it keeps of them is somewhere. Level 8.
+    /// UEFI VMs that have run, so that their variables must exist, with the seq of the first observation. Level 8.
     Begun: begun as "begun", VmId => Seq;
-    /// Which tokens are those of browsers that signed in. Level 9.
+    /// The tokens that are browser sessions. Level 9.
     Session: sessions as "session", TokenId => Session;
     /// Level 10.
     User: users as "user", Account => User;
-    /// Whose the tokens of purpose `user` are. Level 10.
+    /// The owners of tokens with purpose `user`. Level 10.
     TokenUser: token_users as "token_user", TokenId => Account;
-    /// Who has which role on what. Level 10.
+    /// Role assignments. Level 10.
     Role: roles as "role", (Principal, Scope) => UserRole;
-    /// Who vouches for people, by name. Level 10.
+    /// User directories, by name. Level 10.
     Directory: directories as "directory", String => Arc<Directory>;
-    /// Level 11, as all of storage.
+    /// Level 11, like all storage maps.
     Domain: domains as "domain", DomainId => Domain;
     DomainFacts: domain_facts as "domain_fact", DomainId => DomainFacts;
-    /// Why hosts do not reach domains.
+    /// The errors of hosts that cannot reach a domain.
     DomainTrouble: domain_troubles as "domain_trouble", (HostId, DomainId) => String;
     Disk: disks as "disk", DiskId => StoredDisk;
     DiskName: disk_names as "disk_name", String => DiskId;
@@ -187,7 +187,7 @@ maps! {
     Pool: pools as "pool", String => VmPool;
     PoolMember: pool_members as "pool_member", VmId => PoolMember;
     Job: jobs as "job", JobId => Job;
-    /// By their tokens.
+    /// Job attempts, by token.
     Attempt: attempts as "attempt", Seq => Attempt;
     EndedJob: ended_jobs as "ended_job", JobId => EndedJob;
     /// Which fence devices are verified. Level 12.

@@ -1,15 +1,16 @@
-//! A host that the site has lost.
+//! The fencing state of an unreachable host.
 
 use serde::{Deserialize, Serialize};
 
 use crate::event::ReleaseEvidence;
 use crate::ids::Seq;
 
-/// From the word that a host is unreachable until it is heard again, or has booted anew.
+/// Exists from the moment a host is declared unreachable until it responds again or reboots.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Loss {
-    /// The batch that said so. A proof is good for this loss and no later one (docs/design/hazards.md, *late evidence*).
+    /// The batch that declared it unreachable. Evidence is valid for this loss only (docs/design/hazards.md, *late
+    /// evidence*).
     pub at: Seq,
-    /// What proved that guests run there no more.
+    /// The evidence that its guests have stopped.
     pub evidence: Option<ReleaseEvidence>,
 }

@@ -1,11 +1,12 @@
-//! A guest on its way from one host to another.
+//! The state of a live migration.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::ids::{BootId, Epoch, HostId, MigrationId};
 
-/// Exactly one of `MigrationCommitted` and `MigrationAborted` is decided for an id. While it moves, its memory is booked on both hosts.
+/// Exactly one of `MigrationCommitted` and `MigrationAborted` is decided for an id. Until then, the guest's memory is
+/// allocated on both hosts.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Migration {
     pub id: MigrationId,
@@ -13,10 +14,10 @@ pub struct Migration {
     pub epoch: Epoch,
     pub from: HostId,
     pub to: HostId,
-    /// The incarnation of the target that prepares for it: another one knows nothing of it.
+    /// The boot of the target that prepares the migration. After a reboot, that preparation is lost.
     pub to_boot: BootId,
     pub phase: MigrationPhase,
-    /// What the source said last.
+    /// The source's last progress report.
     pub progress: Option<MigrationProgress>,
 }
 
@@ -31,11 +32,11 @@ impl Migration {
     }
 }
 
-/// A guest that moved away because its host was to be empty.
+/// A guest that was migrated to evacuate its host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Evacuee {
     pub from: HostId,
-    /// Somebody wants it back there.
+    /// Whether failback to that host was requested.
     pub is_called: bool,
 }
 
@@ -44,11 +45,11 @@ pub struct Evacuee {
 pub enum MigrationPhase {
     /// The source has the permit.
     Moving,
-    /// The target has the permit, of this epoch, and has not said yet that the guest runs.
+    /// The target has the permit of this epoch, and has not reported the guest as running yet.
     Committed { epoch: Epoch },
 }
 
-/// How far the source is. Bounded by its type; the ground of no decision.
+/// The progress that the source reports. Informational only, and bounded by its type.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct MigrationProgress {
@@ -56,28 +57,28 @@ pub struct MigrationProgress {
     pub round: u32,
     /// Bytes of guest memory sent, in all rounds.
     pub sent_bytes: u64,
-    /// Bytes that the guest has changed since they were sent.
+    /// Bytes that the guest has dirtied since they were sent.
     pub remaining_bytes: u64,
-    /// How fast it changes them, bytes a second.
+    /// The rate at which the guest dirties memory, in bytes per second.
     pub dirty_bytes_per_second: u64,
-    /// Share of time that its vCPUs are held back, percent.
+    /// The share of time for which the vCPUs are throttled, in percent.
     pub throttle_percent: u8,
-    /// How long the guest stood still, microseconds; 0 before it does.
+    /// How long the guest was paused, in microseconds; 0 before the pause.
     pub downtime_us: u64,
 }
 
-/// Why a migration came to nothing. The guest goes on at its source, if that is still there.
+/// Why a migration was aborted. The guest resumes on the source, if it still exists there.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum AbortReason {
-    /// By command, or because the guest is to stop.
+    /// Canceled by a command, or because the guest is being stopped.
     Cancelled,
-    /// One of the two hosts said that it cannot be done.
+    /// The source or the target reported a failure.
     Failed,
-    /// The guest ended at its source.
+    /// The guest exited on the source.
     GuestEnded,
-    /// The target does not answer, or came back as another incarnation.
+    /// The target is unreachable or has rebooted.
     TargetLost,
-    /// The source is known to run it no more.
+    /// There is evidence that the source no longer runs the guest.
     SourceLost,
 }

@@ -1,8 +1,8 @@
-//! What the cluster believes: the fold of all events.
+//! The replicated state of a site: the fold of all events.
 //!
-//! `State` is a handful of ordered persistent maps, so a consistent read, a speculative copy or a
-//! fork costs O(1). Derived numbers that the scheduler needs ([`HostUsage`]) are kept beside their
-//! source by `evolve` and checked against it by [`crate::invariants`].
+//! `State` is a set of ordered persistent maps, so a consistent read, a speculative copy or a fork costs O(1). Derived
+//! numbers that the scheduler needs ([`HostUsage`]) are maintained by `evolve` and checked against their source by
+//! [`crate::invariants`].
 
 mod affinity;
 mod directory;
@@ -63,7 +63,7 @@ use crate::digest::Digest;
 use crate::ids::{ClusterId, HostId, TokenId};
 
 impl State {
-    /// Of a VM whose first start was seen by hosts of an earlier release, its last exit tells.
+    /// Whether the VM has ever run. If an earlier release observed its first start, its last exit is used instead.
     pub fn has_run(&self, vm: VmId) -> bool {
         let exit = self.vms.get(&vm).and_then(|vm| vm.last_exit.as_ref());
         self.begun.contains(&vm) || exit.is_some_and(|exit| exit.reason != ExitReason::StartFailed)
@@ -71,18 +71,18 @@ impl State {
 
     /// The digest that every host must agree on at equal seq.
     pub fn digest(&self) -> Digest {
-        self.sum_digests(false)
+        self.total_digest(false)
     }
 
-    /// The same, from every entity again; differs from [`Self::digest`] only when memory or code lies.
+    /// Recomputes the digest from every entity. Differs from [`Self::digest`] only after memory corruption or a bug.
     pub fn recompute_digest(&self) -> Digest {
-        self.sum_digests(true)
+        self.total_digest(true)
     }
 
-    fn sum_digests(&self, again: bool) -> Digest {
+    fn total_digest(&self, recompute: bool) -> Digest {
         let mut total = Digest::of("site", &self.site);
-        // Without entries a map adds nothing, so one of a later level is not seen before that level.
-        total.add(self.sum_of_maps(again));
+        // An empty map adds nothing, so a map of a later level does not affect the digest before that level.
+        total.add(self.sum_of_maps(recompute));
         total
     }
 
@@ -91,7 +91,7 @@ impl State {
         Some((vm, self.vms.get(&vm)?))
     }
 
-    /// In capitals or not: names of hosts are those of DNS.
+    /// Host names are case-insensitive, as in DNS.
     pub fn host_by_name(&self, name: &str) -> Option<(HostId, &Host)> {
         self.hosts.iter().find(|(_, host)| host.name.eq_ignore_ascii_case(name)).map(|(id, host)| (*id, host))
     }
@@ -100,14 +100,14 @@ impl State {
         self.site.as_ref().map_or(0, |site| site.feature_level)
     }
 
-    /// Ordinary memory that a guest takes from its host, MiB. Huge pages are set aside on the host before, and are no part of what it
-    /// offers; sites below level 4 count them all the same.
+    /// The regular memory that a guest uses on its host, in MiB. Huge pages are reserved in advance and are not part of
+    /// the host's capacity; sites below level 4 count them anyway.
     pub fn booked_mib(&self, spec: &VmSpec) -> u64 {
         let apart = spec.pages != MemoryPages::Any && self.feature_level() >= 4;
         if apart { 0 } else { spec.memory_mib }
     }
 
-    /// From here on the guest may have open what is in `spec`, and nothing else.
+    /// Updates the index of open volumes: the guest may now have exactly those of `spec` open.
     pub(crate) fn reopen(&mut self, vm: VmId, spec: Option<&VmSpec>) {
         if let Some(before) = self.vms.get(&vm).and_then(|vm| vm.granted_spec.as_ref()) {
             self.open_volumes.close(vm, before);
@@ -117,7 +117,7 @@ impl State {
         }
     }
 
-    /// May guests go there, as far as its state says?
+    /// Whether the host's state allows placing guests on it.
     pub fn takes_guests(&self, host: HostId) -> bool {
         let up = |it: &Host| it.administrative == Administrative::Active && it.liveness == Liveness::Alive;
         self.hosts.get(&host).is_some_and(up)
@@ -142,31 +142,31 @@ impl State {
         })
     }
 
-    /// The migration of a guest that its source still runs.
+    /// The VM's migration, if it is not committed yet.
     pub fn moving(&self, vm: VmId) -> Option<&Migration> {
         self.migrations.get(&vm).filter(|migration| migration.is_moving())
     }
 
-    /// All of those.
+    /// All uncommitted migrations.
     pub fn all_moving(&self) -> impl Iterator<Item = (VmId, &Migration)> {
         self.migrations.iter().filter(|(_, migration)| migration.is_moving()).map(|(vm, migration)| (*vm, migration))
     }
 
-    /// What a guest may have open, or relies on while it is suspended: nobody else may write to its volumes, or have the addresses of its cards.
+    /// The spec of a running or suspended guest. No other VM may write its volumes or use its MAC addresses.
     pub fn held_spec<'a>(&'a self, id: &VmId, vm: &'a Vm) -> Option<&'a Arc<VmSpec>> {
         let suspended = || Some(&self.suspensions.get(id)?.suspended()?.spec);
         vm.granted_spec.as_ref().or_else(suspended)
     }
 
-    /// How this VM may be moved: as it says itself, or its cluster, or as everybody's guests.
+    /// The VM's effective migration policy: its own settings, then its cluster's, then the defaults.
     pub fn migration_policy(&self, vm: &Vm) -> MigrationPolicy {
         let cluster = self.migration_policies.get(&vm.cluster).copied().unwrap_or_default();
         // Not the spec that the guest started with: limits are changed in order to migrate a guest that runs.
         vm.spec.migration.or(cluster).or(MigrationPolicy::DEFAULT)
     }
 
-    /// The processor that a guest of this model gets where it starts now. Of a cluster none of whose hosts has said what it can run,
-    /// nothing is known, and the model stays as it is: with `cluster` such a guest gets what its host has.
+    /// Resolves a CPU model for a guest that starts now. If no host of the cluster has reported its CPU, the model is
+    /// unchanged, and a guest with `cluster` gets its host's CPU.
     pub fn settled_model(&self, cluster: ClusterId, model: CpuModel) -> CpuModel {
         let members = self.hosts.iter().filter(|(_, host)| host.cluster == cluster && !host.is_witness());
         let known: Vec<_> = members.filter_map(|(id, _)| self.processors.get(id)).collect();

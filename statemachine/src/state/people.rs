@@ -1,6 +1,8 @@
-//! Users, their groups, and the roles that both have on the site, a cluster, a VM, a pool, a storage domain or a template (ADR 0029).
+//! Users, their groups, and the roles that both have on the site, a cluster, a VM, a pool, a storage domain or a
+//! template (ADR 0029).
 //!
-//! A group is no more than a name that users carry and roles are given to. What a role allows is `decide/permission.rs`'s to say.
+//! A group is only a name that users carry and that roles are granted to. `decide/permission.rs` defines what each role
+//! allows.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -20,9 +22,9 @@ use crate::names;
 pub struct Account(String);
 
 impl Account {
-    /// In the place of a directory: the site itself keeps it.
+    /// The directory name of local users and groups, which the site stores itself.
     pub const LOCAL: &str = "local";
-    /// Letters before the directory.
+    /// The most characters before the directory name.
     const MAX: usize = 128;
 
     /// A name with more than [`Self::MAX`] letters, such as a DN, may have this many bytes in a directory.
@@ -60,19 +62,21 @@ impl Account {
         let (name, directory) = typed.rsplit_once('@').unwrap_or((typed, Account::LOCAL));
         let directory = directory.to_lowercase();
         Account::check_name(name, punctuation, directory != Account::LOCAL)?;
-        names::device(&directory).map_err(|why| format!("behind its last @ stands a directory, and {why}"))?;
+        names::device(&directory).map_err(|why| format!("the directory name after the last @ {why}"))?;
         Ok(Account(format!("{name}@{directory}")))
     }
 
     fn check_name(name: &str, punctuation: &str, is_extended: bool) -> Result<(), String> {
         let extra = if is_extended { Account::DIRECTORY_PUNCTUATION } else { "" };
-        let is_allowed = |sign: char| names::is_letter(sign) || punctuation.contains(sign) || extra.contains(sign);
-        if let Some(sign) = name.chars().find(|sign| !is_allowed(*sign)) {
-            return Err(format!("{sign:?} is in it, and a name has only letters, digits and {punctuation}{extra}"));
+        let is_allowed = |character: char| {
+            names::is_letter(character) || punctuation.contains(character) || extra.contains(character)
+        };
+        if let Some(character) = name.chars().find(|character| !is_allowed(*character)) {
+            return Err(format!("contains {character:?}; only letters, digits and {punctuation}{extra} are allowed"));
         }
         let max_bytes = if is_extended { Account::MAX_DIRECTORY_BYTES } else { 0 };
         if name.is_empty() || (name.chars().count() > Account::MAX && name.len() > max_bytes) {
-            return Err(format!("a name has 1 to {} letters", Account::MAX.max(max_bytes)));
+            return Err(format!("must be 1 to {} characters long", Account::MAX.max(max_bytes)));
         }
         Ok(())
     }
@@ -90,7 +94,7 @@ impl Account {
 
     /// The name as a shell argument. Messages suggest commands, and a directory's user may choose their own name.
     pub fn shell_quoted(&self) -> String {
-        match self.0.chars().all(|sign| names::is_letter(sign) || "._-+@".contains(sign)) {
+        match self.0.chars().all(|character| names::is_letter(character) || "._-+@".contains(character)) {
             true => self.0.clone(),
             false => format!("'{}'", self.0.replace('\'', r"'\''")),
         }
@@ -118,27 +122,28 @@ impl fmt::Display for Account {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 pub struct User {
     pub full_name: String,
-    /// Local ones, as an administrator said; and those of the user's directory, as that said at the last sign-in.
+    /// The local groups that an administrator assigned, and the groups that the user's directory last reported.
     pub groups: BTreeSet<Account>,
     pub disabled: bool,
-    /// What the directory knows this person by for good, from the first sign-in on: whoever gets the name later does not get its roles.
+    /// The user's permanent id in the directory, stored at the first sign-in, so that a later holder of the name does
+    /// not inherit the roles.
     pub subject: Option<String>,
-    /// Of a local user: a salted hash, which is kept out of all answers as sealed secrets are.
+    /// A local user's salted password hash. Like encrypted secrets, it is omitted from all responses.
     pub password: Option<Sealed>,
 }
 
 impl User {
-    /// That a site needs before it has any.
+    /// The feature level that a site needs to have users.
     pub const FEATURE_LEVEL: u32 = 10;
-    /// Of one site.
+    /// The most users in a site.
     pub const MAX: usize = 20_000;
-    /// As many as Windows takes.
+    /// The same limit as in Windows.
     pub const MAX_GROUPS: usize = 1024;
     /// Bytes of a full name, and of a subject.
     pub const MAX_TEXT: usize = 256;
 }
 
-/// Who has a role.
+/// The user or group that holds a role.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Principal {
@@ -154,7 +159,7 @@ impl Principal {
     }
 }
 
-/// What a role is on. One on the site holds for all clusters, one on a cluster for all of its VMs.
+/// The object of a role. A role on the site applies to all clusters, and one on a cluster to all of its VMs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Scope {
@@ -222,7 +227,7 @@ impl Scope {
     }
 }
 
-/// Each allows what those before it do.
+/// Each role includes the permissions of those before it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum UserRole {
@@ -241,7 +246,7 @@ impl fmt::Display for UserRole {
     }
 }
 
-/// The token that may do everywhere what the role may where it holds.
+/// The token purpose with the same permissions as the role, but site-wide.
 impl From<UserRole> for TokenPurpose {
     fn from(role: UserRole) -> TokenPurpose {
         match role {
@@ -252,7 +257,7 @@ impl From<UserRole> for TokenPurpose {
     }
 }
 
-/// All roles of one user, by name and by groups: the highest on each thing.
+/// All roles of one user, granted directly or through groups: the highest on each scope.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Roles(BTreeMap<Scope, UserRole>);
 
@@ -270,7 +275,7 @@ impl Roles {
         Roles(roles)
     }
 
-    /// The highest on this, or on what it is in.
+    /// The highest role on `scope`, including roles inherited from enclosing scopes.
     pub fn on(&self, state: &State, scope: Scope) -> Option<UserRole> {
         let cluster = match scope {
             Scope::Vm(vm) => state.vms.get(&vm).map(|vm| Scope::Cluster(vm.cluster)),
@@ -314,7 +319,7 @@ impl State {
         pool.is_some_and(|pool| pool.stateless)
     }
 
-    /// Of the user whose token this is; none of any other token.
+    /// The roles of the user who owns this token. Empty for tokens without a user.
     pub fn roles_of(&self, token: TokenId) -> Roles {
         let roles = |name| Some(Roles::of(self, name, self.users.get(name)?));
         self.token_users.get(&token).and_then(roles).unwrap_or_default()

@@ -7,7 +7,7 @@ impl Permit {
     /// The feature level of `VmPermitChanged`.
     pub(crate) const CHANGE_LEVEL: u32 = 12;
 
-    /// Only to a class that accepts more kinds of evidence: a vmm cannot give up its lease.
+    /// Only to a class that accepts more kinds of evidence: a VMM cannot give up its lease.
     pub fn can_change_to(&self, class: ReleaseClass) -> bool {
         Permit::is_live_change(self.release, class)
     }

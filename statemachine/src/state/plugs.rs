@@ -1,37 +1,37 @@
-//! Devices that come to a guest, and leave it, while it runs.
+//! The hot-plug state of a running guest.
 //!
-//! The spec that a permit was granted with ([`Vm::granted_spec`](crate::state::Vm)) lists every device that the guest may have open: one
-//! that is plugged enters it with the event that says so, before any host acts (S2); one that leaves stays in it until its host says that
-//! nothing of it is open any more.
+//! The spec that a permit was granted with ([`Vm::granted_spec`](crate::state::Vm)) lists every device that the guest
+//! may have open. A hot-plugged device is added by the requesting event, before any host acts (S2). An unplugged device
+//! stays until its host reports it closed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// Of a guest that holds a permit.
+/// The pending hot-plug operations of a guest that holds a permit.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Plugs {
-    /// Devices that were given to the guest while it runs, and that it has not got yet.
+    /// Devices whose hot-plug has not completed yet.
     pub coming: BTreeSet<String>,
-    /// Devices that the guest is to give up.
+    /// Devices whose hot-unplug has not completed yet.
     pub leaving: BTreeSet<String>,
-    /// What its host said last of a device that was to come or to leave.
+    /// The host's last report on each hot-plugged or hot-unplugged device.
     #[serde(rename = "said")]
     pub reported: BTreeMap<String, DeviceReport>,
 }
 
-/// What a host says of a device that is to come or to leave.
+/// The status of a hot-plug or hot-unplug, as the host reports it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum DeviceReport {
-    /// The guest can use it.
+    /// The device is available to the guest.
     Plugged,
-    /// It could not be given to the guest; the host tries again.
+    /// The hot-plug failed, and the host will retry.
     NotPlugged(String),
-    /// The guest does not give it up; it is asked again.
+    /// The guest has not released the device, and the host will retry.
     Kept(String),
-    /// Nothing of it is open any more. Kept of CD-ROM drives alone: a medium that is to be put in again.
+    /// The device is closed. Stored only for CD-ROM drives, where it marks a medium to insert again.
     Unplugged,
 }
 

@@ -1,4 +1,4 @@
-//! Devices that switch hosts off and on, and the last order to one.
+//! Fence devices, which power hosts off and on, and the last power order for a host.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -8,23 +8,23 @@ use utoipa::ToSchema;
 
 use crate::ids::{HostId, Seq};
 
-/// A device of one host: a service processor, a power outlet.
+/// A fence device of one host, such as a BMC or a switched outlet.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct FenceDevice {
     /// Unique on its host.
     pub name: String,
-    /// The program that speaks to it, of the fence-agents: `fence_ipmilan`.
+    /// The fence agent that controls the device, such as `fence_ipmilan`.
     pub agent: String,
-    /// What the program is told: `ip`, `username`, `plug`, ...
+    /// The options for the agent: `ip`, `username`, `plug`, ...
     pub options: BTreeMap<String, String>,
-    /// What it is told and nobody reads: `password`.
+    /// Encrypted options, which are never displayed: `password`.
     pub secrets: BTreeMap<String, Sealed>,
-    /// Lower ones are tried first. Devices of one number are switched together, as two power supplies are.
+    /// Lower numbers are tried first. Devices with the same number are switched together, as for two power supplies.
     pub order: u8,
 }
 
 impl FenceDevice {
-    /// Of one host.
+    /// The most fence devices of one host.
     pub const MAX: usize = 8;
     pub const MAX_OPTIONS: usize = 32;
     pub const MAX_VALUE: usize = 256;
@@ -55,7 +55,7 @@ impl FenceDeviceChecks {
     pub const FEATURE_LEVEL: u32 = 12;
 }
 
-/// A secret that only hosts with the authority's key can open. JSON is without it.
+/// An encrypted secret that only hosts with the CA key can decrypt. JSON omits its contents.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Sealed(pub Vec<u8>);
 
@@ -98,17 +98,17 @@ pub enum PowerAction {
     On,
 }
 
-/// The last order to the devices of a host, until that host is heard again.
+/// The last power order for a host, kept until that host responds again.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PowerOrder {
-    /// The batch that gave it.
+    /// The batch that issued the order.
     pub at: Seq,
     pub action: PowerAction,
-    /// The host that carries it out.
+    /// The proxy host that executes the order.
     pub by: HostId,
-    /// A person gave it. The leader switches no host on that a person switched off.
+    /// Whether an operator issued the order. The leader never powers on a host that an operator powered off.
     pub asked: bool,
-    /// How many failed before this one.
+    /// The number of orders that failed before this one.
     pub failed_before: u32,
     pub outcome: Option<PowerOutcome>,
 }
@@ -116,7 +116,7 @@ pub struct PowerOrder {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum PowerOutcome {
-    /// The devices did it, and say so when they are asked again.
+    /// The devices executed the action, and a status query confirmed it.
     Done,
     Failed(String),
 }

@@ -1,4 +1,4 @@
-//! What a guest has to answer, asked from outside: one that has answered and stops is reset.
+//! Liveness probes, which the host runs against a guest. A guest that passed them and then fails is reset.
 
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
@@ -10,14 +10,14 @@ use utoipa::ToSchema;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Probe {
-    /// The agent inside it.
+    /// The guest agent responds.
     Agent,
-    /// It takes a TCP connection.
+    /// The guest accepts a TCP connection.
     Tcp {
         #[schema(value_type = String, example = "192.0.2.5:22")]
         address: SocketAddr,
     },
-    /// It answers an HTTP request, with a status below 400.
+    /// The guest responds to an HTTP request with a status below 400.
     Http {
         #[schema(value_type = String, example = "192.0.2.5:80")]
         address: SocketAddr,
@@ -27,32 +27,32 @@ pub enum Probe {
 }
 
 impl Probe {
-    /// Of one VM.
+    /// The most probes of one VM.
     pub const MAX: usize = 4;
     const MAX_PATH: usize = 256;
 
-    /// What it can never be, in words.
+    /// Why the probe is invalid, if it is.
     pub fn fault(&self) -> Option<String> {
         let address = match self {
             Probe::Agent => return None,
             Probe::Tcp { address } | Probe::Http { address, .. } => address,
         };
-        if address.port() == 0 || !is_a_guests(address.ip()) {
+        if address.port() == 0 || !is_guest_address(address.ip()) {
             return Some(format!("{address} cannot be a guest's address"));
         }
         match self {
             Probe::Http { path, .. } => {
                 let is_one = path.starts_with('/') && path.len() <= Probe::MAX_PATH;
                 let is_plain = path.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'#');
-                (!is_one || !is_plain).then(|| format!("{path:?} is no path of a web server"))
+                (!is_one || !is_plain).then(|| format!("{path:?} is not a valid HTTP path"))
             }
             _ => None,
         }
     }
 }
 
-/// The host itself asks, so what only it can reach is nobody's to ask for.
-fn is_a_guests(address: IpAddr) -> bool {
+/// The host runs the probe, so addresses that only the host can reach are not allowed.
+fn is_guest_address(address: IpAddr) -> bool {
     let is_link_local = match address {
         IpAddr::V4(address) => address.is_link_local() || address.is_broadcast(),
         IpAddr::V6(address) => address.is_unicast_link_local() || address.to_ipv4_mapped().is_some(),
@@ -70,13 +70,13 @@ impl fmt::Display for Probe {
     }
 }
 
-/// As people type them; a web server is on port 80 where none is named.
+/// Parses the CLI syntax. The default HTTP port is 80.
 impl FromStr for Probe {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Probe, String> {
         let wrong =
-            || format!("{text:?} is no probe; write agent, tcp://192.0.2.5:22 or http://192.0.2.5:8080/healthz");
+            || format!("{text:?} is not a valid probe; use agent, tcp://192.0.2.5:22 or http://192.0.2.5:8080/healthz");
         let socket = |text: &str, port: Option<u16>| {
             let bare = text.trim_start_matches('[').trim_end_matches(']').parse::<IpAddr>().ok();
             text.parse().ok().or_else(|| Some(SocketAddr::new(bare?, port?))).ok_or_else(wrong)
@@ -99,7 +99,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn probes_are_read_as_people_type_them() {
+    fn probes_are_parsed_from_cli_syntax() {
         let cases = [
             ("agent", "agent"),
             ("tcp://192.0.2.5:22", "tcp://192.0.2.5:22"),
@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_guest_is_not_asked() {
+    fn probes_of_non_guest_addresses_are_invalid() {
         for text in [
             "tcp://127.0.0.1:22",
             "http://169.254.169.254/",

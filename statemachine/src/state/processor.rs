@@ -1,45 +1,46 @@
-//! Processors of hosts, and what the guests of a cluster get of them.
+//! The CPU capabilities of hosts, and the CPU models that the guests of a cluster get.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::CpuModel;
 
-/// What a host's processor can be to guests.
+/// The CPU capabilities that a host can provide to guests.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct HostProcessor {
     pub vendor: String,
     pub model_name: String,
-    /// Those that it can run, of the ones that not every host can.
+    /// The supported CPU models, excluding those that every host supports.
     pub models: Vec<CpuModel>,
-    /// Of all that a guest of model `host` depends on: such a guest moves between hosts that have the same.
+    /// A fingerprint of everything that a guest of model `host` depends on. Such a guest migrates only between hosts
+    /// with equal fingerprints.
     pub fingerprint: String,
-    /// The frequency of its time stamp counter, and whether it can give a guest another one.
+    /// The TSC frequency; `scales_tsc` is whether the host can scale it for a guest.
     pub tsc_khz: u32,
     pub scales_tsc: bool,
 }
 
 impl HostProcessor {
     pub const MAX_WORDS: usize = 128;
-    /// Since when it is reported.
+    /// The feature level from which hosts report their CPU.
     pub const FEATURE_LEVEL: u32 = 3;
 
-    /// The largest difference between two time stamp counters that a guest lives with where they cannot be scaled, in millionths: what NTP
-    /// corrects.
+    /// The largest difference in TSC frequency that a guest tolerates without scaling, in ppm. NTP can correct this
+    /// much.
     const TSC_TOLERANCE_PPM: u64 = 250;
 
-    /// Whether a guest that runs on `first` with this model can come here. It keeps its vendor and the frequency of its counter. Advice: the
-    /// vmm there decides by the guest itself.
+    /// Whether a guest with this model can migrate here from `first`. It keeps its CPU vendor and TSC frequency.
+    /// Advisory: the target VMM makes the final check against the guest's state.
     pub fn takes(&self, model: CpuModel, first: &HostProcessor) -> Result<(), &'static str> {
-        let apart = u64::from(self.tsc_khz.abs_diff(first.tsc_khz)) * 1_000_000;
+        let difference = u64::from(self.tsc_khz.abs_diff(first.tsc_khz)) * 1_000_000;
         match model {
             CpuModel::Cluster | CpuModel::Host | CpuModel::HostNested if self.fingerprint != first.fingerprint => {
-                Err("the guest has all of its host's processor, and this one is another")
+                Err("the guest uses host CPU passthrough, and this host has a different CPU")
             }
-            _ if self.vendor != first.vendor => Err("its processor is another vendor's"),
-            _ if !self.scales_tsc && apart > u64::from(self.tsc_khz) * Self::TSC_TOLERANCE_PPM => {
-                Err("its time stamp counter has another frequency, and cannot be scaled")
+            _ if self.vendor != first.vendor => Err("its CPU is from a different vendor"),
+            _ if !self.scales_tsc && difference > u64::from(self.tsc_khz) * Self::TSC_TOLERANCE_PPM => {
+                Err("its TSC has a different frequency, and cannot be scaled")
             }
             _ => Ok(()),
         }
@@ -52,7 +53,7 @@ impl HostProcessor {
         }
     }
 
-    /// As much of it as a site of this feature level knows.
+    /// Drops the models that a site at this feature level cannot decode.
     pub fn at_level(mut self, level: u32) -> HostProcessor {
         self.models.retain(|model| model.feature_level() <= level);
         self
@@ -63,25 +64,25 @@ impl HostProcessor {
     }
 }
 
-/// What they have in common: everything where they are alike, because a named model lacks what is newer than it; or the highest named model
-/// that all can run. `None` when nothing is known, or when they have none in common.
-pub fn common_model<'a>(processors: impl Iterator<Item = &'a HostProcessor> + Clone) -> Option<CpuModel> {
-    let first = processors.clone().next()?;
-    if processors.clone().all(|processor| processor.fingerprint == first.fingerprint) {
+/// The best common model: `host` if all CPUs are identical, because named models lack newer features, or else the
+/// highest named model that all support. `None` if there are no CPUs, or no common model.
+pub fn common_model<'a>(cpus: impl Iterator<Item = &'a HostProcessor> + Clone) -> Option<CpuModel> {
+    let first = cpus.clone().next()?;
+    if cpus.clone().all(|cpu| cpu.fingerprint == first.fingerprint) {
         return Some(CpuModel::Host);
     }
-    CpuModel::NAMED.into_iter().find(|model| processors.clone().all(|processor| processor.runs(*model)))
+    CpuModel::NAMED.into_iter().find(|model| cpus.clone().all(|cpu| cpu.runs(*model)))
 }
 
-/// What a guest gets that starts now, where hosts have these processors. Where nothing is known of them it stays as it is.
-pub fn settled<'a>(model: CpuModel, processors: impl Iterator<Item = &'a HostProcessor> + Clone) -> CpuModel {
-    if processors.clone().next().is_none() {
+/// Resolves `model` for a guest that starts now on hosts with these CPUs. Without any CPU, the model is unchanged.
+pub fn settled<'a>(model: CpuModel, cpus: impl Iterator<Item = &'a HostProcessor> + Clone) -> CpuModel {
+    if cpus.clone().next().is_none() {
         return model;
     }
     if model == CpuModel::Cluster {
-        return common_model(processors).unwrap_or(CpuModel::Host);
+        return common_model(cpus).unwrap_or(CpuModel::Host);
     }
-    let all_run = |version: &&CpuModel| processors.clone().all(|processor| processor.runs(**version));
+    let all_run = |version: &&CpuModel| cpus.clone().all(|cpu| cpu.runs(**version));
     model.versions().iter().find(all_run).copied().unwrap_or(model)
 }
 
@@ -89,7 +90,7 @@ pub fn settled<'a>(model: CpuModel, processors: impl Iterator<Item = &'a HostPro
 mod tests {
     use super::*;
 
-    fn processor(models: &[CpuModel]) -> HostProcessor {
+    fn cpu(models: &[CpuModel]) -> HostProcessor {
         HostProcessor {
             vendor: "AuthenticAMD".to_owned(),
             model_name: "a processor".to_owned(),
@@ -101,8 +102,8 @@ mod tests {
     }
 
     #[test]
-    fn a_guest_goes_where_its_processor_and_its_clock_are() {
-        let first = processor(&[CpuModel::V3]);
+    fn migration_requires_a_compatible_cpu_and_tsc() {
+        let first = cpu(&[CpuModel::V3]);
         let with = |change: fn(&mut HostProcessor)| {
             let mut other = first.clone();
             change(&mut other);
@@ -119,12 +120,11 @@ mod tests {
 
     #[test]
     fn a_cluster_has_the_model_that_its_weakest_host_can_run() {
-        let other =
-            |models: &[CpuModel], print: &str| HostProcessor { fingerprint: print.to_owned(), ..processor(models) };
+        let other = |models: &[CpuModel], print: &str| HostProcessor { fingerprint: print.to_owned(), ..cpu(models) };
         let (new, newer) = (other(&[CpuModel::V2, CpuModel::V3], "a"), other(&[CpuModel::V2, CpuModel::V3], "b"));
         let (old, ancient) = (other(&[CpuModel::V2], "c"), other(&[], "d"));
         let common = |hosts: &[&HostProcessor]| common_model(hosts.iter().copied());
-        assert_eq!(common(&[&new, &new]), Some(CpuModel::Host), "nothing is lost where all are alike");
+        assert_eq!(common(&[&new, &new]), Some(CpuModel::Host), "identical CPUs keep all features");
         assert_eq!(common(&[&new, &newer]), Some(CpuModel::V3));
         assert_eq!(common(&[&new, &old]), Some(CpuModel::V2));
         assert_eq!(common(&[&new, &old, &ancient]), None);
@@ -134,15 +134,15 @@ mod tests {
     #[test]
     fn a_level_is_its_newest_version_that_all_hosts_run() {
         use CpuModel::*;
-        let (new, old) = (processor(&[V3R4, V3R3, V3R2, V3, V2R2, V2]), processor(&[V3R2, V3, V2R2, V2]));
+        let (new, old) = (cpu(&[V3R4, V3R3, V3R2, V3, V2R2, V2]), cpu(&[V3R2, V3, V2R2, V2]));
         let settled = |model: CpuModel, hosts: &[&HostProcessor]| super::settled(model, hosts.iter().copied());
         assert_eq!((settled(V3, &[&new]), settled(V3, &[&new, &old])), (V3R4, V3R2));
         assert_eq!((settled(V2, &[&new, &old]), settled(V3, &[])), (V2R2, V3));
-        assert_eq!(settled(V3, &[&new, &processor(&[V2])]), V3, "a host that cannot run it is left out later");
+        assert_eq!(settled(V3, &[&new, &cpu(&[V2])]), V3, "a host that cannot run it is left out later");
         assert_eq!(
             (settled(V3R2, &[&new]), settled(HostNested, &[&new])),
             (V3R2, HostNested),
-            "who asks for it gets it"
+            "an explicitly requested model is unchanged"
         );
         for model in CpuModel::ALL {
             assert!(model.can_settle_to(settled(model, &[&new, &old])) && Cluster.can_settle_to(model));
@@ -153,8 +153,8 @@ mod tests {
     }
 
     #[test]
-    fn an_older_site_hears_of_the_models_that_it_knows() {
-        let new = processor(&[CpuModel::HostNested, CpuModel::V3R2, CpuModel::V3]);
+    fn an_older_site_gets_only_the_models_that_it_supports() {
+        let new = cpu(&[CpuModel::HostNested, CpuModel::V3R2, CpuModel::V3]);
         assert_eq!(new.feature_level(), 4);
         let known = new.clone().at_level(3);
         assert_eq!((known.feature_level(), known.models), (3, vec![CpuModel::V3]));

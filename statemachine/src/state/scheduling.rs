@@ -1,4 +1,4 @@
-//! What a VM asks of the cluster, beside what its guest is made of.
+//! The scheduling settings of VMs and clusters.
 
 use std::collections::BTreeSet;
 
@@ -10,13 +10,13 @@ use super::Probe;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct VmScheduling {
-    /// 1 to 100: where there is no room for all, higher ones start first.
+    /// 1 to 100. If capacity is short, VMs with a higher priority start first.
     pub priority: u8,
-    /// It runs only on hosts that have all of these.
+    /// The VM runs only on hosts that have all of these labels.
     pub labels: BTreeSet<String>,
-    /// How it leaves a host that goes into maintenance.
+    /// How the VM leaves a host that enters maintenance.
     pub eviction: Eviction,
-    /// What its guest has to answer while it runs.
+    /// The liveness probes of the running guest.
     pub probes: Vec<Probe>,
 }
 
@@ -24,12 +24,12 @@ pub struct VmScheduling {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Eviction {
-    /// It moves while it runs. Where it cannot, the host waits for a person.
+    /// Live-migrate the guest. If that is impossible, the evacuation waits for an operator.
     #[default]
     Migrate,
-    /// It moves while it runs, or shuts down and starts elsewhere.
+    /// Live-migrate the guest if possible, or else shut it down and restart it elsewhere.
     MigrateOrRestart,
-    /// It shuts down and starts elsewhere.
+    /// Shut the guest down and restart it elsewhere.
     Restart,
 }
 
@@ -44,16 +44,16 @@ impl VmScheduling {
     pub const LOW: u8 = 1;
     pub const MEDIUM: u8 = 50;
     pub const HIGH: u8 = 100;
-    /// Of one VM, and of one host.
+    /// The most labels of one VM or one host.
     pub const MAX_LABELS: usize = 32;
 }
 
-/// What a cluster does about its guests beside placing them.
+/// The balancing and HA reservation options of a cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct ClusterOptions {
-    /// Guests that run are moved where its policy would rather have them.
+    /// Migrate running guests automatically to follow the scheduling policy.
     pub balance: bool,
-    /// Room is kept for the highly available guests of any one host that is lost.
+    /// Reserve capacity for the highly available guests of any one failed host.
     pub ha_reservation: bool,
 }

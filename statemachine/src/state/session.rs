@@ -1,5 +1,5 @@
-//! Browsers that are signed in. Each has a token of its own, which is in [`super::State::tokens`] as every other: so it is looked up, named in
-//! events and revoked as they are. What is here makes it a browser's.
+//! Browser sessions. Each has a regular token in [`super::State::tokens`], so it is looked up, referenced in events and
+//! revoked like any other. The entry here marks the token as a session.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -12,19 +12,19 @@ pub struct Session {
 }
 
 impl Session {
-    /// A working day, and then some.
+    /// Somewhat longer than a working day.
     pub const LASTS_MS: u64 = 12 * 60 * 60 * 1000;
-    /// Of one token, of one user, or of root on one host.
+    /// The most sessions of one token, one user, or root on one host.
     pub const MAX: usize = 16;
 }
 
-/// Who let the browser in; it has their rights, and ends with them.
+/// The credential that created a session. The session has its permissions, and ends with it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum SignedInBy {
     Token(TokenId),
-    /// root on that host, by `quorate web`.
+    /// root on that host, through `quorate web`.
     Root(HostId),
-    /// Its user, by a password or by their directory. Level 10.
+    /// A user, authenticated by password or by their directory. Level 10.
     User,
 }

@@ -1,29 +1,29 @@
-//! Guests that end again and again though they are wanted.
+//! Restart backoff for guests in a crash loop.
 
 use serde::{Deserialize, Serialize};
 
 use crate::ids::HostId;
 
-/// Ends that nobody wanted, each soon after the one before. A next start waits longer each time, and looks for another host.
+/// Tracks unexpected exits in quick succession. Each one delays the next start further, and failed hosts are avoided.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Setback {
     pub count: u32,
-    /// The stamp of the last one.
+    /// The timestamp of the last exit.
     pub last_ms: u64,
-    /// Where it could not be started or lost its storage, each host once, the latest last.
+    /// The hosts on which the guest failed to start or lost its storage, each once, most recent last.
     pub hosts: Vec<HostId>,
 }
 
 impl Setback {
-    /// A guest that ran longer than this, its wait included, begins anew.
-    const WITHIN_MS: u64 = 10 * 60 * 1000;
-    const FIRST_WAIT_MS: u64 = 1000;
-    const LAST_WAIT_MS: u64 = 5 * 60 * 1000;
+    /// The backoff resets if the time between two exits, including the delay, exceeds this.
+    const RESET_AFTER_MS: u64 = 10 * 60 * 1000;
+    const MIN_DELAY_MS: u64 = 1000;
+    const MAX_DELAY_MS: u64 = 5 * 60 * 1000;
     const HOSTS_MAX: usize = 32;
 
-    /// One more end at `at_ms`; of a guest that could not be started, `failed_on` names the host.
+    /// Records another exit at `at_ms`. `failed_on` is the host to avoid, if any.
     pub fn again(mut self, at_ms: u64, failed_on: Option<HostId>) -> Setback {
-        if at_ms.saturating_sub(self.last_ms) > Setback::WITHIN_MS {
+        if at_ms.saturating_sub(self.last_ms) > Setback::RESET_AFTER_MS {
             self = Setback::default();
         }
         self.count = self.count.saturating_add(1);
@@ -37,10 +37,10 @@ impl Setback {
         self
     }
 
-    /// How long the next start waits: 1 s at first, twice as long each time, 5 min at most.
+    /// The delay before the next start: 1 s at first, doubling each time, up to 5 min.
     pub fn wait_ms(&self) -> u64 {
         let doublings = self.count.saturating_sub(1).min(16);
-        (Setback::FIRST_WAIT_MS << doublings).min(Setback::LAST_WAIT_MS)
+        (Setback::MIN_DELAY_MS << doublings).min(Setback::MAX_DELAY_MS)
     }
 }
 
@@ -49,25 +49,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pauses_grow_and_end_with_a_guest_that_runs() {
-        let mut setback = Setback::default();
+    fn the_delay_doubles_and_resets_after_a_long_run() {
+        let mut backoff = Setback::default();
         let mut waits_s = Vec::new();
         for _ in 0..10 {
-            let at_ms = setback.last_ms + setback.wait_ms();
-            setback = setback.again(at_ms, None);
-            waits_s.push(setback.wait_ms() / 1000);
+            let at_ms = backoff.last_ms + backoff.wait_ms();
+            backoff = backoff.again(at_ms, None);
+            waits_s.push(backoff.wait_ms() / 1000);
         }
         assert_eq!(waits_s, [1, 2, 4, 8, 16, 32, 64, 128, 256, 300]);
-        let later = setback.last_ms + Setback::WITHIN_MS + 1;
-        assert_eq!(setback.again(later, None).wait_ms(), 1000);
+        let later = backoff.last_ms + Setback::RESET_AFTER_MS + 1;
+        assert_eq!(backoff.again(later, None).wait_ms(), 1000);
     }
 
     #[test]
-    fn the_host_that_failed_last_stands_last() {
-        let at = |setback: Setback, host| setback.again(1, Some(HostId(host)));
-        let setback = [1, 2, 3, 1].into_iter().fold(Setback::default(), at);
-        assert_eq!(setback.hosts, [HostId(2), HostId(3), HostId(1)]);
-        let many = (0..100).fold(setback, at);
+    fn failed_hosts_are_ordered_by_their_last_failure() {
+        let at = |backoff: Setback, host| backoff.again(1, Some(HostId(host)));
+        let backoff = [1, 2, 3, 1].into_iter().fold(Setback::default(), at);
+        assert_eq!(backoff.hosts, [HostId(2), HostId(3), HostId(1)]);
+        let many = (0..100).fold(backoff, at);
         assert_eq!((many.hosts.len(), many.hosts.last()), (32, Some(&HostId(99))));
     }
 }

@@ -1,4 +1,4 @@
-//! The site, its data centers, clusters, tokens, and remembered answers.
+//! The site, its data centers, clusters and tokens, and the idempotency cache.
 
 use std::fmt;
 use std::str::FromStr;
@@ -63,7 +63,7 @@ impl Fingerprint {
     }
 }
 
-/// Hosts send the bytes; whatever people read has them in hexadecimal.
+/// Hosts exchange the bytes; user-facing output is hexadecimal.
 impl PartialSchema for Fingerprint {
     fn schema() -> RefOr<Schema> {
         AnyOfBuilder::new().item(String::schema()).item(Vec::<u8>::schema()).into()
@@ -88,16 +88,16 @@ impl fmt::Debug for Fingerprint {
 pub struct Site {
     pub id: SiteId,
     pub name: String,
-    /// Fingerprint of the certificate authority's public key. The key itself is a file on voters.
+    /// The fingerprint of the CA's public key. The key itself is a file on voters.
     pub ca: Fingerprint,
     pub feature_level: u32,
-    /// Batches up to here need not be kept; hosts let them go with their next snapshot.
+    /// Hosts discard the batches up to this seq at their next snapshot.
     pub trimmed_upto: Seq,
-    /// 3 or 5: how many hosts vote, where there are as many.
+    /// The number of voters, 3 or 5, if the site has that many hosts.
     pub voters: u8,
     /// Rises when the site is recovered after the loss of its majority.
     pub generation: u32,
-    /// Where in the log that was; hosts that are older leave.
+    /// The seq of the last recovery. Hosts that joined before it are removed.
     pub recovered_at: Seq,
 }
 
@@ -130,11 +130,11 @@ pub struct Cluster {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct SchedulingPolicy {
     pub policy: PolicyName,
-    /// Guests' memory in percent of a host's memory for guests; 100 = none promised twice.
+    /// The limit for guest memory, in percent of a host's memory for guests; 100 = no overcommit.
     pub memory_overcommit_percent: u32,
     /// Guests' vCPUs in percent of a host's CPU threads; 1000 = ten vCPUs a thread.
     pub cpu_overcommit_percent: u32,
-    /// A storage manager counts as this many guests (oVirt `SpmVmGrace`).
+    /// The SPM counts as this many guests (oVirt `SpmVmGrace`).
     pub spm_vm_grace: u32,
 }
 
@@ -150,7 +150,7 @@ pub enum PolicyName {
 }
 
 impl SchedulingPolicy {
-    /// Beyond it guests would live in their hosts' swap.
+    /// Beyond this, guests would run mostly from their hosts' swap.
     pub const MAX_MEMORY_PERCENT: u32 = 200;
     pub const MAX_CPU_PERCENT: u32 = 10_000;
 }
@@ -169,7 +169,7 @@ impl Default for SchedulingPolicy {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Token {
     pub purpose: TokenPurpose,
-    /// blake3 of the secret; the secret was shown once, to the person who asked for it.
+    /// blake3 of the secret, which was shown only once, to the token's creator.
     pub secret_hash: [u8; 32],
     pub created_ms: u64,
     pub expires_ms: u64,
@@ -178,10 +178,10 @@ pub struct Token {
 }
 
 impl Token {
-    /// Above this number old ones are forgotten, from feature level 4 on.
+    /// Above this number, unusable tokens are evicted, from feature level 4 on.
     pub const KEPT: usize = 2000;
 
-    /// Why nobody can use it any more.
+    /// Why the token is no longer usable, if it is not.
     pub fn fault(&self, now_ms: u64) -> Option<TokenFault> {
         match self.status {
             TokenStatus::Revoked => Some(TokenFault::Revoked),
@@ -196,13 +196,13 @@ impl Token {
 pub enum TokenPurpose {
     /// One host may join with it, once.
     Join,
-    /// Bearer of the API with every right of an administrator.
+    /// An API token with all administrator permissions.
     Admin,
-    /// Bearer of the API who may only look.
+    /// A read-only API token.
     Viewer,
-    /// Bearer of the API who starts, stops and moves VMs, and uses their consoles and screens. Level 10.
+    /// An API token that can start, stop and migrate VMs, and use their serial and graphical consoles. Level 10.
     Operator,
-    /// Bearer of the API with the roles of a user. Level 10.
+    /// An API token with the roles of a user. Level 10.
     User,
 }
 

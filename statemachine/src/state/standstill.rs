@@ -1,27 +1,27 @@
-//! Why a guest that holds a permit stands still, other than by its lease.
+//! The reasons, other than lease expiry, for which a guest with a permit is paused.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::ids::Seq;
 
-/// Whether a guest is to stand still, and since when. Kept while it holds a permit.
+/// The last pause or resume request for a guest. Kept while it holds a permit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Pause {
     pub wanted: bool,
-    /// A later wish to go on makes the host try at once what an error stopped.
+    /// The seq of the request. A newer resume request makes the host retry failed I/O immediately.
     pub at: Seq,
 }
 
-/// The error of a disk that holds a guest.
+/// The disk error on which a guest is paused.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct DiskFault {
     /// The disk's id.
     pub disk: String,
-    /// The request and the error, in words of the host.
+    /// The host's description of the request and the error.
     pub what: String,
-    /// There is no space left: the usual reason, and one that more space ends.
+    /// The storage is full. This is the usual cause, and adding space fixes it.
     pub no_space: bool,
 }
 

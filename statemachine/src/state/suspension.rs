@@ -1,4 +1,4 @@
-//! A suspended guest: what it was is in a file of its host, and it holds no permit.
+//! The state of a suspended guest, which is saved in a file on its host and holds no permit.
 
 use std::sync::Arc;
 
@@ -7,11 +7,11 @@ use serde::{Deserialize, Serialize};
 use crate::ids::{Epoch, HostId, MigrationId};
 use crate::state::VmSpec;
 
-/// To suspend is to migrate into a file, so this is numbered as a migration is, and the guest's process is told the same.
+/// A suspend is a migration into a file, so it has a migration id, and the VMM gets the same commands.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Suspension {
     pub id: MigrationId,
-    /// Where it is suspended, and where alone it can resume.
+    /// The host with the file, which is the only one on which the guest can resume.
     pub host: HostId,
     pub phase: SuspensionPhase,
 }
@@ -19,22 +19,22 @@ pub struct Suspension {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum SuspensionPhase {
-    /// The host writes it down. The guest has the permit of this epoch.
+    /// The host is writing the file. The guest has the permit of this epoch.
     Saving { epoch: Epoch },
-    /// No permit. Its volumes have to stay as they are: its memory knows what is on them.
+    /// The guest has no permit. Its volumes must not change, because its saved memory depends on their contents.
     #[serde(rename = "asleep")]
     Suspended(Saved),
-    /// It has the permit of this epoch to go on from its file, and has not said that it runs. From the moment in which it may run, the file
-    /// is a past that must never come back.
+    /// The guest has the permit of this epoch to resume from its file, and is not reported as running yet. Once it may
+    /// have run, the file is stale and must never be used again.
     #[serde(rename = "waking")]
     Resuming { epoch: Epoch, saved: Saved },
 }
 
-/// The file.
+/// The file with the saved guest.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Saved {
     pub bytes: u64,
-    /// What the guest is made of, whatever its definition says by now.
+    /// The spec that the guest was saved with, regardless of its current definition.
     pub spec: Arc<VmSpec>,
 }
 
@@ -43,7 +43,7 @@ impl Suspension {
         matches!(self.phase, SuspensionPhase::Saving { .. })
     }
 
-    /// Of one that is suspended: its file.
+    /// The saved file, if the guest is suspended.
     pub fn suspended(&self) -> Option<&Saved> {
         match &self.phase {
             SuspensionPhase::Suspended(saved) => Some(saved),
@@ -51,7 +51,7 @@ impl Suspension {
         }
     }
 
-    /// The permit that the guest has meanwhile.
+    /// The epoch of the guest's permit while it is saving or resuming.
     pub fn epoch(&self) -> Option<Epoch> {
         match self.phase {
             SuspensionPhase::Saving { epoch } | SuspensionPhase::Resuming { epoch, .. } => Some(epoch),

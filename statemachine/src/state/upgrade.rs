@@ -1,4 +1,4 @@
-//! What a host has to do with the last upgrade of the site.
+//! The state of each host in the last site upgrade.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -7,7 +7,7 @@ use crate::ids::{BootId, Seq};
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HostUpgrade {
-    /// It is to boot afterwards.
+    /// Whether the host reboots after the upgrade.
     pub reboot: bool,
     pub step: UpgradeStep,
 }
@@ -15,13 +15,13 @@ pub struct HostUpgrade {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum UpgradeStep {
-    /// Others come first.
+    /// Queued behind other hosts.
     Waits,
     UnderWay {
-        /// The batch that told it to begin.
+        /// The batch that started the host's upgrade.
         #[schema(value_type = u64)]
         order: Seq,
-        /// The boot in which it was told.
+        /// The host's boot id at that time.
         #[schema(value_type = String, format = Uuid)]
         boot: BootId,
     },

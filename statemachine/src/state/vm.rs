@@ -1,4 +1,4 @@
-//! A virtual machine: desire, permit, observation.
+//! The replicated state of a VM: desired state, permit and observed status.
 
 use std::sync::Arc;
 
@@ -15,15 +15,15 @@ pub struct Vm {
     pub cluster: ClusterId,
     pub spec: Arc<VmSpec>,
     pub run_strategy: RunStrategy,
-    /// What its users want now; changed at `desired_at`.
+    /// The desired state, last changed at `desired_at`.
     pub desired: Desired,
     pub desired_at: Seq,
-    /// Seq of the last reset that was asked for; done once by the host that holds the permit.
+    /// The seq of the last requested reset, which the host that holds the permit executes once.
     pub reset_at: Option<Seq>,
     /// The right to run, and the spec that it was granted for.
     pub permit: Option<Permit>,
     pub granted_spec: Option<Arc<VmSpec>>,
-    /// What the permit's host saw last.
+    /// The last status that the permit's host reported.
     pub observed: Option<Observed>,
     pub last_exit: Option<Exit>,
     /// Why the scheduler chose as it did, at the last placement.
@@ -31,33 +31,34 @@ pub struct Vm {
 }
 
 impl Vm {
-    /// It is to run, and no host has it.
+    /// Whether the VM should run and has no host.
     pub fn waits(&self) -> bool {
         self.permit.is_none() && self.desired == Desired::Running
     }
 
-    /// The guest was started with what its definition does not say any more.
+    /// Whether the definition has changed since the guest started.
     pub fn runs_with_another_spec(&self) -> bool {
         let Some(granted) = &self.granted_spec else { return false };
         let mut wanted = VmSpec::clone(&self.spec);
         if wanted.cpu.model.can_settle_to(granted.cpu.model) {
-            // Settled when it started.
+            // The model was resolved at the start.
             wanted.cpu.model = granted.cpu.model;
         }
         wanted != **granted
     }
 
-    /// A host has had it since somebody wanted it to run, and it is still wanted: its next start is the cluster's own.
+    /// Whether the VM has exited since its start was requested and should still run, so that its next start is an
+    /// automatic restart.
     pub fn starts_again(&self) -> bool {
         self.desired == Desired::Running && self.last_exit.as_ref().is_some_and(|exit| exit.at > self.desired_at)
     }
 
-    /// Does it go on running, on some host, after this exit?
+    /// Whether the VM is restarted, on any host, after this exit.
     pub fn restarts_after(&self, reason: ExitReason) -> bool {
         match (self.run_strategy, reason) {
             (RunStrategy::Always, _) => true,
             (RunStrategy::Halted, _) => false,
-            // Whoever powered it off meant it.
+            // A power-off is intentional.
             (RunStrategy::Manual, ExitReason::GuestPoweredOff | ExitReason::PoweredOff) => false,
             (
                 RunStrategy::Manual,
@@ -94,7 +95,7 @@ pub enum Desired {
 pub enum StopMode {
     /// ACPI power button.
     Shutdown,
-    /// As pulling the plug.
+    /// An immediate power-off.
     PowerOff,
 }
 
@@ -103,7 +104,7 @@ pub enum StopMode {
 pub struct Permit {
     pub epoch: Epoch,
     pub host: HostId,
-    /// The incarnation of the host that it was granted to.
+    /// The boot of the host that the permit was granted to.
     pub boot: BootId,
     pub release: ReleaseClass,
 }
@@ -116,7 +117,7 @@ pub struct Observed {
     pub at: Seq,
 }
 
-/// What the host that holds the permit sees of the guest.
+/// The guest's status, as the host that holds the permit reports it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum GuestStatus {
@@ -124,9 +125,9 @@ pub enum GuestStatus {
     Up,
     /// The lease ended; quiesced, waiting for a grant that names the epoch.
     PausedLease,
-    /// A disk failed and its policy says stop.
+    /// Paused on a disk error, as the disk's error policy specifies.
     PausedIo,
-    /// Somebody asked.
+    /// Paused by a user.
     PausedUser,
     PoweringDown,
 }
@@ -143,21 +144,21 @@ pub struct Exit {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum ExitReason {
-    /// The guest powered itself off, or obeyed the power button.
+    /// The guest powered itself off, possibly in response to the power button.
     GuestPoweredOff,
     /// Stopped by command.
     PoweredOff,
-    /// KVM or the guest's virtual hardware could not go on.
+    /// The guest crashed: KVM or the virtual hardware could not continue.
     GuestFault,
-    /// The vmm refused to start: a missing image, a bad definition.
+    /// The VMM failed to start, for example because of a missing image or an invalid definition.
     StartFailed,
-    /// The vmm is gone without a word; the epoch may not be started again.
+    /// The VMM exited without a status. The epoch may not be started again.
     Lost,
-    /// The host came back as another incarnation.
+    /// The host rebooted.
     HostRebooted,
-    /// The site was recovered without it: a person gave their word that it is off.
+    /// The site was recovered without the host, which an operator confirmed to be powered off.
     HostGone,
-    /// The host was lost, and proven to run it no more.
+    /// The host was unreachable and has been fenced.
     HostFenced,
 }
 

@@ -1,4 +1,4 @@
-//! Which files and devices guests that run may have open: an index of what they were granted, so that nobody who starts looks at every VM.
+//! An index of the files and devices that running guests may have open, so that a VM start need not scan every VM.
 
 use guest::{VmId, VmSpec, Volume};
 use imbl::OrdSet;
@@ -11,7 +11,7 @@ pub struct OpenVolumes(OrdSet<Open>);
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct Open {
-    /// Spelled in one way.
+    /// The normalized path.
     path: String,
     read_only: bool,
     shareable: bool,
@@ -42,7 +42,7 @@ impl OpenVolumes {
         }
     }
 
-    /// Another VM whose guest uses the volume in a way that this one's must not be there beside.
+    /// Another VM whose guest has the volume open in a conflicting mode.
     pub fn clashing(&self, vm: VmId, volume: &Volume<'_>) -> Option<VmId> {
         let ways = [(false, false), (false, true), (true, false), (true, true)];
         ways.into_iter().find_map(|(read_only, shareable)| {

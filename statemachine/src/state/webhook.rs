@@ -1,4 +1,4 @@
-//! Where events are sent to by themselves.
+//! Webhooks: the endpoints to which the site delivers events.
 
 use std::collections::BTreeSet;
 
@@ -9,20 +9,20 @@ use super::Sealed;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Webhook {
-    /// As people may see it: addresses of receivers often have a token in them.
+    /// The URL in redacted form, because endpoint URLs often contain a token.
     pub shown_url: String,
-    /// Kinds of events that are sent; none: all.
+    /// The event kinds to deliver. Empty: all.
     pub kinds: BTreeSet<String>,
-    /// In the envelope of CloudEvents 1.0.
+    /// Whether events are wrapped in a CloudEvents 1.0 envelope.
     pub cloud_events: bool,
-    /// The whole address, a line break, and what signatures are made with.
+    /// The full URL and the signing key, separated by a newline and encrypted.
     pub secret: Sealed,
 }
 
 impl Webhook {
-    /// That a site needs before it has any.
+    /// The feature level that a site needs to have webhooks.
     pub const FEATURE_LEVEL: u32 = 7;
-    /// Of one site.
+    /// The most webhooks in a site.
     pub const MAX: usize = 32;
     pub const MAX_URL: usize = 256;
 }

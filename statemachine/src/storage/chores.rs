@@ -1,4 +1,5 @@
-//! What storage needs without anybody asking, as a function of the state and the leader's clock. `decide` judges each again.
+//! The storage background tasks that are due, as a function of the state and the leader's clock. `decide` validates
+//! each again.
 
 use std::collections::BTreeSet;
 
@@ -8,19 +9,19 @@ use crate::command::{Command, StorageCommand};
 use crate::ids::VmId;
 use crate::state::{Desired, State};
 
-/// An upload that nobody goes on with is given up so long after it was ordered.
+/// An abandoned upload is canceled this long after it was ordered.
 pub const UPLOAD_LASTS_MS: u64 = 7 * 24 * 3_600_000;
 
 pub fn due(state: &State, now_ms: u64) -> Vec<Command> {
-    let mut due = tidying(state);
-    let forgotten = state.jobs.iter().filter(|(_, job)| job.waits_for_client() && job.attempt.is_none());
-    let forgotten = forgotten.filter(|(_, job)| now_ms.saturating_sub(job.ordered_ms) > UPLOAD_LASTS_MS);
-    // Nobody else can take these to their end, and their guests are to start elsewhere.
+    let mut due = cleanup_commands(state);
+    let abandoned = state.jobs.iter().filter(|(_, job)| job.waits_for_client() && job.attempt.is_none());
+    let abandoned = abandoned.filter(|(_, job)| now_ms.saturating_sub(job.ordered_ms) > UPLOAD_LASTS_MS);
+    // No other host can finish these jobs, and they block their guests from restarting elsewhere.
     let stranded = state.jobs.iter().filter(|(_, job)| {
         let has_ended = job.live && job.vm.and_then(|vm| state.vms.get(&vm)).is_some_and(|vm| vm.permit.is_none());
         has_ended && job.host.is_some_and(|host| state.losses.contains(&host)) && !job.must_finish()
     });
-    due.extend(forgotten.chain(stranded).map(|(job, _)| StorageCommand::JobCancel { job: *job }));
+    due.extend(abandoned.chain(stranded).map(|(job, _)| StorageCommand::JobCancel { job: *job }));
     due.extend(state.snapshot_schedules.iter().filter_map(|(vm, schedule)| scheduled(state, *vm, *schedule, now_ms)));
     let used_up = state.pool_members.iter().filter(|(vm, _)| state.is_used_up(**vm) && is_idle(state, **vm));
     due.extend(used_up.map(|(vm, _)| StorageCommand::PoolRefresh { vm: *vm }));
@@ -32,7 +33,7 @@ pub fn due(state: &State, now_ms: u64) -> Vec<Command> {
     due.into_iter().map(Command::from).collect()
 }
 
-fn tidying(state: &State) -> Vec<StorageCommand> {
+fn cleanup_commands(state: &State) -> Vec<StorageCommand> {
     let usage = Usage::of(state);
     let is_active = |id: &DomainId| state.domains.get(id).is_some_and(|domain| domain.phase == DomainPhase::Active);
     let is_swept =
@@ -51,7 +52,7 @@ fn is_idle(state: &State, id: VmId) -> bool {
     state.vms.get(&id).is_some_and(|vm| state.job_of_vm(id, vm).is_none())
 }
 
-/// The oldest goes only when there is a new one.
+/// The oldest scheduled snapshot is deleted only after a new one exists.
 fn scheduled(state: &State, vm: VmId, schedule: SnapshotSchedule, now_ms: u64) -> Option<StorageCommand> {
     let mut made = state.snapshots_of(vm);
     made.retain(|(_, snapshot)| snapshot.kind == SnapshotKind::Scheduled);
@@ -65,7 +66,7 @@ fn scheduled(state: &State, vm: VmId, schedule: SnapshotSchedule, now_ms: u64) -
     }
 }
 
-/// One is made at a time, so that a pool whose VMs cannot be made does not try them all.
+/// Members are created one at a time, so that a pool whose VMs cannot be created does not try them all.
 pub(crate) fn lacks_members(state: &State, name: &str, pool: &VmPool) -> bool {
     state.members_of(name).count() < pool.size as usize && state.members_of(name).all(|(vm, _)| is_idle(state, vm))
 }

@@ -1,4 +1,4 @@
-//! What a domain says of itself: enough for another site to make its disks, VMs, snapshots and templates again.
+//! The metadata on a domain, from which another site can import its disks, VMs, snapshots and templates.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,11 +16,11 @@ use crate::state::{State, VmSpec};
 pub struct Description {
     pub name: String,
     pub layout: BlockLayout,
-    /// Each behind what it names.
+    /// Each item follows the items that it references.
     pub items: Vec<Described>,
 }
 
-/// Domains hold these by the place of their variant: a new one is the last, and none changes.
+/// Domains store these by variant index: new variants go last, and none changes.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum Described {
     Volume(VolumeId, StoredVolume),

@@ -1,4 +1,4 @@
-//! Disks, which users name, and the volumes that they are made of.
+//! Disks, which users manage, and the volumes that they consist of.
 
 use std::collections::BTreeSet;
 
@@ -10,18 +10,18 @@ use super::{DiskId, DomainId, MIB, TemplateId, VolumeId};
 use crate::ids::VmId;
 use crate::state::{DiskFormat, State, Vm, VmSpec};
 
-/// Where a definition has a path, this and a disk's id may stand. People may type its name instead.
+/// A definition can have this prefix and a disk id in place of a path. Users may type the disk's name instead.
 pub const DISK_PREFIX: &str = "disk:";
-/// Volumes in a chain from which on no snapshot is taken. Merges and moves need the few more that a vmm opens.
+/// The chain length at which snapshots are rejected. The VMM opens a few more layers, which merges and moves need.
 pub const CHAIN_MAX: usize = 30;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct StoredDisk {
     pub name: String,
     pub content: DiskContent,
-    /// That of its top.
+    /// The domain of the top volume.
     pub domain: DomainId,
-    /// What a guest writes to. `None` until it is made.
+    /// The volume that a guest writes to. Absent until it is created.
     pub top: Option<VolumeId>,
     /// Several guests may write it.
     pub shareable: bool,
@@ -37,32 +37,32 @@ pub enum DiskContent {
     Data,
     /// For CD-ROM drives.
     Iso,
-    /// What UEFI and the TPM keep of a guest.
+    /// The UEFI variables and TPM state of a guest.
     Variables,
 }
 
-/// With what a disk is deleted.
+/// The object with which a disk is deleted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum DiskOwner {
     Nobody,
-    /// The one that it is attached to.
+    /// The VM that the disk is attached to.
     Vm,
-    /// Nothing writes it.
+    /// A template, whose disks are never written.
     Template(TemplateId),
 }
 
-/// One file, or some extents. Its id is its name on the domain, and in the headers of the images above it.
+/// A file, or a set of extents. Its id is its name on the domain, and in the headers of its overlays.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct StoredVolume {
     pub domain: DomainId,
-    /// For which it was made. Thin clones lie on a volume of another disk.
+    /// The disk for which the volume was created. A thin clone is backed by a volume of another disk.
     pub disk: DiskId,
     pub parent: Option<VolumeId>,
     pub allocation: Allocation,
-    /// As a guest sees it.
+    /// The virtual size.
     pub bytes: u64,
-    /// On a block domain.
+    /// The allocated extents, on a block domain.
     pub extents: Vec<Extents>,
     pub wipe: bool,
 }
@@ -70,12 +70,12 @@ pub struct StoredVolume {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Allocation {
-    /// qcow2, which takes space as it is written.
+    /// qcow2, allocated as it is written.
     #[default]
     Thin,
-    /// Raw, with all its space.
+    /// Raw and fully allocated.
     Preallocated,
-    /// Raw, with holes where the domain can have them.
+    /// Raw, and sparse if the domain supports that.
     Sparse,
 }
 
@@ -95,7 +95,7 @@ impl StoredDisk {
 }
 
 impl DiskId {
-    /// As a definition names it.
+    /// The reference to this disk in a VM definition.
     pub fn path(self) -> String {
         format!("{DISK_PREFIX}{self}")
     }
@@ -110,13 +110,13 @@ pub fn disks_of(spec: &VmSpec) -> impl Iterator<Item = DiskId> + '_ {
     spec.volumes().filter_map(|volume| DiskId::of_path(volume.path))
 }
 
-/// Those that its guest writes, and no other does.
+/// The stored disks that the guest writes exclusively.
 pub fn own_disks_of(spec: &VmSpec) -> impl Iterator<Item = DiskId> + '_ {
     let own = spec.volumes().filter(|volume| !volume.read_only && !volume.shareable);
     own.filter_map(|volume| DiskId::of_path(volume.path))
 }
 
-/// Every place of a definition where a stored disk may stand, and what it has to hold there.
+/// Every path in a definition that may reference a stored disk, with the content type that it requires.
 pub fn places_of(spec: &mut VmSpec) -> impl Iterator<Item = (&mut String, DiskContent)> {
     let disks = spec.disks.iter_mut().map(|disk| (&mut disk.path, DiskContent::Data));
     let variables = spec.uefi_variables.iter_mut().map(|path| (path, DiskContent::Variables));
@@ -130,7 +130,7 @@ impl State {
         by_id.or_else(|| self.disk_names.get(&crate::names::normal(text)).copied())
     }
 
-    /// A definition as people would type it.
+    /// `spec` with disk names in place of ids, as users would type it.
     pub fn with_disk_names(&self, spec: &VmSpec) -> VmSpec {
         let mut spec = spec.clone();
         for (path, _) in places_of(&mut spec) {
@@ -141,11 +141,11 @@ impl State {
         spec
     }
 
-    /// A volume and those under it, nearest first. `None`: one of them is on a domain that is not imported.
+    /// The backing chain of a volume, top first. `None` if part of it is on a domain that is not imported.
     pub fn chain(&self, top: VolumeId) -> Option<Vec<(VolumeId, &StoredVolume)>> {
         let (mut chain, mut next) = (Vec::new(), Some(top));
         while let Some(id) = next {
-            // An imported description may lead in a circle.
+            // Imported metadata may contain a cycle.
             let volume = self.volumes.get(&id).filter(|_| chain.len() < 4 * CHAIN_MAX)?;
             chain.push((id, volume));
             next = volume.parent;
@@ -157,7 +157,7 @@ impl State {
         self.chain(self.disks.get(&disk)?.top?)
     }
 
-    /// The domains that whoever uses these disks has to reach.
+    /// The domains that a host must reach to use these disks.
     pub fn domains_under(&self, disks: impl Iterator<Item = DiskId>) -> BTreeSet<DomainId> {
         let mut domains = BTreeSet::new();
         for disk in disks {
@@ -167,7 +167,7 @@ impl State {
         domains
     }
 
-    /// What a VM is defined with, and what its guest has.
+    /// The VM's definition, and the spec of its running or suspended guest.
     pub fn specs_of<'a>(&'a self, id: &VmId, vm: &'a Vm) -> impl Iterator<Item = &'a VmSpec> + use<'a> {
         std::iter::once(&vm.spec).chain(self.held_spec(id, vm)).map(|spec| &**spec)
     }

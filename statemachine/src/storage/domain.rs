@@ -1,4 +1,4 @@
-//! Storage domains: where volumes lie, and which hosts reach them.
+//! Storage domains: where volumes are stored, and which hosts can reach them.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -17,13 +17,13 @@ pub struct Domain {
     #[schema(value_type = Option<String>)]
     pub secret: Option<Sealed>,
     pub phase: DomainPhase,
-    /// Of a block domain.
+    /// The LUN layout of a block domain.
     pub layout: BlockLayout,
-    /// A host that does not reach it takes no guests.
+    /// A host that cannot reach a required domain accepts no guests.
     pub required: bool,
-    /// Less free space than this is warned of.
+    /// A warning is raised below this percentage of free space.
     pub warning_percent: u8,
-    /// With less, only guests that run get more. Default: 5 GiB, or a twentieth of a domain below 100 GiB.
+    /// Below this much free space, only running guests get more. Default: 5 GiB, or 5 % of a domain below 100 GiB.
     pub critical_bytes: Option<u64>,
 }
 
@@ -34,7 +34,7 @@ pub enum DomainPlace {
     Local { host: HostId, path: String },
     /// A directory on a file system that all hosts have mounted.
     Shared { path: String },
-    /// `server:/path`, which hosts mount. Without a version the newest that both ends know.
+    /// `server:/path`, which hosts mount. The default version is the newest that both sides support.
     Nfs { export: String, version: Option<String> },
     /// Block devices that all hosts see under the same names, once they are logged in: paths, WWIDs, or the LUN
     /// numbers of an iSCSI target.
@@ -47,22 +47,22 @@ pub struct Iscsi {
     /// `address:port`. From feature level 12 on, several of them separated by commas.
     pub portal: String,
     pub target: String,
-    /// For CHAP.
+    /// The CHAP user name.
     pub user: Option<String>,
 }
 
-/// What administrators have made of a domain. [`DomainStatus`] adds what hosts see.
+/// The administrative state of a domain. [`DomainStatus`] adds its reachability.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum DomainPhase {
-    /// It is being made or imported.
+    /// The domain is being created or imported.
     Uninitialized,
     Active,
-    /// Nothing uses it.
+    /// The domain is attached but not in use.
     Maintenance,
-    /// Its last record is being written.
+    /// The final metadata is being written.
     Detaching,
-    /// Another site may import it.
+    /// Another site may import the domain.
     Detached,
 }
 
@@ -71,19 +71,19 @@ pub enum DomainPhase {
 pub enum DomainStatus {
     Uninitialized,
     Active,
-    /// No host reaches it.
+    /// No host can reach the domain.
     Inactive,
     Maintenance,
     Detaching,
     Detached,
 }
 
-/// A volume group, as far as we use it.
+/// The part of an LVM volume group's layout that Quorate uses.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct BlockLayout {
-    /// In the order of the place's names.
+    /// In the same order as the LUN names in the domain's location.
     pub luns: Vec<Lun>,
-    /// No volume gets these. The first holds the domain's records.
+    /// Extents that are never allocated to volumes. The first range holds the domain metadata.
     pub reserved: Vec<Extents>,
 }
 
@@ -91,7 +91,7 @@ pub struct BlockLayout {
 pub struct Lun {
     /// LVM's id of the physical volume. A device of the right name with another id is not touched.
     pub id: String,
-    /// The byte at which its first extent begins.
+    /// The byte offset of the first extent.
     pub start: u64,
     pub extents: u32,
 }
@@ -110,16 +110,17 @@ pub enum SpaceLevel {
     Critical,
 }
 
-/// What hosts have told of a domain.
+/// The facts that hosts have reported about a domain.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DomainFacts {
-    /// Of a file system.
+    /// The space of a file domain.
     pub space: Option<Space>,
-    /// The token that its records carry. It rises with each keeper, also from one site to the next, which no seq does.
+    /// The fencing token in the domain metadata. It increases with each metadata owner, even across sites, which a seq
+    /// would not.
     pub generation: u64,
-    /// Who was given it, and when.
+    /// The metadata owner that got this generation, and when.
     pub keeper: Option<(HostId, Seq)>,
-    /// Writes that came under a token that was over.
+    /// The number of writes that were rejected for a stale token.
     pub stale_writes: u64,
 }
 
@@ -145,7 +146,7 @@ pub enum LunName<'a> {
 impl LunName<'_> {
     /// A name that is neither a number nor a WWID counts as a path, which has its own validation.
     pub fn parse(name: &str) -> LunName<'_> {
-        let is_allowed = |sign: char| sign.is_ascii_alphanumeric() || "._-:".contains(sign);
+        let is_allowed = |character: char| character.is_ascii_alphanumeric() || "._-:".contains(character);
         let is_wwid =
             name.starts_with(['1', '2', '3']) && (9..128).contains(&name.len()) && name.chars().all(is_allowed);
         match name.parse() {
@@ -169,7 +170,7 @@ impl DomainPlace {
         matches!(self, DomainPlace::Block { .. })
     }
 
-    /// The one that reaches it, where others do not.
+    /// The host of a local domain.
     pub fn only_host(&self) -> Option<HostId> {
         match self {
             DomainPlace::Local { host, .. } => Some(*host),
@@ -179,7 +180,7 @@ impl DomainPlace {
 }
 
 impl Domain {
-    /// Hosts stay connected to it.
+    /// Whether hosts stay connected to the domain.
     pub fn is_attached(&self) -> bool {
         matches!(self.phase, DomainPhase::Active | DomainPhase::Maintenance | DomainPhase::Detaching)
     }
@@ -213,7 +214,8 @@ impl State {
         }
     }
 
-    /// Who writes its records, and does the work on it that no guest's host has to: the SPM, or the host of a local domain.
+    /// The metadata owner, which also runs the jobs that do not involve a running guest: the SPM, or the host of a
+    /// local domain.
     pub fn keeper(&self, id: DomainId) -> Option<HostId> {
         let domain = self.domains.get(&id)?;
         domain.place.only_host().or_else(|| Some(self.data_centers.get(&domain.data_center)?.spm?.host))
@@ -244,13 +246,13 @@ impl State {
         if place.only_host().is_some_and(|only| only != host) {
             return Some(format!("storage domain {name} is local to another host"));
         }
-        self.domain_troubles.get(&(host, id)).map(|why| format!("it does not reach storage domain {name}: {why}"))
+        self.domain_troubles.get(&(host, id)).map(|why| format!("it cannot reach storage domain {name}: {why}"))
     }
 
     /// Why a host is `NonOperational`: it lacks a required domain that others have.
     pub fn lacks_storage(&self, host: HostId) -> Option<String> {
-        let troubles = self.domain_troubles.iter_from((host, DomainId::default()));
-        troubles.take_while(|((of, _), _)| *of == host).find_map(|((_, id), _)| {
+        let errors = self.domain_troubles.iter_from((host, DomainId::default()));
+        errors.take_while(|((of, _), _)| *of == host).find_map(|((_, id), _)| {
             let domain = self.domains.get(id).filter(|domain| domain.required)?;
             self.out_of_reach(*id, host).filter(|_| self.domain_status(*id, domain) == DomainStatus::Active)
         })

@@ -1,4 +1,5 @@
-//! The space of a block domain. The log hands it out, so no host has an allocation table that it could write back too late.
+//! Space allocation on block domains. The log allocates extents, so no host has an allocation table that it could write
+//! back late.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -6,9 +7,9 @@ use utoipa::ToSchema;
 use super::{Allocation, BlockLayout, DomainId, GIB, MIB, Space, StoredVolume};
 use crate::state::State;
 
-/// As in oVirt, whose logical volumes so become ours where they lie.
+/// The same as in oVirt, so that its logical volumes can be imported in place.
 pub const EXTENT_BYTES: u64 = 128 * MIB;
-/// What a thin volume begins with.
+/// The initial size of a thin volume.
 const FIRST_BYTES: u64 = GIB;
 /// The free space of a top when a guest opens it, and what each extension adds to the headroom.
 const GROWTH_BYTES: u64 = 5 * GIB / 2;
@@ -16,10 +17,10 @@ const GROWTH_BYTES: u64 = 5 * GIB / 2;
 /// paused from 100 MiB/s on.
 pub const HEADROOM_BYTES: u64 = 2 * GIB;
 
-/// Extents that follow each other.
+/// A range of consecutive extents.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 pub struct Extents {
-    /// Its place among the domain's.
+    /// The index of the LUN in the domain.
     pub lun: u16,
     pub first: u32,
     pub count: u32,
@@ -36,7 +37,7 @@ pub fn bytes(extents: &[Extents]) -> u64 {
 }
 
 impl StoredVolume {
-    /// What it needs before anything is written.
+    /// The space that the volume needs before anything is written.
     pub fn first_bytes(&self) -> u64 {
         match self.allocation {
             Allocation::Thin => FIRST_BYTES.min(self.full_image_bytes()),
@@ -44,7 +45,7 @@ impl StoredVolume {
         }
     }
 
-    /// Tables take less than a hundredth. Only clusters that a crash has leaked bring an image further.
+    /// qcow2 metadata takes less than 1 %. Only clusters leaked by a crash make an image larger.
     fn full_image_bytes(&self) -> u64 {
         self.bytes + self.bytes / 64 + MIB
     }
@@ -63,10 +64,10 @@ impl StoredVolume {
     /// The size to extend it to when a guest has written up to `end`, if less than `headroom` is left.
     pub fn growth_with_headroom(&self, end: u64, headroom: u64) -> Option<u64> {
         let (has, full) = (bytes(&self.extents), self.full_image_bytes());
-        let most = if end > has { (has + EXTENT_BYTES).clamp(full, 2 * full) } else { full };
+        let max = if end > has { (has + EXTENT_BYTES).clamp(full, 2 * full) } else { full };
         let is_low = has.saturating_sub(end) < headroom;
         let is_thin = self.allocation == Allocation::Thin && has > 0;
-        (is_thin && is_low && has < most).then(|| most.min(end.min(has) + headroom + GROWTH_BYTES))
+        (is_thin && is_low && has < max).then(|| max.min(end.min(has) + headroom + GROWTH_BYTES))
     }
 }
 
@@ -95,7 +96,8 @@ pub fn space(state: &State, domain: DomainId, layout: &BlockLayout) -> Space {
     Space { total_bytes: all.saturating_sub(bytes(&layout.reserved)), free_bytes: bytes(&free(state, domain, layout)) }
 }
 
-/// Gives a volume extents until it has `wanted` bytes. False: the domain is full, and it has got what there was. On files there is nothing to give.
+/// Allocates extents until the volume has `wanted` bytes. Returns false if the domain is full, after allocating what
+/// was free. A no-op on file domains.
 pub fn allocate(state: &State, volume: &mut StoredVolume, wanted: u64) -> bool {
     let Some(domain) = state.domains.get(&volume.domain).filter(|domain| domain.place.is_block()) else { return true };
     let mut lacking = wanted.saturating_sub(bytes(&volume.extents)).div_ceil(EXTENT_BYTES);

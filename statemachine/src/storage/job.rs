@@ -1,8 +1,9 @@
-//! Long work on storage. A [`Job`] says what is wanted, in [`Step`]s. A host takes the next step, and the log answers with an [`Attempt`]: the
-//! [`Task`]s to do, on volumes that are allocated for this attempt alone. The seq of that batch is its token.
+//! Long-running storage operations. A [`Job`] is a list of [`Step`]s. A host claims the next step, and the log records
+//! an [`Attempt`]: the [`Task`]s to run, on volumes that are allocated for this attempt alone. The seq of that batch is
+//! its fencing token.
 //!
-//! Only the report of the attempt that a job has now changes anything. One whose host was fenced stays in the state all the same, until that
-//! host says that it is over: so long nobody else gets what it might still write (S1).
+//! Only the report of a job's current attempt has any effect. An attempt whose host was fenced stays in the state until
+//! that host reports its end, so that the volumes it might still write are not reused (S1).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,27 +20,27 @@ use crate::state::{Disk, State, Vm};
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Job {
     pub kind: JobKind,
-    /// The name of what it is about.
+    /// The name of the job's object.
     pub subject: String,
-    /// It neither starts nor moves meanwhile. While its guest runs, that host works.
+    /// The VM, which cannot start or migrate during the job. While its guest runs, the guest's host runs the job.
     pub vm: Option<VmId>,
-    /// That guest ran when this was ordered.
+    /// Whether the guest was running when the job was ordered.
     pub live: bool,
-    /// The only one that reaches what it needs.
+    /// The only host that can run the job, if there is such a restriction.
     pub host: Option<HostId>,
-    /// Nothing else is done with these, and no guest that has one starts.
+    /// The locked disks. No other operation can use them, and no guest with one of them can start.
     pub locks: BTreeSet<DiskId>,
     pub domains: BTreeSet<DomainId>,
-    /// Those that are left.
+    /// The remaining steps.
     pub steps: Vec<Step>,
-    /// It is removed again if the job fails, as are disks that were not made.
+    /// The object that the job creates. It is removed if the job fails, as are incomplete disks.
     pub product: Option<Product>,
     pub ordered_ms: u64,
-    /// The token of the attempt that counts.
+    /// The token of the current attempt.
     pub attempt: Option<Seq>,
-    /// Of the first step.
+    /// The progress of the current step.
     pub progress: Progress,
-    /// Why the last attempt failed, of a step that is tried until it succeeds.
+    /// The error of the last attempt, for a step that is retried until it succeeds.
     pub trouble: Option<String>,
 }
 
@@ -57,7 +58,7 @@ pub enum JobKind {
     Merge,
     Template,
     Clone,
-    /// Of a domain's volumes that nothing uses.
+    /// Deletes the unused volumes of a domain.
     Cleanup,
 }
 
@@ -76,31 +77,33 @@ pub struct Progress {
     pub total_bytes: u64,
 }
 
-/// What becomes true in one batch, or not at all.
+/// A part of a job whose result is committed atomically in one batch.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 #[schema(as = JobStep)]
 pub enum Step {
-    /// Disks get new tops.
+    /// Create new top volumes for disks.
     Make {
         volumes: Vec<NewVolume>,
         then: Then,
     },
-    /// A client fills the disk's top, through any host.
+    /// A client uploads to the disk's top volume, through any host.
     Receive {
         disk: DiskId,
     },
-    /// The disk's volumes are copied there.
+    /// Copy the disk's volumes to another domain.
     Move {
         disk: DiskId,
         domain: DomainId,
     },
-    /// The disk's volumes are merged until each has a use. A guest that writes too fast for that has won `rounds` times.
+    /// Merge the disk's unreferenced layers. `rounds` counts how often the merge failed to catch up with the guest's
+    /// writes.
     Merge {
         disk: DiskId,
         rounds: u8,
     },
-    /// Volumes give way to others that read the same. Headers change in place, so this is finished and never undone.
+    /// Replace volumes with others of the same content. Headers change in place, so this step is always finished and
+    /// never undone.
     Replace {
         disk: DiskId,
         by: BTreeMap<VolumeId, VolumeId>,
@@ -121,7 +124,7 @@ pub struct NewVolume {
     pub disk: DiskId,
     pub domain: DomainId,
     pub allocation: Allocation,
-    /// At least. Of an image, it is known when a host has looked.
+    /// The minimum size. The size of an image is known only after a host has inspected it.
     pub bytes: u64,
     pub source: Source,
 }
@@ -131,21 +134,21 @@ pub struct NewVolume {
 #[schema(as = VolumeSource)]
 pub enum Source {
     Zeros,
-    /// Nothing: all of it is written before anything is read.
+    /// No initial content: the volume is fully written before it is read.
     Unwritten,
-    /// An empty layer on this one.
+    /// An empty overlay on this volume.
     Over(VolumeId),
-    /// What a guest would read of this one and those under it.
+    /// A flattened copy of this volume and its backing chain.
     Copy(VolumeId),
-    /// The file that was received into the disk's top.
+    /// The file that was uploaded to the disk's top volume.
     Upload(Image),
     /// A file or device of the host.
     Path(Box<Disk>),
-    /// The running guest.
+    /// The memory of the running guest.
     Memory,
 }
 
-/// A file that is uploaded, as its sender says.
+/// An uploaded file, as the client describes it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[schema(as = UploadedImage)]
@@ -167,13 +170,14 @@ pub enum ImageFormat {
     Iso,
 }
 
-/// What else follows from new tops.
+/// The additional effect of a step that creates new top volumes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 #[schema(as = StepEffect)]
 pub enum Then {
     Nothing,
-    /// The old ones are a snapshot of the job's VM. What is no layer is the snapshot's, and no top.
+    /// The old top volumes become a snapshot of the job's VM. A new volume that is not an overlay belongs to the
+    /// snapshot instead of becoming a top.
     Snapshot {
         name: String,
         note: String,
@@ -184,11 +188,11 @@ pub enum Then {
         preview: bool,
         memory: bool,
     },
-    /// The VM names the disks in the place of their paths.
+    /// The VM's definition references the new disks in place of its files.
     Adopt,
-    /// The system on them loses what tells it from its copies.
+    /// Seal the volumes: remove the machine identity from the system on them.
     Seal,
-    /// The VM is as new in its pool.
+    /// The pool VM is reset to its template.
     Refresh,
 }
 
@@ -199,11 +203,11 @@ pub struct Attempt {
     /// The permit of the job's VM.
     pub epoch: Option<Epoch>,
     pub tasks: Vec<Task>,
-    /// Its host was fenced meanwhile.
+    /// Whether the host was fenced during the attempt.
     pub fenced: bool,
 }
 
-/// What a host does, in order.
+/// An operation that a host runs as part of an attempt, in order.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 #[schema(as = StorageTask)]
@@ -219,19 +223,19 @@ pub enum Task {
     },
     Receive(VolumeId),
     Seal(Vec<VolumeId>),
-    /// Byte for byte, but for the name of its parent.
+    /// Copy a volume byte for byte, except for the name of its backing volume.
     CopyLayer {
         from: VolumeId,
         to: VolumeId,
     },
-    /// Ends the attempt with [`Outcome::TooLarge`] unless little was written to this.
+    /// End the attempt with [`Outcome::TooLarge`] unless little was written to this volume.
     Weigh(VolumeId),
-    /// The guest's process closes these, until the log says what became of the attempt.
+    /// The VMM closes these disks until the log records the result of the attempt.
     Hold {
         disks: Vec<DiskId>,
         freeze: bool,
     },
-    /// Writes to the parent only what the child hides.
+    /// Write the child's data to the parent, changing only what the child overrides.
     Commit {
         child: VolumeId,
         parent: VolumeId,
@@ -240,12 +244,12 @@ pub enum Task {
         volume: VolumeId,
         onto: VolumeId,
     },
-    /// Becomes the file of a guest that is suspended here, under the attempt's token.
+    /// Turn the volume into the suspend file of a guest on this host, under the attempt's token.
     LoadMemory(VolumeId),
     Delete(VolumeId),
 }
 
-/// How an attempt ended. Nothing of it is under way any more.
+/// The result of an attempt, none of whose tasks is still running.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Outcome {
     Done {
@@ -253,12 +257,12 @@ pub enum Outcome {
         frozen: bool,
     },
     TooLarge,
-    /// Another may go on.
+    /// Another attempt may continue the step.
     Interrupted,
     Failed(String),
 }
 
-/// What is kept of a job for a while, for whoever waits for it.
+/// The result of a finished job, kept for a while for clients that wait for it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EndedJob {
     pub kind: JobKind,
@@ -270,7 +274,7 @@ pub struct EndedJob {
 }
 
 impl Job {
-    /// Under way, and as many that are over.
+    /// The most active jobs, and the most finished jobs that are kept.
     pub const MAX: usize = 512;
 
     /// The volumes that its steps will read.
@@ -296,7 +300,7 @@ impl Job {
         matches!(self.steps.first(), Some(Step::Replace { .. }))
     }
 
-    /// What an upload is of.
+    /// The image of an upload job.
     pub fn image(&self) -> Option<&Image> {
         let Step::Make { volumes, .. } = self.steps.last()? else { return None };
         match &volumes.first()?.source {
@@ -322,7 +326,7 @@ impl Source {
 }
 
 impl Task {
-    /// The volume that it makes.
+    /// The volume that the task creates.
     pub fn made(&self) -> Option<VolumeId> {
         match self {
             Task::Fill { volume: to, .. } | Task::Convert { to, .. } | Task::CopyLayer { to, .. } => Some(*to),
@@ -356,7 +360,7 @@ impl State {
         own.or_else(|| self.specs_of(&id, vm).flat_map(disks_of).find_map(|disk| self.job_of_disk(disk)))
     }
 
-    /// It gets no permit before storage is done with it.
+    /// Whether the VM must wait for storage work before it gets a permit.
     pub fn waits_for_storage(&self, id: VmId, vm: &Vm) -> bool {
         self.job_of_vm(id, vm).is_some()
             || self.is_used_up(id)
@@ -387,18 +391,18 @@ impl State {
         }
     }
 
-    /// Who is to take a job's next step.
+    /// The host that should run the job's next step.
     pub fn worker(&self, job: &Job) -> Option<HostId> {
         let of_guest = job.vm.filter(|_| job.mirror().is_none()).and_then(|vm| Some(self.vms.get(&vm)?.permit?.host));
         of_guest.or(job.host).or_else(|| self.keeper(*job.domains.first()?))
     }
 
-    /// A recovery puts domains into maintenance under their jobs.
+    /// Whether a domain of the job is not active. A recovery puts domains into maintenance even if they have jobs.
     pub fn is_held_up(&self, job: &Job) -> bool {
         job.domains.iter().filter_map(|id| self.domains.get(id)).any(|domain| domain.phase != DomainPhase::Active)
     }
 
-    /// The attempt of this token and its job, as long as it counts.
+    /// The attempt with this token and its job, if it is the job's current attempt.
     pub fn current_attempt(&self, token: Seq) -> Option<(&Attempt, &Job)> {
         let attempt = self.attempts.get(&token)?;
         Some((attempt, self.jobs.get(&attempt.job).filter(|job| job.attempt == Some(token))?))

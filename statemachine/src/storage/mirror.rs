@@ -99,8 +99,8 @@ impl State {
         spec.uefi_variables.take_if(|path| !stays(path));
         let lacking =
             self.hosts.iter().filter(|(host, it)| it.cluster == vm.cluster && self.mirror_target(**host).is_none());
-        let why = "it has no active local storage domain for the VM's disks; on that host, run `quorate storage add NAME \
-                   --path DIRECTORY`";
+        let why = "it has no active local storage domain for the VM's disks; on that host, run `quorate storage create \
+             NAME --path DIRECTORY`";
         let objections = lacking.map(|(host, _)| Objection { host: *host, why: why.to_owned() }).collect();
         Some((Vm { granted_spec: Some(Arc::new(spec)), ..vm.clone() }, objections))
     }

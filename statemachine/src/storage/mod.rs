@@ -1,18 +1,20 @@
-//! Storage as the log knows it (docs/design/storage.md). The log allocates; what lies on a domain is a copy.
+//! The replicated state of storage (docs/design/storage.md). The log is authoritative for allocation; the metadata on a
+//! domain is a copy.
 //!
 //! ```text
 //! VM, template --"disk:<id>"--> StoredDisk --top--> StoredVolume --parent--> StoredVolume ...   on a Domain
 //!                                Snapshot ---------------------------------------^
 //! ```
 //!
-//! Nobody deletes or merges a volume by name. Users drop references, and [`usage`] says what that has left without a use.
+//! Volumes are never deleted or merged directly. Users drop references, and [`usage`] finds the volumes that became
+//! unused.
 //!
 //! - [`domain`], [`disk`], [`snapshot`], [`template`]: the entities.
-//! - [`job`]: long work, and the attempts of hosts at it.
+//! - [`job`]: long-running operations, and the attempts of hosts at them.
 //! - [`mirror`]: local disks that follow their guest in a live migration.
-//! - [`extents`]: who has which part of a LUN.
-//! - [`description`]: what a domain says of itself, for another site.
-//! - [`chores`]: what is due without anybody asking.
+//! - [`extents`]: the allocation of LUN space.
+//! - [`description`]: the metadata on a domain, from which another site can import it.
+//! - [`chores`]: background tasks, such as cleanup and scheduled snapshots.
 //!
 //! The rules are in `decide/storage`.
 
@@ -42,7 +44,7 @@ pub const FEATURE_LEVEL: u32 = 11;
 pub const MIB: u64 = 1 << 20;
 pub const GIB: u64 = 1 << 30;
 
-/// A size as people say it.
+/// Formats a size with a binary unit, such as `1.5 GiB`.
 pub fn size_in_words(bytes: u64) -> String {
     let units = [(1 << 40, "TiB"), (GIB, "GiB"), (MIB, "MiB"), (1 << 10, "KiB")];
     match units.into_iter().find(|(unit, _)| bytes >= *unit) {

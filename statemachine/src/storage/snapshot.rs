@@ -1,4 +1,4 @@
-//! Snapshots: a VM's definition and the volumes that its disks were at one moment.
+//! Snapshots: a VM's definition and the volumes of its disks at one point in time.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,9 +26,9 @@ pub struct Snapshot {
 #[serde(rename_all = "snake_case")]
 pub enum SnapshotKind {
     Manual,
-    /// Its schedule deletes it in time.
+    /// Created by a schedule, which also deletes it.
     Scheduled,
-    /// The way back from a preview. Restoring it ends the preview, and so does deleting it.
+    /// The state before a preview. Restoring or deleting this snapshot ends the preview.
     BeforePreview,
 }
 
@@ -37,9 +37,9 @@ pub enum SnapshotKind {
 pub enum Consistency {
     /// The guest was down.
     Stopped,
-    /// Its agent had frozen its file systems.
+    /// The guest agent had frozen the file systems.
     Frozen,
-    /// As after a power cut, but with its memory where that was kept.
+    /// Crash-consistent, as after a power failure, unless the memory was saved too.
     Crash,
 }
 
@@ -47,12 +47,12 @@ pub enum Consistency {
 #[serde(deny_unknown_fields)]
 pub struct SnapshotSchedule {
     pub every_minutes: u32,
-    /// The newest so many stay.
+    /// The number of newest snapshots to keep.
     pub keep: u8,
 }
 
 impl Snapshot {
-    /// Of one VM, all branches together.
+    /// The most snapshots of one VM, across all branches.
     pub const MAX: usize = 100;
     pub const BEFORE_PREVIEW: &str = "before-preview";
 

@@ -1,4 +1,4 @@
-//! Templates, and the pools of VMs that are made of them.
+//! Templates, and the VM pools that are cloned from them.
 
 use std::sync::Arc;
 
@@ -9,11 +9,11 @@ use super::TemplateId;
 use crate::ids::{Seq, VmId};
 use crate::state::{State, VmSpec};
 
-/// A definition with disks of its own, which never change.
+/// A VM definition with its own immutable disks.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Template {
     pub name: String,
-    /// Counts those of one name, from 1.
+    /// The version among templates with the same name, from 1.
     pub version: u32,
     pub note: String,
     pub spec: Arc<VmSpec>,
@@ -22,11 +22,11 @@ pub struct Template {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct VmPool {
     pub template: TemplateId,
-    /// So many VMs are kept in it.
+    /// The number of VMs to maintain in the pool.
     pub size: u32,
-    /// So many of those that nobody has taken are kept running.
+    /// The number of free VMs to keep running.
     pub prestarted: u32,
-    /// One that goes down forgets what it wrote, and is free again.
+    /// Whether a VM that stops discards its changes and becomes free again.
     pub stateless: bool,
 }
 
@@ -34,7 +34,7 @@ pub struct VmPool {
 pub struct PoolMember {
     pub pool: String,
     pub taken: bool,
-    /// When its disks last were the template's.
+    /// The seq at which the VM's disks were last reset to the template.
     pub fresh_at: Seq,
 }
 
@@ -55,7 +55,7 @@ impl State {
         self.pool_members.iter().filter(move |(_, member)| member.pool == pool).map(|(vm, member)| (*vm, member))
     }
 
-    /// A stateless VM that has run, and has not forgotten that yet.
+    /// Whether this is a stateless VM that has run and has not been reset yet.
     pub fn is_used_up(&self, id: VmId) -> bool {
         let (Some(member), Some(vm)) = (self.pool_members.get(&id), self.vms.get(&id)) else { return false };
         self.pools.get(&member.pool).is_some_and(|pool| pool.stateless)

@@ -1,4 +1,5 @@
-//! Which volumes still have a use. One that nothing rests on is deleted; one that only its single child rests on takes that child in.
+//! Finds the volumes that are still in use. An unreferenced volume is deleted; one that only its single child
+//! references is merged with that child.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,14 +9,14 @@ use crate::state::State;
 
 pub struct Usage<'a> {
     state: &'a State,
-    /// Tops of disks, and what snapshots are.
+    /// The top volumes of disks, and the volumes of snapshots.
     named: BTreeSet<VolumeId>,
-    /// What jobs will read, and what attempts may write.
+    /// The volumes that jobs will read, and those that attempts may write.
     busy: BTreeSet<VolumeId>,
-    /// Those of both kinds and all under them, each with the number of its children among them.
+    /// Both sets with their backing chains, each volume with its number of needed children.
     needed: BTreeMap<VolumeId, u32>,
-    /// What attempts are deleting. These keep their own space, and nothing under them.
-    doomed: BTreeSet<VolumeId>,
+    /// The volumes that attempts are deleting. They keep their own space, but not their backing chains.
+    deleting: BTreeSet<VolumeId>,
 }
 
 impl<'a> Usage<'a> {
@@ -24,19 +25,20 @@ impl<'a> Usage<'a> {
         let named: BTreeSet<_> = tops.chain(state.snapshots.values().flat_map(Snapshot::all_volumes)).collect();
         let attempts = state.attempts.values().filter(|it| !(it.fenced && mutant::is_on(Mutant::FencedVolumesReused)));
         let mut busy: BTreeSet<_> = state.jobs.values().flat_map(Job::sources).collect();
-        let mut doomed = BTreeSet::new();
+        let mut deleting = BTreeSet::new();
         for task in attempts.flat_map(|attempt| &attempt.tasks) {
             match task {
-                Task::Delete(volume) => doomed.extend([*volume]),
-                // The name that it may still write into a header has to stay the right one.
+                Task::Delete(volume) => deleting.extend([*volume]),
+                // The backing volume whose name the attempt may still write into a header must stay valid.
                 Task::Rebase { volume, onto } => busy.extend([*volume, *onto]),
                 task => busy.extend(task.written()),
             }
         }
-        // Nobody knows what rests on the volumes of a disk whose other ones are on a domain that is not imported yet.
-        let torn = state.disks.iter().filter(|(id, disk)| disk.top.is_some() && state.chain_of_disk(**id).is_none());
-        let torn: BTreeSet<DiskId> = torn.map(|(id, _)| *id).collect();
-        busy.extend(state.volumes.iter().filter(|(_, volume)| torn.contains(&volume.disk)).map(|(id, _)| *id));
+        // If part of a disk is on a domain that is not imported yet, the references to its other volumes are unknown.
+        let incomplete =
+            state.disks.iter().filter(|(id, disk)| disk.top.is_some() && state.chain_of_disk(**id).is_none());
+        let incomplete: BTreeSet<DiskId> = incomplete.map(|(id, _)| *id).collect();
+        busy.extend(state.volumes.iter().filter(|(_, volume)| incomplete.contains(&volume.disk)).map(|(id, _)| *id));
         let mut needed: BTreeMap<VolumeId, u32> = named.iter().chain(&busy).map(|id| (*id, 0)).collect();
         let mut to_follow: Vec<VolumeId> = needed.keys().copied().collect();
         while let Some(id) = to_follow.pop() {
@@ -45,19 +47,19 @@ impl<'a> Usage<'a> {
                 *needed.entry(parent).or_default() += 1;
             }
         }
-        Usage { state, named, busy, needed, doomed }
+        Usage { state, named, busy, needed, deleting }
     }
 
     pub fn is_needed(&self, volume: VolumeId) -> bool {
-        self.needed.contains_key(&volume) || self.doomed.contains(&volume)
+        self.needed.contains_key(&volume) || self.deleting.contains(&volume)
     }
 
-    /// Once a volume is here, nothing ever uses it again.
+    /// The unused volumes. An unused volume is never used again.
     pub fn unused(&self) -> impl Iterator<Item = (VolumeId, &'a StoredVolume)> {
         self.state.volumes.iter().filter(|(id, _)| !self.is_needed(**id)).map(|(id, volume)| (*id, volume))
     }
 
-    /// What can be merged: the disk, the child, its parent.
+    /// The possible merges, as (disk, child, parent).
     pub fn merges(&self) -> impl Iterator<Item = (DiskId, VolumeId, VolumeId)> {
         self.needed.keys().filter(|id| !self.busy.contains(id)).filter_map(|id| {
             let child = self.state.volumes.get(id)?;

@@ -1,4 +1,4 @@
-//! Devices that come to a guest and leave it while it runs; its memory; processors; how guests may be moved. One story each.
+//! Rules for device hot plug, memory ballooning, CPU models and migration policies.
 
 use statemachine::command::{Actor, Command, LaterChange, MachineChange, VmChange, VmSpecChange};
 use statemachine::ids::{HostId, VmId};
@@ -11,11 +11,11 @@ use statemachine::{invariants, planner};
 
 use crate::cluster::Cluster;
 
-/// Two hosts; `web` runs with one disk and one card.
+/// Two hosts; `web` runs with one disk and one NIC.
 fn running() -> (Cluster, VmId) {
     let mut cluster = Cluster::of(2);
     cluster.root(Cluster::define_with("web", vec![Disk::raw("root", "/srv/root")], 1)).expect("defined");
-    cluster.start("web").expect("room");
+    cluster.start("web").expect("capacity is available");
     let vm = cluster.vm("web");
     up(&mut cluster, "web");
     (cluster, vm)
@@ -24,15 +24,15 @@ fn running() -> (Cluster, VmId) {
 fn up(cluster: &mut Cluster, name: &str) {
     let (vm, permit) = (cluster.vm(name), cluster.permit(name));
     let report = cluster.report(permit.host);
-    let told = Command::ReportVmStatus { report, vm, epoch: permit.epoch, status: GuestStatus::Up };
-    cluster.ask(Actor::Host(permit.host), permit.host, told).expect("its own guest");
+    let command = Command::ReportVmStatus { report, vm, epoch: permit.epoch, status: GuestStatus::Up };
+    cluster.submit(Actor::Host(permit.host), permit.host, command).expect("the host runs the guest");
 }
 
 fn change(cluster: &mut Cluster, vm: VmId, spec: VmSpecChange) -> Result<(), Rejection> {
     let change = VmChange { spec, ..VmChange::default() };
-    let said = cluster.root(Command::VmChange { vm, change }).map(|_| ());
+    let result = cluster.root(Command::VmChange { vm, change }).map(|_| ());
     assert_eq!(invariants::check(&cluster.fold.state), []);
-    said
+    result
 }
 
 fn plug(cluster: &mut Cluster, vm: VmId, disk: Disk) -> Result<(), Rejection> {
@@ -47,11 +47,11 @@ fn unplug(cluster: &mut Cluster, vm: VmId, id: &str) -> Result<(), Rejection> {
     change(cluster, vm, VmSpecChange { unplug: vec![id.to_owned()], ..VmSpecChange::default() })
 }
 
-fn says(cluster: &mut Cluster, name: &str, device: &str, word: DeviceReport) {
+fn report_device(cluster: &mut Cluster, name: &str, device: &str, status: DeviceReport) {
     let (vm, permit) = (cluster.vm(name), cluster.permit(name));
     let report = cluster.report(permit.host);
-    let told = Command::ReportVmDevice { report, vm, epoch: permit.epoch, device: device.to_owned(), word };
-    cluster.ask(Actor::Host(permit.host), permit.host, told).expect("its own guest");
+    let command = Command::ReportVmDevice { report, vm, epoch: permit.epoch, device: device.to_owned(), word: status };
+    cluster.submit(Actor::Host(permit.host), permit.host, command).expect("the host runs the guest");
     assert_eq!(invariants::check(&cluster.fold.state), []);
 }
 
@@ -71,44 +71,44 @@ fn a_disk_that_is_plugged_belongs_to_the_guest_before_its_host_acts() {
     assert_eq!(granted(&cluster, vm).device_ids().collect::<Vec<_>>(), ["root", "data", "n0"]);
     assert!(plugs(&cluster, vm).coming.contains("data"));
     let slots: Vec<_> = granted(&cluster, vm).disks.iter().map(|disk| disk.slot).collect();
-    assert_eq!(slots, [Some(1), Some(2)], "what was there stays where the guest sees it");
+    assert_eq!(slots, [Some(1), Some(2)], "existing devices keep their slots");
     assert_eq!(cluster.fold.state.vms.get(&vm).unwrap().spec.disks, granted(&cluster, vm).disks);
 
     cluster.root(Cluster::define_on_disk("db", "/srv/data", false)).unwrap();
     assert!(matches!(cluster.start("db"), Err(Rejection::DiskInUse { .. })), "S2");
-    says(&mut cluster, "web", "data", DeviceReport::Plugged);
+    report_device(&mut cluster, "web", "data", DeviceReport::Plugged);
     assert!(plugs(&cluster, vm).coming.is_empty());
     assert!(!cluster.fold.state.vms.get(&vm).unwrap().runs_with_another_spec());
 }
 
 #[test]
-fn a_disk_that_leaves_belongs_to_the_guest_until_nothing_of_it_is_open() {
+fn an_unplugged_disk_stays_in_use_until_it_is_closed() {
     let (mut cluster, vm) = running();
     unplug(&mut cluster, vm, "root").unwrap();
     cluster.root(Cluster::define_on_disk("db", "/srv/root", false)).unwrap();
     assert!(matches!(cluster.start("db"), Err(Rejection::DiskInUse { .. })));
-    says(&mut cluster, "web", "root", DeviceReport::Kept("the guest keeps it".to_owned()));
+    report_device(&mut cluster, "web", "root", DeviceReport::Kept("the guest keeps it".to_owned()));
     assert!(matches!(cluster.start("db"), Err(Rejection::DiskInUse { .. })));
     let back = plug(&mut cluster, vm, Disk::raw("root", "/srv/root")).unwrap_err();
-    assert!(back.to_string().contains("on its way out"), "{back}");
+    assert!(back.to_string().contains("being unplugged"), "{back}");
     let other_name = plug(&mut cluster, vm, Disk::raw("again", "/srv/root")).unwrap_err();
     assert!(other_name.to_string().contains("/srv/root open"), "{other_name}");
 
-    says(&mut cluster, "web", "root", DeviceReport::Unplugged);
+    report_device(&mut cluster, "web", "root", DeviceReport::Unplugged);
     assert_eq!(plugs(&cluster, vm), Plugs::default());
     assert_eq!(granted(&cluster, vm).device_ids().collect::<Vec<_>>(), ["n0"]);
     cluster.start("db").expect("it is free");
 }
 
 #[test]
-fn no_slot_is_given_twice_while_its_device_leaves() {
+fn a_slot_is_not_reused_during_hot_unplug() {
     let (mut cluster, vm) = running();
     plug(&mut cluster, vm, Disk::raw("data", "/srv/data")).unwrap();
     unplug(&mut cluster, vm, "data").unwrap();
     plug(&mut cluster, vm, Disk::raw("more", "/srv/more")).unwrap();
     let slot = |cluster: &Cluster, id: &str| granted(cluster, vm).disks.iter().find(|disk| disk.id == id).unwrap().slot;
     assert_eq!((slot(&cluster, "data"), slot(&cluster, "more")), (Some(2), Some(3)));
-    says(&mut cluster, "web", "data", DeviceReport::Unplugged);
+    report_device(&mut cluster, "web", "data", DeviceReport::Unplugged);
     plug(&mut cluster, vm, Disk::raw("last", "/srv/last")).unwrap();
     assert_eq!(slot(&cluster, "last"), Some(2));
     let taken = plug(&mut cluster, vm, Disk { slot: Some(3), ..Disk::raw("worse", "/srv/worse") });
@@ -116,11 +116,11 @@ fn no_slot_is_given_twice_while_its_device_leaves() {
 }
 
 #[test]
-fn a_guest_on_its_way_and_one_that_ends_keep_the_devices_that_they_have() {
+fn hot_plug_is_rejected_while_migrating_or_stopping() {
     let (mut cluster, vm) = running();
     cluster.root(Command::VmMigrate { vm, host: None }).expect("another host");
-    let refused = plug(&mut cluster, vm, Disk::raw("data", "/srv/data")).unwrap_err();
-    assert!(refused.to_string().contains("cancel-migration"), "{refused}");
+    let rejection = plug(&mut cluster, vm, Disk::raw("data", "/srv/data")).unwrap_err();
+    assert!(rejection.to_string().contains("cancel-migration"), "{rejection}");
     cluster.root(Command::VmCancelMigration { vm }).unwrap();
     plug(&mut cluster, vm, Disk::raw("data", "/srv/data")).unwrap();
 
@@ -133,7 +133,7 @@ fn a_guest_on_its_way_and_one_that_ends_keep_the_devices_that_they_have() {
 }
 
 #[test]
-fn what_only_changes_waits_for_the_next_start() {
+fn a_modified_device_is_pending_until_the_next_start() {
     let (mut cluster, vm) = running();
     let faster = Disk { read_only: true, ..Disk::raw("root", "/srv/root") };
     change(&mut cluster, vm, VmSpecChange { disks: Some(vec![faster]), ..VmSpecChange::default() }).unwrap();
@@ -143,19 +143,19 @@ fn what_only_changes_waits_for_the_next_start() {
 }
 
 #[test]
-fn a_word_about_a_device_is_believed_where_it_fits() {
+fn only_expected_device_reports_are_recorded() {
     let (mut cluster, vm) = running();
     plug(&mut cluster, vm, Disk::raw("data", "/srv/data")).unwrap();
     let before = cluster.fold.head.seq;
-    says(&mut cluster, "web", "data", DeviceReport::Unplugged);
-    says(&mut cluster, "web", "root", DeviceReport::Kept("why".to_owned()));
-    says(&mut cluster, "web", "other", DeviceReport::Plugged);
-    assert_eq!(cluster.fold.head.seq, before, "nobody asked for any of it");
-    says(&mut cluster, "web", "data", DeviceReport::NotPlugged("no such file".to_owned()));
-    assert!(plugs(&cluster, vm).coming.contains("data"), "it is tried again");
+    report_device(&mut cluster, "web", "data", DeviceReport::Unplugged);
+    report_device(&mut cluster, "web", "root", DeviceReport::Kept("why".to_owned()));
+    report_device(&mut cluster, "web", "other", DeviceReport::Plugged);
+    assert_eq!(cluster.fold.head.seq, before, "unsolicited reports are ignored");
+    report_device(&mut cluster, "web", "data", DeviceReport::NotPlugged("no such file".to_owned()));
+    assert!(plugs(&cluster, vm).coming.contains("data"), "the hot plug is retried");
     let seq = cluster.fold.head.seq;
-    says(&mut cluster, "web", "data", DeviceReport::NotPlugged("no such file".to_owned()));
-    assert_eq!(cluster.fold.head.seq, seq, "said once");
+    report_device(&mut cluster, "web", "data", DeviceReport::NotPlugged("no such file".to_owned()));
+    assert_eq!(cluster.fold.head.seq, seq, "a repeated report is not recorded");
 }
 
 /// `web` runs with an image in its drive.
@@ -164,34 +164,34 @@ fn with_cdrom() -> (Cluster, VmId) {
     let cdroms = vec!["/a.iso".to_owned()];
     let spec = VmSpec { cdroms, ..Cluster::spec(1, 64) };
     cluster.root(Cluster::definition("web", spec, RunStrategy::Manual)).unwrap();
-    cluster.start("web").expect("room");
+    cluster.start("web").expect("capacity is available");
     let vm = cluster.vm("web");
     (cluster, vm)
 }
 
-/// A drive stays; what its host says is about the medium in it.
+/// A CD-ROM drive is never unplugged, so the host's reports describe its medium.
 #[test]
-fn a_medium_that_does_not_get_in_is_told_of_until_the_drive_is_as_it_should_be() {
+fn a_failed_media_change_is_reported_until_resolved() {
     let (mut cluster, vm) = with_cdrom();
     let missing = || DeviceReport::NotPlugged("no such file".to_owned());
     for settled in [DeviceReport::Plugged, DeviceReport::Unplugged] {
-        says(&mut cluster, "web", "CD1", missing());
+        report_device(&mut cluster, "web", "CD1", missing());
         assert_eq!(plugs(&cluster, vm).reported.get("CD1"), Some(&missing()));
-        says(&mut cluster, "web", "CD1", settled);
+        report_device(&mut cluster, "web", "CD1", settled);
         assert_ne!(plugs(&cluster, vm).reported.get("CD1"), Some(&missing()));
     }
     assert_eq!(plugs(&cluster, vm), Plugs::default());
     assert_eq!(granted(&cluster, vm).cdroms, ["/a.iso"]);
 
     let seq = cluster.fold.head.seq;
-    says(&mut cluster, "web", "CD2", missing());
-    says(&mut cluster, "web", "CD1", DeviceReport::Unplugged);
-    says(&mut cluster, "web", "CD1", DeviceReport::Kept("why".to_owned()));
-    assert_eq!(cluster.fold.head.seq, seq, "it has no such drive, and nothing was said of the other");
+    report_device(&mut cluster, "web", "CD2", missing());
+    report_device(&mut cluster, "web", "CD1", DeviceReport::Unplugged);
+    report_device(&mut cluster, "web", "CD1", DeviceReport::Kept("why".to_owned()));
+    assert_eq!(cluster.fold.head.seq, seq, "CD2 does not exist, and CD1 has no pending report");
 }
 
 #[test]
-fn an_image_that_is_named_again_is_wanted_again_where_it_is_out() {
+fn setting_an_ejected_image_again_reinserts_it() {
     let (mut cluster, vm) = with_cdrom();
     let again = |cluster: &mut Cluster| {
         let cdroms = Some(vec!["/a.iso".to_owned()]);
@@ -201,16 +201,19 @@ fn an_image_that_is_named_again_is_wanted_again_where_it_is_out() {
     };
     let seq = cluster.fold.head.seq;
     assert_eq!(again(&mut cluster), None);
-    assert_eq!(cluster.fold.head.seq, seq, "nothing is said of that drive");
-    says(&mut cluster, "web", "CD1", DeviceReport::NotPlugged("the guest has ejected it".to_owned()));
+    assert_eq!(cluster.fold.head.seq, seq, "the drive has no failure to retry");
+    report_device(&mut cluster, "web", "CD1", DeviceReport::NotPlugged("the guest has ejected it".to_owned()));
     change(&mut cluster, vm, VmSpecChange { vcpus: Some(2), ..VmSpecChange::default() }).unwrap();
-    assert!(matches!(plugs(&cluster, vm).reported.get("CD1"), Some(DeviceReport::NotPlugged(_))), "not by this");
+    assert!(
+        matches!(plugs(&cluster, vm).reported.get("CD1"), Some(DeviceReport::NotPlugged(_))),
+        "an unrelated change does not retry"
+    );
     assert_eq!(again(&mut cluster), Some(DeviceReport::Unplugged));
-    says(&mut cluster, "web", "CD1", DeviceReport::Plugged);
+    report_device(&mut cluster, "web", "CD1", DeviceReport::Plugged);
     assert_eq!(again(&mut cluster), Some(DeviceReport::Plugged));
 
-    // Together with something else.
-    says(&mut cluster, "web", "CD1", DeviceReport::NotPlugged("the guest has ejected it".to_owned()));
+    // The same, combined with another change.
+    report_device(&mut cluster, "web", "CD1", DeviceReport::NotPlugged("the guest has ejected it".to_owned()));
     let cdroms = Some(vec!["/a.iso".to_owned()]);
     let machine = MachineChange::of(LaterChange { cdroms, ..LaterChange::default() });
     change(&mut cluster, vm, VmSpecChange { vcpus: Some(3), machine, ..VmSpecChange::default() }).unwrap();
@@ -218,7 +221,7 @@ fn an_image_that_is_named_again_is_wanted_again_where_it_is_out() {
 }
 
 #[test]
-fn a_card_and_a_disk_do_not_share_a_name() {
+fn a_nic_and_a_disk_cannot_share_an_id() {
     let (mut cluster, vm) = running();
     let nic = Nic::new("root", "br0");
     let both = VmSpecChange { plug: Devices { disks: Vec::new(), nics: vec![nic] }, ..VmSpecChange::default() };
@@ -226,7 +229,7 @@ fn a_card_and_a_disk_do_not_share_a_name() {
 }
 
 #[test]
-fn a_running_guest_makes_do_with_less_memory_within_bounds() {
+fn the_balloon_target_is_bounded() {
     let (mut cluster, vm) = running();
     assert!(cluster.root(Command::VmMemory { vm, mib: 65 }).is_err(), "more than it has");
     cluster.root(Cluster::define("big", 1, 512, statemachine::state::RunStrategy::Manual)).unwrap();
@@ -240,7 +243,7 @@ fn a_running_guest_makes_do_with_less_memory_within_bounds() {
     assert_eq!(cluster.fold.state.memory_targets.get(&big), None);
 }
 
-fn report_processor(cluster: &mut Cluster, host: HostId, models: &[CpuModel], fingerprint: &str) {
+fn report_cpu(cluster: &mut Cluster, host: HostId, models: &[CpuModel], fingerprint: &str) {
     let processor = HostProcessor {
         vendor: "GenuineIntel".to_owned(),
         model_name: "a processor".to_owned(),
@@ -250,7 +253,9 @@ fn report_processor(cluster: &mut Cluster, host: HostId, models: &[CpuModel], fi
         scales_tsc: false,
     };
     let report = cluster.report(host);
-    cluster.ask(Actor::Host(host), host, Command::ReportProcessor { report, processor }).expect("its own word");
+    cluster
+        .submit(Actor::Host(host), host, Command::ReportProcessor { report, processor })
+        .expect("the host may report this");
 }
 
 #[test]
@@ -260,24 +265,24 @@ fn a_guest_gets_the_model_that_its_cluster_has_in_common_when_it_starts() {
     cluster.root(Cluster::define("old", 1, 64, statemachine::state::RunStrategy::Manual)).unwrap();
     cluster.start("old").unwrap();
     let model = |cluster: &Cluster, name: &str| granted(cluster, cluster.vm(name)).cpu.model;
-    assert_eq!(model(&cluster, "old"), CpuModel::Cluster, "nobody has said anything yet");
+    assert_eq!(model(&cluster, "old"), CpuModel::Cluster, "no host has reported its CPU yet");
 
-    report_processor(&mut cluster, first, &[CpuModel::V3, CpuModel::V2], "a");
-    report_processor(&mut cluster, second, &[CpuModel::V2], "b");
+    report_cpu(&mut cluster, first, &[CpuModel::V3, CpuModel::V2], "a");
+    report_cpu(&mut cluster, second, &[CpuModel::V2], "b");
     cluster.root(Cluster::define("web", 1, 64, statemachine::state::RunStrategy::Manual)).unwrap();
     cluster.start("web").unwrap();
     assert_eq!(model(&cluster, "web"), CpuModel::V2);
-    report_processor(&mut cluster, second, &[CpuModel::V3, CpuModel::V2], "b");
-    assert_eq!(model(&cluster, "web"), CpuModel::V2, "for as long as it runs");
+    report_cpu(&mut cluster, second, &[CpuModel::V3, CpuModel::V2], "b");
+    assert_eq!(model(&cluster, "web"), CpuModel::V2, "the model is fixed while the guest runs");
     assert!(!cluster.fold.state.vms.get(&cluster.vm("web")).unwrap().runs_with_another_spec());
 }
 
 #[test]
-fn a_guest_moves_where_its_processor_is() {
+fn a_guest_migrates_only_to_a_compatible_cpu() {
     let mut cluster = Cluster::of(2);
     let (first, second) = (cluster.host(0), cluster.host(1));
-    report_processor(&mut cluster, first, &[CpuModel::V3, CpuModel::V2], "a");
-    report_processor(&mut cluster, second, &[CpuModel::V2], "b");
+    report_cpu(&mut cluster, first, &[CpuModel::V3, CpuModel::V2], "a");
+    report_cpu(&mut cluster, second, &[CpuModel::V2], "b");
     for (name, model) in [("all", CpuModel::Host), ("new", CpuModel::V3)] {
         cluster.root(Cluster::define(name, 1, 64, statemachine::state::RunStrategy::Manual)).unwrap();
         let vm = cluster.vm(name);
@@ -285,21 +290,21 @@ fn a_guest_moves_where_its_processor_is() {
         change(&mut cluster, vm, VmSpecChange { cpu, ..VmSpecChange::default() }).unwrap();
         cluster.root(Command::VmStart { vm, host: Some(first) }).unwrap();
         up(&mut cluster, name);
-        let refused = cluster.root(Command::VmMigrate { vm, host: Some(second) }).unwrap_err();
-        assert!(refused.to_string().contains("processor"), "{refused}");
+        let rejection = cluster.root(Command::VmMigrate { vm, host: Some(second) }).unwrap_err();
+        assert!(rejection.to_string().contains("CPU"), "{rejection}");
     }
     let new = cluster.vm("new");
     cluster.root(Command::VmStop { vm: new, mode: StopMode::PowerOff }).unwrap();
     cluster.exit("new", ExitReason::PoweredOff);
     let there = cluster.root(Command::VmStart { vm: new, host: Some(second) }).unwrap_err();
-    assert!(there.to_string().contains("cannot be x86-64-v3"), "{there}");
+    assert!(there.to_string().contains("does not support model x86-64-v3"), "{there}");
 
-    report_processor(&mut cluster, second, &[CpuModel::V2], "a");
+    report_cpu(&mut cluster, second, &[CpuModel::V2], "a");
     let all = cluster.vm("all");
-    cluster.root(Command::VmMigrate { vm: all, host: Some(second) }).expect("an equal processor");
+    cluster.root(Command::VmMigrate { vm: all, host: Some(second) }).expect("an identical CPU");
 }
 
-/// A guest with this model that is up on the first host.
+/// Starts a guest with this CPU model on the first host.
 fn with_model(cluster: &mut Cluster, name: &str, model: CpuModel) -> VmId {
     cluster.root(Cluster::define(name, 1, 64, statemachine::state::RunStrategy::Manual)).unwrap();
     let vm = cluster.vm(name);
@@ -316,17 +321,17 @@ fn a_guest_keeps_the_version_of_its_model_that_it_was_started_with() {
     let (first, second) = (cluster.host(0), cluster.host(1));
     let model =
         |cluster: &Cluster, vm: VmId| cluster.fold.state.vms.get(&vm).unwrap().granted_spec.clone().unwrap().cpu.model;
-    report_processor(&mut cluster, first, &[CpuModel::V3, CpuModel::V2], "a");
-    report_processor(&mut cluster, second, &[CpuModel::V3, CpuModel::V2], "b");
+    report_cpu(&mut cluster, first, &[CpuModel::V3, CpuModel::V2], "a");
+    report_cpu(&mut cluster, second, &[CpuModel::V3, CpuModel::V2], "b");
     let old = with_model(&mut cluster, "old", CpuModel::V3);
-    // Both hosts have a new release.
+    // Both hosts are upgraded.
     let newer = [CpuModel::V3R3, CpuModel::V3R2, CpuModel::V3, CpuModel::V2];
-    report_processor(&mut cluster, first, &newer, "a");
-    report_processor(&mut cluster, second, &newer[1..], "b");
+    report_cpu(&mut cluster, first, &newer, "a");
+    report_cpu(&mut cluster, second, &newer[1..], "b");
     let new = with_model(&mut cluster, "new", CpuModel::V3);
     assert_eq!((model(&cluster, old), model(&cluster, new)), (CpuModel::V3, CpuModel::V3R2));
     for vm in [old, new] {
-        assert!(!cluster.fold.state.vms.get(&vm).unwrap().runs_with_another_spec(), "it is what its definition says");
+        assert!(!cluster.fold.state.vms.get(&vm).unwrap().runs_with_another_spec(), "no change is pending");
         cluster.root(Command::VmMigrate { vm, host: Some(second) }).expect("all hosts run it");
     }
     assert_eq!((model(&cluster, old), model(&cluster, new)), (CpuModel::V3, CpuModel::V3R2));
@@ -336,34 +341,34 @@ fn a_guest_keeps_the_version_of_its_model_that_it_was_started_with() {
 fn a_guest_with_nested_virtualization_stays_where_it_is() {
     let mut cluster = Cluster::of(2);
     let (first, second) = (cluster.host(0), cluster.host(1));
-    report_processor(&mut cluster, first, &[CpuModel::HostNested], "a");
-    report_processor(&mut cluster, second, &[CpuModel::HostNested], "a");
+    report_cpu(&mut cluster, first, &[CpuModel::HostNested], "a");
+    report_cpu(&mut cluster, second, &[CpuModel::HostNested], "a");
     let vm = with_model(&mut cluster, "web", CpuModel::HostNested);
-    let refused = cluster.root(Command::VmMigrate { vm, host: None }).unwrap_err().to_string();
-    assert!(refused.contains("nested virtualization"), "{refused}");
+    let rejection = cluster.root(Command::VmMigrate { vm, host: None }).unwrap_err().to_string();
+    assert!(rejection.contains("nested virtualization"), "{rejection}");
 }
 
 #[test]
-fn guests_leave_a_host_in_maintenance_unless_their_policy_says_no() {
+fn maintenance_evacuates_guests_unless_the_policy_forbids_it() {
     let (mut cluster, vm) = running();
     let host = cluster.permit("web").host;
-    let moves = |cluster: &Cluster| planner::evacuations(&cluster.fold.state).collect::<Vec<_>>();
-    assert_eq!(moves(&cluster), []);
+    let migrations = |cluster: &Cluster| planner::evacuations(&cluster.fold.state).collect::<Vec<_>>();
+    assert_eq!(migrations(&cluster), []);
     cluster.root(Command::HostMaintenance { host }).unwrap();
-    assert_eq!(moves(&cluster), [Command::VmMigrate { vm, host: None }]);
+    assert_eq!(migrations(&cluster), [Command::VmMigrate { vm, host: None }]);
     let stay = MigrationPolicy { automatic: Some(false), ..MigrationPolicy::default() };
     let id = cluster.fold.state.vms.get(&vm).unwrap().cluster;
     cluster.root(Command::ClusterMigrationPolicy { cluster: id, policy: stay }).unwrap();
-    assert_eq!(moves(&cluster), []);
+    assert_eq!(migrations(&cluster), []);
     cluster.root(Command::ClusterMigrationPolicy { cluster: id, policy: MigrationPolicy::default() }).unwrap();
 
-    for command in moves(&cluster) {
-        cluster.duty(command).expect("the other host has room");
+    for command in migrations(&cluster) {
+        cluster.duty(command).expect("the other host has capacity");
     }
     assert!(cluster.fold.state.moving(vm).is_some());
     let seq = cluster.fold.head.seq;
-    for command in moves(&cluster) {
-        cluster.duty(command).expect("asked again, it is under way");
+    for command in migrations(&cluster) {
+        cluster.duty(command).expect("a repeated request is a no-op");
     }
     assert_eq!(cluster.fold.head.seq, seq);
 }

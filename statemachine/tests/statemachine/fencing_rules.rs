@@ -1,4 +1,4 @@
-//! What becomes of the guests of hosts that are lost. One story each.
+//! Rules for fencing unreachable hosts and failing over their guests.
 
 mod definitions;
 mod disarm;
@@ -16,7 +16,7 @@ use statemachine::{fencing, planner};
 
 use crate::cluster::{Cluster, boot};
 
-/// Hosts whose silence proves something.
+/// A site whose hosts have watchdogs, so that lease expiry fences them.
 fn site(hosts: u16) -> Cluster {
     let mut cluster = Cluster::of(hosts);
     for index in 0..usize::from(hosts) {
@@ -25,102 +25,106 @@ fn site(hosts: u16) -> Cluster {
         (facts.watchdog_timeout_ms, facts.capacity) =
             (Some(10_000), Capacity { cpu_threads: 1_000, memory_mib: 131_072 });
         let report = cluster.report(host);
-        cluster.ask(Actor::Host(host), host, Command::ReportHost { report, facts }).expect("changed facts");
+        cluster.submit(Actor::Host(host), host, Command::ReportHost { report, facts }).expect("changed facts");
     }
     cluster
 }
 
-fn starts(cluster: &mut Cluster, name: &str, host: HostId) {
+fn start_on(cluster: &mut Cluster, name: &str, host: HostId) {
     let vm = cluster.vm(name);
-    cluster.root(Command::VmStart { vm, host: Some(host) }).expect("there is room");
+    cluster.root(Command::VmStart { vm, host: Some(host) }).expect("capacity is available");
 }
 
-fn lose(cluster: &mut Cluster, host: HostId) -> Seq {
-    cluster.duty(Command::HostLost { host }).expect("it is silent").seq
+fn mark_unreachable(cluster: &mut Cluster, host: HostId) -> Seq {
+    cluster.duty(Command::HostLost { host }).expect("the host is unreachable").seq
 }
 
 fn fence(cluster: &mut Cluster, host: HostId, lost_at: Seq) -> Result<Seq, Rejection> {
     let evidence = ReleaseEvidence::Lease;
-    cluster.duty(Command::HostFence { host, lost_at, evidence }).map(|answer| answer.seq)
+    cluster.duty(Command::HostFence { host, lost_at, evidence }).map(|result| result.seq)
 }
 
 #[test]
-fn a_lost_hosts_highly_available_guests_run_elsewhere_and_others_wait_for_a_word() {
+fn ha_guests_fail_over_and_others_wait_for_manual_fencing() {
     let mut cluster = site(3);
     let home = cluster.host(2);
     cluster.root(Cluster::define_ha("db", 1, 64)).expect("a definition");
     cluster.root(Cluster::define("web", 1, 64, RunStrategy::Manual)).expect("a definition");
-    starts(&mut cluster, "db", home);
-    starts(&mut cluster, "web", home);
-    let lost_at = lose(&mut cluster, home);
+    start_on(&mut cluster, "db", home);
+    start_on(&mut cluster, "web", home);
+    let lost_at = mark_unreachable(&mut cluster, home);
     assert_eq!(cluster.status("db"), VmStatus::Unknown);
-    assert!(fencing::outlook(&cluster.fold.state, home).contains("1 guest to start elsewhere"));
+    assert!(fencing::outlook(&cluster.fold.state, home).contains("1 guest to restart elsewhere"));
 
-    fence(&mut cluster, home, lost_at).expect("its leases are over");
+    fence(&mut cluster, home, lost_at).expect("its leases have expired");
     cluster.run_duties();
     assert_ne!(cluster.permit("db").host, home);
-    assert_eq!(cluster.permit("web").host, home, "no lease ends it: it may run");
-    assert_eq!(fencing::wanted(&cluster.fold.state, home), None, "no more is to be proven");
+    assert_eq!(cluster.permit("web").host, home, "it has no lease and may still be running");
+    assert_eq!(fencing::wanted(&cluster.fold.state, home), None, "no further evidence is needed");
 
-    cluster.root(Command::HostConfirmOff { host: home }).expect("it is silent");
+    cluster.root(Command::HostConfirmOff { host: home }).expect("the host is unreachable");
     assert_eq!(cluster.status("web"), VmStatus::Down);
     cluster.start("web").expect("it may start elsewhere");
     assert_ne!(cluster.permit("web").host, home);
 
-    // Whatever the host says when it is back, its guests are others' now.
-    cluster.duty(Command::HostRecover { host: home }).expect("it is heard again");
+    // After the host recovers, fencing evidence for the old failure is stale.
+    cluster.duty(Command::HostRecover { host: home }).expect("the host is reachable again");
     assert!(cluster.fold.state.losses.is_empty());
     assert_eq!(fence(&mut cluster, home, lost_at), Err(Rejection::StaleReport));
 }
 
 #[test]
-fn a_proof_of_one_loss_says_nothing_of_the_next() {
+fn evidence_of_one_failure_is_stale_for_the_next() {
     let mut cluster = site(3);
     let home = cluster.host(2);
     cluster.root(Cluster::define_ha("db", 1, 64)).expect("a definition");
-    starts(&mut cluster, "db", home);
-    let first = lose(&mut cluster, home);
-    cluster.duty(Command::HostRecover { host: home }).expect("it is heard again");
+    start_on(&mut cluster, "db", home);
+    let first = mark_unreachable(&mut cluster, home);
+    cluster.duty(Command::HostRecover { host: home }).expect("the host is reachable again");
     assert_eq!(fence(&mut cluster, home, first), Err(Rejection::StaleReport));
-    let second = lose(&mut cluster, home);
+    let second = mark_unreachable(&mut cluster, home);
     assert_eq!(fence(&mut cluster, home, first), Err(Rejection::StaleReport));
     cluster.reboot(home, boot(77)).expect("a new boot");
-    assert_eq!(fence(&mut cluster, home, second), Err(Rejection::StaleReport), "its new boot has said all");
+    assert_eq!(
+        fence(&mut cluster, home, second),
+        Err(Rejection::StaleReport),
+        "the reboot has already released its permits"
+    );
 }
 
-type Hinder = fn(&mut Cluster, HostId);
+type Setup = fn(&mut Cluster, HostId);
 
 #[test]
-fn silence_proves_nothing_where_a_guest_might_go_on_and_a_person_decides() {
-    let cases: [(&str, Hinder); 4] = [
+fn manual_fencing_is_required_where_lease_expiry_is_no_evidence() {
+    let cases: [(&str, Setup); 4] = [
         ("no watchdog", |cluster, host| {
             change(cluster, host, |facts| facts.watchdog_timeout_ms = None);
         }),
-        ("clock may stand still", |cluster, host| {
+        ("clock may stop", |cluster, host| {
             change(cluster, host, |facts| facts.clock_runs_while_stopped = false);
         }),
         ("quorate fencing arm", |cluster, _| {
-            cluster.root(Command::FencingSwitch { armed: false }).expect("a person's wish");
+            cluster.root(Command::FencingSwitch { armed: false }).expect("an operator may disarm fencing");
         }),
-        ("the network may have failed", |cluster, _| {
+        ("suggests a network failure", |cluster, _| {
             let another = cluster.host(1);
-            lose(cluster, another);
+            mark_unreachable(cluster, another);
         }),
     ];
-    for (why, hinder) in cases {
+    for (why, setup) in cases {
         let mut cluster = site(4);
         let home = cluster.host(3);
         cluster.root(Cluster::define_ha("db", 1, 64)).expect("a definition");
-        starts(&mut cluster, "db", home);
-        hinder(&mut cluster, home);
-        let lost_at = lose(&mut cluster, home);
+        start_on(&mut cluster, "db", home);
+        setup(&mut cluster, home);
+        let lost_at = mark_unreachable(&mut cluster, home);
         assert_eq!(fencing::wanted(&cluster.fold.state, home), None, "{why}");
-        let refusal = fence(&mut cluster, home, lost_at).expect_err(why);
-        assert!(refusal.to_string().contains(why), "{refusal}");
+        let rejection = fence(&mut cluster, home, lost_at).expect_err(why);
+        assert!(rejection.to_string().contains(why), "{rejection}");
         let outlook = fencing::outlook(&cluster.fold.state, home);
-        assert!(outlook.contains(why) && outlook.contains("quorate host fence host4 --is-off"), "{outlook}");
+        assert!(outlook.contains(why) && outlook.contains("quorate host fence host4 --confirm-off"), "{outlook}");
 
-        cluster.root(Command::HostConfirmOff { host: home }).expect("a person's word");
+        cluster.root(Command::HostConfirmOff { host: home }).expect("an operator confirms the power-off");
         cluster.run_duties();
         assert_ne!(cluster.permit("db").host, home, "{why}");
     }
@@ -130,29 +134,29 @@ fn change(cluster: &mut Cluster, host: HostId, change: fn(&mut statemachine::com
     let mut facts = cluster.fold.state.hosts.get(&host).expect("joined").facts.clone();
     change(&mut facts);
     let report = cluster.report(host);
-    cluster.ask(Actor::Host(host), host, Command::ReportHost { report, facts }).expect("changed facts");
+    cluster.submit(Actor::Host(host), host, Command::ReportHost { report, facts }).expect("changed facts");
 }
 
 #[test]
-fn nobody_gives_a_word_for_a_host_that_answers() {
+fn manual_fencing_of_a_reachable_host_is_rejected() {
     let mut cluster = site(2);
     let host = cluster.host(1);
-    let refusal = cluster.root(Command::HostConfirmOff { host }).expect_err("it is up");
-    assert_eq!(refusal.class(), RejectionClass::Conflict);
-    assert!(refusal.to_string().contains("it answers"), "{refusal}");
-    cluster.duty(Command::HostSuspect { host }).expect("it is silent");
-    let refusal = cluster.root(Command::HostConfirmOff { host }).expect_err("it may be a slow link");
-    assert!(refusal.to_string().contains("ten seconds"), "{refusal}");
+    let rejection = cluster.root(Command::HostConfirmOff { host }).expect_err("it is up");
+    assert_eq!(rejection.class(), RejectionClass::Conflict);
+    assert!(rejection.to_string().contains("it is responding"), "{rejection}");
+    cluster.duty(Command::HostSuspect { host }).expect("the host is unreachable");
+    let rejection = cluster.root(Command::HostConfirmOff { host }).expect_err("it may be a slow link");
+    assert!(rejection.to_string().contains("10 seconds"), "{rejection}");
 }
 
 #[test]
-fn the_storage_duty_of_a_lost_host_goes_to_another() {
+fn the_spm_role_of_a_fenced_host_moves_to_another() {
     let mut cluster = site(3);
     let (data_center, manager) = (DataCenterId(1), cluster.host(2));
     cluster.duty(Command::SpmGrant { data_center, host: manager }).expect("it is up");
-    let lost_at = lose(&mut cluster, manager);
+    let lost_at = mark_unreachable(&mut cluster, manager);
     assert!(fencing::wanted(&cluster.fold.state, manager).is_some(), "though it has no guests");
-    fence(&mut cluster, manager, lost_at).expect("its lease is over");
+    fence(&mut cluster, manager, lost_at).expect("its lease has expired");
     cluster.run_duties();
     let spm = cluster.fold.state.data_centers.get(&data_center).and_then(|it| it.spm).expect("granted again");
     assert_ne!(spm.host, manager);
@@ -166,15 +170,15 @@ fn the_guests_of_a_full_host_follow_in_as_many_batches_as_they_need() {
     for number in 0..GUESTS {
         let name = format!("db{number}");
         cluster.root(Cluster::define_ha(&name, 1, 16)).expect("a definition");
-        starts(&mut cluster, &name, home);
+        start_on(&mut cluster, &name, home);
     }
-    let lost_at = lose(&mut cluster, home);
+    let lost_at = mark_unreachable(&mut cluster, home);
     let mut batches = 0;
     while let Some((loss, evidence)) = fencing::wanted(&cluster.fold.state, home) {
         assert_eq!((loss.at, evidence), (lost_at, ReleaseEvidence::Lease));
-        fence(&mut cluster, home, lost_at).expect("its leases are over");
+        fence(&mut cluster, home, lost_at).expect("its leases have expired");
         batches += 1;
-        assert!(batches < 10, "it does not end");
+        assert!(batches < 10, "fencing does not terminate");
     }
     assert!(batches > 1, "one batch cannot hold them");
     let waits = |vm: &&statemachine::state::Vm| vm.waits();
@@ -182,17 +186,17 @@ fn the_guests_of_a_full_host_follow_in_as_many_batches_as_they_need() {
     assert_eq!(
         planner::due(&cluster.fold.state, cluster.host(0)).len(),
         GUESTS + 2,
-        "and the storage duty, and who leads"
+        "plus the SPM grant and the leader record"
     );
     let ended = |vm: &statemachine::state::Vm| vm.last_exit.as_ref().map(|exit| exit.reason);
     assert!(cluster.fold.state.vms.values().all(|vm| ended(vm) == Some(ExitReason::HostFenced)));
 }
 
 #[test]
-fn a_fence_device_switches_a_lost_host_off_and_on_again_by_whoever_is_up() {
+fn any_live_host_power_cycles_an_unreachable_host() {
     let mut cluster = site(3);
     let [leader, other, home] = [0, 1, 2].map(|index| cluster.host(index));
-    // No proof by lease: the device is all there is.
+    // Without a watchdog, the fence device is the only evidence.
     change(&mut cluster, home, |facts| facts.watchdog_timeout_ms = None);
     let device = FenceDevice {
         name: "ipmi".to_owned(),
@@ -203,44 +207,46 @@ fn a_fence_device_switches_a_lost_host_off_and_on_again_by_whoever_is_up() {
     };
     add_verified(&mut cluster, home, &device);
     cluster.root(Cluster::define_ha("db", 1, 64)).expect("a definition");
-    starts(&mut cluster, "db", home);
+    start_on(&mut cluster, "db", home);
     let off = Command::HostPower { host: home, action: PowerAction::Off, by: None };
-    let refusal = cluster.root(off.clone()).expect_err("a guest runs there").to_string();
-    assert!(refusal.contains("with 1 guest on it"), "{refusal}");
+    let rejection = cluster.root(off.clone()).expect_err("a guest runs there").to_string();
+    assert!(rejection.contains("has 1 guest; evacuate it"), "{rejection}");
 
-    let lost_at = lose(&mut cluster, home);
+    let lost_at = mark_unreachable(&mut cluster, home);
     let power_due = |cluster: &Cluster| {
         let due = planner::due(&cluster.fold.state, leader);
         due.into_iter().find(|command| matches!(command, Command::HostPower { .. }))
     };
     let ordered = |action, by| Some(Command::HostPower { host: home, action, by: Some(by) });
     assert_eq!(power_due(&cluster), ordered(PowerAction::Off, leader));
-    let order = cluster.duty(power_due(&cluster).expect("just seen")).expect("it is lost").seq;
-    assert_eq!(power_due(&cluster), None, "somebody is at it");
-    let answer = |cluster: &mut Cluster, by, order, outcome| {
-        cluster.ask(Actor::Host(by), by, Command::ReportPower { by, host: home, order, outcome })
+    let order =
+        cluster.duty(power_due(&cluster).expect("a power request is due")).expect("the host is unreachable").seq;
+    assert_eq!(power_due(&cluster), None, "a power request is in progress");
+    let report_outcome = |cluster: &mut Cluster, by, order, outcome| {
+        cluster.submit(Actor::Host(by), by, Command::ReportPower { by, host: home, order, outcome })
     };
     let failed = PowerOutcome::Failed("Unable to connect".to_owned());
-    answer(&mut cluster, leader, order, failed).expect("its order");
+    report_outcome(&mut cluster, leader, order, failed).expect("the request is assigned to this host");
     assert!(fencing::outlook(&cluster.fold.state, home).contains("Unable to connect"));
     assert_eq!(power_due(&cluster), ordered(PowerAction::Off, other), "perhaps another host reaches it");
-    let again = cluster.duty(power_due(&cluster).expect("just seen")).expect("it is lost").seq;
-    assert_eq!(answer(&mut cluster, leader, order, PowerOutcome::Done), Err(Rejection::StaleReport));
+    let again =
+        cluster.duty(power_due(&cluster).expect("a power request is due")).expect("the host is unreachable").seq;
+    assert_eq!(report_outcome(&mut cluster, leader, order, PowerOutcome::Done), Err(Rejection::StaleReport));
 
     let proof = Command::HostFence { host: home, lost_at, evidence: ReleaseEvidence::Power };
     assert!(cluster.duty(proof.clone()).is_err(), "it may run yet");
-    answer(&mut cluster, other, again, PowerOutcome::Done).expect("its order");
+    report_outcome(&mut cluster, other, again, PowerOutcome::Done).expect("the request is assigned to this host");
     cluster.duty(proof).expect("it is off");
     cluster.run_duties();
     assert_ne!(cluster.permit("db").host, home);
-    let last = cluster.fold.state.power_orders.get(&home).expect("it is to come back").clone();
+    let last = cluster.fold.state.power_orders.get(&home).expect("a power-on is requested").clone();
     assert_eq!((last.action, last.outcome), (PowerAction::On, None));
     cluster.reboot(home, boot(77)).expect("a new boot");
     assert!(cluster.fold.state.power_orders.is_empty() && power_due(&cluster).is_none());
 }
 
 #[test]
-fn a_host_that_runs_others_guests_alone_is_not_switched_off() {
+fn a_host_without_ha_guests_is_not_powered_off() {
     let mut cluster = site(3);
     let home = cluster.host(2);
     let options = [].into();
@@ -248,12 +254,12 @@ fn a_host_that_runs_others_guests_alone_is_not_switched_off() {
         FenceDevice { name: "ups".to_owned(), agent: "fence_apc".to_owned(), options, secrets: [].into(), order: 1 };
     add_verified(&mut cluster, home, &device);
     cluster.root(Cluster::define("web", 1, 64, RunStrategy::Manual)).expect("a definition");
-    starts(&mut cluster, "web", home);
-    lose(&mut cluster, home);
+    start_on(&mut cluster, "web", home);
+    mark_unreachable(&mut cluster, home);
     assert_eq!(fencing::power_due(&cluster.fold.state, home), None);
 }
 
-/// A device without words: `fence_ipmilan` at an address.
+/// A `fence_ipmilan` device without secrets, with `option` set to an address.
 fn device(option: &str) -> FenceDevice {
     let options = [(option.to_owned(), "192.0.2.9".to_owned())].into();
     FenceDevice { name: "ipmi".to_owned(), agent: "fence_ipmilan".to_owned(), options, secrets: [].into(), order: 1 }
@@ -269,7 +275,7 @@ fn add(cluster: &mut Cluster, host: HostId, device: &FenceDevice) {
 
 /// The leader records what the device reported while its host was running.
 fn check(cluster: &mut Cluster, host: HostId, device: &FenceDevice, power: PowerAction) -> Result<Seq, Rejection> {
-    cluster.duty(Command::FenceDeviceCheck { host, device: Box::new(device.clone()), power }).map(|answer| answer.seq)
+    cluster.duty(Command::FenceDeviceCheck { host, device: Box::new(device.clone()), power }).map(|result| result.seq)
 }
 
 fn add_verified(cluster: &mut Cluster, host: HostId, device: &FenceDevice) {
@@ -277,11 +283,11 @@ fn add_verified(cluster: &mut Cluster, host: HostId, device: &FenceDevice) {
     check(cluster, host, device, PowerAction::On).expect("the current definition");
 }
 
-/// Has the order that stands answered.
-fn obeyed(cluster: &mut Cluster, host: HostId) {
-    let order = cluster.fold.state.power_orders.get(&host).expect("there is one").clone();
+/// Reports the pending power request as successful.
+fn complete_power_request(cluster: &mut Cluster, host: HostId) {
+    let order = cluster.fold.state.power_orders.get(&host).expect("a power request is pending").clone();
     let report = Command::ReportPower { by: order.by, host, order: order.at, outcome: PowerOutcome::Done };
-    cluster.ask(Actor::Host(order.by), order.by, report).expect("its order");
+    cluster.submit(Actor::Host(order.by), order.by, report).expect("the request is assigned to this host");
 }
 
 fn action_due(cluster: &Cluster, host: HostId) -> Option<PowerAction> {
@@ -289,22 +295,24 @@ fn action_due(cluster: &Cluster, host: HostId) -> Option<PowerAction> {
 }
 
 #[test]
-fn a_host_that_a_person_switched_off_stays_off() {
+fn a_host_that_an_operator_powered_off_stays_off() {
     let mut cluster = site(3);
     let home = cluster.host(2);
     has_device(&mut cluster, home);
     cluster.root(Cluster::define_ha("db", 1, 64)).expect("a definition");
-    starts(&mut cluster, "db", home);
-    lose(&mut cluster, home);
-    cluster.root(Command::HostPower { host: home, action: PowerAction::Off, by: None }).expect("it is lost");
-    obeyed(&mut cluster, home);
+    start_on(&mut cluster, "db", home);
+    mark_unreachable(&mut cluster, home);
+    cluster
+        .root(Command::HostPower { host: home, action: PowerAction::Off, by: None })
+        .expect("the host is unreachable");
+    complete_power_request(&mut cluster, home);
     let (loss, evidence) = fencing::wanted(&cluster.fold.state, home).expect("it is off");
-    cluster.duty(Command::HostFence { host: home, lost_at: loss.at, evidence }).expect("it is proven");
+    cluster.duty(Command::HostFence { host: home, lost_at: loss.at, evidence }).expect("the power-off is confirmed");
     assert_eq!(action_due(&cluster, home), None);
 }
 
 #[test]
-fn a_host_that_is_lost_again_and_again_stays_off() {
+fn a_host_that_fails_repeatedly_stays_off() {
     let mut cluster = site(3);
     let home = cluster.host(2);
     has_device(&mut cluster, home);
@@ -313,12 +321,14 @@ fn a_host_that_is_lost_again_and_again_stays_off() {
     for time in 0..6 {
         // The fifth time is long after the others.
         cluster.clock_ms += if time == 4 { 3_600_000 } else { 300_000 };
-        starts(&mut cluster, "db", home);
-        lose(&mut cluster, home);
+        start_on(&mut cluster, "db", home);
+        mark_unreachable(&mut cluster, home);
         cluster.run_duties();
-        obeyed(&mut cluster, home);
+        complete_power_request(&mut cluster, home);
         let (loss, evidence) = fencing::wanted(&cluster.fold.state, home).expect("it is off");
-        cluster.duty(Command::HostFence { host: home, lost_at: loss.at, evidence }).expect("it is proven");
+        cluster
+            .duty(Command::HostFence { host: home, lost_at: loss.at, evidence })
+            .expect("the power-off is confirmed");
         comes_back.push(action_due(&cluster, home) == Some(PowerAction::On));
         let outlook = fencing::outlook(&cluster.fold.state, home);
         assert_eq!(outlook.contains("quorate host power host3 on"), comes_back.last() == Some(&false), "{outlook}");
@@ -332,44 +342,44 @@ fn a_host_that_is_lost_again_and_again_stays_off() {
 }
 
 #[test]
-fn a_device_that_obeys_after_the_leases_are_over_brings_the_host_back() {
+fn a_power_off_after_lease_expiry_is_followed_by_a_power_on() {
     let mut cluster = site(3);
     let home = cluster.host(2);
     has_device(&mut cluster, home);
     cluster.root(Cluster::define_ha("db", 1, 64)).expect("a definition");
-    starts(&mut cluster, "db", home);
-    let lost_at = lose(&mut cluster, home);
+    start_on(&mut cluster, "db", home);
+    let lost_at = mark_unreachable(&mut cluster, home);
     cluster.run_duties();
-    fence(&mut cluster, home, lost_at).expect("its leases are over");
-    assert_eq!(action_due(&cluster, home), None, "somebody is at it, and it may be off or on");
-    obeyed(&mut cluster, home);
+    fence(&mut cluster, home, lost_at).expect("its leases have expired");
+    assert_eq!(action_due(&cluster, home), None, "the power-off is in progress, so the power state is unknown");
+    complete_power_request(&mut cluster, home);
     assert_eq!(action_due(&cluster, home), Some(PowerAction::On));
 }
 
 #[test]
-fn an_order_outlasts_the_silence_that_it_makes_and_ends_when_the_host_is_heard() {
+fn a_power_request_lasts_until_the_host_recovers() {
     let mut cluster = site(3);
     let home = cluster.host(2);
     has_device(&mut cluster, home);
     cluster.root(Command::HostPower { host: home, action: PowerAction::Off, by: None }).expect("it is empty");
-    cluster.duty(Command::HostSuspect { host: home }).expect("it is silent");
-    obeyed(&mut cluster, home);
-    cluster.duty(Command::HostRecover { host: home }).expect("it is heard again");
+    cluster.duty(Command::HostSuspect { host: home }).expect("the host is unreachable");
+    complete_power_request(&mut cluster, home);
+    cluster.duty(Command::HostRecover { host: home }).expect("the host is reachable again");
     assert!(cluster.fold.state.power_orders.is_empty());
 }
 
 #[test]
-fn a_device_is_refused_that_leaves_guests_running_or_tells_secrets_or_runs_programs() {
+fn unsafe_fence_agents_and_options_are_rejected() {
     let mut cluster = site(3);
     let host = cluster.host(2);
-    let mut refusal = |device| {
+    let mut rejection = |device| {
         let set = Command::FenceDeviceSet { host, device: Box::new(device) };
-        cluster.root(set).expect_err("it is refused").to_string()
+        cluster.root(set).expect_err("the device is rejected").to_string()
     };
-    let storage = refusal(FenceDevice { agent: "fence_scsi".to_owned(), ..device("devices") });
-    assert!(storage.contains("its guests may run on"), "{storage}");
+    let storage = rejection(FenceDevice { agent: "fence_scsi".to_owned(), ..device("devices") });
+    assert!(storage.contains("its guests could keep running"), "{storage}");
     for option in ["password", "passwd", "snmp_priv_passwd"] {
-        assert!(refusal(device(option)).contains("as a secret"), "{option}");
+        assert!(rejection(device(option)).contains("as a secret"), "{option}");
     }
     for option in [
         "password_script",
@@ -384,12 +394,12 @@ fn a_device_is_refused_that_leaves_guests_running_or_tells_secrets_or_runs_progr
         "method",
         "action",
     ] {
-        assert!(refusal(device(option)).contains("is not taken"), "{option}");
+        assert!(rejection(device(option)).contains("is not allowed"), "{option}");
     }
 }
 
 #[test]
-fn a_guest_that_no_lease_ends_waits_for_the_device_that_failed_at_first() {
+fn a_power_class_guest_waits_for_a_retry_of_the_fence_device() {
     let mut cluster = site(3);
     let home = cluster.host(2);
     has_device(&mut cluster, home);
@@ -399,15 +409,15 @@ fn a_guest_that_no_lease_ends_waits_for_the_device_that_failed_at_first() {
     cluster.root(Cluster::define_ha("web", 1, 64)).expect("a definition");
     spec.release = Some(ReleaseClass::Power);
     cluster.root(Command::VmDefine { name, cluster: its, spec, run_strategy }).expect("a definition");
-    starts(&mut cluster, "db", home);
-    starts(&mut cluster, "web", home);
-    let lost_at = lose(&mut cluster, home);
+    start_on(&mut cluster, "db", home);
+    start_on(&mut cluster, "web", home);
+    let lost_at = mark_unreachable(&mut cluster, home);
     cluster.run_duties();
-    let order = cluster.fold.state.power_orders.get(&home).expect("it is lost").clone();
+    let order = cluster.fold.state.power_orders.get(&home).expect("the host is unreachable").clone();
     let outcome = PowerOutcome::Failed("no answer".to_owned());
     let report = Command::ReportPower { by: order.by, host: home, order: order.at, outcome };
-    cluster.ask(Actor::Host(order.by), order.by, report).expect("its order");
-    fence(&mut cluster, home, lost_at).expect("its leases are over");
+    cluster.submit(Actor::Host(order.by), order.by, report).expect("the request is assigned to this host");
+    fence(&mut cluster, home, lost_at).expect("its leases have expired");
     assert_eq!(cluster.permit("db").host, home);
     assert_eq!(action_due(&cluster, home), Some(PowerAction::Off));
 }
@@ -425,7 +435,7 @@ fn site_with_guest(release: ReleaseClass) -> (Cluster, HostId) {
     };
     spec.release = Some(release);
     cluster.root(Command::VmDefine { name, cluster: its, spec, run_strategy }).expect("a definition");
-    starts(&mut cluster, "db", home);
+    start_on(&mut cluster, "db", home);
     (cluster, home)
 }
 
@@ -436,17 +446,17 @@ fn outlet(name: &str, order: u8) -> FenceDevice {
 }
 
 fn fence_by_power(cluster: &mut Cluster, host: HostId) -> Result<Seq, Rejection> {
-    let lost_at = cluster.fold.state.losses.get(&host).expect("it is lost").at;
-    cluster.duty(Command::HostFence { host, lost_at, evidence: ReleaseEvidence::Power }).map(|answer| answer.seq)
+    let lost_at = cluster.fold.state.losses.get(&host).expect("the host is unreachable").at;
+    cluster.duty(Command::HostFence { host, lost_at, evidence: ReleaseEvidence::Power }).map(|result| result.seq)
 }
 
 /// Loses the host and lets every power order succeed, as a device of a powered-off machine does. Returns whether `db`
 /// was released.
 fn is_released_after_loss(cluster: &mut Cluster, host: HostId) -> bool {
-    lose(cluster, host);
+    mark_unreachable(cluster, host);
     cluster.run_duties();
     if cluster.fold.state.power_orders.contains(&host) {
-        obeyed(cluster, host);
+        complete_power_request(cluster, host);
     }
     let fenced = fence_by_power(cluster, host).is_ok();
     cluster.run_duties();
@@ -467,7 +477,7 @@ fn only_a_device_that_reported_the_running_host_as_on_and_never_as_off_releases_
         }
         assert_eq!(is_released_after_loss(&mut cluster, home), released, "{reports:?}");
         let outlook = fencing::outlook(&cluster.fold.state, home);
-        assert_eq!(outlook.contains("not verified") && outlook.contains("--is-off"), !released, "{outlook}");
+        assert_eq!(outlook.contains("not verified") && outlook.contains("--confirm-off"), !released, "{outlook}");
     }
 }
 
@@ -561,11 +571,11 @@ fn a_plug_of_a_disqualified_device_cannot_be_added_in_another_list_or_under_anot
     add(&mut cluster, home, &pdu("pdu", "2,7"));
     check(&mut cluster, home, &pdu("pdu", "2,7"), PowerAction::Off).expect("the current definition");
     let outlook = fencing::outlook(&cluster.fold.state, home);
-    assert!(outlook.ends_with("correct the address or plug with `quorate fencing add`"), "{outlook}");
+    assert!(outlook.ends_with("correct the address or plug with `quorate fence-device create`"), "{outlook}");
     for device in [pdu("pdu", "5,7"), pdu("pdu", "2,7,8"), pdu("other", "2,7"), pdu("other", "7")] {
         let set = Command::FenceDeviceSet { host: home, device: Box::new(device) };
         let error = cluster.root(set).expect_err("plug 7 may be the wrong one").to_string();
-        assert!(error.contains("`quorate fencing remove host3 pdu`"), "{error}");
+        assert!(error.contains("`quorate fence-device delete host3 pdu`"), "{error}");
     }
     add_verified(&mut cluster, home, &pdu("pdu", "3,4"));
     assert!(is_released_after_loss(&mut cluster, home));
@@ -588,7 +598,7 @@ fn the_outlook_names_an_unverified_device_beside_a_verified_level() {
     check(&mut cluster, home, &outlet("ipmi", 1), PowerAction::Off).expect("the current definition");
     assert_eq!(
         fencing::outlook(&cluster.fold.state, home),
-        "when it is lost, pdu switches it off, and its highly available guests start elsewhere; \
+        "if it fails, pdu powers it off, and its highly available guests restart elsewhere; \
          not verified: ipmi reported the running host as off"
     );
 }
@@ -599,7 +609,7 @@ fn the_outlook_does_not_promise_failover_for_release_class_storage() {
     let exception = "; there is no failover for db, because release class `storage` is not implemented";
     let outlook = fencing::outlook(&cluster.fold.state, home);
     assert!(outlook.ends_with(exception), "{outlook}");
-    lose(&mut cluster, home);
+    mark_unreachable(&mut cluster, home);
     let outlook = fencing::outlook(&cluster.fold.state, home);
     assert!(outlook.ends_with(exception), "{outlook}");
 }
@@ -608,10 +618,10 @@ fn the_outlook_does_not_promise_failover_for_release_class_storage() {
 fn an_operators_power_off_through_an_unverified_device_is_not_evidence() {
     let (mut cluster, home) = site_with_power_guest();
     add(&mut cluster, home, &device("ip"));
-    lose(&mut cluster, home);
+    mark_unreachable(&mut cluster, home);
     let off = Command::HostPower { host: home, action: PowerAction::Off, by: None };
     cluster.root(off.clone()).expect("an operator may use a device that was not checked");
-    obeyed(&mut cluster, home);
+    complete_power_request(&mut cluster, home);
     assert!(fence_by_power(&mut cluster, home).is_err());
     check(&mut cluster, home, &device("ip"), PowerAction::Off).expect("the current definition");
     let error = cluster.root(off).expect_err("it controls another machine").to_string();
@@ -623,14 +633,14 @@ fn a_power_off_is_repeated_when_the_devices_changed_after_it_was_ordered() {
     let (mut cluster, home) = site_with_power_guest();
     add_verified(&mut cluster, home, &outlet("left", 1));
     add_verified(&mut cluster, home, &outlet("ipmi", 2));
-    lose(&mut cluster, home);
+    mark_unreachable(&mut cluster, home);
     cluster.run_duties();
-    obeyed(&mut cluster, home);
+    complete_power_request(&mut cluster, home);
     add(&mut cluster, home, &outlet("right", 1));
     assert!(fence_by_power(&mut cluster, home).is_err(), "only the left power supply may be off");
     assert_eq!(action_due(&cluster, home), Some(PowerAction::Off));
     cluster.run_duties();
-    obeyed(&mut cluster, home);
+    complete_power_request(&mut cluster, home);
     fence_by_power(&mut cluster, home).expect("the verified level has switched it off");
 }
 

@@ -1,4 +1,4 @@
-//! What a definition may say of a guest's first boot: whatever is kept, a seed can be made of.
+//! Validation of cloud-init settings: every accepted definition must yield a seed image.
 
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
@@ -19,7 +19,7 @@ fn entry(nic: &str, addresses: &[&str], gateway: Option<&str>) -> Interface {
     Interface { nic: nic.to_owned(), addresses, gateway: gateway.map(str::to_owned) }
 }
 
-fn of_cards(interfaces: Vec<Interface>) -> FirstBoot {
+fn with_interfaces(interfaces: Vec<Interface>) -> FirstBoot {
     FirstBoot { interfaces, ..nothing() }
 }
 
@@ -27,13 +27,13 @@ fn user(keys: &[&str]) -> Option<FirstUser> {
     Some(FirstUser { name: "me".to_owned(), ssh_keys: keys.iter().map(|key| (*key).to_owned()).collect() })
 }
 
-fn spec(cards: &[&str], first_boot: FirstBoot) -> VmSpec {
+fn spec(nics: &[&str], first_boot: FirstBoot) -> VmSpec {
     let nic = |id: &&str| Nic::new(id, "br0");
     VmSpec {
         vcpus: 1,
         memory_mib: 64,
         kernel: "/srv/vmlinuz".to_owned(),
-        nics: cards.iter().map(nic).collect(),
+        nics: nics.iter().map(nic).collect(),
         first_boot: Some(first_boot),
         ..VmSpec::default()
     }
@@ -47,97 +47,101 @@ fn define(cluster: &mut Cluster, name: &str, spec: VmSpec) -> Result<VmId, Rejec
     }
 }
 
-/// As it is kept, with a seed made of it.
-fn kept(cluster: &Cluster, vm: VmId) -> (FirstBoot, Vec<u8>) {
+/// Returns the stored settings and the seed image built from them.
+fn stored(cluster: &Cluster, vm: VmId) -> (FirstBoot, Vec<u8>) {
     let spec = &cluster.fold.state.vms.get(&vm).expect("defined").spec;
-    let first_boot = spec.first_boot.clone().expect("it was said");
-    let seed = first_boot::seed(&first_boot, vm, &spec.nics).expect("what is kept can be told");
-    (first_boot, seed::image_in(first_boot::form(spec), &seed).expect("and written"))
+    let first_boot = spec.first_boot.clone().expect("cloud-init is configured");
+    let seed = first_boot::seed(&first_boot, vm, &spec.nics).expect("stored settings yield a seed");
+    (first_boot, seed::image_in(first_boot::form(spec), &seed).expect("the seed image is built"))
 }
 
-fn taken(name: &str, cards: &[&str], first_boot: FirstBoot) -> FirstBoot {
+fn accepted(name: &str, nics: &[&str], first_boot: FirstBoot) -> FirstBoot {
     let mut cluster = Cluster::of(1);
-    let vm = define(&mut cluster, name, spec(cards, first_boot)).expect("it is clear");
-    kept(&cluster, vm).0
+    let vm = define(&mut cluster, name, spec(nics, first_boot)).expect("the settings are valid");
+    stored(&cluster, vm).0
 }
 
-fn refused(name: &str, cards: &[&str], first_boot: FirstBoot) -> String {
-    let refused = define(&mut Cluster::of(1), name, spec(cards, first_boot));
-    refused.expect_err("it can never work").to_string()
+fn rejected(name: &str, nics: &[&str], first_boot: FirstBoot) -> String {
+    let rejected = define(&mut Cluster::of(1), name, spec(nics, first_boot));
+    rejected.expect_err("the settings are invalid").to_string()
 }
 
 #[test]
-fn what_is_clear_is_put_as_the_guest_needs_it() {
+fn unambiguous_input_is_normalized() {
     let script = FirstBoot { user_data: Some("\u{feff}\r\n#!/bin/sh\r\ntouch /made\r\n".to_owned()), ..nothing() };
-    assert_eq!(taken("web1", &[], script).user_data.as_deref(), Some("#!/bin/sh\ntouch /made\n"));
+    assert_eq!(accepted("web1", &[], script).user_data.as_deref(), Some("#!/bin/sh\ntouch /made\n"));
     let file = format!("# mine\r\n{KEY} jürgen@büro\r\n\r\n{KEY}\r\n");
-    let keys = taken("web1", &[], FirstBoot { user: user(&[&file]), ..nothing() }).user.unwrap().ssh_keys;
+    let keys = accepted("web1", &[], FirstBoot { user: user(&[&file]), ..nothing() }).user.unwrap().ssh_keys;
     assert_eq!(keys, [format!("{KEY} jürgen@büro"), KEY.to_owned()]);
     let dns = FirstBoot { dns: vec!["192.0.2.53".to_owned()], ..nothing() };
-    assert_eq!(taken("web1", &["lan"], dns.clone()).interfaces, [entry("lan", &[], None)], "by DHCP, with this server");
-    assert!(refused("web1", &["lan", "wan"], dns).contains("NIC=dhcp"));
-    let mask = of_cards(vec![entry("lan", &["192.0.2.5/255.255.255.0"], None)]);
-    assert_eq!(taken("web1", &["lan"], mask).interfaces, [entry("lan", &["192.0.2.5/24"], None)]);
-    taken("web1", &["lan"], of_cards(vec![entry("lan", &["203.0.113.7/32"], Some("192.0.2.1"))]));
+    assert_eq!(
+        accepted("web1", &["lan"], dns.clone()).interfaces,
+        [entry("lan", &[], None)],
+        "by DHCP, with this server"
+    );
+    assert!(rejected("web1", &["lan", "wan"], dns).contains("NIC=dhcp"));
+    let mask = with_interfaces(vec![entry("lan", &["192.0.2.5/255.255.255.0"], None)]);
+    assert_eq!(accepted("web1", &["lan"], mask).interfaces, [entry("lan", &["192.0.2.5/24"], None)]);
+    accepted("web1", &["lan"], with_interfaces(vec![entry("lan", &["203.0.113.7/32"], Some("192.0.2.1"))]));
 }
 
 #[test]
-fn a_card_is_told_all_that_was_said_of_it() {
+fn all_settings_of_a_nic_reach_the_seed() {
     let mut cluster = Cluster::of(1);
-    let both = of_cards(vec![
+    let both = with_interfaces(vec![
         entry("lan", &["DHCP", "2001:db8::5/64"], Some("2001:db8::1")),
         entry("wan", &["192.0.2.5/24"], Some("192.0.2.1")),
         entry("wan", &["2001:db8:1::5/64"], Some("fe80::1")),
     ]);
     let vm = define(&mut cluster, "web1", spec(&["lan", "wan"], both)).unwrap();
-    let text = String::from_utf8_lossy(&kept(&cluster, vm).1).into_owned();
-    for word in ["dhcp4", "2001:db8::5/64", "2001:db8::1", "192.0.2.1", "fe80::1", "set-name"] {
-        assert!(text.contains(word), "{word}");
+    let text = String::from_utf8_lossy(&stored(&cluster, vm).1).into_owned();
+    for expected in ["dhcp4", "2001:db8::5/64", "2001:db8::1", "192.0.2.1", "fe80::1", "set-name"] {
+        assert!(text.contains(expected), "{expected}");
     }
-    let twice = of_cards(vec![
+    let twice = with_interfaces(vec![
         entry("lan", &["192.0.2.5/24"], Some("192.0.2.1")),
         entry("lan", &["192.0.2.6/24"], Some("192.0.2.2")),
     ]);
-    assert!(refused("web1", &["lan"], twice).contains("two gateways"));
+    assert!(rejected("web1", &["lan"], twice).contains("two gateways"));
 }
 
 #[test]
-fn what_can_never_work_is_refused_when_it_is_typed() {
+fn invalid_settings_are_rejected_at_definition() {
     let with = |user_data: &str| FirstBoot { user_data: Some(user_data.to_owned()), ..nothing() };
-    let card = |address: &str, gateway| of_cards(vec![entry("lan", &[address], gateway)]);
-    for (first_boot, words) in [
+    let nic_with = |address: &str, gateway| with_interfaces(vec![entry("lan", &[address], gateway)]);
+    for (first_boot, expected) in [
         (with("packages:\n  - htop\n"), "write `#cloud-config`"),
         (with("apt-get install htop\n"), "`#!/bin/sh`"),
         (with(&format!("#!{}", "x".repeat(FirstBoot::MAX_USER_DATA_BYTES))), "at most 16384"),
-        (FirstBoot { user: user(&[]), ..nothing() }, "give the user a key"),
+        (FirstBoot { user: user(&[]), ..nothing() }, "add an SSH key"),
         (FirstBoot { user: user(&["ssh-rsa AAAA"]), ..nothing() }, "key 1"),
         (FirstBoot { host_name: "a_b".to_owned(), ..nothing() }, "RFC 1123"),
-        (card("192.0.2.5", None), "192.0.2.5/24"),
-        (card("192.0.2.0/24", None), "192.0.2.0/24"),
-        (card("192.0.2.5/24", Some("198.51.100.1")), "network of the card lan"),
-        (of_cards(vec![entry("wan", &[], None)]), "no network card wan"),
+        (nic_with("192.0.2.5", None), "192.0.2.5/24"),
+        (nic_with("192.0.2.0/24", None), "192.0.2.0/24"),
+        (nic_with("192.0.2.5/24", Some("198.51.100.1")), "subnet of NIC lan"),
+        (with_interfaces(vec![entry("wan", &[], None)]), "no NIC wan"),
     ] {
-        let why = refused("web1", &["lan"], first_boot);
-        assert!(why.contains(words) && why.lines().count() == 1, "{why}");
+        let why = rejected("web1", &["lan"], first_boot);
+        assert!(why.contains(expected) && why.lines().count() == 1, "{why}");
     }
 }
 
 #[test]
-fn a_guest_has_its_vms_name_where_that_is_plain_and_is_asked_for_one_elsewhere() {
+fn the_hostname_is_derived_from_the_vm_name_or_required() {
     let some = || FirstBoot { user: user(&[KEY]), ..nothing() };
-    assert_eq!(taken("Web_01", &[], some()).host_name, "Web-01");
+    assert_eq!(accepted("Web_01", &[], some()).host_name, "Web-01");
     for name in ["10.0.0.5", "a..b", "웹서버-1", "büro.db+2"] {
-        assert!(refused(name, &[], some()).contains("--host-name"), "{name}");
+        assert!(rejected(name, &[], some()).contains("--hostname"), "{name}");
         let named = FirstBoot { host_name: "web1".to_owned(), ..some() };
-        assert_eq!(taken(name, &[], named).host_name, "web1");
+        assert_eq!(accepted(name, &[], named).host_name, "web1");
     }
 }
 
 #[test]
-fn a_definition_of_an_earlier_release_goes_on_as_it_was() {
+fn a_definition_of_an_earlier_release_stays_valid() {
     let mut cluster = Cluster::of(1);
     let vm = define(&mut cluster, "web1", spec(&["lan"], FirstBoot { user: user(&[KEY]), ..nothing() })).unwrap();
-    // As only looser rules took it.
+    // A value that only an earlier release accepted.
     let loose = FirstBoot { host_name: "10.0.0.5".to_owned(), ..nothing() };
     let known = cluster.fold.state.vms.get(&vm).unwrap().clone();
     let spec = VmSpec { first_boot: Some(loose.clone()), names_cards: false, ..(*known.spec).clone() };
@@ -145,28 +149,28 @@ fn a_definition_of_an_earlier_release_goes_on_as_it_was() {
     let change = |spec| Command::VmChange { vm, change: VmChange { spec, ..VmChange::default() } };
     cluster
         .root(change(VmSpecChange { memory_mib: Some(128), ..VmSpecChange::default() }))
-        .expect("it is another matter");
+        .expect("an unrelated change is accepted");
     let spec = cluster.fold.state.vms.get(&vm).unwrap().spec.clone();
     assert_eq!((spec.memory_mib, spec.first_boot.as_ref(), spec.names_cards), (128, Some(&loose), false));
     let again = FirstBoot { dns: vec!["192.0.2.53".to_owned()], ..loose };
     let again = change(VmSpecChange { first_boot: Some(again), ..VmSpecChange::default() });
     assert!(
         cluster.root(again).unwrap_err().to_string().contains("10.0.0.5"),
-        "today's rules are for what is said today"
+        "current validation applies to new cloud-init settings"
     );
 }
 
 #[test]
-fn a_card_that_leaves_takes_along_what_was_said_of_it() {
+fn unplugging_a_nic_removes_its_cloud_init_settings() {
     let mut cluster = Cluster::of(1);
-    let cards = of_cards(vec![entry("lan", &["192.0.2.5/24"], None), entry("wan", &[], None)]);
-    let vm = define(&mut cluster, "web1", spec(&["lan", "wan"], cards)).unwrap();
+    let nics = with_interfaces(vec![entry("lan", &["192.0.2.5/24"], None), entry("wan", &[], None)]);
+    let vm = define(&mut cluster, "web1", spec(&["lan", "wan"], nics)).unwrap();
     let unplug = VmSpecChange { unplug: vec!["lan".to_owned()], ..VmSpecChange::default() };
     cluster.root(Command::VmChange { vm, change: VmChange { spec: unplug, ..VmChange::default() } }).unwrap();
-    assert_eq!(kept(&cluster, vm).0.interfaces, [entry("wan", &[], None)]);
+    assert_eq!(stored(&cluster, vm).0.interfaces, [entry("wan", &[], None)]);
 }
 
-/// Mostly what people write, now and then anything.
+/// Mostly realistic input, occasionally an arbitrary string.
 fn typed(likely: &'static [&'static str]) -> impl Strategy<Value = String> {
     prop_oneof![9 => proptest::sample::select(likely).prop_map(str::to_owned), 1 => any::<String>()]
 }
@@ -222,22 +226,22 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 2000, rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
 
     #[test]
-    fn whatever_is_kept_a_seed_can_be_made_of(
+    fn every_accepted_definition_yields_a_seed(
         name in typed(&["web1", "Web_01", "10.0.0.5", "büro"]),
         first_boot in first_boot(),
         later in first_boot(),
     ) {
         let mut cluster = Cluster::of(1);
-        let said = !first_boot.is_nothing();
+        let is_set = !first_boot.is_nothing();
         if let Ok(vm) = define(&mut cluster, &name, spec(&["lan", "wan"], first_boot)) {
-            if said {
-                kept(&cluster, vm);
+            if is_set {
+                stored(&cluster, vm);
             }
-            let said = !later.is_nothing();
+            let is_set = !later.is_nothing();
             let change = VmSpecChange { first_boot: Some(later), ..VmSpecChange::default() };
             let change = VmChange { spec: change, ..VmChange::default() };
-            if cluster.root(Command::VmChange { vm, change }).is_ok() && said {
-                kept(&cluster, vm);
+            if cluster.root(Command::VmChange { vm, change }).is_ok() && is_set {
+                stored(&cluster, vm);
             }
         }
     }

@@ -67,7 +67,7 @@ fn guest_facts() -> GuestFacts {
     }
 }
 
-/// As they were when the bytes were frozen.
+/// The facts as they were when the golden bytes were written.
 fn at_level_1(facts: HostFacts) -> HostFacts {
     HostFacts { feature_level: 1, ..facts }
 }
@@ -428,7 +428,7 @@ fn golden_bytes_of_every_event_decode_to_what_they_meant() {
 }
 
 #[test]
-fn every_kind_of_event_has_a_sample_and_a_number_of_its_own() {
+fn every_event_kind_has_a_sample_and_a_unique_number() {
     let sampled: BTreeSet<_> = samples().iter().map(|event| (event.kind(), event.name())).collect();
     let kinds: BTreeSet<_> = Event::KINDS.iter().copied().collect();
     assert_eq!(sampled, kinds);
@@ -436,10 +436,10 @@ fn every_kind_of_event_has_a_sample_and_a_number_of_its_own() {
 }
 
 #[test]
-fn an_event_of_a_later_release_is_refused_by_name_and_number() {
+fn an_unknown_event_kind_is_rejected_with_its_number() {
     let later = EncodedEvent { kind: 9999, version: 1, payload: Vec::new() };
-    let refusal = Event::decode(&later).expect_err("unknown").to_string();
-    assert!(refusal.contains("9999") && refusal.contains("upgrade"), "{refusal}");
+    let error = Event::decode(&later).expect_err("unknown").to_string();
+    assert!(error.contains("9999") && error.contains("upgrade"), "{error}");
 }
 
 fn probes() -> Vec<Probe> {

@@ -1,4 +1,4 @@
-//! Sites that are full: what happens to all of them at once still fits into the log.
+//! Limits of a full site: a change to all of its VMs must fit into one batch, and old tokens are pruned.
 
 use std::sync::Arc;
 
@@ -15,11 +15,11 @@ use uuid::Uuid;
 
 use crate::cluster::{Cluster, boot};
 
-/// As many as a site takes.
+/// The maximum number of VMs in a site.
 const VMS: u64 = 20_000;
 
 #[test]
-fn a_host_that_ran_every_vm_of_a_site_may_come_back() {
+fn the_reboot_of_a_host_with_every_vm_fits_into_one_batch() {
     let mut cluster = Cluster::of(2);
     let (host, spec) = (HostId(1), Arc::new(VmSpec::default()));
     let state = &mut cluster.fold.state;
@@ -38,16 +38,18 @@ fn a_host_that_ran_every_vm_of_a_site_may_come_back() {
     let report = ReportId { host, boot: facts.boot, counter: 1 };
     let command = Command::ReportHost { report, facts };
     let request = Request { actor: Actor::Host(host), origin: host, idempotency: None, command };
-    let Decision::Batch { sealed, .. } = cluster.fold.decide(&request, 1) else { panic!("it came back") };
+    let Decision::Batch { sealed, .. } = cluster.fold.decide(&request, 1) else {
+        panic!("the reboot produces a batch")
+    };
     let bytes = sealed.as_bytes().len();
-    assert!(bytes > max_batch_len(3), "this is about more than the first releases read, {bytes} bytes");
-    // Each of them may have been on its way to another host, or suspended: two events more.
+    assert!(bytes > max_batch_len(3), "the batch must exceed the limit of feature level 3, but has {bytes} bytes");
+    // Each VM could also have been migrating or suspended, which adds two events.
     assert!(2 * bytes < MAX_BATCH_LEN, "{bytes} bytes");
     assert!(sealed.open().is_ok());
 }
 
 #[test]
-fn tokens_that_nobody_can_use_any_more_are_forgotten_the_oldest_first() {
+fn unusable_tokens_are_pruned_oldest_first() {
     for (level, kept) in [(3, Token::KEPT + 300), (4, Token::KEPT)] {
         let mut cluster = Cluster::of(1);
         cluster.fold.state.site.as_mut().expect("a site").feature_level = level;
@@ -60,7 +62,7 @@ fn tokens_that_nobody_can_use_any_more_are_forgotten_the_oldest_first() {
     }
 }
 
-/// All but the first are revoked at once.
+/// Creates a token. All but the first are revoked immediately.
 fn create(cluster: &mut Cluster, number: u64) -> TokenId {
     let secret_hash = Fingerprint::of(&number.to_le_bytes()).0;
     let create =

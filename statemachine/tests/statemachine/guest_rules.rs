@@ -1,4 +1,4 @@
-//! Rules about guests that run, and about their disks.
+//! Rules for running guests and their disks: pause, I/O errors, backing chains and liveness probes.
 
 use statemachine::command::{Actor, Command};
 use statemachine::ids::{Epoch, Seq};
@@ -9,40 +9,40 @@ use statemachine::state::{
 
 use crate::cluster::Cluster;
 
-fn say(cluster: &mut Cluster, name: &str, status: GuestStatus) {
+fn report_status(cluster: &mut Cluster, name: &str, status: GuestStatus) {
     let (vm, permit) = (cluster.vm(name), cluster.permit(name));
     let report = cluster.report(permit.host);
-    let told = Command::ReportVmStatus { report, vm, epoch: permit.epoch, status };
-    cluster.ask(Actor::Host(permit.host), permit.host, told).expect("its own guest");
+    let command = Command::ReportVmStatus { report, vm, epoch: permit.epoch, status };
+    cluster.submit(Actor::Host(permit.host), permit.host, command).expect("the host runs the guest");
 }
 
 #[test]
-fn a_guest_stands_still_until_its_user_says_otherwise_or_its_run_ends() {
+fn a_pause_lasts_until_resume_or_exit() {
     let mut cluster = Cluster::of(1);
     cluster.root(Cluster::define("web", 1, 64, RunStrategy::Manual)).expect("defined");
     let vm = cluster.vm("web");
     let pause = |cluster: &mut Cluster, paused| cluster.root(Command::VmPause { vm, paused });
     assert_eq!(pause(&mut cluster, true).expect_err("down").code(), "vm-state");
-    cluster.start("web").expect("room");
+    cluster.start("web").expect("capacity is available");
     let head = cluster.fold.head;
     pause(&mut cluster, false).expect("nothing to do");
     assert_eq!(cluster.fold.head, head);
     let at = pause(&mut cluster, true).expect("it runs").seq;
     let known = |cluster: &Cluster| cluster.fold.state.pauses.get(&vm).copied();
     assert_eq!(known(&cluster), Some(Pause { wanted: true, at }));
-    let at = pause(&mut cluster, false).expect("it stands").seq;
+    let at = pause(&mut cluster, false).expect("it is paused").seq;
     assert_eq!(known(&cluster), Some(Pause { wanted: false, at }));
     cluster.exit("web", ExitReason::GuestPoweredOff);
     assert_eq!(known(&cluster), None);
 }
 
 #[test]
-fn going_on_is_news_to_a_guest_that_an_error_holds_each_time() {
+fn every_resume_after_an_io_error_is_recorded() {
     let mut cluster = Cluster::of(1);
     cluster.root(Cluster::define("web", 1, 64, RunStrategy::Manual)).expect("defined");
-    cluster.start("web").expect("room");
+    cluster.start("web").expect("capacity is available");
     let vm = cluster.vm("web");
-    say(&mut cluster, "web", GuestStatus::PausedIo);
+    report_status(&mut cluster, "web", GuestStatus::PausedIo);
     let mut last = Seq::ZERO;
     for _ in 0..2 {
         let at = cluster.root(Command::VmPause { vm, paused: false }).expect("held").seq;
@@ -53,25 +53,25 @@ fn going_on_is_news_to_a_guest_that_an_error_holds_each_time() {
 }
 
 #[test]
-fn the_error_that_holds_a_guest_is_known_while_it_does() {
+fn a_disk_fault_is_stored_until_cleared_or_exit() {
     let mut cluster = Cluster::of(1);
     cluster.root(Cluster::define("web", 1, 64, RunStrategy::Manual)).expect("defined");
-    cluster.start("web").expect("room");
+    cluster.start("web").expect("capacity is available");
     let (vm, permit) = (cluster.vm("web"), cluster.permit("web"));
-    let tell = |cluster: &mut Cluster, fault| {
+    let send_report = |cluster: &mut Cluster, fault| {
         let report = cluster.report(permit.host);
-        let told = Command::ReportVmDiskFault { report, vm, epoch: permit.epoch, fault };
-        cluster.ask(Actor::Host(permit.host), permit.host, told)
+        let command = Command::ReportVmDiskFault { report, vm, epoch: permit.epoch, fault };
+        cluster.submit(Actor::Host(permit.host), permit.host, command)
     };
     let known = |cluster: &Cluster| cluster.fold.state.disk_faults.get(&vm).cloned();
     let fault = |what: &str| DiskFault { disk: "root".to_owned(), what: what.to_owned(), no_space: true };
-    tell(&mut cluster, Some(fault("full"))).expect("news");
+    send_report(&mut cluster, Some(fault("full"))).expect("news");
     assert_eq!(known(&cluster), Some(fault("full")));
-    let escape = tell(&mut cluster, Some(fault("\u{1b}[2J"))).expect_err("hostile");
+    let escape = send_report(&mut cluster, Some(fault("\u{1b}[2J"))).expect_err("hostile");
     assert_eq!(escape.class(), RejectionClass::Invalid);
-    tell(&mut cluster, None).expect("over");
+    send_report(&mut cluster, None).expect("over");
     assert_eq!(known(&cluster), None);
-    tell(&mut cluster, Some(fault("full"))).expect("news");
+    send_report(&mut cluster, Some(fault("full"))).expect("news");
     cluster.exit("web", ExitReason::PoweredOff);
     assert_eq!(known(&cluster), None);
 }
@@ -81,24 +81,24 @@ fn chain(images: &[(&str, DiskFormat)]) -> Vec<BackingImage> {
 }
 
 #[test]
-fn an_image_below_a_disk_is_read_by_many_and_written_by_none() {
+fn a_backing_image_is_shared_read_only() {
     let mut cluster = Cluster::of(2);
     let base = || chain(&[("/srv/base.raw", DiskFormat::Raw)]);
     let over = |path: &str| Disk { format: DiskFormat::Qcow2, backing: base(), ..Disk::raw("root", path) };
     cluster.root(Cluster::define_with_disks("a", vec![over("/srv/a")])).expect("defined");
     cluster.root(Cluster::define_with_disks("b", vec![over("/srv/b")])).expect("defined");
     cluster.root(Cluster::define_with_disks("owner", vec![Disk::raw("root", "/srv/base.raw")])).expect("defined");
-    cluster.start("a").expect("room");
+    cluster.start("a").expect("capacity is available");
     cluster.start("b").expect("both read the base");
     assert_eq!(cluster.start("owner").expect_err("S2").code(), "disk-in-use");
     cluster.exit("a", ExitReason::GuestPoweredOff);
     cluster.exit("b", ExitReason::GuestPoweredOff);
-    cluster.start("owner").expect("nobody reads it");
+    cluster.start("owner").expect("no guest reads it");
     assert_eq!(cluster.start("a").expect_err("S2").code(), "disk-in-use");
 }
 
 #[test]
-fn disks_that_make_no_sense_are_refused_in_words() {
+fn invalid_disks_are_rejected_with_the_field_name() {
     let raw = || Disk::raw("root", "/srv/root");
     let image = || Disk { format: DiskFormat::Qcow2, ..raw() };
     let below = |images: &[(&str, DiskFormat)]| vec![Disk { backing: chain(images), ..image() }];
@@ -124,43 +124,43 @@ fn disks_that_make_no_sense_are_refused_in_words() {
         ),
     ];
     for (disks, field) in cases {
-        let refusal = Cluster::of(1).root(Cluster::define_with_disks("web", disks)).expect_err(field);
-        assert_eq!(refusal.class(), RejectionClass::Invalid);
-        assert!(refusal.to_string().starts_with(field), "{field}: {refusal}");
+        let rejection = Cluster::of(1).root(Cluster::define_with_disks("web", disks)).expect_err(field);
+        assert_eq!(rejection.class(), RejectionClass::Invalid);
+        assert!(rejection.to_string().starts_with(field), "{field}: {rejection}");
     }
     let sound = Disk {
         backing: chain(&[("/srv/b", DiskFormat::Qcow2), ("/srv/c", DiskFormat::Raw)]),
         rate_limit: Some(RateLimit { iops: Some(1000), burst_iops: Some(10), ..no_limit }),
         ..image()
     };
-    Cluster::of(1).root(Cluster::define_with_disks("web", vec![sound])).expect("as it should be");
+    Cluster::of(1).root(Cluster::define_with_disks("web", vec![sound])).expect("the disk is valid");
 }
 
 #[test]
-fn disks_and_cards_share_the_slots() {
+fn disks_and_nics_share_the_slots() {
     let mut cluster = Cluster::of(1);
     let disk = |number| Disk::raw(&format!("d{number}"), &format!("/srv/{number}"));
     let full: Vec<Disk> = (0..16).map(disk).collect();
-    let refusal = cluster.root(Cluster::define_with("a", full.clone(), 8)).expect_err("24 of 23 slots");
-    assert!(refusal.to_string().contains("together at most 23"), "{refusal}");
+    let rejection = cluster.root(Cluster::define_with("a", full.clone(), 8)).expect_err("24 of 23 slots");
+    assert!(rejection.to_string().contains("at most 23 are allowed in total"), "{rejection}");
     cluster.root(Cluster::define_with("a", full, 7)).expect("they fit");
 }
 
 #[test]
-fn a_guest_that_stopped_answering_is_reset_where_it_is() {
+fn a_failed_liveness_probe_resets_the_guest_in_place() {
     let mut cluster = Cluster::of(2);
     cluster.root(Cluster::define("web", 1, 64, RunStrategy::Always)).expect("a definition");
     cluster.run_duties();
     let vm = cluster.vm("web");
     let permit = cluster.permit("web");
-    let unwell = |epoch| Command::VmUnwell { vm, epoch, detail: "agent: it does not answer".to_owned() };
-    let tell = |cluster: &mut Cluster, host, epoch| cluster.ask(Actor::Host(host), host, unwell(epoch));
-    assert!(tell(&mut cluster, permit.host, permit.epoch).is_err(), "it never came up");
-    say(&mut cluster, "web", GuestStatus::Up);
+    let probe_failed = |epoch| Command::VmUnwell { vm, epoch, detail: "agent: not responding".to_owned() };
+    let send_report = |cluster: &mut Cluster, host, epoch| cluster.submit(Actor::Host(host), host, probe_failed(epoch));
+    assert!(send_report(&mut cluster, permit.host, permit.epoch).is_err(), "it never came up");
+    report_status(&mut cluster, "web", GuestStatus::Up);
     let other = [0, 1].map(|index| cluster.host(index)).into_iter().find(|host| *host != permit.host);
-    assert!(tell(&mut cluster, other.expect("two hosts"), permit.epoch).is_err(), "it is not its host");
-    assert!(tell(&mut cluster, permit.host, Epoch(1)).is_err(), "another guest was meant");
-    let answer = tell(&mut cluster, permit.host, permit.epoch).expect("its host says so");
+    assert!(send_report(&mut cluster, other.expect("two hosts"), permit.epoch).is_err(), "it is not its host");
+    assert!(send_report(&mut cluster, permit.host, Epoch(1)).is_err(), "another guest was meant");
+    let result = send_report(&mut cluster, permit.host, permit.epoch).expect("its host may report this");
     let known = cluster.fold.state.vms.get(&vm).expect("defined");
-    assert_eq!((known.reset_at, known.permit), (Some(answer.seq), Some(permit)));
+    assert_eq!((known.reset_at, known.permit), (Some(result.seq), Some(permit)));
 }

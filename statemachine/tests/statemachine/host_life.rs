@@ -1,4 +1,4 @@
-//! What becomes of guests when hosts shut down, are renamed, or cannot run them. One story each.
+//! Rules for guests when hosts shut down, are renamed, or cannot run them.
 
 use statemachine::command::{Actor, Command, Objection, Placing};
 use statemachine::event::FeatureLevelActivated;
@@ -13,7 +13,7 @@ use crate::cluster::{Cluster, boot};
 
 fn shut_down(cluster: &mut Cluster, host: HostId) {
     let boot = cluster.fold.state.hosts.get(&host).expect("joined").facts.boot;
-    cluster.ask(Actor::Host(host), host, Command::HostShutDown { host, boot }).expect("its own word");
+    cluster.submit(Actor::Host(host), host, Command::HostShutDown { host, boot }).expect("the host may report this");
 }
 
 fn desired(cluster: &Cluster, name: &str) -> Desired {
@@ -22,28 +22,28 @@ fn desired(cluster: &Cluster, name: &str) -> Desired {
 
 fn running(cluster: &mut Cluster, name: &str) -> HostId {
     cluster.root(Cluster::define(name, 1, 64, RunStrategy::Manual)).expect("a definition");
-    cluster.start(name).expect("there is room");
+    cluster.start(name).expect("capacity is available");
     cluster.permit(name).host
 }
 
 #[test]
-fn what_a_host_ends_to_shut_down_starts_again_elsewhere() {
+fn a_guest_stopped_by_a_host_shutdown_restarts_elsewhere() {
     let mut cluster = Cluster::of(2);
     let home = running(&mut cluster, "web");
     shut_down(&mut cluster, home);
-    // Its power button, pressed by the host: for anybody else it would stay down.
+    // The host pressed the guest's power button. After any other shutdown, the VM would stay down.
     cluster.exit("web", ExitReason::GuestPoweredOff);
     assert_eq!(desired(&cluster, "web"), Desired::Running);
     cluster.run_duties();
-    assert_ne!(cluster.permit("web").host, home, "a host that shuts down takes no guest");
+    assert_ne!(cluster.permit("web").host, home, "a host that is shutting down gets no guests");
 }
 
 #[test]
-fn a_site_that_is_switched_off_in_order_comes_back_with_its_guests() {
+fn guests_restart_after_an_orderly_site_shutdown() {
     let mut cluster = Cluster::of(1);
     let home = running(&mut cluster, "web");
     shut_down(&mut cluster, home);
-    // There was no leader any more to tell of its end.
+    // No leader was left to record the guest's exit.
     cluster.reboot(home, boot(77)).expect("a new boot");
     assert_eq!(desired(&cluster, "web"), Desired::Running);
     cluster.run_duties();
@@ -63,16 +63,16 @@ fn a_shutdown_that_did_not_happen_ends_by_command() {
     let host = cluster.host(0);
     shut_down(&mut cluster, host);
     assert!(cluster.root(Cluster::define("web", 1, 64, RunStrategy::Always)).is_ok());
-    let refusal = cluster.start("web").expect_err("it shuts down");
-    assert!(refusal.to_string().contains("shuts down"), "{refusal}");
+    let rejection = cluster.start("web").expect_err("it shuts down");
+    assert!(rejection.to_string().contains("is shutting down"), "{rejection}");
     cluster.root(Command::HostActivate { host }).expect("active again");
     cluster.start("web").expect("it takes guests again");
     let of_another_boot = Command::HostShutDown { host, boot: boot(99) };
-    assert_eq!(cluster.ask(Actor::Host(host), host, of_another_boot), Err(Rejection::StaleReport));
+    assert_eq!(cluster.submit(Actor::Host(host), host, of_another_boot), Err(Rejection::StaleReport));
 }
 
 #[test]
-fn a_guest_that_fails_waits_longer_each_time_and_tries_every_host() {
+fn restart_backoff_grows_and_rotates_hosts() {
     let mut cluster = Cluster::of(3);
     cluster.root(Cluster::define("web", 1, 64, RunStrategy::Always)).expect("a definition");
     let vm = cluster.vm("web");
@@ -88,28 +88,32 @@ fn a_guest_that_fails_waits_longer_each_time_and_tries_every_host() {
     let mut each = hosts[..3].to_vec();
     each.sort();
     assert_eq!(each, [0, 1, 2].map(|index| cluster.host(index)));
-    // Whoever stops it, or changes what it is made of, begins anew.
+    // A stop, like a change of the spec, resets the restart backoff.
     cluster.root(Command::VmStop { vm, mode: StopMode::PowerOff }).expect("a stop");
     assert!(cluster.fold.state.setbacks.is_empty());
 }
 
 #[test]
-fn hosts_that_object_are_left_out_and_their_reasons_are_kept() {
+fn hosts_that_fail_preflight_are_filtered_with_a_reason() {
     let mut cluster = Cluster::of(2);
     cluster.root(Cluster::define("web", 1, 64, RunStrategy::Manual)).expect("a definition");
     let vm = cluster.vm("web");
     let [first, second] = [cluster.host(0), cluster.host(1)];
     let objection = |host| Objection { host, why: "kernel /srv/vmlinuz cannot be opened".to_owned() };
     let start = |objections| Command::Considered { placing: Placing::Start { vm, host: None }, objections };
-    let refusal = cluster.root(start(vec![objection(first), objection(second)])).expect_err("nobody can");
-    assert!(refusal.to_string().contains("/srv/vmlinuz"), "{refusal}");
+    let rejection = cluster.root(start(vec![objection(first), objection(second)])).expect_err("no host can run it");
+    assert!(rejection.to_string().contains("/srv/vmlinuz"), "{rejection}");
     cluster.root(start(vec![objection(first)])).expect("the other one can");
     assert_eq!(cluster.permit("web").host, second);
     let placement = cluster.fold.state.vms.get(&vm).and_then(|vm| vm.placement.clone()).expect("it was placed");
     assert_eq!(placement.filtered[0].filter, FilterName::HostRefuses);
 
     let forged = Command::Considered { placing: Placing::Place { vm }, objections: Vec::new() };
-    assert_eq!(cluster.root(forged).map_err(|no| no.class()), Err(RejectionClass::Forbidden), "a duty is the leader's");
+    assert_eq!(
+        cluster.root(forged).map_err(|no| no.class()),
+        Err(RejectionClass::Forbidden),
+        "only the leader may place VMs"
+    );
 }
 
 #[test]
@@ -123,11 +127,11 @@ fn a_host_is_renamed_and_moved_but_never_onto_another() {
     assert_eq!(cluster.fold.state.host_by_name("kvm2").expect("renamed").1.address, "[2001:db8::2]:7443");
     assert!(matches!(cluster.root(name("host1")), Err(Rejection::NameTaken { .. })));
     assert!(cluster.root(address("10.0.0.1:7443")).expect_err("taken").to_string().contains("host1"));
-    cluster.root(address("[2001:db8::2]:7443")).expect("it is so already");
+    cluster.root(address("[2001:db8::2]:7443")).expect("the change is a no-op");
 }
 
 #[test]
-fn huge_pages_are_no_ordinary_memory() {
+fn huge_pages_do_not_count_as_ordinary_memory() {
     let mut cluster = Cluster::of(1);
     let huge = |name: &str| match Cluster::define(name, 1, 2048, RunStrategy::Manual) {
         Command::VmDefine { name, cluster, spec, run_strategy } => {
@@ -137,12 +141,12 @@ fn huge_pages_are_no_ordinary_memory() {
         _ => unreachable!("it defines a VM"),
     };
     cluster.root(huge("db")).expect("a definition");
-    cluster.start("db").expect("its pages are set aside");
+    cluster.start("db").expect("huge pages are reserved separately");
     cluster.root(Cluster::define("web", 1, 2048, RunStrategy::Manual)).expect("a definition");
     cluster.start("web").expect("all of the ordinary memory is free");
     assert_eq!(invariants::check(&cluster.fold.state), []);
 
-    // A site that comes from a level at which they counted.
+    // Upgrade from a feature level at which huge pages counted as ordinary memory.
     let state = &mut cluster.fold.state;
     let at = At { seq: Seq(1000), at_ms: 0 };
     evolve(state, &FeatureLevelActivated { level: 3 }.into(), at);

@@ -1,4 +1,4 @@
-//! Machine types: what they boot, and what belongs to them. One story each.
+//! Tests of machine types: how each boots, and which settings it supports.
 
 use statemachine::command::{Actor, Command, LaterChange, MachineChange, VmChange, VmSpecChange};
 use statemachine::rejection::Rejection;
@@ -22,12 +22,12 @@ fn firmware_boots_disks_and_a_kernel_boots_without_it() {
     for (machine, kernel, cmdline) in
         [(MachineType::QBios1, "/k", ""), (MachineType::QBios1, "", "quiet"), (MachineType::QDirect1, "", "")]
     {
-        let refusal = define("odd", spec(machine, kernel, cmdline)).expect_err("one or the other").to_string();
-        assert!(refusal.contains("kernel"), "{refusal}");
+        let error = define("odd", spec(machine, kernel, cmdline)).expect_err("one or the other").to_string();
+        assert!(error.contains("kernel"), "{error}");
     }
     let bare = VmSpec { disks: Vec::new(), ..spec(MachineType::QBios1, "", "") };
-    let refusal = define("bare", bare).expect_err("it has nothing to boot").to_string();
-    assert!(refusal.contains("nothing to boot"), "{refusal}");
+    let error = define("bare", bare).expect_err("it has nothing to boot").to_string();
+    assert!(error.contains("nothing to boot"), "{error}");
     let vm = cluster.fold.state.vm_by_name("old").expect("defined").0;
     let change = VmSpecChange {
         machine: Some(MachineChange::QDirect1),
@@ -39,7 +39,7 @@ fn firmware_boots_disks_and_a_kernel_boots_without_it() {
 }
 
 #[test]
-fn uefi_keeps_its_variables_beside_the_first_disk_or_where_it_is_told() {
+fn uefi_variables_are_next_to_the_first_disk_or_at_an_explicit_path() {
     let mut cluster = Cluster::of(1);
     let spec = |machine, disk: &str, variables: Option<&str>| VmSpec {
         machine,
@@ -54,20 +54,20 @@ fn uefi_keeps_its_variables_beside_the_first_disk_or_where_it_is_told() {
     define("web", uefi("/srv/web.qcow2", None)).expect("beside its disk");
     define("copy", uefi("/srv/copy.raw", Some("/srv//web.qcow2.efivars"))).expect("it may be defined");
     define("lun", uefi("/dev/mapper/lun", Some("/dev/mapper/vars"))).expect("a device for them");
-    for (odd, words) in [
+    for (invalid, expected) in [
         (uefi("/dev/mapper/lun", None), "--uefi-variables"),
         (uefi("/srv/a", Some("/srv/a")), "is a disk of the VM"),
         (uefi("/srv/a", Some("vars")), "absolute path"),
-        (VmSpec { cdroms: vec!["/srv/a".to_owned()], ..uefi("/srv/a", None) }, "name an ISO image"),
-        (VmSpec { cdroms: vec!["/srv/a.efivars".to_owned()], ..uefi("/srv/a", None) }, "name an ISO image"),
+        (VmSpec { cdroms: vec!["/srv/a".to_owned()], ..uefi("/srv/a", None) }, "specify an ISO image"),
+        (VmSpec { cdroms: vec!["/srv/a.efivars".to_owned()], ..uefi("/srv/a", None) }, "specify an ISO image"),
         (spec(MachineType::QBios1, "/srv/a", Some("/srv/b")), "--firmware uefi"),
     ] {
-        let refusal = define("odd", odd).expect_err(words).to_string();
-        assert!(refusal.contains(words), "{refusal}");
+        let error = define("odd", invalid).expect_err(expected).to_string();
+        assert!(error.contains(expected), "{error}");
     }
     let of = |cluster: &Cluster, name: &str| cluster.fold.state.vm_by_name(name).expect("defined").1.spec.clone();
     assert_eq!(of(&cluster, "web").uefi_variables.as_deref(), Some("/srv/web.qcow2.efivars"));
-    cluster.start("web").expect("nobody has them");
+    cluster.start("web").expect("no guest has the variables open");
     assert!(matches!(cluster.start("copy"), Err(Rejection::DiskInUse { .. })), "two writers would ruin them (S2)");
 
     let vm = cluster.fold.state.vm_by_name("copy").expect("defined").0;
@@ -86,7 +86,7 @@ fn uefi_keeps_its_variables_beside_the_first_disk_or_where_it_is_told() {
     assert_eq!(change(later(Some(MachineType::QBios1), None)), None);
     assert_eq!(change(later(Some(MachineType::QUefi1), None)), own());
 
-    // The disk has moved. A place that somebody has named stays.
+    // The variables follow a moved disk, unless their path was set explicitly.
     let mut move_to = |path: &str| {
         let spec = VmSpecChange { disks: Some(vec![Disk::raw("root", path)]), ..VmSpecChange::default() };
         cluster.root(Command::VmChange { vm, change: VmChange { spec, ..VmChange::default() } }).expect("a change");
@@ -117,13 +117,13 @@ fn windows_needs_firmware_and_keeps_local_time() {
     };
     let mut define = |name, spec| cluster.root(Cluster::definition(name, spec, RunStrategy::Manual));
     define("win", spec(MachineType::QUefi1, OsKind::Windows, 540)).expect("it boots by firmware");
-    for (odd, words) in [
+    for (invalid, expected) in [
         (spec(MachineType::QDirect1, OsKind::Windows, 0), "--firmware uefi"),
         (spec(MachineType::QUefi1, OsKind::Windows, 1441), "-24:00 to +24:00"),
         (spec(MachineType::QBios1, OsKind::Other, i32::MIN), "-24:00 to +24:00"),
     ] {
-        let refusal = define("odd", odd).expect_err(words).to_string();
-        assert!(refusal.contains(words), "{refusal}");
+        let error = define("odd", invalid).expect_err(expected).to_string();
+        assert!(error.contains(expected), "{error}");
     }
 
     let vm = cluster.fold.state.vm_by_name("win").expect("defined").0;
@@ -136,13 +136,13 @@ fn windows_needs_firmware_and_keeps_local_time() {
     };
     assert_eq!(change(None, "", None, Some(-210)).expect("another place"), (OsKind::Windows, -210));
     let direct = Some(MachineType::QDirect1);
-    let refusal = change(direct, "/k", None, None).expect_err("no kernel of a host is Windows").to_string();
-    assert!(refusal.contains("--os other"), "{refusal}");
+    let error = change(direct, "/k", None, None).expect_err("no kernel of a host is Windows").to_string();
+    assert!(error.contains("--os other"), "{error}");
     assert_eq!(change(direct, "/k", Some(OsKind::Other), Some(0)).expect("Linux"), (OsKind::Other, 0));
 }
 
 #[test]
-fn a_tpm_and_secure_boot_belong_to_uefi_and_go_with_it() {
+fn tpm_and_secure_boot_require_uefi_and_are_dropped_with_it() {
     let mut cluster = Cluster::of(1);
     let spec = |machine, tpm, secure_boot| VmSpec {
         machine,
@@ -155,12 +155,12 @@ fn a_tpm_and_secure_boot_belong_to_uefi_and_go_with_it() {
     };
     let mut define = |name, spec| cluster.root(Cluster::definition(name, spec, RunStrategy::Manual));
     define("win", spec(MachineType::QUefi1, true, true)).expect("it has UEFI");
-    for (odd, words) in [
-        (spec(MachineType::QBios1, true, false), "a TPM belongs to UEFI"),
-        (spec(MachineType::QBios1, false, true), "Secure Boot belongs to UEFI"),
+    for (invalid, expected) in [
+        (spec(MachineType::QBios1, true, false), "a TPM requires UEFI"),
+        (spec(MachineType::QBios1, false, true), "Secure Boot requires UEFI"),
     ] {
-        let refusal = define("odd", odd).expect_err(words).to_string();
-        assert!(refusal.contains(words) && refusal.contains("--firmware uefi"), "{refusal}");
+        let error = define("odd", invalid).expect_err(expected).to_string();
+        assert!(error.contains(expected) && error.contains("--firmware uefi"), "{error}");
     }
     let vm = cluster.fold.state.vm_by_name("win").expect("defined").0;
     let mut change = |later: LaterChange| {
@@ -173,12 +173,12 @@ fn a_tpm_and_secure_boot_belong_to_uefi_and_go_with_it() {
     assert_eq!(kept.expect("another time"), (true, true));
     assert_eq!(change(LaterChange { secure_boot: Some(false), ..LaterChange::default() }).expect("off"), (true, false));
     let bios = LaterChange { machine: Some(MachineType::QBios1), ..LaterChange::default() };
-    change(LaterChange { tpm: Some(true), ..bios.clone() }).expect_err("it was asked for");
+    change(LaterChange { tpm: Some(true), ..bios.clone() }).expect_err("a TPM was explicitly requested");
     assert_eq!(change(bios).expect("a BIOS"), (false, false));
 }
 
 #[test]
-fn virtio_of_before_1_0_belongs_to_a_bios_with_room_for_it() {
+fn transitional_virtio_requires_bios_and_limits_the_device_count() {
     let mut cluster = Cluster::of(1);
     let spec = |machine, disks: usize| VmSpec {
         machine,
@@ -189,13 +189,13 @@ fn virtio_of_before_1_0_belongs_to_a_bios_with_room_for_it() {
         ..Cluster::spec(1, 64)
     };
     let mut define = |name, spec| cluster.root(Cluster::definition(name, spec, RunStrategy::Manual));
-    define("old", spec(MachineType::QBios1, VmSpec::MAX_TRANSITIONAL)).expect("as many as there is room for");
-    for (odd, words) in [
+    define("old", spec(MachineType::QBios1, VmSpec::MAX_TRANSITIONAL)).expect("the maximum number of devices");
+    for (invalid, expected) in [
         (spec(MachineType::QUefi1, 1), "--firmware bios"),
         (spec(MachineType::QBios1, VmSpec::MAX_TRANSITIONAL + 1), "and this VM has 8"),
     ] {
-        let refusal = define("odd", odd).expect_err(words).to_string();
-        assert!(refusal.contains(words), "{refusal}");
+        let error = define("odd", invalid).expect_err(expected).to_string();
+        assert!(error.contains(expected), "{error}");
     }
     let vm = cluster.fold.state.vm_by_name("old").expect("defined").0;
     let uefi = LaterChange { machine: Some(MachineType::QUefi1), ..LaterChange::default() };
@@ -204,37 +204,37 @@ fn virtio_of_before_1_0_belongs_to_a_bios_with_room_for_it() {
     assert!(!cluster.fold.state.vm_by_name("old").expect("defined").1.spec.virtio_transitional);
 }
 
-/// What its firmware keeps is looked for where it was, however often it could not be started since.
+/// A VM that has run is expected to have UEFI variables, even after any number of failed starts.
 #[test]
-fn a_vm_that_has_run_is_known_to_have() {
+fn has_run_survives_failed_starts() {
     let mut cluster = Cluster::of(1);
     let (host, disks) = (cluster.host(0), vec![Disk::raw("root", "/x")]);
     let uefi = MachineType::QUefi1;
     let spec = VmSpec { machine: uefi, kernel: String::new(), cmdline: String::new(), disks, ..Cluster::spec(1, 64) };
     cluster.root(Cluster::definition("web", spec, RunStrategy::Manual)).expect("a definition");
     let vm = cluster.vm("web");
-    for (says, ends, has_run) in [
+    for (reported, ends, has_run) in [
         (None, ExitReason::StartFailed, false),
         (Some(GuestStatus::Up), ExitReason::PoweredOff, true),
         (None, ExitReason::StartFailed, true),
         (None, ExitReason::StartFailed, true),
     ] {
-        cluster.start("web").expect("a host has room");
-        if let Some(status) = says {
+        cluster.start("web").expect("a host has capacity");
+        if let Some(status) = reported {
             let (report, epoch) = (cluster.report(host), cluster.permit("web").epoch);
             cluster
-                .ask(Actor::Host(host), host, Command::ReportVmStatus { report, vm, epoch, status })
+                .submit(Actor::Host(host), host, Command::ReportVmStatus { report, vm, epoch, status })
                 .expect("its own");
         }
         cluster.exit("web", ends);
         cluster.root(Command::VmStop { vm, mode: StopMode::PowerOff }).expect("it is down");
-        assert_eq!(cluster.fold.state.has_run(vm), has_run, "{says:?} {ends:?}");
+        assert_eq!(cluster.fold.state.has_run(vm), has_run, "{reported:?} {ends:?}");
     }
     cluster.root(Command::VmDelete { vm }).expect("gone");
     assert!(!cluster.fold.state.has_run(vm));
 }
 
-/// A change has these bytes for good: a host of another release may have to read it.
+/// The encoding is permanent, because a host of another release may have to decode it.
 #[test]
 fn changes_of_machines_have_the_numbers_of_the_types() {
     for machine in [MachineType::QDirect1, MachineType::QBios1, MachineType::QUefi1] {

@@ -1,4 +1,5 @@
-//! Users: who comes in, which roles they have, and what ends when they go. What each role allows is in `rights.txt`.
+//! Tests of users: sign-in, roles, and what is revoked when a user is removed. `rights.txt` lists what each role
+//! allows.
 
 use statemachine::command::{Actor, AuditRecord, Command, DirectoryStatus, Proof, UserChange, VmChange, VmSpecChange};
 use statemachine::event::SignInFailed;
@@ -30,7 +31,7 @@ fn grant(cluster: &mut Cluster, principal: Principal, scope: Scope, role: UserRo
 fn sign_in(cluster: &mut Cluster, user: &str, proof: Proof) -> Result<Actor, String> {
     let secret_hash = Fingerprint::of(&cluster.fold.head.seq.0.to_be_bytes()).0;
     let actor = |token| Actor::User { name: account(user), token, address: None };
-    ask(cluster, &actor(None), Command::UserSignIn { secret_hash, proof })?;
+    submit(cluster, &actor(None), Command::UserSignIn { secret_hash, proof })?;
     Ok(actor(Some(TokenId(cluster.fold.head.seq.0))))
 }
 
@@ -43,20 +44,20 @@ fn bob(cluster: &mut Cluster, subject: &str, groups: &[&str]) -> Result<Actor, S
     sign_in(cluster, "bob@corp", Proof::Directory { subject: subject.to_owned(), full_name: String::new(), groups })
 }
 
-fn ask(cluster: &mut Cluster, actor: &Actor, command: Command) -> Result<(), String> {
-    cluster.ask(actor.clone(), HostId(1), command).map(drop).map_err(|rejection| rejection.to_string())
+fn submit(cluster: &mut Cluster, actor: &Actor, command: Command) -> Result<(), String> {
+    cluster.submit(actor.clone(), HostId(1), command).map(drop).map_err(|rejection| rejection.to_string())
 }
 
 fn role(cluster: &Cluster, actor: &Actor, scope: Scope) -> Option<UserRole> {
     cluster.fold.state.roles_of(actor.token().unwrap()).on(&cluster.fold.state, scope)
 }
 
-fn is_in(cluster: &Cluster, actor: &Actor) -> bool {
+fn is_signed_in(cluster: &Cluster, actor: &Actor) -> bool {
     cluster.fold.state.tokens.get(&actor.token().unwrap()).is_some_and(|token| token.fault(cluster.clock_ms).is_none())
 }
 
 #[test]
-fn names_are_one_however_they_are_typed() {
+fn account_names_are_normalized() {
     for (typed, kept) in
         [(" Ann ", "ann@local"), ("Ju\u{308}rgen@CORP", "j\u{fc}rgen@corp"), ("a@x.example@sso", "a@x.example@sso")]
     {
@@ -76,57 +77,61 @@ fn the_highest_role_counts_by_name_or_group_on_a_vm_or_around_it() {
     grant(&mut cluster, Principal::Group(account("ops")), Scope::Cluster(ClusterId(1)), UserRole::Operator);
     grant(&mut cluster, Principal::Group(account("ann")), Scope::Site, UserRole::Admin);
     let roles = |cluster: &Cluster| [web, db, Scope::Site].map(|scope| role(cluster, &ann, scope));
-    assert_eq!(roles(&cluster), [Some(UserRole::Viewer), None, None], "a group of her name is not she");
+    assert_eq!(
+        roles(&cluster),
+        [Some(UserRole::Viewer), None, None],
+        "a group with the user's name does not match the user"
+    );
     set(&mut cluster, "ann", UserChange { groups: Some([account("ops")].into()), ..UserChange::default() });
     assert_eq!(roles(&cluster), [Some(UserRole::Admin), Some(UserRole::Operator), None]);
 }
 
 #[test]
-fn who_administers_one_vm_cannot_give_it_the_disk_or_the_id_of_another() {
+fn a_vm_admin_cannot_use_the_disk_or_the_id_of_another_vm() {
     let mut cluster = site();
     let (ann, vm) = (ann(&mut cluster), cluster.vm("web"));
     grant(&mut cluster, Principal::User(account("ann")), Scope::Vm(vm), UserRole::Admin);
     let change = |spec| Command::VmChange { vm, change: VmChange { spec, ..VmChange::default() } };
     let (none, disks) = (VmSpecChange::default, || vec![Disk::raw("loot", "/srv/db")]);
-    ask(&mut cluster, &ann, change(VmSpecChange { vcpus: Some(2), ..none() })).unwrap();
+    submit(&mut cluster, &ann, change(VmSpecChange { vcpus: Some(2), ..none() })).unwrap();
     for spec in [
         VmSpecChange { disks: Some(disks()), ..none() },
         VmSpecChange { plug: Devices { disks: disks(), ..Devices::default() }, ..none() },
         VmSpecChange { initrd: Some("/srv/db".to_owned()), ..none() },
     ] {
-        let refused = ask(&mut cluster, &ann, change(spec)).unwrap_err();
-        assert_eq!(refused, "user ann@local may not do this: it needs the role admin on the cluster");
+        let error = submit(&mut cluster, &ann, change(spec)).unwrap_err();
+        assert_eq!(error, "permission denied for user ann@local: it needs the role admin on the cluster");
     }
     let name =
         statemachine::ids::vm_id(cluster.fold.state.site.as_ref().unwrap().id, cluster.fold.head.seq.next().next());
     let change = VmChange { name: Some(name.to_string()), ..VmChange::default() };
-    assert!(ask(&mut cluster, &ann, Command::VmChange { vm, change }).unwrap_err().contains("looks like an id"));
+    assert!(submit(&mut cluster, &ann, Command::VmChange { vm, change }).unwrap_err().contains("the format of an id"));
 }
 
 #[test]
-fn a_directory_says_who_is_in_its_groups_at_each_sign_in() {
+fn directory_groups_are_refreshed_at_each_sign_in() {
     let mut cluster = site();
     assert!(bob(&mut cluster, "1", &["ops@corp"]).unwrap_err().contains("quorate role grant viewer --user bob@corp"));
     grant(&mut cluster, Principal::Group(account("ops@corp")), Scope::Site, UserRole::Admin);
     let first = bob(&mut cluster, "1", &["ops@corp"]).unwrap();
     assert_eq!(role(&cluster, &first, Scope::Site), Some(UserRole::Admin));
     assert!(bob(&mut cluster, "1", &["ops@local"]).unwrap_err().contains("its own users and groups"));
-    assert!(bob(&mut cluster, "2", &["ops@corp"]).unwrap_err().contains("another person had this name"));
+    assert!(bob(&mut cluster, "2", &["ops@corp"]).unwrap_err().contains("belonged to a different directory account"));
     bob(&mut cluster, "1", &[]).unwrap();
     assert_eq!(role(&cluster, &first, Scope::Site), None, "in his other browser too");
 }
 
 #[test]
-fn a_new_password_signs_the_other_browsers_out_and_the_old_one_nobody_in() {
+fn a_password_change_ends_other_sessions_and_invalidates_the_old_password() {
     let mut cluster = site();
     let (here, there) = (ann(&mut cluster), ann(&mut cluster));
-    ask(&mut cluster, &here, Command::PasswordChange { old: Sealed(vec![1]), new: Sealed(vec![2]) }).unwrap();
-    assert_eq!([is_in(&cluster, &here), is_in(&cluster, &there)], [true, false]);
+    submit(&mut cluster, &here, Command::PasswordChange { old: Sealed(vec![1]), new: Sealed(vec![2]) }).unwrap();
+    assert_eq!([is_signed_in(&cluster, &here), is_signed_in(&cluster, &there)], [true, false]);
     assert!(sign_in(&mut cluster, "ann", Proof::Password(Sealed(vec![1]))).unwrap_err().contains("just been changed"));
 }
 
 #[test]
-fn whoever_is_disabled_or_removed_is_out_and_leaves_no_role_to_an_heir() {
+fn a_disabled_or_removed_user_is_signed_out_and_leaves_no_role_behind() {
     let disable = UserChange { disabled: Some(true), ..UserChange::default() };
     for (end, why) in [
         (Command::UserSet { user: account("bob@corp"), change: disable }, "disabled"),
@@ -137,7 +142,7 @@ fn whoever_is_disabled_or_removed_is_out_and_leaves_no_role_to_an_heir() {
         grant(&mut cluster, Principal::User(account("bob@corp")), Scope::Site, UserRole::Admin);
         let (ann, before) = (ann(&mut cluster), bob(&mut cluster, "1", &[]).unwrap());
         cluster.root(end).unwrap();
-        assert_eq!([is_in(&cluster, &ann), is_in(&cluster, &before)], [true, false]);
+        assert_eq!([is_signed_in(&cluster, &ann), is_signed_in(&cluster, &before)], [true, false]);
         assert!(bob(&mut cluster, "1", &[]).unwrap_err().contains(why));
     }
 }
@@ -148,17 +153,21 @@ fn the_token_of_a_user_acts_under_no_other_name() {
     grant(&mut cluster, Principal::User(account("ann")), Scope::Site, UserRole::Admin);
     let token = ann(&mut cluster).token();
     for actor in [Actor::Token(token.unwrap()), Actor::User { name: account("bob@corp"), token, address: None }] {
-        assert!(ask(&mut cluster, &actor, Command::VoterCount { voters: 5 }).unwrap_err().contains("somebody else's"));
+        assert!(
+            submit(&mut cluster, &actor, Command::VoterCount { voters: 5 })
+                .unwrap_err()
+                .contains("belongs to another user")
+        );
     }
 }
 
 #[test]
-fn many_browsers_of_one_user_push_out_nobody_elses() {
+fn many_sessions_of_one_user_do_not_evict_those_of_others() {
     let mut cluster = site();
     grant(&mut cluster, Principal::User(account("bob@corp")), Scope::Site, UserRole::Viewer);
     let bob = bob(&mut cluster, "1", &[]).unwrap();
     let anns: Vec<Actor> = (0..=Session::MAX).map(|_| ann(&mut cluster)).collect();
-    assert_eq!([&bob, &anns[0], &anns[1]].map(|actor| is_in(&cluster, actor)), [true, false, true]);
+    assert_eq!([&bob, &anns[0], &anns[1]].map(|actor| is_signed_in(&cluster, actor)), [true, false, true]);
 }
 
 /// A site where `bob@corp`, whose subject is `1`, is signed in and is an administrator through the group `ops@corp`.
@@ -172,7 +181,7 @@ fn site_with_bob() -> (Cluster, Actor) {
 /// Sends a command that creates a token, and returns the bearer of that token.
 fn issue(cluster: &mut Cluster, actor: &Actor, command: fn([u8; 32]) -> Command) -> Actor {
     let secret_hash = Fingerprint::of(&cluster.fold.head.seq.0.to_be_bytes()).0;
-    ask(cluster, actor, command(secret_hash)).unwrap();
+    submit(cluster, actor, command(secret_hash)).unwrap();
     Actor::Token(TokenId(cluster.fold.head.seq.0))
 }
 
@@ -187,13 +196,13 @@ fn sync_bob(subject: &str, status: DirectoryStatus) -> Command {
 #[test]
 fn tokens_are_revoked_with_the_user_who_created_them_directly_or_not() {
     let disable = UserChange { disabled: Some(true), ..UserChange::default() };
-    let (root, duty) = (Actor::Root(HostId(1)), Actor::Duty(HostId(1)));
+    let (root, leader) = (Actor::Root(HostId(1)), Actor::Duty(HostId(1)));
     for (actor, end) in [
         (&root, Command::UserSet { user: account("bob@corp"), change: disable }),
         (&root, Command::UserRemove { user: account("bob@corp") }),
         (&root, Command::DirectoryRemove { name: "corp".to_owned() }),
-        (&duty, sync_bob("1", DirectoryStatus::Disabled)),
-        (&duty, sync_bob("1", DirectoryStatus::Missing)),
+        (&leader, sync_bob("1", DirectoryStatus::Disabled)),
+        (&leader, sync_bob("1", DirectoryStatus::Missing)),
     ] {
         let (mut cluster, bob) = site_with_bob();
         let of_root = issue(&mut cluster, &root, admin_token);
@@ -202,9 +211,9 @@ fn tokens_are_revoked_with_the_user_who_created_them_directly_or_not() {
         let browser = issue(&mut cluster, &indirect, |secret_hash| Command::SignIn { secret_hash });
         let by_browser = issue(&mut cluster, &browser, admin_token);
         let all = [of_root, bob, direct, indirect, browser, by_browser];
-        assert_eq!(all.each_ref().map(|actor| is_in(&cluster, actor)), [true; 6]);
-        ask(&mut cluster, actor, end.clone()).unwrap();
-        let valid = all.each_ref().map(|actor| is_in(&cluster, actor));
+        assert_eq!(all.each_ref().map(|actor| is_signed_in(&cluster, actor)), [true; 6]);
+        submit(&mut cluster, actor, end.clone()).unwrap();
+        let valid = all.each_ref().map(|actor| is_signed_in(&cluster, actor));
         assert_eq!(valid, [true, false, false, false, false, false], "{end:?}");
     }
 }
@@ -214,14 +223,14 @@ fn a_user_still_creates_tokens_below_feature_level_12() {
     let (mut cluster, bob) = site_with_bob();
     cluster.fold.state.site.as_mut().unwrap().feature_level = 11;
     let token = issue(&mut cluster, &bob, admin_token);
-    assert!(is_in(&cluster, &token) && cluster.fold.state.token_creators.is_empty());
+    assert!(is_signed_in(&cluster, &token) && cluster.fold.state.token_creators.is_empty());
 }
 
 #[test]
 fn a_directory_status_applies_once_and_only_to_the_same_person() {
     let (mut cluster, bob) = site_with_bob();
     cluster.duty(sync_bob("2", DirectoryStatus::Missing)).unwrap();
-    assert!(is_in(&cluster, &bob));
+    assert!(is_signed_in(&cluster, &bob));
     let entry = DirectoryEntry { name: "robert".to_owned(), id_filter: None };
     let active = |groups| sync_bob("1", DirectoryStatus::Active { entry: entry.clone(), groups });
     cluster.duty(active(None)).unwrap();
@@ -319,7 +328,7 @@ fn audit_reports_are_bounded() {
     let mut is_accepted = |count: usize, reason: &str| {
         let record = SignInFailed { user: None, address: "192.0.2.1".to_owned(), reason: reason.to_owned() };
         let records = vec![AuditRecord::SignIn(record); count];
-        ask(&mut cluster, &Actor::Host(host), Command::ReportAudit { host, records, dropped: 1 }).is_ok()
+        submit(&mut cluster, &Actor::Host(host), Command::ReportAudit { host, records, dropped: 1 }).is_ok()
     };
     assert!(is_accepted(AuditRecord::MAX, "wrong password"));
     assert!(!is_accepted(AuditRecord::MAX + 1, "wrong password"));

@@ -14,7 +14,7 @@ fn cluster_with_ha_enabled(release: Option<ReleaseClass>) -> Cluster {
     cluster.start("web").expect("started");
     let (vm, Permit { host, epoch, .. }) = (cluster.vm("web"), cluster.permit("web"));
     let up = Command::ReportVmStatus { report: cluster.report(host), vm, epoch, status: GuestStatus::Up };
-    cluster.ask(Actor::Host(host), host, up).expect("its own guest");
+    cluster.submit(Actor::Host(host), host, up).expect("its own guest");
     let spec = VmSpecChange { highly_available: Some(true), release, ..VmSpecChange::default() };
     cluster.root(Command::VmChange { vm, change: VmChange { spec, ..VmChange::default() } }).expect("changed");
     cluster
@@ -27,7 +27,7 @@ fn web(cluster: &Cluster) -> &Vm {
 fn report(cluster: &mut Cluster, permit: Permit, release: ReleaseClass) -> Result<(), Rejection> {
     let (vm, Permit { host, epoch, .. }) = (cluster.vm("web"), permit);
     let command = Command::ReportVmReleaseClass { report: cluster.report(host), vm, epoch, release };
-    cluster.ask(Actor::Host(host), host, command).map(drop)
+    cluster.submit(Actor::Host(host), host, command).map(drop)
 }
 
 #[test]
@@ -74,7 +74,7 @@ fn the_class_does_not_change_during_a_migration_on_a_lost_host_or_for_an_old_epo
     let mut cluster = cluster_with_ha_enabled(None);
     let permit = cluster.permit("web");
     let leader = (0..3).map(|index| cluster.host(index)).find(|host| *host != permit.host).expect("three hosts");
-    cluster.ask(Actor::Duty(leader), leader, Command::HostLost { host: permit.host }).expect("it is silent");
+    cluster.submit(Actor::Duty(leader), leader, Command::HostLost { host: permit.host }).expect("it is silent");
     assert_eq!(report(&mut cluster, permit, ReleaseClass::Lease).expect_err("lost").code(), "vm-state");
     assert_eq!(cluster.permit("web"), permit);
 }

@@ -1,4 +1,4 @@
-//! Where VMs may go, and where they should: affinity groups, labels, priorities, reservation, balance. One story each, and what holds of all.
+//! Scenario and property tests of placement: affinity groups, labels, priorities, HA reservation and balancing.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,7 +19,7 @@ use statemachine::{AffinityGroupId, evacuation, invariants, planner};
 
 use crate::cluster::Cluster;
 
-/// Hosts with so much memory, all in one cluster.
+/// A site of `hosts` hosts with `memory_mib` each, all in one cluster.
 fn site(hosts: u16, memory_mib: u64) -> Cluster {
     let mut cluster = Cluster::of(hosts);
     for index in 0..usize::from(hosts) {
@@ -27,7 +27,7 @@ fn site(hosts: u16, memory_mib: u64) -> Cluster {
         let mut facts = cluster.fold.state.hosts.get(&host).expect("joined").facts.clone();
         (facts.watchdog_timeout_ms, facts.capacity) = (Some(10_000), Capacity { cpu_threads: 64, memory_mib });
         let report = cluster.report(host);
-        cluster.ask(Actor::Host(host), host, Command::ReportHost { report, facts }).expect("changed facts");
+        cluster.submit(Actor::Host(host), host, Command::ReportHost { report, facts }).expect("changed facts");
     }
     cluster
 }
@@ -37,7 +37,7 @@ fn define(cluster: &mut Cluster, name: &str, memory_mib: u64) -> VmId {
     cluster.vm(name)
 }
 
-/// It starts, on that host if one is given, and is up.
+/// Starts the VM, on `host` if given, and reports it as up.
 fn start(cluster: &mut Cluster, vm: VmId, host: Option<HostId>) -> Result<HostId, Rejection> {
     cluster.root(Command::VmStart { vm, host })?;
     Ok(come_up(cluster, vm))
@@ -47,16 +47,16 @@ fn come_up(cluster: &mut Cluster, vm: VmId) -> HostId {
     let permit = cluster.fold.state.vms.get(&vm).and_then(|vm| vm.permit).expect("it was started");
     let (host, epoch, status) = (permit.host, permit.epoch, GuestStatus::Up);
     let report = cluster.report(host);
-    cluster.ask(Actor::Host(host), host, Command::ReportVmStatus { report, vm, epoch, status }).expect("its guest");
+    cluster.submit(Actor::Host(host), host, Command::ReportVmStatus { report, vm, epoch, status }).expect("its guest");
     host
 }
 
-/// A migration that was begun arrives.
-fn arrive(cluster: &mut Cluster, vm: VmId) -> HostId {
+/// Completes a migration in progress.
+fn complete_migration(cluster: &mut Cluster, vm: VmId) -> HostId {
     let moving = cluster.fold.state.moving(vm).expect("it is on its way").clone();
     let report = cluster.report(moving.to);
     let loaded = Command::ReportMigrationLoaded { report, vm, migration: moving.id };
-    cluster.ask(Actor::Host(moving.to), moving.to, loaded).expect("it has arrived");
+    cluster.submit(Actor::Host(moving.to), moving.to, loaded).expect("it has arrived");
     come_up(cluster, vm)
 }
 
@@ -81,7 +81,7 @@ fn schedules(cluster: &mut Cluster, change: ClusterSchedulingChange) {
     cluster.root(Command::ClusterSchedule { cluster: ClusterId(1), change }).expect("the first cluster");
 }
 
-/// What the leader does in so many minutes about guests that should be elsewhere: who moved, as often as they did.
+/// Runs automatic migrations for `minutes`, and returns the migrated VMs, once for each migration.
 fn improve(cluster: &mut Cluster, minutes: usize) -> Vec<VmId> {
     let mut moved = Vec::new();
     for _ in 0..minutes {
@@ -90,38 +90,38 @@ fn improve(cluster: &mut Cluster, minutes: usize) -> Vec<VmId> {
             let Some(command) = planner::improvements(&fold.state, fold.head.seq, |_| true).next() else { break };
             let Command::VmMigrate { vm, .. } = command else { panic!("guests move, not {command:?}") };
             cluster.duty(command).expect("what is better is possible");
-            arrive(cluster, vm);
+            complete_migration(cluster, vm);
             moved.push(vm);
         }
     }
     moved
 }
 
-fn refused_by(refusal: &Rejection) -> BTreeSet<FilterName> {
-    match refusal {
+fn failed_filters(error: &Rejection) -> BTreeSet<FilterName> {
+    match error {
         Rejection::NoHostFits { explanation, .. } => explanation.filtered.iter().map(|count| count.filter).collect(),
         other => panic!("no host fits, rather than: {other}"),
     }
 }
 
 #[test]
-fn vms_that_are_to_be_apart_never_share_a_host() {
+fn anti_affinity_vms_never_share_a_host() {
     let mut cluster = site(2, 4096);
     let [a, b, c] = ["a", "b", "c"].map(|name| define(&mut cluster, name, 64));
     group(&mut cluster, "dns", vms(Affinity::Apart, &[a, b, c])).expect("a group");
-    let first = start(&mut cluster, a, None).expect("room");
+    let first = start(&mut cluster, a, None).expect("capacity");
     assert_ne!(start(&mut cluster, b, None), Ok(first));
-    let refusal = start(&mut cluster, c, None).expect_err("both hosts have one");
-    assert_eq!(refused_by(&refusal), [FilterName::VmAffinity].into());
-    assert!(refusal.to_string().contains("a is there, and group dns keeps them apart"), "{refusal}");
+    let error = start(&mut cluster, c, None).expect_err("both hosts have one");
+    assert_eq!(failed_filters(&error), [FilterName::VmAffinity].into());
+    assert!(error.to_string().contains("a runs there, and group dns requires anti-affinity with it"), "{error}");
 }
 
 #[test]
-fn vms_that_are_to_be_together_follow_each_other_also_out_of_a_host() {
+fn affinity_vms_share_a_host_also_after_an_evacuation() {
     let mut cluster = site(3, 4096);
     let [a, b, c] = ["a", "b", "c"].map(|name| define(&mut cluster, name, 64));
     let shop = group(&mut cluster, "shop", vms(Affinity::Together, &[a, b, c])).expect("a group");
-    let home = start(&mut cluster, a, None).expect("room");
+    let home = start(&mut cluster, a, None).expect("capacity");
     assert_eq!([b, c].map(|vm| start(&mut cluster, vm, None)), [Ok(home), Ok(home)]);
     let away = cluster.host(if home == cluster.host(0) { 1 } else { 0 });
     assert!(cluster.root(Command::VmMigrate { vm: a, host: Some(away) }).is_err(), "the others stay");
@@ -131,36 +131,36 @@ fn vms_that_are_to_be_together_follow_each_other_also_out_of_a_host() {
     for command in planner::evacuations(&cluster.fold.state).collect::<Vec<_>>() {
         let Command::VmMigrate { vm, .. } = command else { panic!("guests move, not {command:?}") };
         cluster.duty(command).expect("the first may go anywhere, and the others follow it");
-        homes.insert(arrive(&mut cluster, vm));
+        homes.insert(complete_migration(&mut cluster, vm));
     }
     assert_eq!((homes.len(), homes.contains(&home)), (1, false));
     assert_eq!(breaches(&cluster.fold.state, shop), []);
 }
 
 #[test]
-fn who_is_to_be_with_others_goes_where_most_of_them_are() {
+fn an_affinity_vm_joins_the_majority_of_its_group() {
     let mut cluster = site(2, 4096);
     let [n1, n2] = [0, 1].map(|index| cluster.host(index));
     let [a, b, c, d] = ["a", "b", "c", "d"].map(|name| define(&mut cluster, name, 64));
     for (vm, host) in [(a, n1), (b, n1), (c, n2)] {
-        start(&mut cluster, vm, Some(host)).expect("room");
+        start(&mut cluster, vm, Some(host)).expect("capacity");
     }
     let shop = group(&mut cluster, "shop", vms(Affinity::Together, &[a, b, c, d])).expect("a group");
-    assert_eq!(start(&mut cluster, d, None), Ok(n1), "though the other has more room");
+    assert_eq!(start(&mut cluster, d, None), Ok(n1), "although the other host has more capacity");
     assert_eq!(improve(&mut cluster, 3), [c]);
     assert_eq!(breaches(&cluster.fold.state, shop), []);
 }
 
 #[test]
-fn a_preference_decides_before_the_load_and_gives_way_to_what_must_be() {
+fn a_soft_rule_outweighs_load_but_never_blocks_a_start() {
     let mut cluster = site(2, 4096);
     cluster.root(Cluster::define("heavy", 8, 2048, RunStrategy::Manual)).expect("a definition");
     let heavy = cluster.vm("heavy");
     let [a, b, c] = ["a", "b", "c"].map(|name| define(&mut cluster, name, 64));
-    let full = start(&mut cluster, heavy, None).expect("room");
+    let full = start(&mut cluster, heavy, None).expect("capacity");
     group(&mut cluster, "dns", vms(Affinity::PreferApart, &[a, b, c])).expect("a group");
-    let first = start(&mut cluster, a, None).expect("room");
-    assert_ne!(first, full, "nothing speaks against the host with more room");
+    let first = start(&mut cluster, a, None).expect("capacity");
+    assert_ne!(first, full, "no rule excludes the host with more capacity");
     assert_eq!(start(&mut cluster, b, None), Ok(full), "there it is apart from a");
     assert!(start(&mut cluster, c, None).is_ok(), "it cannot be apart from both, and runs");
 }
@@ -177,29 +177,29 @@ fn vms_stay_on_their_groups_hosts_and_on_those_with_their_labels() {
     let scheduling = VmSchedulingChange { labels: Some(labels.clone()), ..VmSchedulingChange::default() };
     let subject = VmSubject::Change { vm: web, change: Box::new(VmChange::default()) };
     cluster.root(Command::VmSchedule { subject, scheduling }).expect("it is down");
-    let refusal = start(&mut cluster, web, None).expect_err("no host has it");
-    assert!(refusal.to_string().contains("it has no label ssd"), "{refusal}");
+    let error = start(&mut cluster, web, None).expect_err("no host has it");
+    assert!(error.to_string().contains("it has no label ssd"), "{error}");
     cluster.root(Command::HostLabels { host: n2, labels }).expect("a host");
     assert_eq!(start(&mut cluster, web, None), Ok(n2));
     let _ = n1;
 }
 
 #[test]
-fn rules_that_can_never_hold_are_refused_when_they_are_written() {
+fn unsatisfiable_rules_are_rejected() {
     let mut cluster = site(2, 4096);
     let [n1, n2] = [0, 1].map(|index| cluster.host(index));
     let [a, b, c, d] = ["a", "b", "c", "d"].map(|name| define(&mut cluster, name, 64));
     group(&mut cluster, "one", vms(Affinity::Together, &[a, b])).expect("a group");
     group(&mut cluster, "two", vms(Affinity::Together, &[b, c])).expect("a group");
-    let refusal = group(&mut cluster, "three", vms(Affinity::Apart, &[a, c])).expect_err("b is with both");
-    assert!(refusal.to_string().contains("a and c cannot be apart, as three has it, and together"), "{refusal}");
+    let error = group(&mut cluster, "three", vms(Affinity::Apart, &[a, c])).expect_err("b is with both");
+    assert!(error.to_string().contains("a and c cannot have both anti-affinity (group three) and affinity"), "{error}");
 
     group(&mut cluster, "left", hosts(Affinity::Together, &[a], &[n1])).expect("a group");
-    let refusal = group(&mut cluster, "right", hosts(Affinity::Apart, &[c], &[n1])).expect_err("c is where a is");
-    assert!(refusal.to_string().contains("no host would be left for"), "{refusal}");
+    let error = group(&mut cluster, "right", hosts(Affinity::Apart, &[c], &[n1])).expect_err("c is where a is");
+    assert!(error.to_string().contains("would satisfy the rules of"), "{error}");
     assert!(group(&mut cluster, "nothing", vms(Affinity::None, &[a])).is_err());
 
-    // A group whose last host has left is nobody else's fault.
+    // A group whose last host was removed does not block other groups.
     group(&mut cluster, "licensed", hosts(Affinity::Together, &[d], &[n2])).expect("a group");
     cluster.root(Command::HostMaintenance { host: n2 }).expect("it is empty");
     cluster.root(Command::HostRemove { host: n2 }).expect("it is empty");
@@ -207,7 +207,7 @@ fn rules_that_can_never_hold_are_refused_when_they_are_written() {
 }
 
 #[test]
-fn where_there_is_no_room_for_all_those_of_high_priority_start_first() {
+fn high_priority_vms_start_first_when_capacity_is_short() {
     let mut cluster = site(1, 300);
     for (name, priority) in [("low", 1), ("medium", 50), ("high", 100), ("highest", 100)] {
         let Command::VmDefine { name, cluster: of, spec, run_strategy } =
@@ -232,9 +232,9 @@ fn guests_that_run_against_a_new_rule_are_moved_and_no_others() {
     let home = cluster.host(0);
     let [a, b, c] = ["a", "b", "c"].map(|name| define(&mut cluster, name, 64));
     for vm in [a, b, c] {
-        start(&mut cluster, vm, Some(home)).expect("room");
+        start(&mut cluster, vm, Some(home)).expect("capacity");
     }
-    assert_eq!(improve(&mut cluster, 3), [], "nobody asked for balance");
+    assert_eq!(improve(&mut cluster, 3), [], "balancing is disabled");
     let dns = group(&mut cluster, "dns", vms(Affinity::Apart, &[a, b])).expect("a group");
     assert_eq!(breaches(&cluster.fold.state, dns).len(), 1);
     assert_eq!(improve(&mut cluster, 3).len(), 1);
@@ -242,17 +242,17 @@ fn guests_that_run_against_a_new_rule_are_moved_and_no_others() {
 }
 
 #[test]
-fn new_vms_leave_room_for_those_of_a_lost_host_which_go_into_it() {
+fn ha_reservation_blocks_new_vms_and_admits_restarts() {
     let mut cluster = site(2, 1000);
     let [n1, n2] = [0, 1].map(|index| cluster.host(index));
     cluster.root(Cluster::define_ha("db", 1, 600)).expect("a definition");
     let db = cluster.vm("db");
-    start(&mut cluster, db, Some(n1)).expect("room");
+    start(&mut cluster, db, Some(n1)).expect("capacity");
     schedules(&mut cluster, ClusterSchedulingChange { ha_reservation: Some(true), ..Default::default() });
     assert_eq!(scheduler::shortage(&cluster.fold.state, ClusterId(1)), None);
     let [big, small] = [("big", 500), ("small", 300)].map(|(name, mib)| define(&mut cluster, name, mib));
-    let refusal = start(&mut cluster, big, Some(n2)).expect_err("db would have no room there");
-    assert!(refusal.to_string().contains("its room is kept for highly available guests"), "{refusal}");
+    let error = start(&mut cluster, big, Some(n2)).expect_err("db would not fit there");
+    assert!(error.to_string().contains("its capacity is reserved for HA failover"), "{error}");
     start(&mut cluster, small, Some(n2)).expect("both fit");
 
     cluster.exit("db", ExitReason::GuestFault);
@@ -266,7 +266,7 @@ fn a_busy_host_gets_a_guest_only_where_no_other_can() {
     let mut cluster = site(2, 1000);
     let [busy, calm] = [0, 1].map(|index| cluster.host(index));
     let report = cluster.report(busy);
-    cluster.ask(Actor::Host(busy), busy, Command::ReportLoad { report, busy: true }).expect("its own word");
+    cluster.submit(Actor::Host(busy), busy, Command::ReportLoad { report, busy: true }).expect("its own report");
     let [a, b, c] = [("a", 400), ("b", 400), ("c", 400)].map(|(name, mib)| define(&mut cluster, name, mib));
     assert_eq!([a, b, c].map(|vm| start(&mut cluster, vm, None)), [Ok(calm), Ok(calm), Ok(busy)]);
 }
@@ -277,7 +277,7 @@ fn to_save_power_the_emptiest_host_is_emptied() {
     for index in 0..6 {
         let vm = define(&mut cluster, &format!("vm{index}"), 500);
         let host = cluster.host([0, 0, 0, 0, 1, 2][index]);
-        start(&mut cluster, vm, Some(host)).expect("room");
+        start(&mut cluster, vm, Some(host)).expect("capacity");
     }
     let policy = Some(PolicyName::PowerSaving);
     schedules(&mut cluster, ClusterSchedulingChange { policy, balance: Some(true), ..Default::default() });
@@ -286,7 +286,7 @@ fn to_save_power_the_emptiest_host_is_emptied() {
     assert_eq!(guests, [6, 0, 0]);
 }
 
-/// Promised memory of hosts, in percent.
+/// The allocated memory of each host, in percent.
 fn shares(cluster: &Cluster) -> Vec<u64> {
     let share = |host: &Host| host.usage.memory_mib * 100 / host.facts.capacity.memory_mib;
     cluster.fold.state.hosts.values().map(share).collect()
@@ -332,7 +332,7 @@ fn plan() -> impl Strategy<Value = Plan> {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 80, rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
 
-    /// Whatever is written, moves come to an end, no guest goes to and fro, and what must hold holds of each host that a guest was moved to.
+    /// For any rules, automatic migration converges, no guest oscillates, and hard rule violations do not increase.
     #[test]
     fn balance_comes_to_an_end_and_keeps_every_rule(plan in plan()) {
         let mut cluster = site(plan.hosts, 8192);
@@ -358,7 +358,7 @@ proptest! {
         let change = ClusterSchedulingChange { policy: Some(plan.policy), balance: Some(true), ..Default::default() };
         schedules(&mut cluster, change);
         let moved = improve(&mut cluster, 60);
-        prop_assert_eq!(improve(&mut cluster, 1), [], "it goes on for ever: {:?}", shares(&cluster));
+        prop_assert_eq!(improve(&mut cluster, 1), [], "migration does not converge: {:?}", shares(&cluster));
         prop_assert!(count(&cluster) <= broken);
         let mut times: BTreeMap<VmId, usize> = BTreeMap::new();
         for vm in moved {
@@ -377,7 +377,7 @@ fn a_skewed_cluster_of_a_hundred_hosts_is_evened_out_in_an_hour_without_ping_pon
     for index in 0..600 {
         let vm = define(&mut cluster, &format!("vm{index}"), 4096);
         let home = cluster.host(index % 50);
-        start(&mut cluster, vm, Some(home)).expect("room");
+        start(&mut cluster, vm, Some(home)).expect("capacity");
     }
     assert_eq!(spread(&cluster), 75);
     schedules(&mut cluster, ClusterSchedulingChange { balance: Some(true), ..Default::default() });
@@ -389,7 +389,7 @@ fn a_skewed_cluster_of_a_hundred_hosts_is_evened_out_in_an_hour_without_ping_pon
 }
 
 #[test]
-fn guests_leave_a_host_in_maintenance_as_each_was_told() {
+fn guests_are_evacuated_by_their_eviction_strategy() {
     let mut cluster = site(2, 4096);
     let home = cluster.host(0);
     let names = ["moves", "stays", "either", "restarts"];
@@ -402,19 +402,19 @@ fn guests_leave_a_host_in_maintenance_as_each_was_told() {
         let subject = VmSubject::Change { vm, change: Box::new(VmChange { spec, ..VmChange::default() }) };
         let scheduling = VmSchedulingChange { eviction: Some(evictions[index]), ..VmSchedulingChange::default() };
         cluster.root(Command::VmSchedule { subject, scheduling }).expect("it is down");
-        start(&mut cluster, vm, Some(home)).expect("room");
+        start(&mut cluster, vm, Some(home)).expect("capacity");
     }
-    let foretold = {
-        let mut rehearsal = Rehearsal::maintenance(&cluster.fold, 0, home).expect("it is up");
-        while let Some(command) = rehearsal.upcoming() {
-            rehearsal.give(command);
+    let simulated = {
+        let mut simulation = Rehearsal::maintenance(&cluster.fold, 0, home).expect("it is up");
+        while let Some(command) = simulation.upcoming() {
+            simulation.give(command);
         }
-        rehearsal.fates()
+        simulation.fates()
     };
     let other = cluster.host(1);
-    assert_eq!(foretold[&guests[0]], Fate::Moves(other));
-    assert!(matches!(&foretold[&guests[1]], Fate::Waits(why) if why.contains("`quorate vm migrate stays`")));
-    assert_eq!([2, 3].map(|index| foretold[&guests[index]].clone()), [Fate::Starts(other), Fate::Starts(other)]);
+    assert_eq!(simulated[&guests[0]], Fate::Moves(other));
+    assert!(matches!(&simulated[&guests[1]], Fate::Waits(why) if why.contains("`quorate vm migrate stays`")));
+    assert_eq!([2, 3].map(|index| simulated[&guests[index]].clone()), [Fate::Starts(other), Fate::Starts(other)]);
 
     let evicted = |cluster: &Cluster| {
         let state = &cluster.fold.state;
@@ -425,7 +425,7 @@ fn guests_leave_a_host_in_maintenance_as_each_was_told() {
     assert_eq!(evicted(&cluster), [false, false, true, true]);
     cluster.exit("restarts", ExitReason::GuestPoweredOff);
     cluster.run_duties();
-    assert_eq!(cluster.permit("restarts").host, other, "it was wanted all the while");
+    assert_eq!(cluster.permit("restarts").host, other, "its desired state stayed running");
 }
 
 #[test]
@@ -434,7 +434,7 @@ fn a_group_gathers_on_its_hosts_wherever_its_vms_are() {
     let [n1, n2] = [0, 1].map(|index| cluster.host(index));
     let guests = ["a", "b", "c"].map(|name| define(&mut cluster, name, 64));
     for vm in guests {
-        start(&mut cluster, vm, Some(n1)).expect("room");
+        start(&mut cluster, vm, Some(n1)).expect("capacity");
     }
     let rules =
         AffinityGroupChange { among_vms: Some(Affinity::Together), ..hosts(Affinity::Together, &guests, &[n2]) };
@@ -450,13 +450,13 @@ fn the_first_of_a_group_goes_where_the_others_can_follow() {
     cluster.root(Cluster::define("heavy", 30, 64, RunStrategy::Manual)).expect("a definition");
     cluster.root(Cluster::define("fat", 1, 4000, RunStrategy::Manual)).expect("a definition");
     let [heavy, fat] = ["heavy", "fat"].map(|name| cluster.vm(name));
-    start(&mut cluster, heavy, Some(n2)).expect("room");
-    start(&mut cluster, fat, Some(n1)).expect("room");
+    start(&mut cluster, heavy, Some(n2)).expect("capacity");
+    start(&mut cluster, fat, Some(n1)).expect("capacity");
     for name in ["a", "b", "c"] {
         cluster.root(Cluster::define(name, 1, 3000, RunStrategy::Always)).expect("a definition");
     }
     let [a, b, c] = ["a", "b", "c"].map(|name| cluster.vm(name));
-    // At second hand: a must be with b, and b with c.
+    // Transitive affinity: a must be with b, and b with c.
     group(&mut cluster, "one", vms(Affinity::Together, &[a, b])).expect("a group");
     group(&mut cluster, "two", vms(Affinity::Together, &[b, c])).expect("a group");
     cluster.run_duties();
@@ -468,7 +468,7 @@ fn a_vm_that_fails_on_a_calm_host_is_tried_on_a_busy_one() {
     let mut cluster = site(2, 4096);
     let [calm, busy] = [0, 1].map(|index| cluster.host(index));
     let report = cluster.report(busy);
-    cluster.ask(Actor::Host(busy), busy, Command::ReportLoad { report, busy: true }).expect("its own word");
+    cluster.submit(Actor::Host(busy), busy, Command::ReportLoad { report, busy: true }).expect("its own report");
     cluster.root(Cluster::define("web", 1, 64, RunStrategy::Always)).expect("a definition");
     cluster.run_duties();
     assert_eq!(cluster.permit("web").host, calm);
@@ -478,15 +478,15 @@ fn a_vm_that_fails_on_a_calm_host_is_tried_on_a_busy_one() {
 }
 
 #[test]
-fn a_shortage_that_is_there_already_stops_nobody_who_does_not_add_to_it() {
+fn an_existing_shortage_blocks_only_vms_that_increase_it() {
     let mut cluster = site(3, 1000);
     let [n1, n2, n3] = [0, 1, 2].map(|index| cluster.host(index));
     cluster.root(Cluster::define_ha("db", 1, 600)).expect("a definition");
     let db = cluster.vm("db");
-    start(&mut cluster, db, Some(n1)).expect("room");
+    start(&mut cluster, db, Some(n1)).expect("capacity");
     schedules(&mut cluster, ClusterSchedulingChange { ha_reservation: Some(true), ..Default::default() });
     let [big, small] = [("big", 500), ("small", 64)].map(|(name, mib)| define(&mut cluster, name, mib));
-    start(&mut cluster, small, Some(n3)).expect("n2 has room for db");
+    start(&mut cluster, small, Some(n3)).expect("n2 has capacity for db");
     assert_ne!(start(&mut cluster, big, None), Ok(n1), "one of the others is left for db");
     cluster.root(Command::HostMaintenance { host: n2 }).expect("others are up");
     cluster.root(Command::HostMaintenance { host: n3 }).expect("others are up");
@@ -496,34 +496,34 @@ fn a_shortage_that_is_there_already_stops_nobody_who_does_not_add_to_it() {
 }
 
 #[test]
-fn nobody_moves_after_a_mate_whose_host_is_lost_or_about_to_be_empty() {
+fn affinity_does_not_follow_a_vm_on_an_unreachable_host() {
     let mut cluster = site(3, 4096);
     let [a, b] = ["a", "b"].map(|name| define(&mut cluster, name, 64));
     let [n1, n2] = [0, 1].map(|index| cluster.host(index));
-    start(&mut cluster, a, Some(n2)).expect("room");
-    start(&mut cluster, b, Some(n1)).expect("room");
+    start(&mut cluster, a, Some(n2)).expect("capacity");
+    start(&mut cluster, b, Some(n1)).expect("capacity");
     cluster.duty(Command::HostLost { host: n1 }).expect("it is silent");
     group(&mut cluster, "shop", vms(Affinity::Together, &[a, b])).expect("a group");
     assert_eq!(improve(&mut cluster, 3), []);
 }
 
 #[test]
-fn a_moment_of_silence_lifts_no_rule() {
+fn affinity_still_applies_to_a_suspected_host() {
     let mut cluster = site(3, 4096);
     let [a, b] = ["a", "b"].map(|name| define(&mut cluster, name, 64));
     group(&mut cluster, "shop", vms(Affinity::Together, &[a, b])).expect("a group");
-    let home = start(&mut cluster, a, None).expect("room");
+    let home = start(&mut cluster, a, None).expect("capacity");
     cluster.duty(Command::HostSuspect { host: home }).expect("it is silent");
-    assert_eq!(refused_by(&start(&mut cluster, b, None).expect_err("a is there")).len(), 2);
+    assert_eq!(failed_filters(&start(&mut cluster, b, None).expect_err("a is there")).len(), 2);
 }
 
 #[test]
-fn balance_separates_nobody_who_prefers_to_be_together() {
+fn balancing_respects_soft_affinity() {
     let mut cluster = site(2, 4096);
     let home = cluster.host(0);
     let guests = [("a", 512), ("b", 512), ("other", 1024)].map(|(name, mib)| define(&mut cluster, name, mib));
     for vm in guests {
-        start(&mut cluster, vm, Some(home)).expect("room");
+        start(&mut cluster, vm, Some(home)).expect("capacity");
     }
     group(&mut cluster, "shop", vms(Affinity::PreferTogether, &guests[..2])).expect("a group");
     schedules(&mut cluster, ClusterSchedulingChange { balance: Some(true), ..Default::default() });
@@ -531,51 +531,51 @@ fn balance_separates_nobody_who_prefers_to_be_together() {
 }
 
 #[test]
-fn nobody_takes_the_place_of_a_suspended_vm_that_must_be_alone() {
+fn anti_affinity_applies_to_a_suspended_vm() {
     let mut cluster = site(1, 4096);
     let [a, b] = ["a", "b"].map(|name| define(&mut cluster, name, 64));
     group(&mut cluster, "dns", vms(Affinity::Apart, &[a, b])).expect("a group");
-    let host = start(&mut cluster, a, None).expect("room");
+    let host = start(&mut cluster, a, None).expect("capacity");
     let suspension = cluster.root(Command::VmSuspend { vm: a }).expect("it is up").seq.into();
     let report = cluster.report(host);
     let suspended = Command::ReportVmSuspended { report, vm: a, suspension, bytes: 1 };
-    cluster.ask(Actor::Host(host), host, suspended).expect("its guest");
+    cluster.submit(Actor::Host(host), host, suspended).expect("its guest");
     assert!(start(&mut cluster, b, None).is_err(), "a resumes there alone");
 }
 
 #[test]
-fn guests_that_left_for_a_maintenance_come_back_when_they_are_called() {
+fn evacuated_guests_fail_back_on_request() {
     let mut cluster = site(3, 4096);
     let home = cluster.host(0);
     let guests = ["a", "b", "c"].map(|name| define(&mut cluster, name, 64));
     for vm in guests {
-        start(&mut cluster, vm, Some(home)).expect("room");
+        start(&mut cluster, vm, Some(home)).expect("capacity");
     }
     let empty = |cluster: &mut Cluster| {
         cluster.root(Command::HostMaintenance { host: home }).expect("others are up");
         for command in planner::evacuations(&cluster.fold.state).collect::<Vec<_>>() {
             let Command::VmMigrate { vm, .. } = command else { panic!("guests move, not {command:?}") };
-            cluster.duty(command).expect("room elsewhere");
-            arrive(cluster, vm);
+            cluster.duty(command).expect("capacity elsewhere");
+            complete_migration(cluster, vm);
         }
     };
     let due = |cluster: &Cluster| planner::returns(&cluster.fold.state).collect::<Vec<_>>();
     empty(&mut cluster);
-    // Somebody wanted this one elsewhere since.
+    // A user migrates this guest again, which excludes it from failback.
     let [.., moved] = guests;
     let is_at = cluster.fold.state.vms.get(&moved).and_then(|vm| vm.permit).expect("it runs").host;
     let other = [1, 2].map(|index| cluster.host(index)).into_iter().find(|host| *host != is_at);
-    cluster.root(Command::VmMigrate { vm: moved, host: other }).expect("room");
-    arrive(&mut cluster, moved);
-    assert_eq!(due(&cluster), [], "nobody called them");
+    cluster.root(Command::VmMigrate { vm: moved, host: other }).expect("capacity");
+    complete_migration(&mut cluster, moved);
+    assert_eq!(due(&cluster), [], "no failback was requested");
 
     cluster.root(Command::HostCallBack { host: home }).expect("it is in maintenance");
     let back = |vm: VmId| Command::VmMigrate { vm, host: Some(home) };
     assert_eq!(due(&cluster).len(), 2);
     for vm in [guests[0], guests[1]] {
         assert!(due(&cluster).contains(&back(vm)));
-        cluster.duty(back(vm)).expect("room");
-        assert_eq!(arrive(&mut cluster, vm), home);
+        cluster.duty(back(vm)).expect("capacity");
+        assert_eq!(complete_migration(&mut cluster, vm), home);
     }
     assert_eq!(due(&cluster), [], "and stay");
 
@@ -586,7 +586,7 @@ fn guests_that_left_for_a_maintenance_come_back_when_they_are_called() {
 }
 
 #[test]
-fn vms_that_are_to_be_apart_go_to_hosts_that_do_not_fail_together() {
+fn anti_affinity_vms_are_spread_across_failure_domains() {
     let mut cluster = site(4, 4096);
     for (index, rack) in ["r1", "r1", "r1", "r2"].into_iter().enumerate() {
         let change = HostChange { failure_domain: Some(rack.to_owned()), ..HostChange::default() };
@@ -596,9 +596,9 @@ fn vms_that_are_to_be_apart_go_to_hosts_that_do_not_fail_together() {
     let [a, b, c] = ["a", "b", "c"].map(|name| define(&mut cluster, name, 64));
     group(&mut cluster, "dns", vms(Affinity::Apart, &[a, b, c])).expect("a group");
     let racks = [a, b, c].map(|vm| {
-        let host = start(&mut cluster, vm, None).expect("room");
+        let host = start(&mut cluster, vm, None).expect("capacity");
         cluster.fold.state.hosts.get(&host).expect("a host").failure_domain.clone()
     });
     assert_ne!(racks[0], racks[1], "one in each rack first");
-    assert!(["r1", "r2"].contains(&&*racks[2]), "and then where there is room");
+    assert!(["r1", "r2"].contains(&&*racks[2]), "and then on any host with capacity");
 }

@@ -12,7 +12,7 @@ use statemachine::fold::{Applied, Decision, Fold, FoldImage};
 use statemachine::ids::{Epoch, VmId};
 use statemachine::{codec, invariants};
 
-/// What a run left behind.
+/// The result of a run.
 struct Run {
     fold: Fold,
     log: Vec<SealedBatch>,
@@ -29,11 +29,11 @@ fn run(steps: &[Step]) -> Run {
         let request = world.resolve(step, &fold);
         let decision = fold.decide(&request, world.wall_ms());
         assert_eq!(decision, fold.decide(&request, world.wall_ms()), "decide is a function");
-        let Decision::Batch { batch, sealed, answer } = decision else { continue };
+        let Decision::Batch { batch, sealed, answer: response } = decision else { continue };
         let before = fold.clone();
         fold.append(&batch, &sealed);
         accepted += 1;
-        assert_eq!(answer.seq, before.head.seq.next(), "seqs are gapless");
+        assert_eq!(response.seq, before.head.seq.next(), "seqs are gapless");
         let mut found = invariants::check_step(&before.state, &fold.state);
         found.extend(invariants::check(&fold.state));
         assert!(found.is_empty(), "after {request:?}: {found:?}");
@@ -126,10 +126,10 @@ fn random_sequences_reach_permits_exits_and_reboots() {
             }
         }
     }
-    // A site that this build begins is at its level; how an older one gets there is told in `rules.rs`. And who is called back has to have left
-    // in order before: `placement_rules.rs`.
-    let told = ["FeatureLevelActivated", "HostGuestsCalledBack"];
-    // Storage has sequences of its own, with hosts that do its work: `storage_simulation/`.
+    // A site that this build creates starts at its level; `rules.rs` tests the upgrade of an older one. Failback needs
+    // a completed evacuation first, which `placement_rules.rs` tests.
+    let tested_elsewhere = ["FeatureLevelActivated", "HostGuestsCalledBack"];
+    // `storage_simulation/` tests storage events, with hosts that run the jobs.
     let storage: Vec<_> = world::storage::events().iter().map(statemachine::Event::kind).collect();
     let all = statemachine::Event::KINDS.iter().filter(|(kind, _)| !storage.contains(kind)).map(|(_, name)| *name);
     // `people_rules.rs` and hostd's tests cover these: they need a signed-in administrator, a directory or an API.
@@ -144,7 +144,7 @@ fn random_sequences_reach_permits_exits_and_reboots() {
         "AuditRecordsDropped",
     ];
     let all = all.filter(|name| !of_sign_in.contains(name));
-    let missing: Vec<_> = all.filter(|name| !told.contains(name) && !names.contains_key(name)).collect();
+    let missing: Vec<_> = all.filter(|name| !tested_elsewhere.contains(name) && !names.contains_key(name)).collect();
     assert!(missing.is_empty(), "no random sequence ever decided {missing:?}; seen: {names:?}");
 }
 

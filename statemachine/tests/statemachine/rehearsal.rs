@@ -1,4 +1,4 @@
-//! What is rehearsed is what then happens.
+//! Tests that a simulated host failure predicts the real outcome.
 
 use std::collections::BTreeMap;
 
@@ -23,7 +23,7 @@ struct Guest {
     changes: bool,
 }
 
-/// What holds of a host when it is lost.
+/// The fencing hardware of a host.
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Proof {
     Watchdog,
@@ -86,7 +86,7 @@ fn build(site: &Site) -> Cluster {
         facts.watchdog_timeout_ms = proof.has_watchdog().then_some(10_000);
         facts.capacity = Capacity { cpu_threads: 64, memory_mib: 131_072 };
         let report = cluster.report(host);
-        cluster.ask(Actor::Host(host), host, Command::ReportHost { report, facts }).expect("changed facts");
+        cluster.submit(Actor::Host(host), host, Command::ReportHost { report, facts }).expect("changed facts");
         if !matches!(proof, Proof::Watchdog | Proof::None) {
             let (name, agent) = ("bmc".to_owned(), "fence_lab".to_owned());
             let device =
@@ -106,7 +106,7 @@ fn build(site: &Site) -> Cluster {
         let spec = VmSpec { highly_available, release, ..Cluster::spec(1, memory_mib) };
         cluster.root(Cluster::definition(&name, spec, RunStrategy::Manual)).expect("a definition");
         let (vm, home) = (cluster.vm(&name), cluster.host(guest.home % site.hosts.len()));
-        // Where there is no room it stays down, and some wait.
+        // A VM that does not fit stays down.
         let _ = cluster.root(Command::VmStart { vm, host: Some(home) });
         if guest.changes {
             let spec = VmSpecChange { highly_available: Some(!highly_available), ..VmSpecChange::default() };
@@ -117,12 +117,12 @@ fn build(site: &Site) -> Cluster {
     cluster
 }
 
-/// Until nothing is due any more. A device fails if `site` says so.
-fn happen(cluster: &mut Cluster, site: &Site, lost: &[HostId]) {
+/// Fails the `lost` hosts and runs the leader tasks until none is due. A fence device fails if `site` specifies that.
+fn fail_hosts(cluster: &mut Cluster, site: &Site, lost: &[HostId]) {
     for host in lost {
         cluster.duty(Command::HostLost { host: *host }).expect("it was alive");
     }
-    cluster.root(Cluster::define("bystander", 1, 64, RunStrategy::Manual)).expect("somebody else works on");
+    cluster.root(Cluster::define("bystander", 1, 64, RunStrategy::Manual)).expect("an unrelated request");
     for host in lost {
         if let Some((action, by)) = fencing::power_due(&cluster.fold.state, *host) {
             let order = cluster.duty(Command::HostPower { host: *host, action, by: Some(by) }).expect("it is due").seq;
@@ -130,7 +130,7 @@ fn happen(cluster: &mut Cluster, site: &Site, lost: &[HostId]) {
                 site.hosts.iter().enumerate().any(|(index, it)| cluster.host(index) == *host && it.device_fails());
             let outcome = if fails { PowerOutcome::Failed("timeout".to_owned()) } else { PowerOutcome::Done };
             let report = Command::ReportPower { by, host: *host, order, outcome };
-            cluster.ask(Actor::Host(by), by, report).expect("it was asked");
+            cluster.submit(Actor::Host(by), by, report).expect("the proxy reports");
         }
         while let Some((loss, evidence)) = fencing::wanted(&cluster.fold.state, *host) {
             let fence = Command::HostFence { host: *host, lost_at: loss.at, evidence };
@@ -138,41 +138,41 @@ fn happen(cluster: &mut Cluster, site: &Site, lost: &[HostId]) {
         }
     }
     for command in planner::due(&cluster.fold.state, cluster.host(0)) {
-        // Where no host has room it waits on.
+        // A VM that fits on no host keeps waiting.
         let _ = cluster.duty(command);
     }
 }
 
-fn rehearsed(cluster: &Cluster, lost: &[HostId]) -> BTreeMap<VmId, Fate> {
-    let mut rehearsal = Rehearsal::host_loss(&cluster.fold, 0, lost).expect("a host is left");
-    while let Some(command) = rehearsal.upcoming() {
-        rehearsal.give(command);
+fn simulate(cluster: &Cluster, lost: &[HostId]) -> BTreeMap<VmId, Fate> {
+    let mut simulation = Rehearsal::host_loss(&cluster.fold, 0, lost).expect("a host is left");
+    while let Some(command) = simulation.upcoming() {
+        simulation.give(command);
     }
-    rehearsal.fates()
+    simulation.fates()
 }
 
 proptest! {
     #![proptest_config(ProptestConfig { cases: 200, rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
 
     #[test]
-    fn a_rehearsed_loss_of_hosts_comes_as_foretold(site in site()) {
+    fn a_simulated_host_failure_predicts_the_real_outcome(site in site()) {
         let mut cluster = build(&site);
         let before = cluster.fold.clone();
         let lost: Vec<HostId> = (0..site.lost).map(|index| cluster.host(site.hosts.len() - 1 - index)).collect();
-        let foretold = rehearsed(&cluster, &lost);
-        prop_assert_eq!(cluster.fold.state.digest(), before.state.digest(), "a rehearsal changes nothing");
+        let predicted = simulate(&cluster, &lost);
+        prop_assert_eq!(cluster.fold.state.digest(), before.state.digest(), "a simulation changes nothing");
 
-        happen(&mut cluster, &site, &lost);
+        fail_hosts(&mut cluster, &site, &lost);
         for (vm, known) in before.state.vms.iter() {
             let home = known.permit.map(|permit| permit.host).filter(|host| lost.contains(host));
-            prop_assert_eq!(home.is_some(), foretold.contains_key(vm), "{}", known.name);
+            prop_assert_eq!(home.is_some(), predicted.contains_key(vm), "{}", known.name);
             let Some(home) = home else { continue };
             let now = cluster.fold.state.vms.get(vm).and_then(|vm| vm.permit).map(|permit| permit.host);
             // A protected VM may still wait for free capacity.
             let is_restarted = cluster.fold.state.vms.get(vm).is_some_and(|vm| vm.waits() || now.is_some_and(|now| now != home));
             let gaps = Protection::new(&before.state, &[]).gaps(known);
             prop_assert!(lost.len() > 1 || gaps.is_empty() == is_restarted, "{}: {:?}", known.name, gaps);
-            match &foretold[vm] {
+            match &predicted[vm] {
                 Fate::Starts(to) => prop_assert_eq!(now, Some(*to), "{}", known.name),
                 Fate::Moves(to) => prop_assert!(false, "{} moves from a lost host to {}", known.name, to),
                 Fate::Waits(_) => prop_assert!(now.is_none_or(|now| now == home), "{} runs on {:?}", known.name, now),
@@ -182,15 +182,15 @@ proptest! {
 }
 
 #[test]
-fn a_guest_that_fits_starts_elsewhere_and_the_words_say_why_others_wait() {
+fn a_guest_that_fits_restarts_elsewhere_and_the_others_have_a_reason() {
     let guest =
         |memory_gib, highly_available| Guest { home: 2, memory_gib, highly_available, release: None, changes: false };
     let elsewhere = |home| Guest { home, ..guest(100, true) };
     let guests = vec![guest(20, true), guest(1, false), guest(60, true), elsewhere(0), elsewhere(1)];
     let cluster = build(&Site { hosts: vec![Proof::Watchdog; 3], guests, lost: 1, is_disarmed: false });
-    let foretold = rehearsed(&cluster, &[cluster.host(2)]);
-    let fate = |name| foretold[&cluster.vm(name)].clone();
+    let predicted = simulate(&cluster, &[cluster.host(2)]);
+    let fate = |name| predicted[&cluster.vm(name)].clone();
     assert!(matches!(fate("vm0"), Fate::Starts(_)), "{:?}", fate("vm0"));
     assert!(matches!(fate("vm1"), Fate::Waits(why) if why.contains("not highly available")), "{:?}", fate("vm1"));
-    assert!(matches!(fate("vm2"), Fate::Waits(why) if why.matches("MiB wanted").count() == 2), "{:?}", fate("vm2"));
+    assert!(matches!(fate("vm2"), Fate::Waits(why) if why.matches("MiB requested").count() == 2), "{:?}", fate("vm2"));
 }

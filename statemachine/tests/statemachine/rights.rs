@@ -1,6 +1,8 @@
-//! Everybody's right to every command, as a table in the tree. Another right shows as a changed line of `rights.txt`.
+//! The permissions of every actor for every command, as a golden table. A permission change shows as a changed line of
+//! `rights.txt`.
 //!
-//! A new command needs a sample here. `QUORATE_WRITE_RIGHTS=1 cargo nextest run -p statemachine rights` writes the table anew.
+//! A new command needs a sample here. `QUORATE_WRITE_RIGHTS=1 cargo nextest run -p statemachine rights` regenerates the
+//! table.
 
 use std::collections::BTreeSet;
 use std::fmt::Debug;
@@ -17,7 +19,7 @@ use crate::cluster::Cluster;
 use crate::world;
 use crate::world::people::{account, directory};
 
-/// One of each command. All that is about a host is about `host`, which manages the storage as well.
+/// One sample of each command. Commands about a host are about `host`, which is also the SPM.
 fn samples(cluster: &mut Cluster, host: HostId) -> Vec<Command> {
     let report = cluster.report(host);
     let Host { facts, .. } = cluster.fold.state.hosts.get(&host).expect("joined").clone();
@@ -153,13 +155,13 @@ fn variant(value: &impl Debug) -> String {
     format!("{value:?}").split([' ', '(']).next().unwrap_or_default().to_owned()
 }
 
-/// Serde lists them where it refuses another.
+/// The variant names of `T`, parsed from serde's error for an unknown variant.
 fn variants<T: serde::de::DeserializeOwned + Debug>() -> BTreeSet<String> {
-    let refusal = serde_json::from_str::<T>(r#""None""#).expect_err("there is no such command").to_string();
-    refusal.split('`').skip(3).step_by(2).map(str::to_owned).collect()
+    let error = serde_json::from_str::<T>(r#""None""#).expect_err("there is no such command").to_string();
+    error.split('`').skip(3).step_by(2).map(str::to_owned).collect()
 }
 
-/// May `actor` give this command through the host `origin`, whatever comes of it?
+/// Whether `actor` is authorized to submit this command through the host `origin`, regardless of its result.
 fn may(cluster: &Cluster, actor: &Actor, origin: HostId, command: &Command) -> bool {
     let before_the_site = Fold::default();
     let begins = matches!(command, Command::SiteInit { .. });
@@ -168,7 +170,7 @@ fn may(cluster: &Cluster, actor: &Actor, origin: HostId, command: &Command) -> b
     !matches!(decision, Decision::Rejected(Rejection::Forbidden { .. }))
 }
 
-/// By a token of their own.
+/// Creates a user with this role, and returns an actor that uses their API token.
 fn user(cluster: &mut Cluster, name: &str, role: UserRole, scope: Scope) -> Actor {
     let (user, secret_hash) = (account(name), Fingerprint::of(name.as_bytes()).0);
     for command in [
@@ -185,7 +187,7 @@ fn user(cluster: &mut Cluster, name: &str, role: UserRole, scope: Scope) -> Acto
 }
 
 #[test]
-fn rights_are_what_the_table_says() {
+fn permissions_match_the_golden_table() {
     let mut cluster = Cluster::of(2);
     let [leader, host] = [cluster.host(0), cluster.host(1)];
     cluster.duty(Command::SpmGrant { data_center: DataCenterId(1), host }).expect("it is up");
@@ -198,7 +200,7 @@ fn rights_are_what_the_table_says() {
         cluster.root(Cluster::define(name, 1, 64, RunStrategy::Manual)).expect("a VM");
         Scope::Vm(cluster.vm(name))
     });
-    let everybody = [
+    let actors = [
         ("root", Actor::Root(leader), leader),
         ("admin", admin, leader),
         ("operator", operator, leader),
@@ -232,7 +234,7 @@ fn rights_are_what_the_table_says() {
                      as another host, or as a machine that joins; as a user who is admin of the site, the cluster or the VM, its operator (vm-op), admin of\n\
                      another VM (beside), or not signed in yet (arriving).\n\n"
         .to_owned();
-    table += &line("", everybody.iter().map(|(name, ..)| *name).collect());
+    table += &line("", actors.iter().map(|(name, ..)| *name).collect());
     for command in &samples {
         let name = match command {
             Command::Considered { placing, .. } => format!("Considered {}", variant(placing)),
@@ -240,7 +242,7 @@ fn rights_are_what_the_table_says() {
             _ => variant(command),
         };
         let cell = |(_, actor, origin): &(_, _, _)| if may(&cluster, actor, *origin, command) { "yes" } else { "-" };
-        table += &line(&name, everybody.iter().map(cell).collect());
+        table += &line(&name, actors.iter().map(cell).collect());
         for forged in [Actor::Root(host), Actor::Host(host), Actor::Duty(host)] {
             assert!(!may(&cluster, &forged, leader, command), "{name} by {forged:?} through another host");
         }
@@ -250,5 +252,5 @@ fn rights_are_what_the_table_says() {
         std::fs::write(&path, &table).expect("the tree is writable");
     }
     let golden = std::fs::read_to_string(&path).unwrap_or_default();
-    assert_eq!(table, golden, "rights changed; if that is meant, see the head of this file");
+    assert_eq!(table, golden, "permissions changed; if that is intended, see the top of this file");
 }

@@ -1,4 +1,4 @@
-//! The rules of suspension, one story each: who is suspended has no right to run, and nobody resumes twice from one file (R1, R2, S2).
+//! Tests of suspend to disk: a suspended guest has no permit, and no guest resumes twice from one file (R1, R2, S2).
 
 use statemachine::command::{Actor, Command, LaterChange, MachineChange, VmChange, VmSpecChange};
 use statemachine::ids::{HostId, MigrationId, VmId};
@@ -10,44 +10,44 @@ use statemachine::view::VmStatus;
 use crate::cluster::{Cluster, boot};
 
 /// Three hosts, and a guest that is up on one of them.
-struct Story {
+struct Scenario {
     cluster: Cluster,
     vm: VmId,
     home: HostId,
 }
 
-impl Story {
-    fn new(strategy: RunStrategy) -> Story {
+impl Scenario {
+    fn new(strategy: RunStrategy) -> Scenario {
         let mut cluster = Cluster::of(3);
         cluster.root(Cluster::define_on_disk("web", "/srv/web.raw", false)).expect("defined");
         let vm = cluster.vm("web");
         let change = VmChange { run_strategy: Some(strategy), ..VmChange::default() };
         cluster.root(Command::VmChange { vm, change }).expect("defined");
-        cluster.start("web").expect("room");
+        cluster.start("web").expect("capacity");
         let home = cluster.permit("web").host;
-        let mut story = Story { cluster, vm, home };
-        story.says(GuestStatus::Up);
-        story
+        let mut scenario = Scenario { cluster, vm, home };
+        scenario.report_status(GuestStatus::Up);
+        scenario
     }
 
-    /// One that is suspended.
-    fn suspended(strategy: RunStrategy) -> Story {
-        let mut story = Story::new(strategy);
-        let suspension = story.suspend().expect("it is up");
-        story.saved(suspension).expect("its own guest");
-        story
+    /// A scenario whose guest is suspended.
+    fn suspended(strategy: RunStrategy) -> Scenario {
+        let mut scenario = Scenario::new(strategy);
+        let suspension = scenario.suspend().expect("it is up");
+        scenario.saved(suspension).expect("its own guest");
+        scenario
     }
 
     fn at_home(&mut self, command: Command) -> Result<(), Rejection> {
-        self.cluster.ask(Actor::Host(self.home), self.home, command).map(|_| ())
+        self.cluster.submit(Actor::Host(self.home), self.home, command).map(|_| ())
     }
 
-    fn says(&mut self, status: GuestStatus) {
+    fn report_status(&mut self, status: GuestStatus) {
         let (report, vm, epoch) = (self.cluster.report(self.home), self.vm, self.cluster.permit("web").epoch);
         self.at_home(Command::ReportVmStatus { report, vm, epoch, status }).expect("its own guest");
     }
 
-    fn ends(&mut self, reason: ExitReason) {
+    fn report_exit(&mut self, reason: ExitReason) {
         let (report, vm, epoch) = (self.cluster.report(self.home), self.vm, self.cluster.permit("web").epoch);
         let detail = String::new();
         self.at_home(Command::ReportVmExited { report, vm, epoch, reason, detail }).expect("its own guest");
@@ -55,7 +55,7 @@ impl Story {
 
     fn suspend(&mut self) -> Result<MigrationId, Rejection> {
         let command = Command::VmSuspend { vm: self.vm };
-        self.cluster.root(command).map(|answer| answer.seq.into())
+        self.cluster.root(command).map(|response| response.seq.into())
     }
 
     fn saved(&mut self, suspension: MigrationId) -> Result<(), Rejection> {
@@ -97,175 +97,188 @@ impl Story {
 
 #[test]
 fn a_suspended_guest_has_no_permit_and_resumes_where_its_file_is() {
-    let mut story = Story::new(RunStrategy::Always);
-    let before = story.cluster.permit("web");
-    let suspension = story.suspend().expect("it is up");
-    assert_eq!(story.cluster.permit("web"), before, "it stands on its host until the log says more");
-    assert_eq!(story.cluster.status("web"), VmStatus::SavingState);
-    story.check();
+    let mut scenario = Scenario::new(RunStrategy::Always);
+    let before = scenario.cluster.permit("web");
+    let suspension = scenario.suspend().expect("it is up");
+    assert_eq!(scenario.cluster.permit("web"), before, "it keeps its permit until the log records the outcome");
+    assert_eq!(scenario.cluster.status("web"), VmStatus::SavingState);
+    scenario.check();
 
-    story.saved(suspension).expect("its own guest");
-    assert_eq!(story.cluster.status("web"), VmStatus::Suspended);
-    assert_eq!(story.vms_at_home(), 0, "it takes no place");
-    assert!(matches!(story.saved(suspension), Err(Rejection::StaleMigration { .. })), "it is told once");
-    story.cluster.run_duties();
-    assert_eq!(story.cluster.status("web"), VmStatus::Suspended, "nobody wakes it up unasked, though it always ran");
-    story.check();
+    scenario.saved(suspension).expect("its own guest");
+    assert_eq!(scenario.cluster.status("web"), VmStatus::Suspended);
+    assert_eq!(scenario.vms_at_home(), 0, "it has no resources allocated");
+    assert!(matches!(scenario.saved(suspension), Err(Rejection::StaleMigration { .. })), "a repeated report is stale");
+    scenario.cluster.run_duties();
+    assert_eq!(
+        scenario.cluster.status("web"),
+        VmStatus::Suspended,
+        "it is not resumed automatically, although its run strategy was always"
+    );
+    scenario.check();
 
-    let elsewhere = story.elsewhere();
-    let refusal = story.start(Some(elsewhere)).expect_err("its file is not there").to_string();
-    assert!(refusal.contains("resumes only there"), "{refusal}");
-    story.start(None).expect("room");
-    let permit = story.cluster.permit("web");
-    assert_eq!(permit.host, story.home);
+    let elsewhere = scenario.elsewhere();
+    let error = scenario.start(Some(elsewhere)).expect_err("its file is not there").to_string();
+    assert!(error.contains("resumes only there"), "{error}");
+    scenario.start(None).expect("capacity");
+    let permit = scenario.cluster.permit("web");
+    assert_eq!(permit.host, scenario.home);
     assert!(permit.epoch > before.epoch);
-    assert_eq!(story.cluster.status("web"), VmStatus::RestoringState);
-    story.check();
+    assert_eq!(scenario.cluster.status("web"), VmStatus::RestoringState);
+    scenario.check();
 
-    story.says(GuestStatus::Up);
-    assert_eq!((story.cluster.status("web"), story.phase()), (VmStatus::Up, None));
-    story.check();
+    scenario.report_status(GuestStatus::Up);
+    assert_eq!((scenario.cluster.status("web"), scenario.phase()), (VmStatus::Up, None));
+    scenario.check();
 }
 
-/// It resumes only with the medium that it uses. So a definition that names another can be mended while it is suspended, and only then.
+/// A guest resumes only if its medium is available, so the medium can be changed while it is suspended, but not while
+/// it is saving or resuming.
 #[test]
 fn a_suspended_guest_resumes_with_the_media_that_its_definition_names_by_then() {
-    let mut story = Story::new(RunStrategy::Manual);
-    story.change_cdrom("/a.iso").expect("its drive comes with the next start");
-    story.ends(ExitReason::GuestPoweredOff);
-    story.start(None).expect("room");
-    story.home = story.cluster.permit("web").host;
-    story.says(GuestStatus::Up);
-    story.change_cdrom("/b.iso").expect("it runs");
-    let suspension = story.suspend().expect("it is up");
-    story.change_cdrom("/a.iso").expect_err("it is being suspended");
-    story.saved(suspension).expect("its own guest");
+    let mut scenario = Scenario::new(RunStrategy::Manual);
+    scenario.change_cdrom("/a.iso").expect("its drive comes with the next start");
+    scenario.report_exit(ExitReason::GuestPoweredOff);
+    scenario.start(None).expect("capacity");
+    scenario.home = scenario.cluster.permit("web").host;
+    scenario.report_status(GuestStatus::Up);
+    scenario.change_cdrom("/b.iso").expect("it runs");
+    let suspension = scenario.suspend().expect("it is up");
+    scenario.change_cdrom("/a.iso").expect_err("it is being suspended");
+    scenario.saved(suspension).expect("its own guest");
 
-    story.change_cdrom("/a.iso").expect("it is suspended");
-    story.check();
-    story.start(None).expect("room");
-    let known = story.cluster.fold.state.vms.get(&story.vm).expect("defined");
+    scenario.change_cdrom("/a.iso").expect("it is suspended");
+    scenario.check();
+    scenario.start(None).expect("capacity");
+    let known = scenario.cluster.fold.state.vms.get(&scenario.vm).expect("defined");
     assert_eq!(known.granted_spec.as_ref().expect("it has a permit").cdroms, ["/a.iso"]);
-    story.change_cdrom("/b.iso").expect_err("it is resuming");
-    story.check();
+    scenario.change_cdrom("/b.iso").expect_err("it is resuming");
+    scenario.check();
 }
 
 #[test]
 fn a_file_is_used_again_only_when_nothing_ran_from_it() {
-    let mut story = Story::suspended(RunStrategy::Manual);
-    story.start(None).expect("room");
-    story.ends(ExitReason::StartFailed);
-    assert_eq!(story.cluster.status("web"), VmStatus::Suspended, "the host could not; the file is as good as before");
-    story.check();
+    let mut scenario = Scenario::suspended(RunStrategy::Manual);
+    scenario.start(None).expect("capacity");
+    scenario.report_exit(ExitReason::StartFailed);
+    assert_eq!(
+        scenario.cluster.status("web"),
+        VmStatus::Suspended,
+        "the host could not; the file is as good as before"
+    );
+    scenario.check();
 
     for reason in [ExitReason::Lost, ExitReason::GuestFault, ExitReason::PoweredOff] {
-        let mut story = Story::suspended(RunStrategy::Manual);
-        story.start(None).expect("room");
-        story.ends(reason);
-        assert_eq!((story.cluster.status("web"), story.phase()), (VmStatus::Down, None), "{reason:?}");
-        story.check();
+        let mut scenario = Scenario::suspended(RunStrategy::Manual);
+        scenario.start(None).expect("capacity");
+        scenario.report_exit(reason);
+        assert_eq!((scenario.cluster.status("web"), scenario.phase()), (VmStatus::Down, None), "{reason:?}");
+        scenario.check();
     }
 
-    let mut story = Story::suspended(RunStrategy::Manual);
-    story.start(None).expect("room");
-    let home = story.home;
-    story.cluster.reboot(home, boot(77)).expect("it is back");
-    assert_eq!(story.phase(), None, "whether it ran is not known");
-    story.check();
+    let mut scenario = Scenario::suspended(RunStrategy::Manual);
+    scenario.start(None).expect("capacity");
+    let home = scenario.home;
+    scenario.cluster.reboot(home, boot(77)).expect("it is back");
+    assert_eq!(scenario.phase(), None, "whether it ran is not known");
+    scenario.check();
 }
 
 #[test]
 fn a_host_that_comes_back_without_the_guest_that_it_saved_has_no_file_of_it() {
-    let mut story = Story::new(RunStrategy::Manual);
-    let suspension = story.suspend().expect("it is up");
-    let home = story.home;
-    story.cluster.reboot(home, boot(77)).expect("it is back");
-    assert_eq!(story.phase(), None);
-    assert!(story.saved(suspension).is_err());
-    story.check();
+    let mut scenario = Scenario::new(RunStrategy::Manual);
+    let suspension = scenario.suspend().expect("it is up");
+    let home = scenario.home;
+    scenario.cluster.reboot(home, boot(77)).expect("it is back");
+    assert_eq!(scenario.phase(), None);
+    assert!(scenario.saved(suspension).is_err());
+    scenario.check();
 }
 
 #[test]
-fn a_sleeping_guest_keeps_its_host_and_nobody_else_gets_its_disks() {
-    let mut story = Story::suspended(RunStrategy::Manual);
-    story.cluster.root(Cluster::define_on_disk("thief", "/srv/web.raw", false)).expect("a definition may say so");
-    let refusal = story.cluster.start("thief").expect_err("its disk is the sleeper's");
-    assert!(matches!(refusal, Rejection::DiskInUse { .. }), "{refusal}");
+fn a_suspended_guest_keeps_its_host_and_its_disks() {
+    let mut scenario = Scenario::suspended(RunStrategy::Manual);
+    scenario
+        .cluster
+        .root(Cluster::define_on_disk("thief", "/srv/web.raw", false))
+        .expect("a definition may name the disk");
+    let error = scenario.cluster.start("thief").expect_err("the suspended guest holds the disk");
+    assert!(matches!(error, Rejection::DiskInUse { .. }), "{error}");
 
-    let home = story.home;
-    story.cluster.root(Command::HostMaintenance { host: home }).expect("a host");
-    let refusal = story.cluster.root(Command::HostRemove { host: home }).expect_err("the file would go with it");
-    assert!(refusal.to_string().contains("web is suspended on it"), "{refusal}");
-    story.check();
+    let home = scenario.home;
+    scenario.cluster.root(Command::HostMaintenance { host: home }).expect("a host");
+    let error = scenario.cluster.root(Command::HostRemove { host: home }).expect_err("the file would go with it");
+    assert!(error.to_string().contains("web is suspended on it"), "{error}");
+    scenario.check();
 }
 
 #[test]
-fn only_a_pulled_plug_throws_memory_away() {
-    let mut story = Story::suspended(RunStrategy::Manual);
-    let refusal = story.stop(StopMode::Shutdown).expect_err("nobody hears the button").to_string();
-    assert!(refusal.contains("quorate vm start web") && refusal.contains("--power-off"), "{refusal}");
-    story.stop(StopMode::PowerOff).expect("meant");
-    assert_eq!((story.cluster.status("web"), story.phase()), (VmStatus::Down, None));
-    story.start(None).expect("a cold start");
-    assert_eq!(story.phase(), None);
-    story.check();
+fn only_a_power_off_discards_the_saved_memory() {
+    let mut scenario = Scenario::suspended(RunStrategy::Manual);
+    let error = scenario.stop(StopMode::Shutdown).expect_err("a suspended guest cannot shut down").to_string();
+    assert!(error.contains("quorate vm start web") && error.contains("--power-off"), "{error}");
+    scenario.stop(StopMode::PowerOff).expect("meant");
+    assert_eq!((scenario.cluster.status("web"), scenario.phase()), (VmStatus::Down, None));
+    scenario.start(None).expect("a cold start");
+    assert_eq!(scenario.phase(), None);
+    scenario.check();
 
-    let mut story = Story::new(RunStrategy::Manual);
-    let suspension = story.suspend().expect("it is up");
-    story.stop(StopMode::Shutdown).expect("it goes on, to shut down");
-    assert_eq!((story.cluster.status("web"), story.phase()), (VmStatus::PoweringDown, None));
-    assert!(story.saved(suspension).is_err(), "too late");
-    story.check();
+    let mut scenario = Scenario::new(RunStrategy::Manual);
+    let suspension = scenario.suspend().expect("it is up");
+    scenario.stop(StopMode::Shutdown).expect("it resumes in order to shut down");
+    assert_eq!((scenario.cluster.status("web"), scenario.phase()), (VmStatus::PoweringDown, None));
+    assert!(scenario.saved(suspension).is_err(), "too late");
+    scenario.check();
 }
 
 #[test]
-fn a_guest_that_cannot_wake_up_is_tried_again_until_somebody_says_stop() {
-    let mut story = Story::suspended(RunStrategy::Always);
-    story.start(None).expect("room");
-    story.ends(ExitReason::StartFailed);
-    assert_eq!(story.cluster.status("web"), VmStatus::WaitForLaunch, "it is to run always, since it was started");
-    story.cluster.run_duties();
-    assert_eq!(story.cluster.status("web"), VmStatus::RestoringState);
-    let refusal = story.stop(StopMode::Shutdown).expect_err("it has no ears yet").to_string();
-    assert!(refusal.contains("resuming"), "{refusal}");
-    story.ends(ExitReason::StartFailed);
-    story.stop(StopMode::Shutdown).expect("it stays suspended");
-    story.cluster.run_duties();
-    assert_eq!(story.cluster.status("web"), VmStatus::Suspended, "what it was is kept");
-    story.check();
+fn a_failed_resume_is_retried_until_the_vm_is_stopped() {
+    let mut scenario = Scenario::suspended(RunStrategy::Always);
+    scenario.start(None).expect("capacity");
+    scenario.report_exit(ExitReason::StartFailed);
+    assert_eq!(scenario.cluster.status("web"), VmStatus::WaitForLaunch, "it is to run always, since it was started");
+    scenario.cluster.run_duties();
+    assert_eq!(scenario.cluster.status("web"), VmStatus::RestoringState);
+    let error = scenario.stop(StopMode::Shutdown).expect_err("a resuming guest cannot shut down").to_string();
+    assert!(error.contains("resuming"), "{error}");
+    scenario.report_exit(ExitReason::StartFailed);
+    scenario.stop(StopMode::Shutdown).expect("it stays suspended");
+    scenario.cluster.run_duties();
+    assert_eq!(scenario.cluster.status("web"), VmStatus::Suspended, "what it was is kept");
+    scenario.check();
 }
 
 #[test]
 fn nothing_changes_about_a_guest_that_is_being_suspended() {
-    let mut story = Story::new(RunStrategy::Manual);
-    story.suspend().expect("it is up");
-    let vm = story.vm;
+    let mut scenario = Scenario::new(RunStrategy::Manual);
+    scenario.suspend().expect("it is up");
+    let vm = scenario.vm;
     let meanwhile =
         [Command::VmMigrate { vm, host: None }, Command::VmReset { vm }, Command::VmPause { vm, paused: true }];
     for command in meanwhile {
-        let refusal = story.cluster.root(command.clone()).expect_err("not now").to_string();
-        assert!(refusal.contains("being suspended"), "{command:?}: {refusal}");
+        let error = scenario.cluster.root(command.clone()).expect_err("not now").to_string();
+        assert!(error.contains("being suspended"), "{command:?}: {error}");
     }
-    let (report, suspension) = (story.cluster.report(story.home), story.cluster.fold.state.suspensions.get(&vm));
+    let (report, suspension) =
+        (scenario.cluster.report(scenario.home), scenario.cluster.fold.state.suspensions.get(&vm));
     let suspension = suspension.expect("under way").id;
     let detail = "no space".to_owned();
-    story.at_home(Command::ReportSuspensionFailed { report, vm, suspension, detail }).expect("its own guest");
-    assert_eq!((story.cluster.status("web"), story.phase()), (VmStatus::Up, None), "it goes on");
-    story.check();
+    scenario.at_home(Command::ReportSuspensionFailed { report, vm, suspension, detail }).expect("its own guest");
+    assert_eq!((scenario.cluster.status("web"), scenario.phase()), (VmStatus::Up, None), "it keeps running");
+    scenario.check();
 }
 
 #[test]
 fn only_a_guest_that_is_up_is_suspended() {
-    let mut story = Story::new(RunStrategy::Manual);
-    story.says(GuestStatus::PausedIo);
-    assert!(story.suspend().is_err(), "an error holds it");
-    story.says(GuestStatus::Up);
-    let elsewhere = story.elsewhere();
-    story.cluster.root(Command::VmMigrate { vm: story.vm, host: Some(elsewhere) }).expect("room");
-    let refusal = story.suspend().expect_err("it is on its way").to_string();
-    assert!(refusal.contains("cancel-migration"), "{refusal}");
-    let mut story = Story::suspended(RunStrategy::Manual);
-    story.suspend().expect("it does already");
-    assert_eq!(story.cluster.status("web"), VmStatus::Suspended);
-    story.check();
+    let mut scenario = Scenario::new(RunStrategy::Manual);
+    scenario.report_status(GuestStatus::PausedIo);
+    assert!(scenario.suspend().is_err(), "an error holds it");
+    scenario.report_status(GuestStatus::Up);
+    let elsewhere = scenario.elsewhere();
+    scenario.cluster.root(Command::VmMigrate { vm: scenario.vm, host: Some(elsewhere) }).expect("capacity");
+    let error = scenario.suspend().expect_err("it is on its way").to_string();
+    assert!(error.contains("cancel-migration"), "{error}");
+    let mut scenario = Scenario::suspended(RunStrategy::Manual);
+    scenario.suspend().expect("it does already");
+    assert_eq!(scenario.cluster.status("web"), VmStatus::Suspended);
+    scenario.check();
 }

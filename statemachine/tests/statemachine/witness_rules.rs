@@ -11,7 +11,7 @@ use crate::cluster::Cluster;
 fn join(cluster: &mut Cluster, secret_hash: [u8; 32], number: u16, capacity: Capacity) -> Result<HostId, Rejection> {
     let mut candidate = Cluster::candidate(number);
     candidate.facts.capacity = capacity;
-    cluster.ask(Actor::Joiner, HostId(1), Command::HostJoin { secret_hash, candidate })?;
+    cluster.submit(Actor::Joiner, HostId(1), Command::HostJoin { secret_hash, candidate })?;
     Ok(cluster.fold.state.host_by_name(&format!("host{number}")).expect("it joined").0)
 }
 
@@ -19,7 +19,7 @@ fn report(cluster: &mut Cluster, host: HostId, capacity: Capacity) -> Result<(),
     let mut facts = cluster.fold.state.hosts.get(&host).expect("it joined").facts.clone();
     facts.capacity = capacity;
     let report = cluster.report(host);
-    cluster.ask(Actor::Host(host), host, Command::ReportHost { report, facts }).map(drop)
+    cluster.submit(Actor::Host(host), host, Command::ReportHost { report, facts }).map(drop)
 }
 
 fn site_with_witness(hosts: u16) -> (Cluster, HostId) {
@@ -52,7 +52,7 @@ fn a_site_has_one_witness_at_most_and_never_only_a_witness() {
     let (mut cluster, _) = site_with_witness(1);
     let token = cluster.token(TokenPurpose::Join, 60_000);
     let error = join(&mut cluster, token, 10, Capacity::WITNESS).expect_err("a second witness").to_string();
-    assert!(error.contains("has the witness host9 already"), "{error}");
+    assert!(error.contains("already has the witness host9"), "{error}");
     let host = cluster.host(0);
     cluster.root(Command::HostMaintenance { host }).expect("it is active");
     let error = cluster.root(Command::HostRemove { host }).expect_err("the last host").to_string();
@@ -74,14 +74,14 @@ fn only_a_recovery_changes_the_role_of_a_member() {
     let witness = join(&mut cluster, token, 9, Capacity::WITNESS).expect("a fresh token");
     assert_eq!(join(&mut cluster, token, 9, Capacity::WITNESS), Ok(witness));
     let error = join(&mut cluster, token, 9, SOME_CAPACITY).expect_err("another role").to_string();
-    assert!(error.contains("began its join with --witness"), "{error}");
+    assert!(error.contains("started its join with --witness"), "{error}");
     report(&mut cluster, witness, SOME_CAPACITY).expect_err("it would get the CA key");
     let host = cluster.host(1);
     report(&mut cluster, host, Capacity::WITNESS).expect_err("it may run guests");
 
     let generation = cluster.fold.state.site.as_ref().expect("a site").generation + 1;
     let recover = Command::SiteRecover { generation, ca: Fingerprint([1; 32]) };
-    cluster.ask(Actor::Duty(witness), witness, recover).expect("the others are off");
+    cluster.submit(Actor::Duty(witness), witness, recover).expect("the others are off");
     report(&mut cluster, witness, SOME_CAPACITY).expect("it is the only host");
     assert!(cluster.fold.state.takes_guests(witness));
 }

@@ -1,5 +1,5 @@
-//! The form of what people type: names, addresses, paths, sizes. Everything is bounded here, so nothing
-//! later in the log or on a host meets a length it did not expect.
+//! Validation of user input: names, addresses, paths and sizes. Every length is bounded here, so that the log and the
+//! hosts never see an unexpected one.
 
 mod spec;
 
@@ -26,7 +26,7 @@ fn named(field: &str, checked: Result<(), String>) -> Result<(), Rejection> {
     checked.map_err(|why| invalid(field, why))
 }
 
-/// Names of hosts, and of what they are in.
+/// Validates the name of a host, or of an object that follows the same rules, such as a site or a group.
 pub(in crate::decide) fn name(field: &str, name: &str) -> Result<(), Rejection> {
     named(field, names::host(name))
 }
@@ -35,23 +35,25 @@ fn device(field: &str, name: &str) -> Result<(), Rejection> {
     named(field, names::device(name))
 }
 
-/// The name as it is kept. Names are looked up before ids, so the id of another VM cannot be one.
+/// Returns the normalized VM name. Names are looked up before ids, so a name must not be the id of another VM.
 pub(in crate::decide) fn vm_name(context: &Context<'_>, name: &str) -> Result<String, Rejection> {
-    let name = names::vm(name).map_err(|why| invalid("vm name", why))?;
+    let name = names::vm(name).map_err(|why| invalid("VM name", why))?;
     match name.parse::<VmId>() {
-        Ok(id) if context.state.vms.contains(&id) => Err(invalid("vm name", "it is the id of another VM")),
-        // The ids of VMs to come can be worked out, and what is meant for those would reach this one.
-        Ok(_) if matches!(context.request.actor, Actor::User { .. }) => Err(invalid("vm name", "it looks like an id")),
+        Ok(id) if context.state.vms.contains(&id) => Err(invalid("VM name", "it is the id of another VM")),
+        // Future VM ids are predictable, so requests for such a VM would reach this one.
+        Ok(_) if matches!(context.request.actor, Actor::User { .. }) => {
+            Err(invalid("VM name", "must not have the format of an id"))
+        }
         _ => Ok(name),
     }
 }
 
 pub(in crate::decide) fn text(field: &str, text: &str, max: usize) -> Result<(), Rejection> {
     if text.len() > max {
-        return Err(invalid(field, format!("it has {} bytes, at most {max} are allowed", text.len())));
+        return Err(invalid(field, format!("it is {} bytes long; at most {max} are allowed", text.len())));
     }
     if text.chars().any(char::is_control) {
-        return Err(invalid(field, "it holds a control character"));
+        return Err(invalid(field, "must not contain control characters"));
     }
     Ok(())
 }
@@ -75,7 +77,7 @@ pub(in crate::decide) fn capacity(capacity: &Capacity) -> Result<(), Rejection> 
     Ok(())
 }
 
-/// A path, or a stored disk.
+/// Validates a path or a reference to a stored disk.
 fn place(field: &str, place: &str) -> Result<(), Rejection> {
     match DiskId::of_path(place) {
         Some(disk) if disk.path() == place => Ok(()),
@@ -85,9 +87,9 @@ fn place(field: &str, place: &str) -> Result<(), Rejection> {
 
 pub(in crate::decide) fn path(field: &str, path: &str) -> Result<(), Rejection> {
     text(field, path, PATH_MAX)?;
-    let climbs = path.split('/').any(|part| part == ".." || part == ".");
-    match path.starts_with('/') && !climbs && !path.ends_with('/') {
+    let has_dot_component = path.split('/').any(|part| part == ".." || part == ".");
+    match path.starts_with('/') && !has_dot_component && !path.ends_with('/') {
         true => Ok(()),
-        false => Err(invalid(field, format!("{path:?} is not an absolute path without . and .. in it"))),
+        false => Err(invalid(field, format!("{path:?} must be an absolute path without . or .. components"))),
     }
 }

@@ -1,4 +1,4 @@
-//! The form of a VM's definition.
+//! Validation and normalization of a VM definition.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -13,10 +13,10 @@ use crate::state::{
     Topology, VmSpec, Volume,
 };
 
-/// Behind the name of a disk.
-const VARIABLES_ENDING: &str = ".efivars";
+/// The suffix that turns a disk's path into the path of the UEFI variables file.
+const VARIABLES_SUFFIX: &str = ".efivars";
 
-/// The definition as it is kept, of a VM of this name; `known` is the one that it changes.
+/// Returns the normalized definition of the VM `name`. `known` is the definition that it replaces.
 pub(in crate::decide) fn vm_spec(
     context: &Context<'_>,
     name: &str,
@@ -25,12 +25,15 @@ pub(in crate::decide) fn vm_spec(
 ) -> Result<VmSpec, Rejection> {
     let mut spec = spec.clone();
     if known.is_none() && spec.machine.has_firmware() && spec.disks.is_empty() && spec.cdroms.is_empty() {
-        return Err(invalid("disks", "there is nothing to boot: name a disk, a CD-ROM, or a kernel of the hosts"));
+        return Err(invalid(
+            "disks",
+            "the VM has nothing to boot from; specify a disk, a CD-ROM, or a kernel on the hosts",
+        ));
     }
     if let Some(known) = known {
         follow_disk(known, &mut spec);
     }
-    // First, because what follows from a wrong one is wrong too.
+    // Disks are checked first, because the path of the UEFI variables is derived from them.
     disks(&spec.disks)?;
     variables(&mut spec, known.and_then(|known| retained_variables(context, known)))?;
     first_boot(context, name, &mut spec, known)?;
@@ -38,7 +41,8 @@ pub(in crate::decide) fn vm_spec(
     Ok(spec)
 }
 
-/// The disk was moved to another directory, and its variables with it, unless somebody has named a place for them.
+/// When the disk's path changes to another directory, the UEFI variables follow it, unless their path was set
+/// explicitly.
 fn follow_disk(known: &VmSpec, spec: &mut VmSpec) {
     let is_beside = known.uefi_variables.is_some() && known.uefi_variables == beside_disk(known);
     let before = own_disk(known).filter(|_| is_beside && spec.uefi_variables == known.uefi_variables);
@@ -48,7 +52,7 @@ fn follow_disk(known: &VmSpec, spec: &mut VmSpec) {
         && directory(before) != directory(now)
         && is_file(&now.path)
     {
-        spec.uefi_variables = Some(format!("{}{VARIABLES_ENDING}", now.path));
+        spec.uefi_variables = Some(format!("{}{VARIABLES_SUFFIX}", now.path));
     }
 }
 
@@ -56,13 +60,13 @@ fn is_file(path: &str) -> bool {
     path.starts_with('/') && !path.starts_with("/dev/")
 }
 
-/// The first that no other VM writes.
+/// The first disk that is writable and not shareable.
 fn own_disk(spec: &VmSpec) -> Option<&Disk> {
     spec.disks.iter().find(|disk| !disk.read_only && !disk.shareable)
 }
 
 fn beside_disk(spec: &VmSpec) -> Option<String> {
-    own_disk(spec).filter(|disk| is_file(&disk.path)).map(|disk| format!("{}{VARIABLES_ENDING}", disk.path))
+    own_disk(spec).filter(|disk| is_file(&disk.path)).map(|disk| format!("{}{VARIABLES_SUFFIX}", disk.path))
 }
 
 /// The disk with the UEFI variables and the TPM state, which a VM keeps while it boots by other firmware. As part of the
@@ -73,35 +77,36 @@ pub(in crate::decide) fn retained_variables<'a>(context: &Context<'_>, known: &'
     stored.filter(|_| context.state.feature_level() >= FEATURE_LEVEL)
 }
 
-/// What UEFI firmware keeps of a guest belongs to the system on the first disk that is its own, and lies beside it unless another place is named.
+/// Validates the path of the UEFI variables. They belong to the system on the VM's first exclusive disk, and are stored
+/// next to that disk by default.
 fn variables(spec: &mut VmSpec, retained: Option<&str>) -> Result<(), Rejection> {
     if !spec.machine.has_variables() {
         return match spec.uefi_variables.is_some() && spec.uefi_variables.as_deref() != retained {
-            true => Err(invalid("uefi variables", "only a VM that boots by UEFI has them; add `--firmware uefi`")),
+            true => Err(invalid("UEFI variables", "they require UEFI firmware; add `--firmware uefi`")),
             false => Ok(()),
         };
     }
     if spec.uefi_variables.is_none() {
         spec.uefi_variables = Some(beside_disk(spec).ok_or_else(|| {
             invalid(
-                "uefi variables",
-                "the VM has no disk of its own in a file that they could lie beside; give it one by `--size 20GiB`, name a file \
-                 or device for them with `--uefi-variables PATH`, or boot by `--firmware bios`",
+                "UEFI variables",
+                "UEFI needs a disk for its variables, and the VM has no exclusive file-backed disk; add one with \
+                 `--size 20GiB`, specify a file or device with `--uefi-variables PATH`, or use `--firmware bios`",
             )
         })?);
     }
     let path = spec.uefi_variables.as_deref().unwrap_or_default();
-    place("uefi variables", path)?;
+    place("UEFI variables", path)?;
     let own = Volume { path, read_only: false, shareable: false };
     match spec.disks.iter().flat_map(Disk::volumes).any(|volume| volume.clashes(&own)) {
-        true => Err(invalid("uefi variables", format!("{path} is a disk of the VM; name another file for them"))),
+        true => Err(invalid("UEFI variables", format!("{path} is a disk of the VM; specify another file"))),
         false => Ok(()),
     }
 }
 
 fn check(spec: &VmSpec) -> Result<(), Rejection> {
     if spec.vcpus == 0 || spec.vcpus > VmSpec::MAX_VCPUS {
-        return Err(invalid("vcpus", format!("{} asked for, 1 to {} are possible", spec.vcpus, VmSpec::MAX_VCPUS)));
+        return Err(invalid("vcpus", format!("{} is out of range; use 1 to {}", spec.vcpus, VmSpec::MAX_VCPUS)));
     }
     memory(spec)?;
     system(spec)?;
@@ -114,7 +119,7 @@ fn check(spec: &VmSpec) -> Result<(), Rejection> {
     if spec.highly_available && spec.release == Some(ReleaseClass::Operator) {
         return Err(invalid(
             "release",
-            "a highly available VM restarts without a person, so its permit cannot wait for an operator",
+            "a highly available VM restarts automatically, so it cannot have the release class operator",
         ));
     }
     Ok(())
@@ -124,36 +129,36 @@ fn system(spec: &VmSpec) -> Result<(), Rejection> {
     if spec.os == OsKind::Windows && !spec.machine.has_firmware() {
         return Err(invalid(
             "os",
-            "Windows boots from its disks, by `--firmware uefi` or `--firmware bios`; a VM with a kernel of the hosts has `--os other`",
+            "Windows requires `--firmware uefi` or `--firmware bios`; use `--os other` for direct kernel boot",
         ));
     }
-    for (field, is_asked, what) in [("tpm", spec.tpm, "a TPM"), ("secure boot", spec.secure_boot, "Secure Boot")] {
-        if is_asked && !spec.machine.has_variables() {
-            return Err(invalid(field, format!("{what} belongs to UEFI; add `--firmware uefi`")));
+    for (field, is_enabled, what) in [("tpm", spec.tpm, "a TPM"), ("secure boot", spec.secure_boot, "Secure Boot")] {
+        if is_enabled && !spec.machine.has_variables() {
+            return Err(invalid(field, format!("{what} requires UEFI; add `--firmware uefi`")));
         }
     }
     transitional(spec)?;
-    let most = VmSpec::MAX_CLOCK_OFFSET_MINUTES;
-    match (-most..=most).contains(&spec.clock_offset_minutes) {
+    let max = VmSpec::MAX_CLOCK_OFFSET_MINUTES;
+    match (-max..=max).contains(&spec.clock_offset_minutes) {
         true => Ok(()),
         false => {
-            let (asked, hours) = (spec.clock_offset_minutes, most / 60);
-            Err(invalid("clock offset", format!("{asked} minutes asked for, -{hours}:00 to +{hours}:00 are possible")))
+            let (requested, hours) = (spec.clock_offset_minutes, max / 60);
+            Err(invalid("clock offset", format!("{requested} minutes is out of range; use -{hours}:00 to +{hours}:00")))
         }
     }
 }
 
 fn transitional(spec: &VmSpec) -> Result<(), Rejection> {
-    let refused = |words: String| Err(invalid("virtio transitional", words));
+    let reject = |why: String| Err(invalid("virtio transitional", why));
     let devices = spec.disks.len() + spec.nics.len() + usize::from(spec.first_boot.is_some());
-    let most = VmSpec::MAX_TRANSITIONAL;
+    let max = VmSpec::MAX_TRANSITIONAL;
     match spec.virtio_transitional {
         true if spec.machine != MachineType::QBios1 => {
-            refused("systems with drivers from before virtio 1.0 boot by a BIOS; add `--firmware bios`".to_owned())
+            reject("guests with drivers older than virtio 1.0 require BIOS firmware; add `--firmware bios`".to_owned())
         }
-        true if devices > most => refused(format!(
-            "the BIOS has I/O ports for {most} disks and network cards, and this VM has {devices}, the seed of a first boot counted; take some \
-             away, or say `--virtio-transitional false` if its system is Linux 4.0 or later"
+        true if devices > max => reject(format!(
+            "the BIOS has I/O ports for {max} disks and NICs, and this VM has {devices}, including any cloud-init \
+             disk; remove some, or use `--virtio-transitional false` if the guest runs Linux 4.0 or later"
         )),
         _ => Ok(()),
     }
@@ -169,26 +174,27 @@ fn kernel(spec: &VmSpec) -> Result<(), Rejection> {
         true => Ok(()),
         false => Err(invalid(
             "kernel",
-            "firmware boots what is on the disks; for a kernel of the hosts say `--firmware none --kernel PATH`",
+            "firmware boots from the disks; for direct kernel boot, use `--firmware none --kernel PATH`",
         )),
     }
 }
 
-/// Kernels split it at spaces and know straight quotation marks.
+/// Rejects typographic quotes and no-break spaces: kernels recognize only ASCII quotes and spaces.
 fn cmdline(cmdline: &str) -> Result<(), Rejection> {
     text("cmdline", cmdline, VmSpec::MAX_CMDLINE)?;
-    match cmdline.chars().find(|sign| matches!(sign, '“' | '”' | '„' | '‘' | '’' | '\u{a0}')) {
-        Some(sign) => {
-            Err(invalid("cmdline", format!("{sign:?} is of a word processor, and no kernel knows it: type it again")))
-        }
+    match cmdline.chars().find(|character| matches!(character, '“' | '”' | '„' | '‘' | '’' | '\u{a0}')) {
+        Some(character) => Err(invalid(
+            "cmdline",
+            format!("{character:?} is a typographic character that kernels do not recognize; retype it as ASCII"),
+        )),
         None => Ok(()),
     }
 }
 
 fn memory(spec: &VmSpec) -> Result<(), Rejection> {
-    let (least, most, page) = (VmSpec::MIN_MEMORY_MIB, VmSpec::MAX_MEMORY_MIB, spec.pages.mib());
-    if !(least..=most).contains(&spec.memory_mib) {
-        return Err(invalid("memory", format!("{} MiB asked for, {least} to {most} are possible", spec.memory_mib)));
+    let (min, max, page) = (VmSpec::MIN_MEMORY_MIB, VmSpec::MAX_MEMORY_MIB, spec.pages.mib());
+    if !(min..=max).contains(&spec.memory_mib) {
+        return Err(invalid("memory", format!("{} MiB is out of range; use {min} to {max}", spec.memory_mib)));
     }
     match spec.memory_mib.is_multiple_of(page) {
         true => Ok(()),
@@ -203,41 +209,42 @@ fn cpu(spec: &VmSpec) -> Result<(), Rejection> {
     {
         let Topology { sockets, cores, threads } = topology;
         let why = format!(
-            "{sockets} sockets of {cores} cores of {threads} threads are not {} vCPUs: name another one too, or none with `--topology none`",
+            "{sockets} sockets x {cores} cores x {threads} threads is not {} vCPUs; specify a matching topology, or \
+             `--topology none`",
             spec.vcpus
         );
-        return Err(invalid("cpu topology", why));
+        return Err(invalid("CPU topology", why));
     }
     if let Some(weight) = weight.filter(|weight| !(1..=Cpu::MAX_WEIGHT).contains(weight)) {
-        return Err(invalid("cpu weight", format!("{weight} asked for, 1 to {} are possible", Cpu::MAX_WEIGHT)));
+        return Err(invalid("CPU weight", format!("{weight} is out of range; use 1 to {}", Cpu::MAX_WEIGHT)));
     }
     let bounds = Cpu::MIN_CAP_PERCENT..=VmSpec::MAX_VCPUS * 100;
     match cap_percent.filter(|cap| !bounds.contains(cap)) {
         Some(cap) => {
-            let (least, most) = (bounds.start(), bounds.end());
-            Err(invalid("cpu cap", format!("{cap} % asked for, {least} to {most} % of a CPU thread are possible")))
+            let (min, max) = (bounds.start(), bounds.end());
+            Err(invalid("CPU cap", format!("{cap} % is out of range; use {min} to {max} % of a CPU thread")))
         }
         None => Ok(()),
     }
 }
 
-/// Ids, and slots that are said, once each; and as many slots as there are.
+/// Checks that device ids and explicit slots are unique, and that there are enough slots.
 pub(in crate::decide) fn slots(spec: &VmSpec) -> Result<(), Rejection> {
     let mut ids = BTreeSet::new();
     if let Some(twice) = spec.device_ids().find(|id| !ids.insert(*id)) {
-        return Err(invalid("devices", format!("a disk and a network card are both called {twice}")));
+        return Err(invalid("devices", format!("a disk and a NIC are both named {twice}")));
     }
     let mut taken: BTreeSet<u8> = spec.first_boot.iter().map(|_| FirstBoot::SLOT).collect();
     for slot in spec.named_slots() {
         if !(1..=VmSpec::SLOTS).contains(&slot) || !taken.insert(slot) {
-            let why = format!("{slot} is taken already, or not one of 1 to {}", VmSpec::SLOTS);
+            let why = format!("{slot} is already in use, or not in the range 1 to {}", VmSpec::SLOTS);
             return Err(invalid("slot", why));
         }
     }
-    let most = usize::from(VmSpec::SLOTS) - usize::from(spec.first_boot.is_some());
-    match ids.len() > most {
+    let max = usize::from(VmSpec::SLOTS) - usize::from(spec.first_boot.is_some());
+    match ids.len() > max {
         true => {
-            let why = format!("{} disks and network cards asked for, together at most {most}", ids.len());
+            let why = format!("{} disks and NICs were specified; at most {max} are allowed in total", ids.len());
             Err(invalid("disks", why))
         }
         false => Ok(()),
@@ -245,8 +252,8 @@ pub(in crate::decide) fn slots(spec: &VmSpec) -> Result<(), Rejection> {
 }
 
 pub(in crate::decide) fn migration_policy(policy: &MigrationPolicy) -> Result<(), Rejection> {
-    let within = |field: &str, value: Option<u32>, most: u32| match value.filter(|value| !(1..=most).contains(value)) {
-        Some(value) => Err(invalid(field, format!("{value} asked for, 1 to {most} are possible"))),
+    let within = |field: &str, value: Option<u32>, max: u32| match value.filter(|value| !(1..=max).contains(value)) {
+        Some(value) => Err(invalid(field, format!("{value} is out of range; use 1 to {max}"))),
         None => Ok(()),
     };
     within("migration downtime", policy.downtime_ms, MigrationPolicy::MAX_DOWNTIME_MS)?;
@@ -254,8 +261,8 @@ pub(in crate::decide) fn migration_policy(policy: &MigrationPolicy) -> Result<()
     within("migration time", policy.seconds_per_gib, MigrationPolicy::MAX_SECONDS_PER_GIB)
 }
 
-/// What the guest is told, as it is kept: the seed can be made of it. What stays as it was `known` is not judged again, for rules change, and a
-/// definition of before them goes on as it did.
+/// Normalizes the cloud-init settings and checks that a seed can be built from them. Settings that are unchanged from
+/// `known` are not validated again, so that a definition keeps working when the rules change.
 fn first_boot(context: &Context<'_>, name: &str, spec: &mut VmSpec, known: Option<&VmSpec>) -> Result<(), Rejection> {
     let Some(mut first_boot) = spec.first_boot.take() else {
         spec.names_cards = false;
@@ -263,23 +270,26 @@ fn first_boot(context: &Context<'_>, name: &str, spec: &mut VmSpec, known: Optio
     };
     let former_nics = known.map_or(&[][..], |known| &known.nics);
     if known.is_some_and(|known| known.first_boot.as_ref() == Some(&first_boot)) {
-        // A card that leaves takes what was said of it along.
+        // Removing a NIC also removes its cloud-init settings.
         let has = |nics: &[Nic], interface: &Interface| nics.iter().any(|nic| nic.id == interface.nic);
         first_boot.interfaces.retain(|interface| has(&spec.nics, interface) || !has(former_nics, interface));
         spec.first_boot = Some(first_boot);
         return Ok(());
     }
-    let refused = |error: FirstBootError| invalid("first boot", error.to_string());
-    let first_boot = first_boot::tidied(&first_boot, name, &spec.nics).map_err(refused)?;
+    let reject = |error: FirstBootError| invalid("cloud-init settings", error.to_string());
+    let first_boot = first_boot::tidied(&first_boot, name, &spec.nics).map_err(reject)?;
     let bounds = [
         ("name servers", first_boot.dns.len(), FirstBoot::MAX_DNS),
         ("bytes of user data", first_boot.user_data.as_ref().map_or(0, String::len), FirstBoot::MAX_USER_DATA_BYTES),
     ];
-    if let Some((what, count, most)) = bounds.into_iter().find(|(_, count, most)| count > most) {
-        return Err(invalid("first boot", format!("{count} {what} are given, and at most {most} are kept")));
+    if let Some((what, count, max)) = bounds.into_iter().find(|(_, count, max)| count > max) {
+        return Err(invalid(
+            "cloud-init settings",
+            format!("{count} {what} were specified; at most {max} are allowed"),
+        ));
     }
-    // Any VM will do: only the addresses of its cards follow from it.
-    first_boot::seed(&first_boot, VmId::default(), &spec.nics).map_err(refused)?;
+    // Any VM id works here, because it only determines the MAC addresses.
+    first_boot::seed(&first_boot, VmId::default(), &spec.nics).map_err(reject)?;
     spec.first_boot = Some(first_boot);
     spec.names_cards = !spec.nics.is_empty() && context.level() >= 4;
     Ok(())
@@ -287,7 +297,10 @@ fn first_boot(context: &Context<'_>, name: &str, spec: &mut VmSpec, known: Optio
 
 fn disks(disks: &[Disk]) -> Result<(), Rejection> {
     if disks.len() > VmSpec::MAX_DISKS {
-        return Err(invalid("disks", format!("{} asked for, at most {}", disks.len(), VmSpec::MAX_DISKS)));
+        return Err(invalid(
+            "disks",
+            format!("{} were specified; at most {} are allowed", disks.len(), VmSpec::MAX_DISKS),
+        ));
     }
     for (index, disk) in disks.iter().enumerate() {
         if disk.id.len() > DISK_ID_MAX {
@@ -300,7 +313,10 @@ fn disks(disks: &[Disk]) -> Result<(), Rejection> {
         let clashes = |other: &Disk| disk.volumes().any(|volume| other.volumes().any(|held| held.clashes(&volume)));
         let before = &disks[..index];
         if before.iter().any(|other| other.id == disk.id || other.path == disk.path || clashes(other)) {
-            return Err(invalid("disks", format!("{} is listed twice, or writes what another reads", disk.id)));
+            return Err(invalid(
+                "disks",
+                format!("{} is listed twice, or writes an image that another disk reads", disk.id),
+            ));
         }
     }
     Ok(())
@@ -308,36 +324,44 @@ fn disks(disks: &[Disk]) -> Result<(), Rejection> {
 
 fn cdroms(spec: &VmSpec) -> Result<(), Rejection> {
     if spec.cdroms.len() > VmSpec::MAX_CDROMS {
-        return Err(invalid("cdroms", format!("{} asked for, at most {}", spec.cdroms.len(), VmSpec::MAX_CDROMS)));
+        return Err(invalid(
+            "cdroms",
+            format!("{} were specified; at most {} are allowed", spec.cdroms.len(), VmSpec::MAX_CDROMS),
+        ));
     }
     let written: Vec<_> = spec.volumes().filter(|volume| !volume.read_only).collect();
     spec.media().try_for_each(|medium| {
         place("cdrom", medium.path)?;
         match written.iter().any(|volume| volume.path == medium.path) {
-            true => Err(invalid("cdrom", format!("{} is what the VM writes; name an ISO image", medium.path))),
+            true => {
+                Err(invalid("cdrom", format!("{} is a writable disk of the VM; specify an ISO image", medium.path)))
+            }
             false => Ok(()),
         }
     })
 }
 
-/// The chain of images that a disk consists of.
+/// Validates the format and the backing chain of a disk.
 fn image(disk: &Disk) -> Result<(), Rejection> {
     if disk.format == DiskFormat::Qcow2 && disk.shareable && !disk.read_only {
         return Err(invalid("disk format", format!("{}: two VMs cannot write one qcow2 image; use raw", disk.id)));
     }
     if disk.backing.len() > Disk::MAX_BACKING {
-        let (count, most) = (disk.backing.len(), Disk::MAX_BACKING);
-        return Err(invalid("disk backing", format!("{}: {count} images, at most {most}", disk.id)));
+        let (count, max) = (disk.backing.len(), Disk::MAX_BACKING);
+        return Err(invalid("disk backing", format!("{}: {count} backing images; at most {max} are allowed", disk.id)));
     }
     let mut above = disk.format;
     for (index, backing) in disk.backing.iter().enumerate() {
         path("disk backing", &backing.path)?;
         if above == DiskFormat::Raw {
-            return Err(invalid("disk backing", format!("{}: nothing is ever under a raw image", disk.id)));
+            return Err(invalid("disk backing", format!("{}: a raw image cannot have a backing image", disk.id)));
         }
         above = backing.format;
         if backing.path == disk.path || disk.backing[..index].iter().any(|other| other.path == backing.path) {
-            return Err(invalid("disk backing", format!("{} is in the chain of {} twice", backing.path, disk.id)));
+            return Err(invalid(
+                "disk backing",
+                format!("{} occurs twice in the backing chain of {}", backing.path, disk.id),
+            ));
         }
     }
     Ok(())
@@ -351,20 +375,20 @@ fn rate_limit(limit: &RateLimit) -> Result<(), Rejection> {
 }
 
 fn rate(name: &str, rate: Option<u64>, bounds: RangeInclusive<u64>, burst: Option<u64>) -> Result<(), Rejection> {
-    let refused = |why: String| Err(invalid("disk rate_limit", why));
+    let reject = |why: String| Err(invalid("disk rate_limit", why));
     let Some(rate) = rate else {
         return match burst {
-            Some(_) => refused(format!("a burst is nothing without {name}")),
+            Some(_) => reject(format!("a burst requires {name}")),
             None => Ok(()),
         };
     };
     if !bounds.contains(&rate) {
-        return refused(format!("{name} is {rate}, {} to {} are possible", bounds.start(), bounds.end()));
+        return reject(format!("{name} {rate} is out of range; use {} to {}", bounds.start(), bounds.end()));
     }
-    let least = (rate / RateLimit::MIN_BURST_OF_RATE).max(1);
+    let min = (rate / RateLimit::MIN_BURST_OF_RATE).max(1);
     match burst {
-        Some(burst) if !(least..=*bounds.end()).contains(&burst) => {
-            refused(format!("a burst of {burst} for {name} {rate}, {least} to {} are possible", bounds.end()))
+        Some(burst) if !(min..=*bounds.end()).contains(&burst) => {
+            reject(format!("a burst of {burst} is out of range for {name} {rate}; use {min} to {}", bounds.end()))
         }
         _ => Ok(()),
     }
@@ -372,25 +396,28 @@ fn rate(name: &str, rate: Option<u64>, bounds: RangeInclusive<u64>, burst: Optio
 
 fn nics(nics: &[Nic]) -> Result<(), Rejection> {
     if nics.len() > VmSpec::MAX_NICS {
-        return Err(invalid("nics", format!("{} asked for, at most {}", nics.len(), VmSpec::MAX_NICS)));
+        return Err(invalid(
+            "nics",
+            format!("{} were specified; at most {} are allowed", nics.len(), VmSpec::MAX_NICS),
+        ));
     }
     for (index, nic) in nics.iter().enumerate() {
-        device("nic id", &nic.id)?;
+        device("NIC id", &nic.id)?;
         bridge(&nic.bridge)?;
         if let Some(mac) = nic.mac
             && (mac.is_zero() || !mac.is_unicast())
         {
-            return Err(invalid("nic mac", format!("{mac} is not the address of one card")));
+            return Err(invalid("MAC address", format!("{mac} is not a non-zero unicast address")));
         }
         let before = &nics[..index];
         if before.iter().any(|other| other.id == nic.id || nic.mac.is_some() && other.mac == nic.mac) {
-            return Err(invalid("nics", format!("the id or the address of {} is listed twice", nic.id)));
+            return Err(invalid("nics", format!("the id or the MAC address of {} is listed twice", nic.id)));
         }
     }
     Ok(())
 }
 
-/// As Linux takes the name of an interface, without what a shell or a path would read otherwise.
+/// Accepts Linux interface names, except for characters that are special in a shell or a path.
 fn bridge(bridge: &str) -> Result<(), Rejection> {
     let fits = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
     let good = (1..=Nic::MAX_BRIDGE_NAME).contains(&bridge.len())
@@ -399,8 +426,11 @@ fn bridge(bridge: &str) -> Result<(), Rejection> {
     match good {
         true => Ok(()),
         false => Err(invalid(
-            "nic bridge",
-            format!("{bridge:?} is no name of a bridge: 1 to {} of letters, digits, -, _ and .", Nic::MAX_BRIDGE_NAME),
+            "NIC bridge",
+            format!(
+                "{bridge:?} is not a valid bridge name; use 1 to {} letters, digits, -, _ and .",
+                Nic::MAX_BRIDGE_NAME
+            ),
         )),
     }
 }

@@ -41,8 +41,8 @@ fn domains_of(state: &State, disk: DiskId) -> Option<impl Iterator<Item = Domain
     Some(domains.into_iter())
 }
 
-/// Whether the change affects only the domain itself. `required` can stop hosts from taking guests, the password is a
-/// credential of the hosts, and attaching or detaching decides which site owns the data.
+/// Whether the change affects only the domain itself. `required` can stop hosts from accepting guests, the password is
+/// a credential of the hosts, and attaching or detaching decides which site owns the data.
 fn is_routine_change(current: DomainPhase, change: &DomainChange) -> bool {
     let DomainChange { name: _, warning_percent: _, critical_bytes: _, phase, required, secret } = change;
     let is_attached = |phase: DomainPhase| matches!(phase, DomainPhase::Active | DomainPhase::Maintenance);

@@ -1,8 +1,8 @@
-//! Where the rules of VMs meet stored disks: which a definition may name, and when its guest may open them.
+//! Storage checks for VM commands: which stored disks a definition may use, and when its guest may open them.
 
-use super::draft::{Draft, refusal};
+use super::draft::{Draft, state_error};
 use super::job::{self, Order};
-use super::{Judged, disk};
+use super::{RuleResult, disk};
 use crate::decide::context::{found, wrong_state};
 use crate::decide::{Context, form};
 use crate::event::{DiskDefined, DiskRemoved, Event, SnapshotRemoved};
@@ -14,18 +14,23 @@ use crate::storage::{
     StoredDisk, Then, disks_of, own_disks_of, places_of,
 };
 
-/// Behind a VM's name in that of the disk with its UEFI variables.
+/// The suffix after the VM name in the name of the disk with its UEFI variables.
 pub(super) const VARIABLES: &str = "efivars";
 
-/// Puts ids in the place of the names of disks, and judges those that are new to the VM. The events make a disk for the variables of a VM that has
-/// UEFI, beside its first disk.
-pub(in crate::decide) fn settle(context: &Context<'_>, vm: VmId, name: &str, spec: &mut VmSpec) -> Judged<Vec<Event>> {
+/// Resolves disk names to ids and validates the newly attached disks. For a UEFI VM, the returned events create a disk
+/// for the variables on the domain of its first disk.
+pub(in crate::decide) fn resolve_disks(
+    context: &Context<'_>,
+    vm: VmId,
+    name: &str,
+    spec: &mut VmSpec,
+) -> RuleResult<Vec<Event>> {
     let state = context.state;
     let known = state.vms.get(&vm);
     let uploaded = uploaded_variables(state, spec)?;
     for (path, content) in places_of(spec) {
         let Some(typed) = path.strip_prefix(DISK_PREFIX) else { continue };
-        // One that is gone with its domain does not keep the rest from changing.
+        // A disk that was removed with its domain does not block other changes.
         if state.find_disk(typed).is_none() && known.is_some_and(|vm| vm.spec.volumes().any(|it| it.path == *path)) {
             continue;
         }
@@ -40,7 +45,7 @@ pub(in crate::decide) fn settle(context: &Context<'_>, vm: VmId, name: &str, spe
             (device.shareable, device.format, device.backing) = (disk.shareable, DiskFormat::default(), Vec::new());
         }
     }
-    check_takes(state, vm, spec)?;
+    check_exclusive(state, vm, spec)?;
     if let Some(known) = known.filter(|known| !known.spec.volumes().eq(spec.volumes())) {
         check_idle(state, vm, known)?;
         if let Some(held) = state.held_spec(&vm, known) {
@@ -59,15 +64,15 @@ pub(in crate::decide) fn settle(context: &Context<'_>, vm: VmId, name: &str, spe
     };
     let decided = Draft::decide(context, |draft| {
         let name = format!("{name}-{VARIABLES}");
-        let disk = disk::define(draft, disk::unmade(&name, DiskContent::Variables, domain, DiskOwner::Vm))?;
+        let disk = disk::define(draft, disk::without_volume(&name, DiskContent::Variables, domain, DiskOwner::Vm))?;
         spec.uefi_variables = Some(disk.path());
-        Order::new(JobKind::Create, &name).make(vec![no_variables(disk, domain)], Then::Nothing).place(draft)
+        Order::new(JobKind::Create, &name).make(vec![empty_variables(disk, domain)], Then::Nothing).submit(draft)
     });
     decided.map(|decided| [freed, decided.events].concat())
 }
 
 /// An upload of saved UEFI variables gives a hard disk, which changes its type when a definition names it as variables.
-fn uploaded_variables(state: &State, spec: &VmSpec) -> Judged<Option<DiskDefined>> {
+fn uploaded_variables(state: &State, spec: &VmSpec) -> RuleResult<Option<DiskDefined>> {
     let named = spec.uefi_variables.as_deref().and_then(|path| state.find_disk(path.strip_prefix(DISK_PREFIX)?));
     let Some((disk, known)) = named.and_then(|id| Some((id, state.disks.get(&id)?))) else { return Ok(None) };
     let is_in_use = || {
@@ -87,7 +92,7 @@ fn uploaded_variables(state: &State, spec: &VmSpec) -> Judged<Option<DiskDefined
         _ => {
             let why = "it is a hard disk, and UEFI variables are a raw disk of 2 MiB; upload saved variables with \
                        `quorate disk upload FILE --size 2MiB --preallocated`";
-            Err(refusal(Noun::Disk, &known.name, why))
+            Err(state_error(Noun::Disk, &known.name, why))
         }
     }
 }
@@ -106,7 +111,7 @@ pub(super) fn disown_removed(state: &State, before: &VmSpec, after: &VmSpec) -> 
     disown(state, disks_of(before).filter(|old| disks_of(after).all(|it| it != *old)))
 }
 
-pub(super) fn no_variables(disk: DiskId, domain: DomainId) -> NewVolume {
+pub(super) fn empty_variables(disk: DiskId, domain: DomainId) -> NewVolume {
     NewVolume {
         disk,
         domain,
@@ -116,19 +121,21 @@ pub(super) fn no_variables(disk: DiskId, domain: DomainId) -> NewVolume {
     }
 }
 
-fn check_content(disk: &StoredDisk, wanted: DiskContent) -> Judged {
+fn check_content(disk: &StoredDisk, wanted: DiskContent) -> RuleResult {
     let why = match (disk.owner, disk.content) {
-        (DiskOwner::Template(_), _) => "it is a template's, which no VM gets; `quorate disk copy` makes one that can",
+        (DiskOwner::Template(_), _) => {
+            "it belongs to a template and cannot be attached; copy it with `quorate disk copy`"
+        }
         (_, content) if content == wanted => return Ok(()),
-        (_, DiskContent::Data) => "it is a hard disk, which goes with --disk",
-        (_, DiskContent::Iso) => "it is an ISO image, which goes with --cdrom",
-        (_, DiskContent::Variables) => "it holds UEFI variables, which go with --uefi-variables",
+        (_, DiskContent::Data) => "it is a hard disk; attach it with --disk",
+        (_, DiskContent::Iso) => "it is an ISO image; attach it with --cdrom",
+        (_, DiskContent::Variables) => "it contains UEFI variables; attach it with --uefi-variables",
     };
-    Err(refusal(Noun::Disk, &disk.name, why))
+    Err(state_error(Noun::Disk, &disk.name, why))
 }
 
-/// A disk that a VM writes is that VM's alone, and stays so as long as one of its snapshots has it.
-pub(super) fn check_takes(state: &State, vm: VmId, spec: &VmSpec) -> Judged {
+/// A writable disk is exclusive to its VM, and stays so while one of that VM's snapshots includes it.
+pub(super) fn check_exclusive(state: &State, vm: VmId, spec: &VmSpec) -> RuleResult {
     let had = |volume: &_| state.vms.get(&vm).is_some_and(|known| known.spec.volumes().any(|old| old == *volume));
     for volume in spec.volumes().filter(|volume| !had(volume)) {
         let Some((id, disk)) = DiskId::of_path(volume.path).and_then(|id| Some((id, state.disks.get(&id)?))) else {
@@ -137,8 +144,8 @@ pub(super) fn check_takes(state: &State, vm: VmId, spec: &VmSpec) -> Judged {
         let clashes =
             |other: &VmId, it: &Vm| state.specs_of(other, it).any(|spec| spec.volumes().any(|it| it.clashes(&volume)));
         if let Some((_, other)) = state.vms_with(id).find(|(other, it)| *other != vm && clashes(other, it)) {
-            let why = format!("vm {0} has it: `quorate disk detach {1} {0}`", other.name, disk.name);
-            return Err(refusal(Noun::Disk, &disk.name, why));
+            let why = format!("it is attached to VM {0}; run `quorate disk detach {1} {0}`", other.name, disk.name);
+            return Err(state_error(Noun::Disk, &disk.name, why));
         }
         let mut snapshots = state.snapshots.iter();
         let kept = snapshots.find(|((of, _), it)| {
@@ -146,70 +153,71 @@ pub(super) fn check_takes(state: &State, vm: VmId, spec: &VmSpec) -> Judged {
         });
         if let Some(other) = kept.and_then(|((of, _), _)| state.vms.get(of)) {
             let why = format!(
-                "snapshots of vm {} have it; delete those, or `quorate disk copy {} NAME`",
+                "snapshots of VM {} include it; delete them, or run `quorate disk copy {} NAME`",
                 other.name, disk.name
             );
-            return Err(refusal(Noun::Disk, &disk.name, why));
+            return Err(state_error(Noun::Disk, &disk.name, why));
         }
     }
     Ok(())
 }
 
-/// A guest may open these now.
-pub(in crate::decide) fn check_usable(state: &State, vm: &Vm, disks: &[DiskId]) -> Judged {
+/// Checks that a guest may open these disks now.
+pub(in crate::decide) fn check_usable(state: &State, vm: &Vm, disks: &[DiskId]) -> RuleResult {
     for id in disks {
         job::check_free(state, *id)?;
         let Some((disk, chain)) = state.disks.get(id).zip(state.chain_of_disk(*id)) else {
             let why = format!(
-                "its disk {id} is not in this site; import its domain (`quorate storage import`), or take it from the VM"
+                "its disk {id} is not in this site; import the disk's domain (`quorate storage import`), or detach \
+                 the disk"
             );
             return Err(wrong_state(vm, why));
         };
         if state.has_unsettled_header(*id) {
-            let why =
-                "a lost host was changing its top layer, so it needs a new one first; see `quorate job list --all`";
-            return Err(refusal(Noun::Disk, &disk.name, why));
+            let why = "a host failed while changing its top layer, so it needs a new layer first; see `quorate job list \
+                 --all`";
+            return Err(state_error(Noun::Disk, &disk.name, why));
         }
-        // An imported definition may name a template's.
+        // An imported definition may refer to a template's disk.
         check_content(disk, disk.content)?;
-        // Two guests would ruin the tables of one qcow2 image.
+        // Two guests would corrupt the metadata of a shared qcow2 image.
         if disk.shareable && chain[0].1.allocation == Allocation::Thin || chain.len() > Disk::MAX_BACKING + 1 {
-            return Err(refusal(
+            return Err(state_error(
                 Noun::Disk,
                 &disk.name,
-                "its layers have to be merged first; see `quorate job list --all`",
+                "its layers must be merged first; see `quorate job list --all`",
             ));
         }
     }
     let mut domains = state.domains_under(disks.iter().copied()).into_iter().filter_map(|id| state.domains.get(&id));
     match domains.find(|domain| domain.phase != DomainPhase::Active) {
-        Some(domain) => Err(refusal(
+        Some(domain) => Err(state_error(
             Noun::Domain,
             &domain.name,
-            format!("it is not active: `quorate storage activate {}`", domain.name),
+            format!("it is not active; run `quorate storage activate {}`", domain.name),
         )),
         None => Ok(()),
     }
 }
 
-pub(in crate::decide) fn check_idle(state: &State, id: VmId, vm: &Vm) -> Judged {
-    state.job_of_vm(id, vm).map_or(Ok(()), |busy| Err(wrong_state(vm, job::in_the_way(busy))))
+pub(in crate::decide) fn check_idle(state: &State, id: VmId, vm: &Vm) -> RuleResult {
+    state.job_of_vm(id, vm).map_or(Ok(()), |busy| Err(wrong_state(vm, job::busy_message(busy))))
 }
 
-pub(super) fn check_down(state: &State, id: VmId, vm: &Vm) -> Judged {
-    let why = || format!("it has to be down for this: `quorate vm stop {}`", vm.name);
+pub(super) fn check_down(state: &State, id: VmId, vm: &Vm) -> RuleResult {
+    let why = || format!("it must be stopped for this operation; run `quorate vm stop {}`", vm.name);
     state.held_spec(&id, vm).map_or(Ok(()), |_| Err(wrong_state(vm, why())))
 }
 
-/// A definition of the past, without the ISO images that were deleted since.
+/// An older definition without the ISO images that have been deleted since.
 pub(super) fn without_lost_media(state: &State, spec: &VmSpec) -> VmSpec {
     let is_lost = |path: &str| DiskId::of_path(path).is_some_and(|id| !state.disks.contains(&id));
     let cdroms = spec.cdroms.iter().map(|path| if is_lost(path) { String::new() } else { path.clone() }).collect();
     VmSpec { cdroms, ..spec.clone() }
 }
 
-/// What is deleted with a VM.
-pub(in crate::decide) fn remains(state: &State, vm: VmId, known: &Vm) -> Judged<Vec<Event>> {
+/// The events that delete a VM's snapshots and owned disks along with it.
+pub(in crate::decide) fn cleanup_events(state: &State, vm: VmId, known: &Vm) -> RuleResult<Vec<Event>> {
     check_idle(state, vm, known)?;
     let snapshots = state.snapshots_of(vm).into_iter();
     let snapshots = snapshots.map(|(snapshot, it)| SnapshotRemoved { vm, snapshot, name: it.name.clone() }.into());

@@ -1,9 +1,9 @@
-//! From a job's next step to the tasks of one host, with the volumes that they need.
+//! Turns the next step of a job into tasks for one host, and allocates the volumes that they need.
 
 use std::collections::BTreeMap;
 
-use super::draft::{Draft, refusal};
-use super::{Judged, job};
+use super::draft::{Draft, state_error};
+use super::{RuleResult, job};
 use crate::event::{AttemptBegan, JobProgressed, VolumeDefined};
 use crate::ids::{HostId, Seq};
 use crate::mutant::{self, Mutant};
@@ -15,22 +15,22 @@ use crate::storage::{
     Task, Then, VolumeId, extents, own_disks_of, size_in_words,
 };
 
-pub(super) fn take(draft: &mut Draft<'_>, host: HostId, id: JobId) -> Judged {
+pub(super) fn take(draft: &mut Draft<'_>, host: HostId, id: JobId) -> RuleResult {
     let job = draft.state.jobs.get(&id).cloned().ok_or(Rejection::StaleReport)?;
-    // A client that comes again has given up its last request, which would only write the same bytes.
+    // A client that reconnects has abandoned its previous request, which would only write the same bytes.
     let is_its_turn = job.waits_for_client() || job.attempt.is_none() && draft.state.worker(&job) == Some(host);
-    let is_heard = draft.context().host(host)?.liveness != Liveness::Unreachable;
+    let is_reachable = draft.context().host(host)?.liveness != Liveness::Unreachable;
     let waits = draft.state.is_held_up(&job) || draft.state.is_queued(&job);
-    if !(is_its_turn || mutant::is_on(Mutant::TakeoverBeforeEvidence)) || !is_heard || waits {
+    if !(is_its_turn || mutant::is_on(Mutant::TakeoverBeforeEvidence)) || !is_reachable || waits {
         return Err(Rejection::StaleReport);
     }
     let permit = job.vm.and_then(|vm| draft.state.vms.get(&vm)?.permit);
     let must_finish =
         job.must_finish() || job.steps.first().is_some_and(|step| covers_unsettled_header(&draft.state, step));
     if job.live && permit.is_none() && !must_finish {
-        // It may be waiting to start again.
+        // The VM may be waiting for this job before it restarts.
         let is_done = job.steps.iter().all(|step| matches!(step, Step::Merge { .. }));
-        job::end(draft, id, (!is_done).then(|| "the guest ended meanwhile".to_owned()));
+        job::end(draft, id, (!is_done).then(|| "the guest stopped during the job".to_owned()));
         return Ok(());
     }
     match tasks(draft, &job) {
@@ -47,8 +47,8 @@ fn covers_unsettled_header(state: &State, step: &Step) -> bool {
     matches!(step, Step::Make { volumes, .. } if volumes.iter().any(|new| state.has_unsettled_header(new.disk)))
 }
 
-fn tasks(draft: &mut Draft<'_>, job: &Job) -> Judged<Vec<Task>> {
-    let state = draft.asked.state;
+fn tasks(draft: &mut Draft<'_>, job: &Job) -> RuleResult<Vec<Task>> {
+    let state = draft.base.state;
     Ok(match job.steps.first().ok_or(Rejection::StaleReport)? {
         Step::Make { volumes, then } => make(draft, job, volumes, then)?,
         Step::Receive { disk } => vec![Task::Receive(draft.top(*disk)?.0)],
@@ -67,21 +67,21 @@ fn tasks(draft: &mut Draft<'_>, job: &Job) -> Judged<Vec<Task>> {
     })
 }
 
-/// For those of the disks that the job's guest has open.
+/// The task that pauses I/O on those of `disks` that the job's guest has open.
 fn hold(state: &State, job: &Job, disks: impl IntoIterator<Item = DiskId>, freeze: bool) -> Option<Task> {
     let spec = state.vms.get(&job.vm?)?.granted_spec.as_ref()?;
     let disks: Vec<_> = disks.into_iter().filter(|id| spec.disks.iter().any(|disk| disk.path == id.path())).collect();
     (!disks.is_empty()).then_some(Task::Hold { disks, freeze })
 }
 
-fn make(draft: &mut Draft<'_>, job: &Job, volumes: &[NewVolume], then: &Then) -> Judged<Vec<Task>> {
+fn make(draft: &mut Draft<'_>, job: &Job, volumes: &[NewVolume], then: &Then) -> RuleResult<Vec<Task>> {
     let mut tasks = Vec::new();
     let mut systems = Vec::new();
     for NewVolume { disk, domain, allocation, bytes, source } in volumes.iter().cloned() {
         let known = draft.disk(disk)?;
         let parent = if let Source::Over(under) = source { Some(under) } else { None };
         if parent.and_then(|under| draft.state.chain(under)).is_some_and(|chain| chain.len() > Disk::MAX_BACKING) {
-            return Err(refusal(Noun::Disk, &known.name, "it has too many layers; delete some of its snapshots"));
+            return Err(state_error(Noun::Disk, &known.name, "it has too many layers; delete some of its snapshots"));
         }
         let definition =
             StoredVolume { domain, disk, parent, allocation, bytes, extents: Vec::new(), wipe: known.wipe };
@@ -100,11 +100,12 @@ fn make(draft: &mut Draft<'_>, job: &Job, volumes: &[NewVolume], then: &Then) ->
         let overlays = tasks.iter().filter(|task| matches!(task, Task::Fill { source: Source::Over(_), .. }));
         overlays.filter_map(Task::made).try_for_each(|volume| add_headroom(draft, volume))?;
     }
-    // Layers come first, and are made while the guest goes on. What is copied of it is of the moment at which its disks stand.
+    // Overlays come first, and are created while the guest runs. Copies capture the moment at which its disks are
+    // paused.
     let layers: Vec<_> = volumes.iter().take_while(|new| matches!(new.source, Source::Over(_))).collect();
     let freeze = match then {
         Then::Snapshot { .. } => volumes.iter().all(|new| new.source != Source::Memory),
-        _ => job::is_making(&draft.state, job),
+        _ => job::is_creating(&draft.state, job),
     };
     if let Some(hold) = hold(&draft.state, job, layers.iter().map(|new| new.disk), freeze) {
         tasks.insert(layers.len(), hold);
@@ -119,7 +120,7 @@ fn make(draft: &mut Draft<'_>, job: &Job, volumes: &[NewVolume], then: &Then) ->
     Ok(tasks)
 }
 
-pub(super) fn allocate(draft: &mut Draft<'_>, mut definition: StoredVolume) -> Judged<VolumeId> {
+pub(super) fn allocate(draft: &mut Draft<'_>, mut definition: StoredVolume) -> RuleResult<VolumeId> {
     let wanted = definition.first_bytes();
     if !extents::allocate(&draft.state, &mut definition, wanted) {
         return Err(full(draft, definition.domain, wanted)?);
@@ -131,7 +132,7 @@ pub(super) fn allocate(draft: &mut Draft<'_>, mut definition: StoredVolume) -> J
 
 /// For the next top of a running guest. Its host would extend it too, but only while the guest's disks are paused.
 /// Comes after all volumes of the step have their minimum, so it never makes the step fail.
-fn add_headroom(draft: &mut Draft<'_>, volume: VolumeId) -> Judged {
+fn add_headroom(draft: &mut Draft<'_>, volume: VolumeId) -> RuleResult {
     let mut definition = draft.volume(volume)?;
     if definition.growth_before_open(0).is_some_and(|bytes| extents::allocate(&draft.state, &mut definition, bytes)) {
         draft.emit(VolumeDefined { volume, definition });
@@ -140,32 +141,32 @@ fn add_headroom(draft: &mut Draft<'_>, volume: VolumeId) -> Judged {
 }
 
 /// After extents were allocated for a job. On a file domain the host checks the reserve (`storage::reserve`).
-fn check_reserve(draft: &Draft<'_>, id: DomainId) -> Judged {
+fn check_reserve(draft: &Draft<'_>, id: DomainId) -> RuleResult {
     let domain = draft.domain(id)?;
     match draft.state.domain_space(id).filter(|_| domain.place.is_block()) {
         Some(space) if space.free_bytes < domain.critical(space) => {
             let why = format!(
                 "the job would use the last {1}, which are reserved for running guests; delete disks, or run \
-                 `quorate storage extend {0} --lun DEVICE` or `quorate storage change {0} --critical SIZE`",
+                 `quorate storage extend {0} --lun DEVICE` or `quorate storage set {0} --critical SIZE`",
                 domain.name,
                 size_in_words(domain.critical(space))
             );
-            Err(refusal(Noun::Domain, &domain.name, why))
+            Err(state_error(Noun::Domain, &domain.name, why))
         }
         _ => Ok(()),
     }
 }
 
-fn full(draft: &Draft<'_>, domain: DomainId, wanted: u64) -> Judged<Rejection> {
+fn full(draft: &Draft<'_>, domain: DomainId, wanted: u64) -> RuleResult<Rejection> {
     let name = draft.domain(domain)?.name;
     let why = format!(
-        "it has no room for {}; delete disks or snapshots, or `quorate storage extend {name} --lun DEVICE`",
+        "it has no space for {}; delete disks or snapshots, or run `quorate storage extend {name} --lun DEVICE`",
         size_in_words(wanted)
     );
-    Ok(refusal(Noun::Domain, &name, why))
+    Ok(state_error(Noun::Domain, &name, why))
 }
 
-/// The disk's top and what its snapshots are, with all under them; each behind its parent.
+/// The volumes of the disk's top and of its snapshots, with their backing chains. Parents precede their children.
 pub(super) fn family(state: &State, disk: DiskId) -> Vec<(VolumeId, &StoredVolume)> {
     let of_snapshots = state.snapshots.values().flat_map(|snapshot| snapshot.all_volumes());
     let named = of_snapshots.chain(state.disks.get(&disk).and_then(|disk| disk.top));
@@ -179,10 +180,10 @@ pub(super) fn family(state: &State, disk: DiskId) -> Vec<(VolumeId, &StoredVolum
     family
 }
 
-/// A template's volume under a thin clone is copied too, and is the clone's own from then on.
-fn relocate(draft: &mut Draft<'_>, disk: DiskId, domain: DomainId) -> Judged<Vec<Task>> {
+/// The template volume that backs a thin clone is copied too, and the copy belongs to the clone.
+fn relocate(draft: &mut Draft<'_>, disk: DiskId, domain: DomainId) -> RuleResult<Vec<Task>> {
     let (mut copies, mut tasks) = (BTreeMap::new(), Vec::new());
-    for (from, volume) in family(draft.asked.state, disk).into_iter().filter(|(_, volume)| volume.domain != domain) {
+    for (from, volume) in family(draft.base.state, disk).into_iter().filter(|(_, volume)| volume.domain != domain) {
         let parent = volume.parent.map(|parent| copies.get(&parent).copied().unwrap_or(parent));
         let to = allocate(draft, StoredVolume { domain, disk, parent, extents: Vec::new(), ..volume.clone() })?;
         copies.insert(from, to);
@@ -191,7 +192,7 @@ fn relocate(draft: &mut Draft<'_>, disk: DiskId, domain: DomainId) -> Judged<Vec
     check_reserve(draft, domain).map(|()| tasks)
 }
 
-/// The top comes last: a guest that writes it has to wait while that is copied.
+/// The top is merged last, because the guest's writes are blocked while it is copied.
 fn merge(state: &State, job: &Job, disk: DiskId) -> Vec<Task> {
     let top = state.disks.get(&disk).and_then(|disk| disk.top);
     let next = Usage::of(state).merges().filter(|(of, ..)| *of == disk).min_by_key(|(_, child, _)| Some(*child) == top);
@@ -203,22 +204,23 @@ fn merge(state: &State, job: &Job, disk: DiskId) -> Vec<Task> {
     }
 }
 
-/// The volumes that stay and whose parents go, with their new ones.
+/// The remaining volumes whose parents are replaced, each with its new parent.
 pub(super) fn rebases(state: &State, disk: DiskId, by: &BTreeMap<VolumeId, VolumeId>) -> Vec<(VolumeId, VolumeId)> {
     let staying = family(state, disk).into_iter().filter(|(id, _)| !by.contains_key(id));
     staying.filter_map(|(id, volume)| Some((id, *by.get(&volume.parent?)?))).collect()
 }
 
-pub(super) fn progress(draft: &mut Draft<'_>, host: HostId, token: Seq, progress: Progress) -> Judged {
+pub(super) fn progress(draft: &mut Draft<'_>, host: HostId, token: Seq, progress: Progress) -> RuleResult {
     let current = draft.state.current_attempt(token).filter(|(attempt, _)| attempt.host == host);
     let job = current.ok_or(Rejection::StaleReport)?.0.job;
     draft.emit(JobProgressed { job, progress });
     Ok(())
 }
 
-/// An attempt gets all or nothing; a guest what there is. Asked again, nothing more is given.
-pub(super) fn grow(draft: &mut Draft<'_>, host: HostId, volume: VolumeId, bytes: u64) -> Judged {
-    let state = draft.asked.state;
+/// Extends a volume. An attempt gets the full size or nothing; a guest gets as much as is free. A repeated request
+/// allocates nothing more.
+pub(super) fn grow(draft: &mut Draft<'_>, host: HostId, volume: VolumeId, bytes: u64) -> RuleResult {
+    let state = draft.base.state;
     let before = state.volumes.get(&volume).ok_or(Rejection::StaleReport)?;
     let mut attempts = state.attempts.iter().filter_map(|(token, _)| state.current_attempt(*token));
     let is_attempts = attempts.any(|(attempt, _)| attempt.host == host && attempt.written().any(|id| id == volume));

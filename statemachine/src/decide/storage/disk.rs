@@ -1,8 +1,8 @@
-//! What users ask of disks.
+//! Disk commands: create, upload, copy, resize, move, merge, delete and adopt.
 
-use super::draft::{Draft, free_name, new_name, refusal};
+use super::draft::{Draft, free_name, new_name, state_error};
 use super::job::{self, Order};
-use super::{Judged, attach, domain};
+use super::{RuleResult, attach, domain};
 use crate::command::{DiskOrigin, NewDisk};
 use crate::decide::context::wrong_state;
 use crate::decide::form;
@@ -16,47 +16,51 @@ use crate::storage::{
     NewVolume, Product, Source, Step, StoredDisk, StoredVolume, Task, Then, disks_of, size_in_words,
 };
 
-pub(super) fn create(draft: &mut Draft<'_>, new: &NewDisk, from: &DiskOrigin) -> Judged {
+pub(super) fn create(draft: &mut Draft<'_>, new: &NewDisk, from: &DiskOrigin) -> RuleResult {
     let name = new_name(Noun::Disk, &new.name, |name| draft.state.disk_names.get(name).is_some())?;
     let (content, beside) = match from {
         DiskOrigin::Upload(Image { format: ImageFormat::Iso, .. }) => (DiskContent::Iso, None),
         DiskOrigin::Copy(original) => draft.disk(*original).map(|disk| (disk.content, Some(disk.domain)))?,
         DiskOrigin::Blank | DiskOrigin::Upload(_) => (DiskContent::Data, None),
     };
-    let domain = domain::chosen(draft, new.domain.or(beside))?;
+    let domain = domain::choose(draft, new.domain.or(beside))?;
     let allocation = match (new.allocation, new.shareable || content != DiskContent::Data) {
         (Some(Allocation::Thin), true) => {
-            return Err(form::invalid("allocation", "ISO images and shareable disks are raw: sparse or preallocated"));
+            return Err(form::invalid(
+                "allocation",
+                "ISO images and shareable disks must be raw: use sparse or preallocated",
+            ));
         }
         (None, true) => Allocation::Sparse,
-        (said, _) => said.unwrap_or_default(),
+        (specified, _) => specified.unwrap_or_default(),
     };
     let owner = if new.with_vm { DiskOwner::Vm } else { DiskOwner::Nobody };
-    let definition = StoredDisk { shareable: new.shareable, wipe: new.wipe, ..unmade(&name, content, domain, owner) };
+    let definition =
+        StoredDisk { shareable: new.shareable, wipe: new.wipe, ..without_volume(&name, content, domain, owner) };
     let disk = define(draft, definition)?;
     let bytes = new.bytes.map(size).transpose()?.unwrap_or(0);
     let volume = NewVolume { disk, domain, allocation, bytes, source: Source::Zeros };
     let mut order = match from {
         DiskOrigin::Blank if bytes == 0 => {
-            return Err(form::invalid("size", "an empty disk needs one, as `--size 20GiB`"));
+            return Err(form::invalid("size", "an empty disk requires a size, such as `--size 20GiB`"));
         }
         DiskOrigin::Blank => Order::new(JobKind::Create, &name).make(vec![volume], Then::Nothing),
         DiskOrigin::Upload(image) => upload(&name, volume, image)?,
         DiskOrigin::Copy(original) => copy(draft, volume, *original)?,
     };
     (order.0.subject, order.0.product) = (name, Some(Product::Disk(disk)));
-    draft.answer_with(Created::Disk(disk));
-    order.place(draft)
+    draft.set_created(Created::Disk(disk));
+    order.submit(draft)
 }
 
-pub(super) fn unmade(name: &str, content: DiskContent, domain: DomainId, owner: DiskOwner) -> StoredDisk {
+pub(super) fn without_volume(name: &str, content: DiskContent, domain: DomainId, owner: DiskOwner) -> StoredDisk {
     StoredDisk { name: name.to_owned(), content, domain, top: None, shareable: false, wipe: false, owner }
 }
 
-/// Under its name, or the nearest that is free.
-pub(super) fn define(draft: &mut Draft<'_>, mut definition: StoredDisk) -> Judged<DiskId> {
+/// Defines the disk under its name, or under the closest unused name.
+pub(super) fn define(draft: &mut Draft<'_>, mut definition: StoredDisk) -> RuleResult<DiskId> {
     if draft.state.disks.len() >= StoredDisk::MAX {
-        return Err(form::invalid("disk", format!("a site holds at most {}", StoredDisk::MAX)));
+        return Err(form::invalid("disk", format!("a site can have at most {} disks", StoredDisk::MAX)));
     }
     definition.name = free_name(&definition.name, |name| draft.state.disk_names.get(name).is_some());
     let disk = DiskId(draft.new_id());
@@ -64,26 +68,30 @@ pub(super) fn define(draft: &mut Draft<'_>, mut definition: StoredDisk) -> Judge
     Ok(disk)
 }
 
-/// In whole MiB.
-fn size(bytes: u64) -> Judged<u64> {
+/// Validates a disk size and rounds it up to whole MiB.
+fn size(bytes: u64) -> RuleResult<u64> {
     match (MIB..=StoredDisk::MAX_BYTES).contains(&bytes) {
         true => Ok(bytes.next_multiple_of(MIB)),
         false => {
-            let (asked, most) = (size_in_words(bytes), size_in_words(StoredDisk::MAX_BYTES));
-            Err(form::invalid("size", format!("{asked} asked for, 1 MiB to {most} are possible")))
+            let (requested, max) = (size_in_words(bytes), size_in_words(StoredDisk::MAX_BYTES));
+            Err(form::invalid("size", format!("{requested} is out of range; use 1 MiB to {max}")))
         }
     }
 }
 
-fn upload(name: &str, volume: NewVolume, image: &Image) -> Judged<Order> {
+fn upload(name: &str, volume: NewVolume, image: &Image) -> RuleResult<Order> {
     if !(1..=StoredDisk::MAX_BYTES).contains(&image.bytes) {
         return Err(form::invalid(
             "image",
-            format!("it is empty, or has more than {}", size_in_words(StoredDisk::MAX_BYTES)),
+            format!("the image is empty, or larger than {}", size_in_words(StoredDisk::MAX_BYTES)),
         ));
     }
-    if image.sha256.as_ref().is_some_and(|sum| sum.len() != 64 || !sum.bytes().all(|digit| digit.is_ascii_hexdigit())) {
-        return Err(form::invalid("sha256", "it has 64 hexadecimal digits, as `sha256sum` prints them"));
+    if image
+        .sha256
+        .as_ref()
+        .is_some_and(|checksum| checksum.len() != 64 || !checksum.bytes().all(|digit| digit.is_ascii_hexdigit()))
+    {
+        return Err(form::invalid("sha256", "must be 64 hexadecimal digits, as `sha256sum` prints them"));
     }
     let file = NewVolume { allocation: Allocation::Sparse, bytes: image.bytes, source: Source::Unwritten, ..volume };
     let received =
@@ -91,13 +99,13 @@ fn upload(name: &str, volume: NewVolume, image: &Image) -> Judged<Order> {
     Ok(received.make(vec![NewVolume { source: Source::Upload(image.clone()), ..volume }], Then::Nothing))
 }
 
-fn copy(draft: &Draft<'_>, volume: NewVolume, original: DiskId) -> Judged<Order> {
+fn copy(draft: &Draft<'_>, volume: NewVolume, original: DiskId) -> RuleResult<Order> {
     let order = Order::on_disk(draft, JobKind::Copy, original)?;
     let ((top, known), disk) = (draft.top(original)?, draft.disk(original)?);
     if volume.bytes != 0 && volume.bytes < known.bytes {
         return Err(form::invalid(
             "size",
-            format!("{} has {}, and a copy is no smaller", disk.name, size_in_words(known.bytes)),
+            format!("{} has a size of {}, and a copy cannot be smaller", disk.name, size_in_words(known.bytes)),
         ));
     }
     let copy = vec![NewVolume { bytes: volume.bytes.max(known.bytes), source: Source::Copy(top), ..volume }];
@@ -107,8 +115,8 @@ fn copy(draft: &Draft<'_>, volume: NewVolume, original: DiskId) -> Judged<Order>
     Ok(order.make(vec![job::layer_on(draft, original)?], Then::Nothing).make(copy, Then::Nothing).merge([original]))
 }
 
-pub(super) fn change(draft: &mut Draft<'_>, disk: DiskId, name: Option<&str>, wipe: Option<bool>) -> Judged {
-    let (before, state) = (draft.disk(disk)?, draft.asked.state);
+pub(super) fn change(draft: &mut Draft<'_>, disk: DiskId, name: Option<&str>, wipe: Option<bool>) -> RuleResult {
+    let (before, state) = (draft.disk(disk)?, draft.base.state);
     let is_taken = |name: &str| state.disk_names.get(name).is_some_and(|other| *other != disk);
     let (name, wipe) = (new_name(Noun::Disk, name.unwrap_or(&before.name), is_taken)?, wipe.unwrap_or(before.wipe));
     if (&name, wipe) != (&before.name, before.wipe) {
@@ -120,29 +128,29 @@ pub(super) fn change(draft: &mut Draft<'_>, disk: DiskId, name: Option<&str>, wi
     Ok(())
 }
 
-/// A larger layer is put on it, and merged: nothing changes in place that a guest or a snapshot sees.
-pub(super) fn resize(draft: &mut Draft<'_>, disk: DiskId, bytes: u64) -> Judged {
+/// Adds a larger overlay and merges it, so that nothing that a guest or a snapshot reads is changed in place.
+pub(super) fn resize(draft: &mut Draft<'_>, disk: DiskId, bytes: u64) -> RuleResult {
     let (known, order) = (draft.disk(disk)?, Order::on_disk(draft, JobKind::Resize, disk)?);
     let (layer, bytes) = (job::layer_on(draft, disk)?, size(bytes)?);
-    let refused = |why: String| Err(refusal(Noun::Disk, &known.name, why));
+    let reject = |why: String| Err(state_error(Noun::Disk, &known.name, why));
     if known.content != DiskContent::Data || matches!(known.owner, DiskOwner::Template(_)) {
-        return refused("ISO images, UEFI variables and the disks of templates keep their size".to_owned());
+        return reject("ISO images, UEFI variables and template disks cannot be resized".to_owned());
     }
     if bytes < layer.bytes {
-        return refused(format!("it has {}, and a disk only grows", size_in_words(layer.bytes)));
+        return reject(format!("its size is {}, and a disk cannot shrink", size_in_words(layer.bytes)));
     }
     if order.0.vm.is_some_and(|vm| draft.state.suspensions.contains(&vm)) {
-        return refused("its VM is suspended, and resumes only with the disks that it had".to_owned());
+        return reject("its VM is suspended, and can resume only with unchanged disks".to_owned());
     }
     match bytes == layer.bytes {
         true => Ok(()),
-        false => order.make(vec![NewVolume { bytes, ..layer }], Then::Nothing).merge([disk]).place(draft),
+        false => order.make(vec![NewVolume { bytes, ..layer }], Then::Nothing).merge([disk]).submit(draft),
     }
 }
 
-/// A guest that runs writes to the new domain from the first step on.
-pub(super) fn relocate(draft: &mut Draft<'_>, disk: DiskId, domain: DomainId) -> Judged {
-    // This move is queued behind those (`State::is_queued`), so they are not in its way.
+/// Moves a disk to another domain. A running guest writes to the new domain from the first step on.
+pub(super) fn relocate(draft: &mut Draft<'_>, disk: DiskId, domain: DomainId) -> RuleResult {
+    // This move is queued behind the jobs on the VM's other disks (`State::is_queued`), so they do not block it.
     if draft.state.feature_level() >= MIRROR_LEVEL {
         let vms: Vec<_> = draft.state.vms_with(disk).map(|(vm, _)| Some(vm)).collect();
         draft.state.jobs.retain(|_, job| !(vms.len() == 1 && vms.contains(&job.vm) && is_on_another_disk(job, disk)));
@@ -155,23 +163,23 @@ pub(super) fn relocate(draft: &mut Draft<'_>, disk: DiskId, domain: DomainId) ->
         return Ok(());
     }
     // The disks that are queued ahead will be on their new domains, which the same host has to reach.
-    let ahead = draft.asked.state.jobs.values().filter(|job| job.vm.is_some() && job.vm == order.0.vm);
+    let ahead = draft.base.state.jobs.values().filter(|job| job.vm.is_some() && job.vm == order.0.vm);
     order.0.domains.extend(ahead.flat_map(|job| job.domains.iter().copied()).collect::<Vec<_>>());
     if order.0.live && known.content != DiskContent::Data {
-        return Err(refusal(Noun::Disk, &known.name, "UEFI variables move while their VM is down"));
+        return Err(state_error(Noun::Disk, &known.name, "UEFI variables can be moved only while their VM is stopped"));
     }
     let is_its = |task: &Task| matches!(task, Task::Rebase { volume, .. } if draft.state.volumes.get(volume).is_some_and(|it| it.disk == disk));
     if let Some(stale) = draft.state.attempts.values().find(|attempt| attempt.tasks.iter().any(is_its)) {
         let why = format!(
-            "host {0} was lost while it changed its layers; bring that back, or `quorate host remove {0}`",
+            "host {0} failed while changing its layers; bring the host back online, or run `quorate host delete {0}`",
             draft.context().host(stale.host)?.name
         );
-        return Err(refusal(Noun::Disk, &known.name, why));
+        return Err(state_error(Noun::Disk, &known.name, why));
     }
     if order.0.live {
         order = order.make(vec![layer], Then::Nothing);
     }
-    order.step(Step::Move { disk, domain }).merge([disk]).place(draft)
+    order.step(Step::Move { disk, domain }).merge([disk]).submit(draft)
 }
 
 /// A move or a merge, which locks all disks of its VM but changes only the one that its last step merges.
@@ -180,45 +188,51 @@ fn is_on_another_disk(job: &Job, disk: DiskId) -> bool {
         && matches!(job.steps.last(), Some(Step::Merge { disk: other, .. }) if *other != disk)
 }
 
-pub(super) fn merge(draft: &mut Draft<'_>, disk: DiskId) -> Judged {
+pub(super) fn merge(draft: &mut Draft<'_>, disk: DiskId) -> RuleResult {
     let order = Order::on_disk(draft, JobKind::Merge, disk)?;
     if draft.state.has_unsettled_header(disk) {
-        return order.make(vec![job::layer_on(draft, disk)?], Then::Nothing).place(draft);
+        return order.make(vec![job::layer_on(draft, disk)?], Then::Nothing).submit(draft);
     }
     let is_due = Usage::of(&draft.state).merges().any(|(of, ..)| of == disk);
-    // A guest's start comes first, where it can.
+    // A pending VM start takes priority over an optional merge.
     let waits = order.0.vm.and_then(|vm| draft.state.vms.get(&vm)).is_some_and(|vm| vm.waits());
-    if is_due && !waits { order.merge([disk]).place(draft) } else { Ok(()) }
+    if is_due && !waits { order.merge([disk]).submit(draft) } else { Ok(()) }
 }
 
-pub(super) fn remove(draft: &mut Draft<'_>, disk: DiskId) -> Judged {
+pub(super) fn remove(draft: &mut Draft<'_>, disk: DiskId) -> RuleResult {
     let StoredDisk { name, owner, content, .. } = draft.disk(disk)?;
-    let state = draft.asked.state;
+    let state = draft.base.state;
     job::check_free(state, disk)?;
-    let attached =
-        state.vms_with(disk).next().map(|(_, vm)| format!("vm {0} has it: `quorate disk detach {name} {0}`", vm.name));
+    let attached = state
+        .vms_with(disk)
+        .next()
+        .map(|(_, vm)| format!("it is attached to VM {0}; run `quorate disk detach {name} {0}`", vm.name));
     let in_snapshot = || {
         let mut all = state.snapshots.iter().filter(|_| content != DiskContent::Iso);
         let ((vm, _), snapshot) =
             all.find(|(_, it)| it.volumes.contains_key(&disk) || disks_of(&it.spec).any(|id| id == disk))?;
-        Some(format!("a snapshot has it: `quorate snapshot delete {} {}`", state.vms.get(vm)?.name, snapshot.name))
+        Some(format!(
+            "a snapshot includes it; run `quorate snapshot delete {} {}`",
+            state.vms.get(vm)?.name,
+            snapshot.name
+        ))
     };
     let in_template = || {
         let template = if let DiskOwner::Template(id) = owner { state.templates.get(&id)? } else { return None };
-        Some(format!("a template has it: `quorate template delete {}@{}`", template.name, template.version))
+        Some(format!("it belongs to a template; run `quorate template delete {}@{}`", template.name, template.version))
     };
     if let Some(why) = attached.or_else(in_snapshot).or_else(in_template) {
-        return Err(refusal(Noun::Disk, &name, why));
+        return Err(state_error(Noun::Disk, &name, why));
     }
     draft.emit(DiskRemoved { disk, name });
     Ok(())
 }
 
-pub(super) fn adopt(draft: &mut Draft<'_>, id: VmId, domain: Option<DomainId>) -> Judged {
-    let (vm, domain) = (draft.vm(id)?, domain::chosen(draft, domain)?);
+pub(super) fn adopt(draft: &mut Draft<'_>, id: VmId, domain: Option<DomainId>) -> RuleResult {
+    let (vm, domain) = (draft.vm(id)?, domain::choose(draft, domain)?);
     attach::check_down(&draft.state, id, &vm)?;
     let mut order = Order::on_vm(draft, JobKind::Adopt, id)?;
-    order.0.host = Some(draft.asked.request.origin);
+    order.0.host = Some(draft.base.request.origin);
     let own = vm.spec.disks.iter().filter(|disk| !disk.read_only && !disk.shareable);
     let variables =
         vm.spec.uefi_variables.iter().map(|path| (Disk::raw(attach::VARIABLES, path), DiskContent::Variables));
@@ -229,16 +243,19 @@ pub(super) fn adopt(draft: &mut Draft<'_>, id: VmId, domain: Option<DomainId>) -
         }
         let names_it =
             |spec: &crate::state::VmSpec| file.volumes().take(1).any(|own| spec.volumes().any(|it| it.clashes(&own)));
-        let state = draft.asked.state;
+        let state = draft.base.state;
         if let Some((_, other)) =
             state.vms.iter().find(|(other, it)| **other != id && state.specs_of(other, it).any(names_it))
         {
-            return Err(wrong_state(&vm, format!("vm {} has {} too; take it from one of them", other.name, file.path)));
+            return Err(wrong_state(
+                &vm,
+                format!("VM {} also uses {}; detach it from one of the VMs", other.name, file.path),
+            ));
         }
-        let disk = define(draft, unmade(&format!("{}-{}", vm.name, file.id), content, domain, DiskOwner::Vm))?;
+        let disk = define(draft, without_volume(&format!("{}-{}", vm.name, file.id), content, domain, DiskOwner::Vm))?;
         let allocation = if file.format == DiskFormat::Qcow2 { Allocation::Thin } else { Allocation::Sparse };
         let bytes = if content == DiskContent::Variables { StoredDisk::VARIABLES_BYTES } else { 0 };
         volumes.push(NewVolume { disk, domain, allocation, bytes, source: Source::Path(Box::new(file)) });
     }
-    if volumes.is_empty() { Ok(()) } else { order.make(volumes, Then::Adopt).place(draft) }
+    if volumes.is_empty() { Ok(()) } else { order.make(volumes, Then::Adopt).submit(draft) }
 }

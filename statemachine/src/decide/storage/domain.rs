@@ -1,12 +1,12 @@
-//! Domains: their life, and what hosts say of them.
+//! The lifecycle of storage domains, and the reports of hosts about them.
 //!
 //! ```text
 //! add --> Uninitialized --> Active <--> Maintenance --> Detaching --> Detached --> remove
 //!                              ^-----------------------------------------'
 //! ```
 
-use super::Judged;
-use super::draft::{Draft, new_name, refusal};
+use super::RuleResult;
+use super::draft::{Draft, new_name, state_error};
 use super::job::{self, Order};
 use crate::command::DomainChange;
 use crate::decide::form;
@@ -22,11 +22,11 @@ use crate::storage::{
     Space, Step, disks_of, extents,
 };
 
-/// A local one for each host, and as many more.
+/// One local domain for each host of a full site, and as many again.
 const DOMAINS_MAX: usize = 1000;
 const LUNS_MAX: usize = 64;
 const PORTALS_MAX: usize = 16;
-/// Volumes that one job deletes.
+/// The most volumes that one cleanup job deletes.
 const SWEPT_MAX: usize = 256;
 
 pub(super) fn add(
@@ -36,17 +36,17 @@ pub(super) fn add(
     place: &DomainPlace,
     secret: Option<Sealed>,
     generation: u64,
-) -> Judged {
+) -> RuleResult {
     if let Some(known) = draft.state.domains.get(&domain) {
-        let why = format!("this site has it already; see `quorate storage show {}`", known.name);
-        return Err(refusal(Noun::Domain, &known.name, why));
+        let why = format!("it already exists in this site; see `quorate storage show {}`", known.name);
+        return Err(state_error(Noun::Domain, &known.name, why));
     }
     let name = new_name(Noun::Domain, name, |name| draft.state.domain_by_name(name).is_some())?;
     if draft.state.domains.len() >= DOMAINS_MAX {
-        return Err(form::invalid("storage", format!("a site has at most {DOMAINS_MAX} domains")));
+        return Err(form::invalid("storage", format!("a site can have at most {DOMAINS_MAX} domains")));
     }
-    check_place(draft, domain, place)?;
-    let (context, host) = (draft.context(), draft.asked.request.origin);
+    check_location(draft, domain, place)?;
+    let (context, host) = (draft.context(), draft.base.request.origin);
     let definition = Domain {
         name,
         data_center: context.cluster(context.host(host)?.cluster)?.data_center,
@@ -60,43 +60,43 @@ pub(super) fn add(
     };
     draft.emit(DomainDefined { domain, definition });
     draft.emit(DomainKeeperChanged { domain, host, generation });
-    draft.answer_with(Created::Domain(domain));
+    draft.set_created(Created::Domain(domain));
     Ok(())
 }
 
-/// These words reach the command lines of mount, iscsiadm and LVM.
-fn check_place(draft: &Draft<'_>, id: DomainId, place: &DomainPlace) -> Judged {
-    let word = |field: &str, text: &str| {
-        let is_plain = text.chars().all(|sign| sign.is_ascii_alphanumeric() || ".-_:[]@".contains(sign));
+/// Validates a domain's location. These values reach the command lines of mount, iscsiadm and LVM.
+fn check_location(draft: &Draft<'_>, id: DomainId, place: &DomainPlace) -> RuleResult {
+    let check_argument = |field: &str, text: &str| {
+        let is_plain = text.chars().all(|character| character.is_ascii_alphanumeric() || ".-_:[]@".contains(character));
         match is_plain && (1..=255).contains(&text.len()) && !text.starts_with('-') {
             true => Ok(()),
             false => {
-                Err(form::invalid(field, "it has 1 to 255 letters, digits and . - _ : @, and does not begin with -"))
+                Err(form::invalid(field, "must be 1 to 255 letters, digits and . - _ : @, and must not start with -"))
             }
         }
     };
-    if draft.state.is_witness(draft.asked.request.origin) {
+    if draft.state.is_witness(draft.base.request.origin) {
         return Err(form::invalid("host", "a witness uses no storage; run the command on another host"));
     }
     match place {
-        DomainPlace::Local { host, .. } if *host != draft.asked.request.origin => {
-            return Err(form::invalid("host", "a local domain is added on the host that has the directory"));
+        DomainPlace::Local { host, .. } if *host != draft.base.request.origin => {
+            return Err(form::invalid("host", "a local domain must be created on the host that has the directory"));
         }
         DomainPlace::Local { path, .. } | DomainPlace::Shared { path } => form::path("directory", path)?,
         DomainPlace::Nfs { export, version } => {
             let at = export.find(":/").filter(|_| !export.starts_with("nfs://"));
-            let at = at.ok_or_else(|| form::invalid("nfs", "it is written as SERVER:/PATH"))?;
-            word("nfs server", &export[..at])?;
+            let at = at.ok_or_else(|| form::invalid("nfs", "must have the form SERVER:/PATH"))?;
+            check_argument("NFS server", &export[..at])?;
             if &export[at..] != ":/" {
-                form::path("nfs path", &export[at + 1..])?;
+                form::path("NFS path", &export[at + 1..])?;
             }
             if version.as_deref().is_some_and(|version| !["3", "4", "4.0", "4.1", "4.2"].contains(&version)) {
-                return Err(form::invalid("nfs version", "it is 3, 4, 4.0, 4.1 or 4.2"));
+                return Err(form::invalid("NFS version", "must be 3, 4, 4.0, 4.1 or 4.2"));
             }
         }
         DomainPlace::Block { luns, iscsi } => {
             if !(1..=LUNS_MAX).contains(&luns.len()) {
-                return Err(form::invalid("lun", format!("a domain has 1 to {LUNS_MAX}")));
+                return Err(form::invalid("lun", format!("a domain must have 1 to {LUNS_MAX} LUNs")));
             }
             for (at, lun) in luns.iter().enumerate() {
                 match LunName::parse(lun) {
@@ -104,31 +104,32 @@ fn check_place(draft: &Draft<'_>, id: DomainId, place: &DomainPlace) -> Judged {
                     LunName::Number(_) if iscsi.is_some() => {}
                     _ if lun.starts_with('/') => form::path("lun", lun)?,
                     _ => {
-                        let why = "it is an absolute path, a WWID as `multipath -ll` prints it, or a LUN number of an iSCSI target";
+                        let why = "must be an absolute path, a WWID as `multipath -ll` prints it, or a LUN number of an \
+                             iSCSI target";
                         return Err(form::invalid("lun", why));
                     }
                 }
                 if luns[..at].contains(lun) || lun.contains(',') {
-                    return Err(form::invalid("lun", format!("{lun} is named twice, or has a comma")));
+                    return Err(form::invalid("lun", format!("{lun} is listed twice, or contains a comma")));
                 }
             }
             if let Some(iscsi) = iscsi {
                 check_portals(iscsi)?;
-                word("iscsi target", &iscsi.target)?;
-                iscsi.user.iter().try_for_each(|user| word("chap user", user))?;
+                check_argument("iSCSI target", &iscsi.target)?;
+                iscsi.user.iter().try_for_each(|user| check_argument("CHAP user", user))?;
             }
         }
     }
     match draft.state.domains.iter().find(|(other, domain)| **other != id && domain.place == *place) {
-        Some((_, other)) => Err(refusal(Noun::Domain, &other.name, "it is in that place already")),
+        Some((_, other)) => Err(state_error(Noun::Domain, &other.name, "it already uses that location")),
         None => Ok(()),
     }
 }
 
-fn check_portals(iscsi: &Iscsi) -> Judged {
+fn check_portals(iscsi: &Iscsi) -> RuleResult {
     let portals: Vec<_> = iscsi.portals().collect();
     if iscsi.portal.is_empty() || portals.len() > PORTALS_MAX {
-        return Err(form::invalid("portal", format!("a domain has 1 to {PORTALS_MAX}")));
+        return Err(form::invalid("portal", format!("a domain must have 1 to {PORTALS_MAX} portals")));
     }
     let address = |portal: &str| portal.parse::<std::net::SocketAddr>().ok();
     for (at, portal) in portals.iter().enumerate() {
@@ -140,22 +141,22 @@ fn check_portals(iscsi: &Iscsi) -> Judged {
     Ok(())
 }
 
-fn require_multipath_level(draft: &Draft<'_>) -> Judged {
+fn require_multipath_level(draft: &Draft<'_>) -> RuleResult {
     match draft.context().level() {
         level if level < MULTIPATH_LEVEL => Err(Rejection::FeatureLevel { needed: MULTIPATH_LEVEL, level }),
         _ => Ok(()),
     }
 }
 
-pub(super) fn set_portals(draft: &mut Draft<'_>, domain: DomainId, portals: &[String]) -> Judged {
+pub(super) fn set_portals(draft: &mut Draft<'_>, domain: DomainId, portals: &[String]) -> RuleResult {
     require_multipath_level(draft)?;
     let before = draft.domain(domain)?;
     let mut definition = before.clone();
     let DomainPlace::Block { iscsi: Some(iscsi), .. } = &mut definition.place else {
-        return Err(refusal(Noun::Domain, &before.name, "it is not an iSCSI domain, so it has no portals"));
+        return Err(state_error(Noun::Domain, &before.name, "it is not an iSCSI domain, so it has no portals"));
     };
     iscsi.portal = portals.join(",");
-    check_place(draft, domain, &definition.place)?;
+    check_location(draft, domain, &definition.place)?;
     if definition != before {
         draft.emit(DomainDefined { domain, definition });
     }
@@ -163,15 +164,15 @@ pub(super) fn set_portals(draft: &mut Draft<'_>, domain: DomainId, portals: &[St
 }
 
 /// Needs a feature level although its event is old: an older host would not rescan, and could not map the new extents.
-pub(super) fn grow(draft: &mut Draft<'_>, domain: DomainId, extents: &[u32]) -> Judged {
+pub(super) fn grow(draft: &mut Draft<'_>, domain: DomainId, extents: &[u32]) -> RuleResult {
     require_multipath_level(draft)?;
     let before = draft.domain(domain)?;
     if !before.place.is_block() {
-        return Err(refusal(Noun::Domain, &before.name, "it is on a file system, which its own tools make larger"));
+        return Err(state_error(Noun::Domain, &before.name, "it is a file domain; grow its file system instead"));
     }
     let known = &before.layout.luns;
     if known.len() != extents.len() || known.iter().zip(extents).any(|(lun, extents)| *extents < lun.extents) {
-        return Err(refusal(Noun::Domain, &before.name, "its LUNs are not as the site knows them"));
+        return Err(state_error(Noun::Domain, &before.name, "its LUNs do not match the recorded layout"));
     }
     let mut definition = before.clone();
     definition.layout.luns.iter_mut().zip(extents).for_each(|(lun, extents)| lun.extents = *extents);
@@ -181,24 +182,24 @@ pub(super) fn grow(draft: &mut Draft<'_>, domain: DomainId, extents: &[u32]) -> 
     Ok(())
 }
 
-/// LUNs come, and none goes or changes.
-pub(super) fn lay_out(draft: &mut Draft<'_>, domain: DomainId, names: &[String], layout: &BlockLayout) -> Judged {
+/// Adds LUNs to the layout. Existing LUNs cannot be removed or changed.
+pub(super) fn lay_out(draft: &mut Draft<'_>, domain: DomainId, names: &[String], layout: &BlockLayout) -> RuleResult {
     let mut definition = draft.domain(domain)?;
     let DomainPlace::Block { luns, .. } = &mut definition.place else {
-        return Err(refusal(Noun::Domain, &definition.name, "it is on a file system, which its own tools make larger"));
+        return Err(state_error(Noun::Domain, &definition.name, "it is a file domain; grow its file system instead"));
     };
     *luns = names.to_vec();
-    check_place(draft, domain, &definition.place)?;
+    check_location(draft, domain, &definition.place)?;
     let only_adds =
         layout.luns.starts_with(&definition.layout.luns) && layout.reserved.starts_with(&definition.layout.reserved);
     if !only_adds || names.len() != layout.luns.len() || !extents::is_sound(&draft.state, domain, layout) {
-        return Err(refusal(Noun::Domain, &definition.name, "its LUNs are not as the site knows them"));
+        return Err(state_error(Noun::Domain, &definition.name, "its LUNs do not match the recorded layout"));
     }
     draft.emit(DomainDefined { domain, definition: Domain { layout: layout.clone(), ..definition } });
     Ok(())
 }
 
-pub(super) fn change(draft: &mut Draft<'_>, domain: DomainId, change: &DomainChange) -> Judged {
+pub(super) fn change(draft: &mut Draft<'_>, domain: DomainId, change: &DomainChange) -> RuleResult {
     let before = draft.domain(domain)?;
     let mut definition = before.clone();
     if let Some(name) = &change.name {
@@ -206,7 +207,7 @@ pub(super) fn change(draft: &mut Draft<'_>, domain: DomainId, change: &DomainCha
         definition.name = new_name(Noun::Domain, name, is_taken)?;
     }
     if change.warning_percent.is_some_and(|percent| percent > 100) {
-        return Err(form::invalid("warning", "it is 0 to 100 percent"));
+        return Err(form::invalid("warning", "must be 0 to 100 percent"));
     }
     definition.required = change.required.unwrap_or(before.required);
     definition.warning_percent = change.warning_percent.unwrap_or(before.warning_percent);
@@ -221,17 +222,18 @@ pub(super) fn change(draft: &mut Draft<'_>, domain: DomainId, change: &DomainCha
     Ok(())
 }
 
-fn next_phase(draft: &Draft<'_>, id: DomainId, domain: &Domain, wanted: DomainPhase) -> Judged<DomainPhase> {
+fn next_phase(draft: &Draft<'_>, id: DomainId, domain: &Domain, wanted: DomainPhase) -> RuleResult<DomainPhase> {
     use DomainPhase::{Active, Detached, Detaching, Maintenance, Uninitialized};
     match (domain.phase, wanted) {
         (Uninitialized, _) => {
             let why = format!(
-                "it was not added to its end; `quorate storage remove {}`, and add or import it again",
+                "its creation or import did not finish; run `quorate storage delete {}`, then create or import it \
+                 again",
                 domain.name
             );
-            Err(refusal(Noun::Domain, &domain.name, why))
+            Err(state_error(Noun::Domain, &domain.name, why))
         }
-        (_, Uninitialized) => Err(form::invalid("phase", "it is active, maintenance or detached")),
+        (_, Uninitialized) => Err(form::invalid("phase", "must be active, maintenance or detached")),
         (_, Active) => Ok(Active),
         (_, Maintenance) => check_unused(draft, id, domain).map(|()| Maintenance),
         (_, Detaching | Detached) => {
@@ -242,7 +244,7 @@ fn next_phase(draft: &Draft<'_>, id: DomainId, domain: &Domain, wanted: DomainPh
 }
 
 /// A disk is unreadable as soon as one of its layers leaves the site.
-fn check_no_split_disk(draft: &Draft<'_>, id: DomainId, domain: &Domain) -> Judged {
+fn check_no_split_disk(draft: &Draft<'_>, id: DomainId, domain: &Domain) -> RuleResult {
     let split = draft.state.split_disks().into_iter().filter(|(_, domains)| domains.contains(&id));
     let mut split = split.filter_map(|(disk, domains)| Some((disk, domains.into_iter().find(|other| *other != id)?)));
     let Some((disk, other)) = split.next() else { return Ok(()) };
@@ -251,63 +253,68 @@ fn check_no_split_disk(draft: &Draft<'_>, id: DomainId, domain: &Domain) -> Judg
         "disk {disk} has layers on it and on {other}, because a move did not finish; with both domains active, run \
          `quorate disk move {disk} {other}`"
     );
-    Err(refusal(Noun::Domain, &domain.name, why))
+    Err(state_error(Noun::Domain, &domain.name, why))
 }
 
-fn check_unused(draft: &Draft<'_>, id: DomainId, domain: &Domain) -> Judged {
+fn check_unused(draft: &Draft<'_>, id: DomainId, domain: &Domain) -> RuleResult {
     check_no_guest(draft, id, domain)?;
     match draft.state.jobs.iter().find(|(_, job)| job.domains.contains(&id)) {
-        Some(busy) => Err(refusal(Noun::Domain, &domain.name, job::in_the_way((*busy.0, busy.1)))),
+        Some(busy) => Err(state_error(Noun::Domain, &domain.name, job::busy_message((*busy.0, busy.1)))),
         None => Ok(()),
     }
 }
 
-fn check_no_guest(draft: &Draft<'_>, id: DomainId, domain: &Domain) -> Judged {
+fn check_no_guest(draft: &Draft<'_>, id: DomainId, domain: &Domain) -> RuleResult {
     let state = &draft.state;
     let user = state.vms.iter().find(|(vm, known)| {
         state.held_spec(vm, known).is_some_and(|spec| state.domains_under(disks_of(spec)).contains(&id))
     });
     match user {
-        Some((_, vm)) => {
-            Err(refusal(Noun::Domain, &domain.name, format!("vm {0} uses it: `quorate vm stop {0}`", vm.name)))
-        }
+        Some((_, vm)) => Err(state_error(
+            Noun::Domain,
+            &domain.name,
+            format!("VM {0} is using it; run `quorate vm stop {0}`", vm.name),
+        )),
         None => Ok(()),
     }
 }
 
-pub(super) fn remove(draft: &mut Draft<'_>, domain: DomainId, force: bool) -> Judged {
+pub(super) fn remove(draft: &mut Draft<'_>, domain: DomainId, force: bool) -> RuleResult {
     let known = draft.domain(domain)?;
     if known.is_attached() && !force {
-        let why =
-            format!("it is attached: `quorate storage detach {}`; if it is gone for good, add --force", known.name);
-        return Err(refusal(Noun::Domain, &known.name, why));
+        let why = format!(
+            "it is attached; run `quorate storage detach {}`, or add --force if it is permanently lost",
+            known.name
+        );
+        return Err(state_error(Noun::Domain, &known.name, why));
     }
     // Release 6b0a5d2 detached such domains.
     if known.phase == DomainPhase::Detached && !force {
         check_no_split_disk(draft, domain, &known)?;
     }
     check_no_guest(draft, domain, &known)?;
-    for (id, _) in draft.asked.state.jobs.iter().filter(|(_, job)| job.domains.contains(&domain)) {
+    for (id, _) in draft.base.state.jobs.iter().filter(|(_, job)| job.domains.contains(&domain)) {
         job::end(draft, *id, Some(format!("storage domain {} was removed", known.name)));
     }
     draft.emit(DomainRemoved { domain, name: known.name });
     Ok(())
 }
 
-pub(super) fn sweep(draft: &mut Draft<'_>, domain: DomainId) -> Judged {
+pub(super) fn sweep(draft: &mut Draft<'_>, domain: DomainId) -> RuleResult {
     let name = draft.domain(domain)?.name;
-    let usage = Usage::of(draft.asked.state);
+    let usage = Usage::of(draft.base.state);
     let unused = usage.unused().filter(|(_, volume)| volume.domain == domain);
     let volumes: Vec<_> = unused.map(|(id, _)| id).take(SWEPT_MAX).collect();
     match volumes.is_empty() {
         true => Ok(()),
-        false => Order::new(JobKind::Cleanup, &name).step(Step::Delete { volumes }).place(draft),
+        false => Order::new(JobKind::Cleanup, &name).step(Step::Delete { volumes }).submit(draft),
     }
 }
 
-/// The one that is named, or the shared one with most space, or one of the host that asks.
-pub(super) fn chosen(draft: &Draft<'_>, named: Option<DomainId>) -> Judged<DomainId> {
-    let (state, origin) = (&draft.state, draft.asked.request.origin);
+/// The domain for a new disk: the specified one, else the shared one with the most free space, else a local one of the
+/// requesting host.
+pub(super) fn choose(draft: &Draft<'_>, named: Option<DomainId>) -> RuleResult<DomainId> {
+    let (state, origin) = (&draft.state, draft.base.request.origin);
     let usable = state.domains.iter().filter(|(id, domain)| {
         state.domain_status(**id, domain) == DomainStatus::Active
             && domain.place.only_host().is_none_or(|host| host == origin)
@@ -319,35 +326,40 @@ pub(super) fn chosen(draft: &Draft<'_>, named: Option<DomainId>) -> Judged<Domai
     named.or_else(|| usable.max_by_key(rank).map(|(id, _)| *id)).ok_or_else(none)
 }
 
-pub(super) fn reach(draft: &mut Draft<'_>, host: HostId, domain: DomainId, trouble: Option<String>) -> Judged {
-    trouble.iter().try_for_each(|why| form::text("trouble", why, form::DETAIL_MAX))?;
+pub(super) fn report_reachability(
+    draft: &mut Draft<'_>,
+    host: HostId,
+    domain: DomainId,
+    error: Option<String>,
+) -> RuleResult {
+    error.iter().try_for_each(|why| form::text("error message", why, form::DETAIL_MAX))?;
     let known = draft.domain(domain)?;
-    if known.is_attached() && draft.state.domain_troubles.get(&(host, domain)) != trouble.as_ref() {
-        draft.emit(DomainObserved { domain, name: known.name, host, trouble });
+    if known.is_attached() && draft.state.domain_troubles.get(&(host, domain)) != error.as_ref() {
+        draft.emit(DomainObserved { domain, name: known.name, host, trouble: error });
     }
     Ok(())
 }
 
-pub(super) fn space(draft: &mut Draft<'_>, host: HostId, domain: DomainId, space: Space) -> Judged {
-    let known = kept_by(draft, host, domain)?;
+pub(super) fn space(draft: &mut Draft<'_>, host: HostId, domain: DomainId, space: Space) -> RuleResult {
+    let known = owned_by(draft, host, domain)?;
     draft.emit(DomainSpaceReported { domain, space, level: known.level(space), name: known.name });
     Ok(())
 }
 
-fn kept_by(draft: &Draft<'_>, host: HostId, domain: DomainId) -> Judged<Domain> {
+fn owned_by(draft: &Draft<'_>, host: HostId, domain: DomainId) -> RuleResult<Domain> {
     let known = draft.domain(domain)?;
     (known.is_attached() && draft.state.keeper(domain) == Some(host)).then_some(known).ok_or(Rejection::StaleReport)
 }
 
-pub(super) fn keep(draft: &mut Draft<'_>, host: HostId, domain: DomainId) -> Judged {
-    kept_by(draft, host, domain)?;
+pub(super) fn renew_ownership(draft: &mut Draft<'_>, host: HostId, domain: DomainId) -> RuleResult {
+    owned_by(draft, host, domain)?;
     let generation = draft.state.facts_of_domain(domain).generation.saturating_add(1);
     draft.emit(DomainKeeperChanged { domain, host, generation });
     Ok(())
 }
 
-pub(super) fn detached(draft: &mut Draft<'_>, host: HostId, domain: DomainId, generation: u64) -> Judged {
-    let known = kept_by(draft, host, domain)?;
+pub(super) fn detached(draft: &mut Draft<'_>, host: HostId, domain: DomainId, generation: u64) -> RuleResult {
+    let known = owned_by(draft, host, domain)?;
     if known.phase != DomainPhase::Detaching || draft.state.facts_of_domain(domain).generation != generation {
         return Err(Rejection::StaleReport);
     }
@@ -355,7 +367,7 @@ pub(super) fn detached(draft: &mut Draft<'_>, host: HostId, domain: DomainId, ge
     Ok(())
 }
 
-pub(super) fn refused(draft: &mut Draft<'_>, host: HostId, domain: DomainId, generation: u64) -> Judged {
+pub(super) fn record_stale_write(draft: &mut Draft<'_>, host: HostId, domain: DomainId, generation: u64) -> RuleResult {
     draft.domain(domain)?;
     draft.emit(StaleWriteRefused { domain, host, token: generation, job: None });
     Ok(())

@@ -1,9 +1,9 @@
-//! A decision in the making: its events so far, and the state as they leave it. A rule of storage goes through several entities, and each part of
-//! it has to see the names and extents that the parts before it took.
+//! A decision in progress: the events so far, and the state after applying them. A storage rule changes several
+//! entities, and each step must see the names and extents that earlier steps allocated.
 
 use uuid::Uuid;
 
-use super::Judged;
+use super::RuleResult;
 use crate::decide::context::found;
 use crate::decide::{Context, Decided, form};
 use crate::event::Event;
@@ -17,35 +17,38 @@ use crate::storage::{
 };
 
 pub(super) struct Draft<'a> {
-    pub(super) asked: &'a Context<'a>,
+    pub(super) base: &'a Context<'a>,
     pub(super) state: State,
     decided: Decided,
     ids_made: u32,
 }
 
 impl<'a> Draft<'a> {
-    pub(super) fn decide(asked: &'a Context<'a>, rule: impl FnOnce(&mut Draft<'a>) -> Judged) -> Judged<Decided> {
-        let mut draft = Draft { asked, state: asked.state.clone(), decided: Decided::nothing(), ids_made: 0 };
+    pub(super) fn decide(
+        base: &'a Context<'a>,
+        rule: impl FnOnce(&mut Draft<'a>) -> RuleResult,
+    ) -> RuleResult<Decided> {
+        let mut draft = Draft { base, state: base.state.clone(), decided: Decided::nothing(), ids_made: 0 };
         rule(&mut draft).map(|()| draft.decided)
     }
 
     pub(super) fn emit(&mut self, event: impl Into<Event>) {
         let event = event.into();
-        evolve(&mut self.state, &event, At { seq: self.asked.seq, at_ms: self.asked.stamp.at_ms });
+        evolve(&mut self.state, &event, At { seq: self.base.seq, at_ms: self.base.stamp.at_ms });
         self.decided.events.push(event);
     }
 
-    pub(super) fn answer_with(&mut self, created: Created) {
+    pub(super) fn set_created(&mut self, created: Created) {
         self.decided.created = Some(created);
     }
 
-    /// For the rules of other families.
+    /// A context on the draft's state, for the rules of other command families.
     pub(super) fn context(&self) -> Context<'_> {
-        Context { state: &self.state, ..*self.asked }
+        Context { state: &self.state, ..*self.base }
     }
 
-    /// Takes over what one of those decides.
-    pub(super) fn follow(&mut self, rule: impl FnOnce(&Context<'_>) -> Judged<Decided>) -> Judged {
+    /// Runs a rule of another command family, and emits its events into the draft.
+    pub(super) fn apply_rule(&mut self, rule: impl FnOnce(&Context<'_>) -> RuleResult<Decided>) -> RuleResult {
         rule(&self.context())?.events.into_iter().for_each(|event| self.emit(event));
         Ok(())
     }
@@ -53,63 +56,69 @@ impl<'a> Draft<'a> {
     pub(super) fn new_id(&mut self) -> Uuid {
         self.ids_made += 1;
         let generation = self.state.site.as_ref().map_or(0, |site| site.generation);
-        let source = ids::at_time(self.state.history_id(), self.asked.stamp.at_ms);
-        ids::storage_id(source, self.asked.seq, generation, self.ids_made)
+        let source = ids::at_time(self.state.history_id(), self.base.stamp.at_ms);
+        ids::storage_id(source, self.base.seq, generation, self.ids_made)
     }
 
-    pub(super) fn vm(&self, id: VmId) -> Judged<Vm> {
+    pub(super) fn vm(&self, id: VmId) -> RuleResult<Vm> {
         self.context().vm(id).cloned()
     }
 
-    pub(super) fn domain(&self, id: DomainId) -> Judged<Domain> {
+    pub(super) fn domain(&self, id: DomainId) -> RuleResult<Domain> {
         found(self.state.domains.get(&id).cloned(), Noun::Domain, id)
     }
 
-    pub(super) fn disk(&self, id: DiskId) -> Judged<StoredDisk> {
+    pub(super) fn disk(&self, id: DiskId) -> RuleResult<StoredDisk> {
         found(self.state.disks.get(&id).cloned(), Noun::Disk, id)
     }
 
-    pub(super) fn snapshot(&self, vm: VmId, id: SnapshotId) -> Judged<Snapshot> {
+    pub(super) fn snapshot(&self, vm: VmId, id: SnapshotId) -> RuleResult<Snapshot> {
         found(self.state.snapshots.get(&(vm, id)).cloned(), Noun::Snapshot, id)
     }
 
-    pub(super) fn template(&self, id: TemplateId) -> Judged<Template> {
+    pub(super) fn template(&self, id: TemplateId) -> RuleResult<Template> {
         found(self.state.templates.get(&id).cloned(), Noun::Template, id)
     }
 
-    /// One whose whole chain is there.
-    pub(super) fn volume(&self, id: VolumeId) -> Judged<StoredVolume> {
-        let missing =
-            || form::invalid("disk", "a part of it is on a storage domain that is not here: `quorate storage import`");
+    /// Returns the volume if its whole backing chain exists.
+    pub(super) fn volume(&self, id: VolumeId) -> RuleResult<StoredVolume> {
+        let missing = || {
+            form::invalid(
+                "disk",
+                "part of it is on a storage domain that is not in this site; run `quorate storage import`",
+            )
+        };
         self.state.chain(id).map(|chain| chain[0].1.clone()).ok_or_else(missing)
     }
 
-    pub(super) fn top(&self, id: DiskId) -> Judged<(VolumeId, StoredVolume)> {
+    pub(super) fn top(&self, id: DiskId) -> RuleResult<(VolumeId, StoredVolume)> {
         let disk = self.disk(id)?;
-        let top =
-            disk.top.ok_or_else(|| refusal(Noun::Disk, &disk.name, "it is not made yet; see `quorate job list`"))?;
+        let top = disk
+            .top
+            .ok_or_else(|| state_error(Noun::Disk, &disk.name, "it is still being created; see `quorate job list`"))?;
         Ok((top, self.volume(top)?))
     }
 }
 
-pub(super) fn refusal(noun: Noun, name: &str, why: impl Into<String>) -> Rejection {
+pub(super) fn state_error(noun: Noun, name: &str, why: impl Into<String>) -> Rejection {
     Rejection::StorageState { noun, name: name.to_owned(), why: why.into() }
 }
 
-/// A name as it is kept: as that of a VM, and never to be taken for an id.
-pub(super) fn new_name(noun: Noun, typed: &str, is_taken: impl Fn(&str) -> bool) -> Judged<String> {
+/// Validates and normalizes a name. The rules for VM names apply, and the name must not parse as an id.
+pub(super) fn new_name(noun: Noun, typed: &str, is_taken: impl Fn(&str) -> bool) -> RuleResult<String> {
     let field = format!("{noun} name");
     match names::vm(typed).map_err(|why| form::invalid(&field, why))? {
-        name if name.parse::<Uuid>().is_ok() => Err(form::invalid(&field, "it looks like an id")),
+        name if name.parse::<Uuid>().is_ok() => Err(form::invalid(&field, "must not have the format of an id")),
         name if is_taken(&name) => Err(Rejection::NameTaken { noun, name }),
         name => Ok(name),
     }
 }
 
-/// The nearest to `wanted` that is a name and is free, for what nobody names by hand.
+/// The valid, unused name closest to `wanted`, for objects that are named automatically.
 pub(super) fn free_name(wanted: &str, is_taken: impl Fn(&str) -> bool) -> String {
     let is_free = |name: &String| new_name(Noun::Disk, name, &is_taken).is_ok_and(|kept| kept == *name);
-    let plain = |sign: char| if sign.is_alphanumeric() || "._+".contains(sign) { sign } else { '-' };
+    let plain =
+        |character: char| if character.is_alphanumeric() || "._+".contains(character) { character } else { '-' };
     let stem: String = names::normal(wanted).chars().take(names::VM_MAX - 8).map(plain).collect();
     let stem = names::vm(&stem).unwrap_or_else(|_| "unnamed".to_owned());
     let numbered = (2..).map(|number: u32| format!("{stem}-{number}"));

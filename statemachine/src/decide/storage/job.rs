@@ -1,10 +1,10 @@
-//! How a job begins and ends. Its locks are a part of it, so none outlives it.
+//! Creation and completion of storage jobs. Locks are part of the job, so they cannot outlive it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::Judged;
-use super::draft::{Draft, refusal};
-use crate::decide::context::{found, is_on_its_way, wrong_state};
+use super::RuleResult;
+use super::draft::{Draft, state_error};
+use crate::decide::context::{found, migration_in_progress, wrong_state};
 use crate::decide::{Context, form, suspension};
 use crate::event::{AttemptEnded, AttemptFenced, DiskRemoved, Event, JobEnded, JobOrdered, TemplateRemoved, VmDeleted};
 use crate::ids::{HostId, VmId};
@@ -15,7 +15,7 @@ use crate::storage::{
     own_disks_of, size_in_words,
 };
 
-/// A job that is not placed yet.
+/// A job that has not been submitted yet.
 pub(super) struct Order(pub(super) Job);
 
 impl Order {
@@ -37,27 +37,27 @@ impl Order {
         })
     }
 
-    /// Work on the disks of a VM, which nothing else is about to change.
-    pub(super) fn on_vm(draft: &Draft<'_>, kind: JobKind, id: VmId) -> Judged<Order> {
+    /// A job on the disks of a VM. Fails if another operation is about to change them.
+    pub(super) fn on_vm(draft: &Draft<'_>, kind: JobKind, id: VmId) -> RuleResult<Order> {
         let (vm, state) = (draft.vm(id)?, &draft.state);
         super::attach::check_idle(state, id, &vm)?;
-        suspension::check_awake(&draft.context(), id, &vm)?;
+        suspension::check_not_suspending(&draft.context(), id, &vm)?;
         if state.migrations.contains(&id) {
-            return Err(is_on_its_way(&vm));
+            return Err(migration_in_progress(&vm));
         }
         let is_up = vm.observed.is_some_and(|seen| matches!(seen.status, GuestStatus::Up | GuestStatus::PausedUser));
         let plugs = state.plugs.get(&id).is_some_and(|plugs| !plugs.coming.is_empty() || !plugs.leaving.is_empty());
         if vm.permit.is_some() && (!is_up || plugs) {
             let why =
-                format!("it is neither up nor down, or a device is on its way; see `quorate vm show {}`", vm.name);
+                format!("it is neither up nor down, or a hot-plug is in progress; see `quorate vm show {}`", vm.name);
             return Err(wrong_state(&vm, why));
         }
         let locks = state.specs_of(&id, &vm).flat_map(own_disks_of).collect();
         Ok(Order(Job { vm: Some(id), live: vm.permit.is_some(), locks, ..Order::new(kind, &vm.name).0 }))
     }
 
-    /// Work on one disk. A guest may have it meanwhile if it is that guest's alone.
-    pub(super) fn on_disk(draft: &Draft<'_>, kind: JobKind, id: DiskId) -> Judged<Order> {
+    /// A job on one disk. A guest may keep using the disk if it has exclusive access.
+    pub(super) fn on_disk(draft: &Draft<'_>, kind: JobKind, id: DiskId) -> RuleResult<Order> {
         let (disk, state) = (draft.disk(id)?, &draft.state);
         check_free(state, id)?;
         let mut order = Order::new(kind, &disk.name);
@@ -65,8 +65,9 @@ impl Order {
             if state.specs_of(&vm, known).flat_map(own_disks_of).any(|own| own == id) {
                 order = Order(Job { subject: disk.name.clone(), ..Order::on_vm(draft, kind, vm)?.0 });
             } else if state.held_spec(&vm, known).is_some() {
-                let why = format!("vm {0} shares it or reads it: `quorate vm stop {0}`", known.name);
-                return Err(refusal(Noun::Disk, &disk.name, why));
+                let why =
+                    format!("VM {0} is using it as a shared or read-only disk; run `quorate vm stop {0}`", known.name);
+                return Err(state_error(Noun::Disk, &disk.name, why));
             }
         }
         order.0.locks.insert(id);
@@ -83,21 +84,27 @@ impl Order {
         self.step(Step::Make { volumes, then })
     }
 
-    /// Also the last step of whatever holds a guest's disks: when the job is over, the guest has them back.
+    /// Also the last step of every job that pauses a guest's disks, so that they are resumed by the time the job ends.
     pub(super) fn merge(self, disks: impl IntoIterator<Item = DiskId>) -> Order {
         disks.into_iter().fold(self, |order, disk| order.step(Step::Merge { disk, rounds: 0 }))
     }
 
     /// The job's id is the seq of this batch.
-    pub(super) fn place(self, draft: &mut Draft<'_>) -> Judged {
+    pub(super) fn submit(self, draft: &mut Draft<'_>) -> RuleResult {
         let Order(mut job) = self;
         if draft.state.jobs.len() >= Job::MAX {
-            return Err(form::invalid("job", format!("{} are under way; wait for some: `quorate job list`", Job::MAX)));
+            return Err(form::invalid(
+                "job",
+                format!(
+                    "the limit of {} active jobs is reached; wait for some to finish (`quorate job list`)",
+                    Job::MAX
+                ),
+            ));
         }
         job.locks.iter().try_for_each(|disk| check_free(&draft.state, *disk))?;
         let needs = needs(&draft.state, &job);
         job.domains.extend(domains(&draft.state, &job).into_iter().chain(needs.keys().copied()));
-        job.ordered_ms = draft.asked.clock_ms();
+        job.ordered_ms = draft.base.clock_ms();
         job.host =
             job.host.or_else(|| job.domains.iter().find_map(|id| draft.state.domains.get(id)?.place.only_host()));
         for id in &job.domains {
@@ -108,12 +115,12 @@ impl Order {
             };
             check_domain(draft, *id, worker, needs.get(id).copied())?;
         }
-        draft.emit(JobOrdered { job: JobId(draft.asked.seq.0), definition: Box::new(job) });
+        draft.emit(JobOrdered { job: JobId(draft.base.seq.0), definition: Box::new(job) });
         Ok(())
     }
 }
 
-/// The bytes that a job is known to take of each domain that it adds to.
+/// The space that a job is known to need on each domain on which it creates volumes.
 fn needs(state: &State, job: &Job) -> BTreeMap<DomainId, u64> {
     let mut needs = BTreeMap::new();
     for step in &job.steps {
@@ -146,19 +153,19 @@ fn domains(state: &State, job: &Job) -> BTreeSet<DomainId> {
     domains
 }
 
-fn check_domain(draft: &Draft<'_>, id: DomainId, worker: Option<HostId>, needed: Option<u64>) -> Judged {
+fn check_domain(draft: &Draft<'_>, id: DomainId, worker: Option<HostId>, needed: Option<u64>) -> RuleResult {
     let (domain, state) = (draft.domain(id)?, &draft.state);
-    let refused = |why: String| Err(refusal(Noun::Domain, &domain.name, why));
+    let reject = |why: String| Err(state_error(Noun::Domain, &domain.name, why));
     let status = state.domain_status(id, &domain);
     if status != DomainStatus::Active {
-        return refused(format!("it is {status:?}; see `quorate storage show {}`", domain.name));
+        return reject(format!("it is {status:?}; see `quorate storage show {}`", domain.name));
     }
     if let Some((host, why)) = worker.and_then(|host| Some((state.hosts.get(&host)?, state.out_of_reach(id, host)?))) {
-        return refused(format!("host {} has to do this, and {why}", host.name));
+        return reject(format!("the job must run on host {}, and {why}", host.name));
     }
     match needed.and_then(|needed| Some((needed, state.domain_space(id)?))) {
-        Some((needed, space)) if space.free_bytes.saturating_sub(needed) <= domain.critical(space) => refused(format!(
-            "{}it has {} free and keeps the last {} for guests that run; delete disks or snapshots, or add space",
+        Some((needed, space)) if space.free_bytes.saturating_sub(needed) <= domain.critical(space) => reject(format!(
+            "{}it has {} free and reserves the last {} for running guests; delete disks or snapshots, or add space",
             if needed == 0 { String::new() } else { format!("this needs {}, but ", size_in_words(needed)) },
             size_in_words(space.free_bytes),
             size_in_words(domain.critical(space)),
@@ -167,8 +174,8 @@ fn check_domain(draft: &Draft<'_>, id: DomainId, worker: Option<HostId>, needed:
     }
 }
 
-/// An empty layer on a disk's top, which from then on is only read.
-pub(super) fn layer_on(draft: &Draft<'_>, disk: DiskId) -> Judged<NewVolume> {
+/// An empty overlay on the disk's top, which becomes read-only.
+pub(super) fn layer_on(draft: &Draft<'_>, disk: DiskId) -> RuleResult<NewVolume> {
     let (top, volume) = draft.top(disk)?;
     Ok(NewVolume {
         disk,
@@ -179,46 +186,46 @@ pub(super) fn layer_on(draft: &Draft<'_>, disk: DiskId) -> Judged<NewVolume> {
     })
 }
 
-pub(super) fn check_free(state: &State, disk: DiskId) -> Judged {
+pub(super) fn check_free(state: &State, disk: DiskId) -> RuleResult {
     match state.job_of_disk(disk).zip(state.disks.get(&disk)) {
-        Some((job, disk)) => Err(refusal(Noun::Disk, &disk.name, in_the_way(job))),
+        Some((job, disk)) => Err(state_error(Noun::Disk, &disk.name, busy_message(job))),
         None => Ok(()),
     }
 }
 
-pub(super) fn in_the_way((id, job): (JobId, &Job)) -> String {
+pub(super) fn busy_message((id, job): (JobId, &Job)) -> String {
     format!(
-        "job {id} ({} {}) is under way: `quorate job wait {id}`, or `quorate job cancel {id}`",
+        "job {id} ({} {}) is in progress; run `quorate job wait {id}` or `quorate job cancel {id}`",
         job.kind.name(),
         job.subject
     )
 }
 
-/// At once. An attempt that is under way counts no more, and its host ends it.
-pub(super) fn cancel(draft: &mut Draft<'_>, id: JobId) -> Judged {
+/// Ends the job immediately. A running attempt becomes stale, and its host stops it.
+pub(super) fn cancel(draft: &mut Draft<'_>, id: JobId) -> RuleResult {
     if draft.state.ended_jobs.contains(&id) {
         return Ok(());
     }
     if found(draft.state.jobs.get(&id), Noun::Job, id)?.must_finish() {
-        return Err(refusal(
+        return Err(state_error(
             Noun::Job,
             &id.to_string(),
-            "it is switching volumes, which is never undone; try again in a moment",
+            "it is switching volumes, which cannot be undone; try again in a moment",
         ));
     }
     end(draft, id, Some("it was cancelled".to_owned()));
     Ok(())
 }
 
-/// A disk of it is not whole yet.
-pub(super) fn is_making(state: &State, job: &Job) -> bool {
+/// Whether one of the job's disks is still incomplete.
+pub(super) fn is_creating(state: &State, job: &Job) -> bool {
     job.kind == JobKind::Upload || job.locks.iter().any(|id| state.disks.get(id).is_some_and(|disk| disk.top.is_none()))
 }
 
 pub(super) fn end(draft: &mut Draft<'_>, id: JobId, failure: Option<String>) {
     let Some(job) = draft.state.jobs.get(&id).cloned() else { return };
-    // What is left to merge takes nothing from what was made.
-    let is_undone = failure.is_some() && is_making(&draft.state, &job);
+    // A failure in the final merge does not invalidate what the job has created.
+    let is_undone = failure.is_some() && is_creating(&draft.state, &job);
     draft.emit(JobEnded { job: id, kind: job.kind, subject: job.subject.clone(), vm: job.vm, failure });
     if !is_undone {
         return;
@@ -236,14 +243,14 @@ pub(super) fn end(draft: &mut Draft<'_>, id: JobId, failure: Option<String>) {
     }
 }
 
-/// There is evidence that this host does nothing any more: others take its jobs.
+/// Fences the attempts of a host that is proven to have stopped, so that other hosts can take over its jobs.
 pub(in crate::decide) fn fence(state: &State, host: HostId) -> impl Iterator<Item = Event> {
     let own = state.attempts.iter().filter(move |(_, attempt)| attempt.host == host && !attempt.fenced);
     own.map(move |(token, attempt)| AttemptFenced { job: attempt.job, token: *token, host }.into())
 }
 
-/// The host leaves the site for good.
-pub(in crate::decide) fn forget_host(context: &Context<'_>, host: HostId) -> Judged<Vec<Event>> {
+/// Ends the attempts and jobs of a host that is permanently removed from the site.
+pub(in crate::decide) fn forget_host(context: &Context<'_>, host: HostId) -> RuleResult<Vec<Event>> {
     let decided = Draft::decide(context, |draft| {
         for (token, attempt) in context.state.attempts.iter().filter(|(_, attempt)| attempt.host == host) {
             draft.emit(AttemptEnded { job: attempt.job, token: *token, host, failure: None });

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use super::draft::{Draft, refusal};
+use super::draft::{Draft, state_error};
 use super::job::{self, Order};
-use super::{Judged, attempt, outcome};
+use super::{RuleResult, attempt, outcome};
 use crate::command::{Command, StorageCommand};
 use crate::decide::context::wrong_state;
 use crate::decide::{Context, migration};
@@ -15,7 +15,7 @@ use crate::state::{AbortReason, State, Vm};
 use crate::storage::{DiskContent, JobId, JobKind, MirrorPhase, Step, StoredVolume, VolumeCopy, disks_of};
 
 /// Rejects the migration of a VM that also uses a local disk which is not its own, because other VMs may need that disk.
-pub(in crate::decide) fn check_only_own_disks(state: &State, id: VmId, vm: &Vm) -> Judged {
+pub(in crate::decide) fn check_only_own_disks(state: &State, id: VmId, vm: &Vm) -> RuleResult {
     let own = state.local_disks(id, vm);
     let mut others = state.specs_of(&id, vm).flat_map(disks_of).filter(|disk| !own.contains(disk));
     let Some(disk) = others.find(|disk| state.has_local_layer(*disk)).and_then(|disk| state.disks.get(&disk)) else {
@@ -23,7 +23,7 @@ pub(in crate::decide) fn check_only_own_disks(state: &State, id: VmId, vm: &Vm) 
     };
     let (name, vm_name) = (&disk.name, &vm.name);
     let (what, remove) = match disk.content {
-        DiskContent::Iso => ("ISO image", format!("quorate vm change {vm_name} --cdrom none")),
+        DiskContent::Iso => ("ISO image", format!("quorate vm set {vm_name} --cdrom none")),
         _ => ("read-only or shareable disk", format!("quorate disk detach {name} {vm_name}")),
     };
     let why =
@@ -32,7 +32,7 @@ pub(in crate::decide) fn check_only_own_disks(state: &State, id: VmId, vm: &Vm) 
 }
 
 /// Allocates the copies on `target`, and orders their job.
-pub(in crate::decide) fn order(context: &Context<'_>, id: VmId, target: HostId) -> Judged<Vec<Event>> {
+pub(in crate::decide) fn order(context: &Context<'_>, id: VmId, target: HostId) -> RuleResult<Vec<Event>> {
     let (state, vm) = (context.state, context.vm(id)?);
     let domain = state.mirror_target(target).ok_or(Rejection::StaleReport)?;
     let source = vm.permit.map(|permit| permit.host);
@@ -50,7 +50,7 @@ pub(in crate::decide) fn order(context: &Context<'_>, id: VmId, target: HostId) 
                             "it has layers on a storage domain that cannot be copied with its VM; first run `quorate disk \
                              move {name} DOMAIN`"
                         );
-                        return Err(refusal(Noun::Disk, &name, why));
+                        return Err(state_error(Noun::Disk, &name, why));
                     }
                 }
                 let copy = StoredVolume { domain, disk, parent: parent.or(volume.parent), ..volume.clone() };
@@ -61,13 +61,13 @@ pub(in crate::decide) fn order(context: &Context<'_>, id: VmId, target: HostId) 
             order.0.locks.insert(disk);
         }
         order.0.host = Some(target);
-        order.step(Step::Mirror { copies, phase: MirrorPhase::Copying }).place(draft)
+        order.step(Step::Mirror { copies, phase: MirrorPhase::Copying }).submit(draft)
     });
     decided.map(|decided| decided.events)
 }
 
-pub(super) fn synchronized(draft: &mut Draft<'_>, host: HostId, token: Seq) -> Judged {
-    let current = draft.asked.state.current_attempt(token).filter(|(attempt, _)| attempt.host == host);
+pub(super) fn synchronized(draft: &mut Draft<'_>, host: HostId, token: Seq) -> RuleResult {
+    let current = draft.base.state.current_attempt(token).filter(|(attempt, _)| attempt.host == host);
     let (attempt, job) = current.ok_or(Rejection::StaleReport)?;
     if let Some((copies, MirrorPhase::Copying)) = job.mirror() {
         let steps = vec![Step::Mirror { copies: copies.to_vec(), phase: MirrorPhase::Synchronized }];
@@ -77,7 +77,7 @@ pub(super) fn synchronized(draft: &mut Draft<'_>, host: HostId, token: Seq) -> J
 }
 
 /// The events that go with the commit of the VM's migration: the copies replace the originals.
-pub(in crate::decide) fn switch(context: &Context<'_>, vm: VmId) -> Judged<Vec<Event>> {
+pub(in crate::decide) fn switch(context: &Context<'_>, vm: VmId) -> RuleResult<Vec<Event>> {
     let Some((id, job)) = context.state.mirror_job(vm) else { return Ok(Vec::new()) };
     let Some((copies, MirrorPhase::Complete)) = job.mirror() else {
         return Err(wrong_state(context.vm(vm)?, "the target does not have the last writes to its local disks yet"));

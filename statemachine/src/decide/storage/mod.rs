@@ -1,8 +1,9 @@
-//! The rules of storage ([`crate::storage`]).
+//! Validation of storage commands ([`crate::storage`]).
 //!
-//! What users ask ([`domain`], [`disk`], [`snapshot`], [`template`], [`pool`]) mostly ends in a [`job`]. [`attempt`] turns its next step into
-//! tasks for a host, and [`outcome`] turns that host's report into what is true from then on. [`attach`] is what the rules of VMs ask here;
-//! [`stock`] takes in what a domain says of itself. All of them write on a [`draft::Draft`].
+//! Most user requests ([`domain`], [`disk`], [`snapshot`], [`template`], [`pool`]) create a [`job`]. [`attempt`] turns
+//! the job's next step into tasks for a host, and [`outcome`] turns that host's report into events. [`attach`] has the
+//! storage checks for VM commands, and [`stock`] imports the contents of a domain. All of them emit their events into a
+//! [`draft::Draft`].
 
 pub(super) mod attach;
 mod attempt;
@@ -26,16 +27,16 @@ use crate::command::{StorageCommand, StorageReport};
 use crate::ids::HostId;
 use crate::rejection::Rejection;
 
-type Judged<T = ()> = Result<T, Rejection>;
+type RuleResult<T = ()> = Result<T, Rejection>;
 
-pub(super) fn judge(context: &Context<'_>, command: &StorageCommand) -> Judged<Decided> {
+pub(super) fn dispatch(context: &Context<'_>, command: &StorageCommand) -> RuleResult<Decided> {
     use StorageCommand::*;
     Draft::decide(context, |draft| match command {
         DomainAdd { domain, name, place, secret, generation } => {
             domain::add(draft, *domain, name, place, secret.clone(), *generation)
         }
         DomainLayOut { domain, luns, layout } => domain::lay_out(draft, *domain, luns, layout),
-        DomainStock { domain, items } => stock::take_in(draft, *domain, items),
+        DomainStock { domain, items } => stock::import_items(draft, *domain, items),
         DomainChange { domain, change } => domain::change(draft, *domain, change),
         DomainRemove { domain, force } => domain::remove(draft, *domain, *force),
         DomainSetPortals { domain, portals } => domain::set_portals(draft, *domain, portals),
@@ -67,17 +68,19 @@ pub(super) fn judge(context: &Context<'_>, command: &StorageCommand) -> Judged<D
         PoolFill { name } => pool::fill(draft, name),
         PoolRefresh { vm } => pool::refresh(draft, *vm),
         JobCancel { job } => job::cancel(draft, *job),
-        Report { host, report } => hear(draft, *host, report),
+        Report { host, report } => handle_report(draft, *host, report),
     })
 }
 
-fn hear(draft: &mut Draft<'_>, host: HostId, report: &StorageReport) -> Judged {
+fn handle_report(draft: &mut Draft<'_>, host: HostId, report: &StorageReport) -> RuleResult {
     match report {
-        StorageReport::Reach { domain, trouble } => domain::reach(draft, host, *domain, trouble.clone()),
+        StorageReport::Reach { domain, trouble: error } => {
+            domain::report_reachability(draft, host, *domain, error.clone())
+        }
         StorageReport::Space { domain, space } => domain::space(draft, host, *domain, *space),
-        StorageReport::Keep { domain } => domain::keep(draft, host, *domain),
+        StorageReport::Keep { domain } => domain::renew_ownership(draft, host, *domain),
         StorageReport::Detached { domain, generation } => domain::detached(draft, host, *domain, *generation),
-        StorageReport::Refused { domain, generation } => domain::refused(draft, host, *domain, *generation),
+        StorageReport::Refused { domain, generation } => domain::record_stale_write(draft, host, *domain, *generation),
         StorageReport::Take { job } => attempt::take(draft, host, *job),
         StorageReport::Progress { token, progress } => attempt::progress(draft, host, *token, *progress),
         StorageReport::Grow { volume, bytes } => attempt::grow(draft, host, *volume, *bytes),

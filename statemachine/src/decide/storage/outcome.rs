@@ -1,10 +1,10 @@
-//! From a host's word that an attempt is over to what is true from then on.
+//! Turns a host's report of a finished attempt into events.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::draft::Draft;
-use super::{Judged, attempt, generation, job, pool};
+use super::{RuleResult, attempt, generation, job, pool};
 use crate::decide::form;
 use crate::event::{
     AttemptEnded, DiskDefined, JobAdvanced, PoolMemberChanged, SnapshotDefined, SnapshotRemoved, SnapshotRestored,
@@ -19,12 +19,13 @@ use crate::storage::{
     Source, Step, StoredDisk, StoredVolume, Task, Then, VolumeId, places_of,
 };
 
-/// How often a merge tries to catch up with a guest. After that its disk keeps one layer more, until a quieter moment.
+/// How often a merge tries to catch up with a guest's writes. After that, the disk keeps the extra layer until a later
+/// merge.
 const ROUNDS_MAX: u8 = 4;
 
-pub(super) fn ended(draft: &mut Draft<'_>, host: HostId, token: Seq, outcome: &Outcome) -> Judged {
-    let state = draft.asked.state;
-    // Said before.
+pub(super) fn ended(draft: &mut Draft<'_>, host: HostId, token: Seq, outcome: &Outcome) -> RuleResult {
+    let state = draft.base.state;
+    // A duplicate report.
     let Some(attempt) = state.attempts.get(&token).filter(|attempt| attempt.host == host) else { return Ok(()) };
     let failure = if let Outcome::Failed(why) = outcome { Some(why.clone()) } else { None };
     failure.iter().try_for_each(|why| form::text("failure", why, form::DETAIL_MAX))?;
@@ -36,9 +37,11 @@ pub(super) fn ended(draft: &mut Draft<'_>, host: HostId, token: Seq, outcome: &O
         }
         return Ok(());
     };
-    let (step, rest) = job.steps.split_first().ok_or(Rejection::StaleReport)?;
+    let (step, remaining) = job.steps.split_first().ok_or(Rejection::StaleReport)?;
     let next = match (outcome, step) {
-        (Outcome::Done { sizes, frozen }, _) => Done { job, attempt, token, frozen: *frozen }.apply(draft, step, sizes),
+        (Outcome::Done { sizes, frozen }, _) => {
+            CompletedAttempt { job, attempt, token, frozen: *frozen }.apply(draft, step, sizes)
+        }
         (Outcome::TooLarge, Step::Merge { disk, rounds }) => catch_up(draft, *disk, *rounds),
         (Outcome::Failed(_), _) if !job.must_finish() => {
             job::end(draft, attempt.job, failure);
@@ -50,7 +53,7 @@ pub(super) fn ended(draft: &mut Draft<'_>, host: HostId, token: Seq, outcome: &O
         }
         _ => return Ok(()),
     };
-    match next.map(|next| [&next, rest].concat()) {
+    match next.map(|next| [&next, remaining].concat()) {
         Ok(steps) if steps.is_empty() => job::end(draft, attempt.job, None),
         Ok(steps) => draft.emit(JobAdvanced { job: attempt.job, steps }),
         Err(why) => job::end(draft, attempt.job, Some(why.to_string())),
@@ -58,23 +61,24 @@ pub(super) fn ended(draft: &mut Draft<'_>, host: HostId, token: Seq, outcome: &O
     Ok(())
 }
 
-/// Under a new top the old one can be merged beside the guest, which has less time to fill the next.
-fn catch_up(draft: &Draft<'_>, disk: DiskId, rounds: u8) -> Judged<Vec<Step>> {
+/// Adds a new top, so that the old one can be merged while the guest runs. The guest has less time to fill each new
+/// top.
+fn catch_up(draft: &Draft<'_>, disk: DiskId, rounds: u8) -> RuleResult<Vec<Step>> {
     let push = Step::Make { volumes: vec![job::layer_on(draft, disk)?], then: Then::Nothing };
     Ok(if rounds < ROUNDS_MAX { vec![push, Step::Merge { disk, rounds: rounds + 1 }] } else { Vec::new() })
 }
 
-/// An attempt that counts, and has succeeded.
-struct Done<'a> {
+/// A current attempt that has succeeded.
+struct CompletedAttempt<'a> {
     job: &'a Job,
     attempt: &'a Attempt,
     token: Seq,
     frozen: bool,
 }
 
-impl Done<'_> {
-    /// Returns the steps that take this one's place.
-    fn apply(&self, draft: &mut Draft<'_>, step: &Step, sizes: &BTreeMap<VolumeId, u64>) -> Judged<Vec<Step>> {
+impl CompletedAttempt<'_> {
+    /// Returns the steps that replace this one.
+    fn apply(&self, draft: &mut Draft<'_>, step: &Step, sizes: &BTreeMap<VolumeId, u64>) -> RuleResult<Vec<Step>> {
         let tasks = &self.attempt.tasks;
         for (volume, bytes) in tasks.iter().filter_map(Task::made).filter_map(|id| Some((id, *sizes.get(&id)?))) {
             change_volume(draft, volume, |known| known.bytes = bytes.min(StoredDisk::MAX_BYTES))?;
@@ -111,7 +115,7 @@ impl Done<'_> {
         Ok(Vec::new())
     }
 
-    fn made(&self, draft: &mut Draft<'_>, volumes: &[NewVolume], then: &Then) -> Judged {
+    fn made(&self, draft: &mut Draft<'_>, volumes: &[NewVolume], then: &Then) -> RuleResult {
         let (mut kept, mut memory) = (BTreeMap::new(), None);
         for (new, made) in volumes.iter().zip(self.attempt.tasks.iter().filter_map(Task::made)) {
             match (&new.source, then) {
@@ -127,22 +131,22 @@ impl Done<'_> {
             name: Snapshot::BEFORE_PREVIEW.to_owned(),
             note: String::new(),
             kind: SnapshotKind::BeforePreview,
-            at_ms: draft.asked.clock_ms(),
+            at_ms: draft.base.clock_ms(),
             consistency: match (self.job.live || held.is_some(), self.frozen) {
                 (false, _) => Consistency::Stopped,
                 (true, true) => Consistency::Frozen,
                 (true, false) => Consistency::Crash,
             },
-            // Memory fits only the machine that it was in.
+            // Saved memory can be restored only with the definition that the guest was running.
             spec: held.filter(|_| memory.is_some()).unwrap_or(&known.spec).clone(),
             volumes: kept,
             memory,
         };
         match then.clone() {
-            Then::Snapshot { name, note, kind } => keep(draft, vm, Snapshot { name, note, kind, ..before }),
+            Then::Snapshot { name, note, kind } => define_snapshot(draft, vm, Snapshot { name, note, kind, ..before }),
             Then::Restore { snapshot, preview, memory } => {
                 if preview {
-                    keep(draft, vm, before);
+                    define_snapshot(draft, vm, before);
                 }
                 self.restored(draft, vm, snapshot, memory)?;
             }
@@ -153,7 +157,7 @@ impl Done<'_> {
                     let taken = member.taken && known.desired == Desired::Running;
                     draft.emit(PoolMemberChanged {
                         vm,
-                        member: PoolMember { taken, fresh_at: draft.asked.seq, ..member },
+                        member: PoolMember { taken, fresh_at: draft.base.seq, ..member },
                     });
                     if !taken {
                         pool::revoke_stateless_roles(draft, vm);
@@ -165,7 +169,7 @@ impl Done<'_> {
         Ok(())
     }
 
-    fn restored(&self, draft: &mut Draft<'_>, vm: VmId, snapshot: SnapshotId, with_memory: bool) -> Judged {
+    fn restored(&self, draft: &mut Draft<'_>, vm: VmId, snapshot: SnapshotId, with_memory: bool) -> RuleResult {
         let Snapshot { name, kind, spec, memory, .. } = draft.snapshot(vm, snapshot)?;
         let spec = Arc::new(super::attach::without_lost_media(&draft.state, &spec));
         let before = draft.vm(vm)?.spec;
@@ -183,7 +187,7 @@ impl Done<'_> {
     }
 }
 
-fn keep(draft: &mut Draft<'_>, vm: VmId, definition: Snapshot) {
+fn define_snapshot(draft: &mut Draft<'_>, vm: VmId, definition: Snapshot) {
     let snapshot = SnapshotId(draft.new_id());
     draft.emit(SnapshotDefined { vm, snapshot, definition });
 }
@@ -201,14 +205,14 @@ fn adopted(spec: &VmSpec, volumes: &[NewVolume]) -> VmSpec {
     spec
 }
 
-/// Returns the top before.
-pub(super) fn set_top(draft: &mut Draft<'_>, disk: DiskId, top: VolumeId) -> Judged<Option<VolumeId>> {
+/// Returns the previous top.
+pub(super) fn set_top(draft: &mut Draft<'_>, disk: DiskId, top: VolumeId) -> RuleResult<Option<VolumeId>> {
     let (before, domain) = (draft.disk(disk)?, draft.volume(top)?.domain);
     draft.emit(DiskDefined { disk, definition: StoredDisk { top: Some(top), domain, ..before.clone() } });
     Ok(before.top)
 }
 
-fn change_volume(draft: &mut Draft<'_>, volume: VolumeId, change: impl FnOnce(&mut StoredVolume)) -> Judged {
+fn change_volume(draft: &mut Draft<'_>, volume: VolumeId, change: impl FnOnce(&mut StoredVolume)) -> RuleResult {
     let mut definition = draft.volume(volume)?;
     change(&mut definition);
     if draft.state.volumes.get(&volume) != Some(&definition) {
@@ -217,7 +221,7 @@ fn change_volume(draft: &mut Draft<'_>, volume: VolumeId, change: impl FnOnce(&m
     Ok(())
 }
 
-fn replace(draft: &mut Draft<'_>, disk: DiskId, by: &BTreeMap<VolumeId, VolumeId>) -> Judged {
+fn replace(draft: &mut Draft<'_>, disk: DiskId, by: &BTreeMap<VolumeId, VolumeId>) -> RuleResult {
     for (volume, onto) in attempt::rebases(&draft.state, disk, by) {
         change_volume(draft, volume, |volume| volume.parent = Some(onto))?;
     }
@@ -229,7 +233,7 @@ fn replace(draft: &mut Draft<'_>, disk: DiskId, by: &BTreeMap<VolumeId, VolumeId
 }
 
 pub(super) fn replace_in_snapshots(draft: &mut Draft<'_>, by: &BTreeMap<VolumeId, VolumeId>) {
-    let snapshots = draft.asked.state.snapshots.iter();
+    let snapshots = draft.base.state.snapshots.iter();
     for ((vm, snapshot), known) in snapshots.filter(|(_, it)| it.all_volumes().any(|id| by.contains_key(&id))) {
         let mut definition = known.clone();
         for volume in definition.volumes.values_mut().chain(&mut definition.memory) {

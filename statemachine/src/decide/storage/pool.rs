@@ -1,8 +1,8 @@
-//! Pools: so many thin clones of a template, some of them running, for whoever takes one.
+//! VM pools: a fixed number of thin clones of a template, some of them prestarted, that users take on demand.
 
-use super::draft::{Draft, new_name, refusal};
+use super::draft::{Draft, new_name, state_error};
 use super::job::{self, Order};
-use super::{Judged, snapshot, template};
+use super::{RuleResult, snapshot, template};
 use crate::command::{Actor, Original, VmSpecChange};
 use crate::decide::context::found;
 use crate::decide::{form, vm};
@@ -15,26 +15,29 @@ use crate::storage::{DiskId, JobKind, PoolMember, Then, VmPool, chores, own_disk
 
 const POOLS_MAX: usize = 500;
 
-/// A smaller size deletes no VM. With another template, stateless VMs become that one's as they go down.
-pub(super) fn set(draft: &mut Draft<'_>, name: &str, pool: VmPool) -> Judged {
+/// Reducing the size deletes no VM. After a template change, each stateless VM is reset to the new template when it
+/// stops.
+pub(super) fn set(draft: &mut Draft<'_>, name: &str, pool: VmPool) -> RuleResult {
     let name = new_name(Noun::Pool, name, |_| false)?;
     own_disks_of(&draft.template(pool.template)?.spec).try_for_each(|disk| job::check_free(&draft.state, disk))?;
     if pool.size > VmPool::MAX_SIZE || pool.prestarted > pool.size {
         return Err(form::invalid(
             "size",
-            format!("a pool has up to {} VMs, and no more are prestarted", VmPool::MAX_SIZE),
+            format!("a pool can have at most {} VMs, and cannot prestart more than its size", VmPool::MAX_SIZE),
         ));
     }
     if name.chars().count() > names::VM_MAX - 6 {
-        return Err(form::invalid("pool name", "it leaves no room for the numbers of its VMs"));
+        return Err(form::invalid("pool name", "too long to append the numbers of its VMs"));
     }
     match draft.state.pools.get(&name) {
         None if draft.state.pools.len() >= POOLS_MAX => {
-            Err(form::invalid("pool", format!("a site has at most {POOLS_MAX}")))
+            Err(form::invalid("pool", format!("a site can have at most {POOLS_MAX} pools")))
         }
-        Some(known) if pool.stateless && !known.stateless => {
-            Err(refusal(Noun::Pool, &name, "its VMs would lose what they hold; make another pool"))
-        }
+        Some(known) if pool.stateless && !known.stateless => Err(state_error(
+            Noun::Pool,
+            &name,
+            "making it stateless would discard the data of its VMs; create another pool",
+        )),
         Some(known) if *known == pool => Ok(()),
         _ => {
             draft.emit(PoolDefined { name, pool });
@@ -43,12 +46,12 @@ pub(super) fn set(draft: &mut Draft<'_>, name: &str, pool: VmPool) -> Judged {
     }
 }
 
-fn known(draft: &Draft<'_>, name: &str) -> Judged<VmPool> {
+fn known(draft: &Draft<'_>, name: &str) -> RuleResult<VmPool> {
     form::text("pool name", name, form::NOTE_MAX)?;
     found(draft.state.pools.get(name).copied(), Noun::Pool, name)
 }
 
-pub(super) fn remove(draft: &mut Draft<'_>, name: &str) -> Judged {
+pub(super) fn remove(draft: &mut Draft<'_>, name: &str) -> RuleResult {
     known(draft, name)?;
     draft.emit(PoolRemoved { name: name.to_owned() });
     Ok(())
@@ -81,14 +84,14 @@ pub(super) fn revoke_stateless_roles(draft: &mut Draft<'_>, vm: VmId) {
 
 /// Takes a free VM, a running one if possible. A pool user who holds a VM gets that one again, so that one user cannot
 /// empty the pool.
-pub(super) fn take(draft: &mut Draft<'_>, name: &str) -> Judged {
+pub(super) fn take(draft: &mut Draft<'_>, name: &str) -> RuleResult {
     known(draft, name)?;
-    let state = draft.asked.state;
-    let user = pool_user(state, &draft.asked.request.actor);
+    let state = draft.base.state;
+    let user = pool_user(state, &draft.base.request.actor);
     let is_held = |vm: VmId| user.as_ref().is_some_and(|user| is_operator(state, user, vm));
     if let Some((vm, _)) = state.members_of(name).find(|(vm, member)| member.taken && is_held(*vm)) {
-        draft.answer_with(Created::Vm(vm));
-        return draft.follow(|context| vm::want_running(context, vm));
+        draft.set_created(Created::Vm(vm));
+        return draft.apply_rule(|context| vm::want_running(context, vm));
     }
     let free = state.members_of(name).filter(|(_, member)| !member.taken);
     let rank = |id: &VmId| {
@@ -97,7 +100,13 @@ pub(super) fn take(draft: &mut Draft<'_>, name: &str) -> Judged {
             .get(id)
             .map(|vm| (vm.desired == Desired::Running, vm.permit.is_none() != (vm.desired == Desired::Running)))
     };
-    let none = || refusal(Noun::Pool, name, format!("all its VMs are taken: `quorate pool set {name} --size N`"));
+    let none = || {
+        state_error(
+            Noun::Pool,
+            name,
+            format!("all its VMs are taken; enlarge it with `quorate pool set {name} --size N`"),
+        )
+    };
     let (vm, member) = free.max_by_key(|(id, _)| rank(id)).ok_or_else(none)?;
     draft.emit(PoolMemberChanged { vm, member: PoolMember { taken: true, ..member.clone() } });
     // A role that was granted on the free VM would give access to this user's session.
@@ -105,28 +114,28 @@ pub(super) fn take(draft: &mut Draft<'_>, name: &str) -> Judged {
     if let Some(principal) = user.filter(|user| !is_operator(&draft.state, user, vm)) {
         draft.emit(RoleGranted { principal, scope: Scope::Vm(vm), role: UserRole::Operator });
     }
-    draft.answer_with(Created::Vm(vm));
-    draft.follow(|context| vm::want_running(context, vm))
+    draft.set_created(Created::Vm(vm));
+    draft.apply_rule(|context| vm::want_running(context, vm))
 }
 
-pub(super) fn fill(draft: &mut Draft<'_>, name: &str) -> Judged {
+pub(super) fn fill(draft: &mut Draft<'_>, name: &str) -> RuleResult {
     let pool = known(draft, name)?;
     if let Some(vm) = chores::to_prestart(&draft.state, name) {
-        return draft.follow(|context| vm::want_running(context, vm));
+        return draft.apply_rule(|context| vm::want_running(context, vm));
     }
     if chores::lacks_members(&draft.state, name, &pool) {
         let mut names = (1..).map(|number: u32| format!("{name}-{number}"));
         let free = names.find(|name| draft.state.vm_by_name(name).is_none()).unwrap_or_default();
         let vm =
             template::clone(draft, &free, Original::Template(pool.template), false, None, &VmSpecChange::default())?;
-        let member = PoolMember { pool: name.to_owned(), taken: false, fresh_at: draft.asked.seq };
+        let member = PoolMember { pool: name.to_owned(), taken: false, fresh_at: draft.base.seq };
         draft.emit(PoolMemberChanged { vm, member });
     }
     Ok(())
 }
 
-/// The disks that it has of the template become the template's again. Others, which somebody has attached, stay.
-pub(super) fn refresh(draft: &mut Draft<'_>, id: VmId) -> Judged {
+/// Resets the disks that the VM got from the template. Disks that were attached later are unchanged.
+pub(super) fn refresh(draft: &mut Draft<'_>, id: VmId) -> RuleResult {
     let Some(member) = draft.state.pool_members.get(&id).filter(|_| draft.state.is_used_up(id)) else { return Ok(()) };
     let (template, vm) = (draft.template(known(draft, &member.pool)?.template)?, draft.vm(id)?);
     let mut volumes = Vec::new();
@@ -140,12 +149,12 @@ pub(super) fn refresh(draft: &mut Draft<'_>, id: VmId) -> Judged {
     }
     let mut order = Order::on_vm(draft, JobKind::Restore, id)?;
     if order.0.locks.is_empty() {
-        order.0.host = Some(draft.asked.request.origin);
+        order.0.host = Some(draft.base.request.origin);
     }
-    order.make(volumes, Then::Refresh).place(draft)
+    order.make(volumes, Then::Refresh).submit(draft)
 }
 
-/// Its own disks, by what the guest calls them; its variables have no such name.
+/// The VM's exclusive disks with their device ids. The UEFI variables have no device id.
 fn devices(spec: &VmSpec) -> Vec<(Option<&str>, DiskId)> {
     let device = |id: DiskId| spec.disks.iter().find(|disk| disk.path == id.path()).map(|disk| &*disk.id);
     own_disks_of(spec).map(|id| (device(id), id)).collect()

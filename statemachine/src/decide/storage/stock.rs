@@ -1,12 +1,13 @@
-//! Takes in what was found on a domain. It comes from storage that others have written, so it is judged as what users type is. Ids stay; a name
-//! that is taken gets a number; what the site has already stays as it is, so an import that broke off can be done again.
+//! Imports the contents of a domain. Other systems wrote that storage, so it is validated like user input. Ids are
+//! kept, a name that is in use gets a numeric suffix, and existing objects are unchanged, so an interrupted import can
+//! be repeated.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::draft::{Draft, free_name, refusal};
+use super::draft::{Draft, free_name, state_error};
 use super::job::Order;
-use super::{Judged, attach, generation, stock_snapshots};
+use super::{RuleResult, attach, generation, stock_snapshots};
 use crate::decide::form;
 use crate::event::{DiskDefined, DomainDefined, TemplateDefined, VmDefined, VolumeDefined};
 use crate::ids::VmId;
@@ -17,16 +18,16 @@ use crate::storage::{
     extents,
 };
 
-/// Without items: that was all, and the domain is active.
-pub(super) fn take_in(draft: &mut Draft<'_>, domain: DomainId, items: &[Described]) -> Judged {
+/// Imports `items`. An empty list completes the import and activates the domain.
+pub(super) fn import_items(draft: &mut Draft<'_>, domain: DomainId, items: &[Described]) -> RuleResult {
     let known = draft.domain(domain)?;
     if known.phase != DomainPhase::Uninitialized {
-        return Err(refusal(Noun::Domain, &known.name, "it is imported already"));
+        return Err(state_error(Noun::Domain, &known.name, "it is already imported"));
     }
     stock_snapshots::mark_unconfirmed(draft, domain, items);
-    items.iter().try_for_each(|item| one(draft, domain, item.clone()))?;
+    items.iter().try_for_each(|item| import_item(draft, domain, item.clone()))?;
     if !extents::is_sound(&draft.state, domain, &known.layout) {
-        return Err(refusal(Noun::Domain, &known.name, "its volumes overlap, or lie outside its LUNs"));
+        return Err(state_error(Noun::Domain, &known.name, "its volumes overlap, or lie outside its LUNs"));
     }
     if !items.is_empty() {
         return Ok(());
@@ -34,7 +35,7 @@ pub(super) fn take_in(draft: &mut Draft<'_>, domain: DomainId, items: &[Describe
     stock_snapshots::remove_unconfirmed(draft, domain);
     stock_snapshots::make_names_unique(draft);
     // Another site may have added a disk to a VM whose definition this site keeps.
-    let state = draft.asked.state;
+    let state = draft.base.state;
     let attached: BTreeSet<_> = state.vms.values().flat_map(|vm| disks_of(&vm.spec)).collect();
     let unattached = state.disks.iter().filter(|(id, disk)| disk.domain == domain && !attached.contains(*id));
     attach::disown(state, unattached.map(|(id, _)| *id)).into_iter().for_each(|event| draft.emit(event));
@@ -42,11 +43,11 @@ pub(super) fn take_in(draft: &mut Draft<'_>, domain: DomainId, items: &[Describe
     draft.emit(DomainDefined { domain, definition: Domain { phase: DomainPhase::Active, ..known } });
     // The UEFI variables of oVirt's VMs, which were not on the domain.
     let unmade = draft.state.disks.iter().filter(|(_, disk)| disk.domain == domain && disk.top.is_none());
-    let volumes: Vec<_> = unmade.map(|(disk, _)| attach::no_variables(*disk, domain)).collect();
-    if volumes.is_empty() { Ok(()) } else { order.make(volumes, Then::Nothing).place(draft) }
+    let volumes: Vec<_> = unmade.map(|(disk, _)| attach::empty_variables(*disk, domain)).collect();
+    if volumes.is_empty() { Ok(()) } else { order.make(volumes, Then::Nothing).submit(draft) }
 }
 
-fn one(draft: &mut Draft<'_>, domain: DomainId, item: Described) -> Judged {
+fn import_item(draft: &mut Draft<'_>, domain: DomainId, item: Described) -> RuleResult {
     let state = draft.state.clone();
     match item {
         Described::Volume(volume, definition) => {
@@ -58,22 +59,23 @@ fn one(draft: &mut Draft<'_>, domain: DomainId, item: Described) -> Judged {
             }
             draft.emit(VolumeDefined { volume, definition });
         }
-        // The domain of its top knows best what that is.
+        // The domain that has a disk's top is authoritative for that disk.
         Described::Disk(disk, found)
             if state.disks.get(&disk).is_none_or(|known| known.domain == domain && found.top.is_some()) =>
         {
             if found.top.and_then(|top| state.volumes.get(&top)).is_some_and(|top| top.disk != disk) {
-                return Err(form::invalid("disk", format!("{disk} would write to a volume of another")));
+                return Err(form::invalid("disk", format!("{disk} would write to a volume of another disk")));
             }
             let name = free_name(&found.name, |name| state.disk_names.get(name).is_some_and(|other| *other != disk));
             draft.emit(DiskDefined { disk, definition: StoredDisk { name, ..found } });
         }
-        // Each of two domains says that it has the top, and one is behind. Only a template's disk is the same on both.
+        // Two domains both claim the top, so one is stale. Only a template's disk is identical on both.
         Described::Disk(disk, found)
             if found.domain == domain && found.top.is_some() && !matches!(found.owner, DiskOwner::Template(_)) =>
         {
-            let why = "it is on this domain too, for it was being moved; delete it in this site to get that copy";
-            return Err(refusal(Noun::Disk, &draft.disk(disk)?.name, why));
+            let why =
+                "it also exists on this domain, because it was being moved; delete it in this site to import that copy";
+            return Err(state_error(Noun::Disk, &draft.disk(disk)?.name, why));
         }
         Described::Template(template, found) if !state.templates.contains(&template) => {
             let is_taken = |name: &str| state.versions_of(name).iter().any(|(_, it)| it.version == found.version);
@@ -86,7 +88,7 @@ fn one(draft: &mut Draft<'_>, domain: DomainId, item: Described) -> Judged {
             let name = free_name(&name, |name| state.vm_by_name(name).is_some());
             let spec = checked(draft, &name, &without_used_macs(draft, vm, &spec))?;
             let cluster = draft.context().cluster_or_default(None)?;
-            crate::decide::vm::check_room(&draft.context(), vm, &spec)?;
+            crate::decide::vm::check_can_define(&draft.context(), vm, &spec)?;
             draft.emit(VmDefined { vm, name, cluster, spec, run_strategy: RunStrategy::Manual });
             generation::renew(draft, vm);
         }
@@ -114,7 +116,7 @@ fn without_used_macs(draft: &Draft<'_>, vm: VmId, spec: &VmSpec) -> VmSpec {
     accepted
 }
 
-fn checked(draft: &Draft<'_>, name: &str, spec: &VmSpec) -> Judged<Arc<VmSpec>> {
+fn checked(draft: &Draft<'_>, name: &str, spec: &VmSpec) -> RuleResult<Arc<VmSpec>> {
     let formed = form::vm_spec(&draft.context(), name, spec, Some(spec));
-    formed.map(Arc::new).map_err(|why| form::invalid(&format!("the definition of {name}"), why.to_string()))
+    formed.map(Arc::new).map_err(|why| form::invalid(&format!("definition of {name}"), why.to_string()))
 }

@@ -14,8 +14,8 @@ use std::collections::BTreeSet;
 
 use uuid::Uuid;
 
-use super::Judged;
-use super::draft::{Draft, free_name, refusal};
+use super::RuleResult;
+use super::draft::{Draft, free_name, state_error};
 use crate::decide::form;
 use crate::event::{SnapshotDefined, SnapshotRemoved};
 use crate::ids::VmId;
@@ -35,7 +35,7 @@ fn is_unconfirmed(snapshot: &Snapshot) -> bool {
 
 /// Runs before `items` are applied.
 pub(super) fn mark_unconfirmed(draft: &mut Draft<'_>, domain: DomainId, items: &[Described]) {
-    let (state, mut volumes, mut disks) = (draft.asked.state, BTreeSet::new(), BTreeSet::new());
+    let (state, mut volumes, mut disks) = (draft.base.state, BTreeSet::new(), BTreeSet::new());
     for item in items {
         match item {
             Described::Volume(volume, _) => volumes.extend([*volume]),
@@ -64,14 +64,14 @@ pub(super) fn import(
     vm: VmId,
     snapshot: SnapshotId,
     found: Snapshot,
-) -> Judged {
+) -> RuleResult {
     let state = &draft.state;
     if found.volumes.iter().any(|(disk, volume)| state.volumes.get(volume).is_some_and(|it| it.disk != *disk)) {
         return Err(form::invalid("snapshot", format!("{snapshot} names a volume of another disk")));
     }
     let disks = found.volumes.keys().filter_map(|disk| state.disks.get(disk));
     let definition = match state.snapshots.get(&(vm, snapshot)) {
-        // Each domain is the authority for its own volumes.
+        // Each domain is authoritative for its own volumes.
         Some(known) => {
             let is_here = |volume: &VolumeId| state.volumes.get(volume).is_some_and(|volume| volume.domain == domain);
             let confirmed = found
@@ -101,22 +101,22 @@ pub(super) fn import(
 }
 
 /// After a restore or recovery of the log, a domain that is not active may have snapshots that the log lacks.
-fn check_log_is_current(draft: &Draft<'_>, id: DomainId, snapshot: &str) -> Judged {
+fn check_log_is_current(draft: &Draft<'_>, id: DomainId, snapshot: &str) -> RuleResult {
     let domain = draft.domain(id)?;
     if draft.state.domain_status(id, &domain) == DomainStatus::Active {
         return Ok(());
     }
     let why = format!(
-        "it is not active, and has a disk of snapshot {snapshot:?}, which this site does not know; activate it, or run \
-         `quorate storage remove {} --force` and then import both domains",
+        "it is not active, and has a disk of snapshot {snapshot:?}, which this site does not know; activate it, or \
+         run `quorate storage delete {} --force` and then import both domains",
         domain.name
     );
-    Err(refusal(Noun::Domain, &domain.name, why))
+    Err(state_error(Noun::Domain, &domain.name, why))
 }
 
 /// Also removes snapshots that name a top, whose content changes with each write.
 pub(super) fn remove_unconfirmed(draft: &mut Draft<'_>, domain: DomainId) {
-    let state = draft.asked.state;
+    let state = draft.base.state;
     let is_invalid = |(disk, volume): (&DiskId, &VolumeId)| {
         let disk = state.disks.get(disk).filter(|disk| disk.domain == domain || is_imported(state, disk.domain));
         disk.is_some_and(|disk| *volume == UNCONFIRMED || disk.top == Some(*volume))

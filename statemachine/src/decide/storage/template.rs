@@ -1,11 +1,11 @@
-//! Templates and clones: a definition again, with disks of its own.
+//! Templates and clones: copies of a VM definition with their own disks.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::draft::{Draft, new_name, refusal};
+use super::draft::{Draft, new_name, state_error};
 use super::job::{self, Order};
-use super::{Judged, attach, disk, snapshot};
+use super::{RuleResult, attach, disk, snapshot};
 use crate::command::{Actor, Original, VmSpecChange};
 use crate::decide::{form, vm};
 use crate::event::{DiskRemoved, RoleGranted, TemplateDefined, TemplateRemoved};
@@ -26,11 +26,11 @@ pub(super) fn create(
     from: Original,
     domain: Option<DomainId>,
     seal: bool,
-) -> Judged {
+) -> RuleResult {
     let name = new_name(Noun::Template, name, |_| false)?;
     form::text("note", note, form::NOTE_MAX)?;
     if draft.state.templates.len() >= TEMPLATES_MAX {
-        return Err(form::invalid("template", format!("a site holds at most {TEMPLATES_MAX}")));
+        return Err(form::invalid("template", format!("a site can have at most {TEMPLATES_MAX} templates")));
     }
     let version = draft.state.versions_of(&name).last().map_or(1, |(_, last)| last.version.saturating_add(1));
     let template = TemplateId(draft.new_id());
@@ -38,18 +38,18 @@ pub(super) fn create(
     copy.make_disks(draft, &format!("{name}.{version}"), DiskOwner::Template(template), domain, false)?;
     let definition = Template { name: name.clone(), version, note: note.to_owned(), spec: Arc::new(copy.spec.clone()) };
     draft.emit(TemplateDefined { template, definition });
-    draft.answer_with(Created::Template(template));
-    copy.place(draft, &name, Product::Template(template), if seal { Then::Seal } else { Then::Nothing })
+    draft.set_created(Created::Template(template));
+    copy.submit(draft, &name, Product::Template(template), if seal { Then::Seal } else { Then::Nothing })
 }
 
-/// Thin clones keep the volumes under them for as long as they need them.
-pub(super) fn remove(draft: &mut Draft<'_>, template: TemplateId) -> Judged {
+/// Thin clones keep their backing volumes for as long as they need them.
+pub(super) fn remove(draft: &mut Draft<'_>, template: TemplateId) -> RuleResult {
     let known = draft.template(template)?;
     if let Some((pool, _)) = draft.state.pools.iter().find(|(_, pool)| pool.template == template) {
-        return Err(refusal(
+        return Err(state_error(
             Noun::Template,
             &known.name,
-            format!("a pool is made of it: `quorate pool delete {pool}`"),
+            format!("a pool uses it; run `quorate pool delete {pool}`"),
         ));
     }
     for disk in own_disks_of(&known.spec) {
@@ -69,7 +69,7 @@ pub(super) fn clone(
     full: bool,
     domain: Option<DomainId>,
     change: &VmSpecChange,
-) -> Judged<VmId> {
+) -> RuleResult<VmId> {
     let mut copy = Duplicate::of(draft, JobKind::Clone, from)?;
     copy.make_disks(draft, name, DiskOwner::Vm, domain, !full && matches!(from, Original::Template(_)))?;
     let spec = change.over(&copy.spec);
@@ -77,18 +77,18 @@ pub(super) fn clone(
     {
         return Err(form::invalid(
             "clone",
-            "it has the firmware and the disks of its original; change them afterwards",
+            "a clone must keep the firmware and the disks of its source; change them afterwards",
         ));
     }
-    draft.follow(|context| vm::define(context, name, None, &spec, RunStrategy::Manual))?;
-    let vm = vm::new_id(draft.asked);
-    draft.answer_with(Created::Vm(vm));
-    copy.place(draft, name, Product::Vm(vm), Then::Nothing).map(|()| vm)
+    draft.apply_rule(|context| vm::define(context, name, None, &spec, RunStrategy::Manual))?;
+    let vm = vm::new_id(draft.base);
+    draft.set_created(Created::Vm(vm));
+    copy.submit(draft, name, Product::Vm(vm), Then::Nothing).map(|()| vm)
 }
 
 /// Makes a user who cloned with only a role on the template the admin of the clone, which they could not use otherwise.
 pub(super) fn grant_to_creator(draft: &mut Draft<'_>, vm: VmId) {
-    let Actor::User { name, token: Some(token), .. } = &draft.asked.request.actor else { return };
+    let Actor::User { name, token: Some(token), .. } = &draft.base.request.actor else { return };
     let (principal, scope) = (Principal::User(name.clone()), Scope::Vm(vm));
     if draft.state.roles_of(*token).on(&draft.state, scope) < Some(UserRole::Admin) {
         draft.emit(RoleGranted { principal, scope, role: UserRole::Admin });
@@ -97,17 +97,17 @@ pub(super) fn grant_to_creator(draft: &mut Draft<'_>, vm: VmId) {
 
 struct Duplicate {
     spec: VmSpec,
-    /// What each disk of the original is.
+    /// The source volume for each disk of the original.
     sources: BTreeMap<DiskId, VolumeId>,
     order: Order,
-    /// Disks of a guest that runs: they get a layer for the time of the copy.
+    /// The disks of a running guest, which get an overlay for the duration of the copy.
     layered: Vec<DiskId>,
     volumes: Vec<NewVolume>,
 }
 
 impl Duplicate {
-    fn of(draft: &Draft<'_>, kind: JobKind, from: Original) -> Judged<Duplicate> {
-        let tops = |spec: &VmSpec| -> Judged<BTreeMap<DiskId, VolumeId>> {
+    fn of(draft: &Draft<'_>, kind: JobKind, from: Original) -> RuleResult<Duplicate> {
+        let tops = |spec: &VmSpec| -> RuleResult<BTreeMap<DiskId, VolumeId>> {
             let top = |disk| job::check_free(&draft.state, disk).and_then(|()| Ok((disk, draft.top(disk)?.0)));
             own_disks_of(spec).map(top).collect()
         };
@@ -116,11 +116,11 @@ impl Duplicate {
                 let spec = draft.template(id)?.spec;
                 (spec.clone(), tops(&spec)?, Order::new(kind, ""))
             }
-            // Its VM's chains must not be merged under the reader.
+            // Lock the VM, so that its backing chains are not merged during the copy.
             Original::Snapshot(vm, id) => {
                 let (snapshot, mut order) = (draft.snapshot(vm, id)?, Order::on_vm(draft, kind, vm)?);
                 if !own_disks_of(&snapshot.spec).all(|disk| snapshot.volumes.contains_key(&disk)) {
-                    return Err(refusal(Noun::Snapshot, &snapshot.name, "it does not have all disks of its VM"));
+                    return Err(state_error(Noun::Snapshot, &snapshot.name, "it does not include all disks of its VM"));
                 }
                 order.0.locks.extend(snapshot.volumes.keys());
                 (snapshot.spec, snapshot.volumes, order)
@@ -135,11 +135,13 @@ impl Duplicate {
         if order.0.live && matches!(from, Original::Vm(_)) {
             layered
                 .extend(sources.keys().filter(|id| draft.disk(**id).is_ok_and(|it| it.content == DiskContent::Data)));
-            order = order
-                .make(layered.iter().map(|disk| job::layer_on(draft, *disk)).collect::<Judged<_>>()?, Then::Nothing);
+            order = order.make(
+                layered.iter().map(|disk| job::layer_on(draft, *disk)).collect::<RuleResult<_>>()?,
+                Then::Nothing,
+            );
         }
         Ok(Duplicate {
-            spec: anonymous(&attach::without_lost_media(&draft.state, &spec)),
+            spec: without_identity(&attach::without_lost_media(&draft.state, &spec)),
             sources,
             order,
             layered,
@@ -147,7 +149,7 @@ impl Duplicate {
         })
     }
 
-    /// A layer lies on the domain of what is under it, so that each domain is whole by itself.
+    /// An overlay is on the same domain as its backing volume, so that each domain is self-contained.
     fn make_disks(
         &mut self,
         draft: &mut Draft<'_>,
@@ -155,15 +157,17 @@ impl Duplicate {
         owner: DiskOwner,
         domain: Option<DomainId>,
         thin: bool,
-    ) -> Judged {
+    ) -> RuleResult {
         let devices: Vec<String> = self.spec.disks.iter().map(|disk| disk.id.clone()).collect();
         for (at, (path, content)) in places_of(&mut self.spec).enumerate() {
             let Some(source) = DiskId::of_path(path).and_then(|id| self.sources.get(&id).copied()) else { continue };
             let known = draft.volume(source)?;
             let domain = domain.unwrap_or(known.domain);
             let name = format!("{name}-{}", devices.get(at).map_or(attach::VARIABLES, String::as_str));
-            let disk =
-                disk::define(draft, StoredDisk { wipe: known.wipe, ..disk::unmade(&name, content, domain, owner) })?;
+            let disk = disk::define(
+                draft,
+                StoredDisk { wipe: known.wipe, ..disk::without_volume(&name, content, domain, owner) },
+            )?;
             *path = disk.path();
             let layer = snapshot::from(draft, disk, source)?;
             self.volumes.push(match thin && domain == known.domain {
@@ -174,18 +178,18 @@ impl Duplicate {
         Ok(())
     }
 
-    fn place(self, draft: &mut Draft<'_>, name: &str, product: Product, then: Then) -> Judged {
+    fn submit(self, draft: &mut Draft<'_>, name: &str, product: Product, then: Then) -> RuleResult {
         if self.volumes.is_empty() {
             return Ok(());
         }
         let mut order = self.order.make(self.volumes, then).merge(self.layered);
         (order.0.subject, order.0.product) = (name.to_owned(), Some(product));
-        order.place(draft)
+        order.submit(draft)
     }
 }
 
-/// Without what two VMs must not both have.
-fn anonymous(spec: &VmSpec) -> VmSpec {
+/// `spec` without the settings that two VMs must not share.
+fn without_identity(spec: &VmSpec) -> VmSpec {
     let mut spec = spec.clone();
     spec.disks.retain(|disk| !disk.shareable);
     spec.nics.iter_mut().for_each(|nic| nic.mac = None);
@@ -193,7 +197,10 @@ fn anonymous(spec: &VmSpec) -> VmSpec {
     spec.uefi_variables.take_if(|_| !spec.machine.has_variables());
     if let Some(first_boot) = &mut spec.first_boot {
         first_boot.host_name.clear();
-        first_boot.interfaces.iter_mut().for_each(|card| (card.addresses, card.gateway) = (Vec::new(), None));
+        first_boot
+            .interfaces
+            .iter_mut()
+            .for_each(|interface| (interface.addresses, interface.gateway) = (Vec::new(), None));
         first_boot.interfaces.dedup();
     }
     spec

@@ -1,4 +1,4 @@
-//! A cluster of a few hosts for stories: the fold, and a clock.
+//! Test fixture: a small site as a fold and a clock, with helpers that submit commands.
 
 use pnet_base::MacAddr;
 use statemachine::command::{Actor, Command, HostCandidate, HostFacts, IdempotencyKey, ReportId, Request};
@@ -22,23 +22,25 @@ pub fn boot(number: u128) -> BootId {
     BootId(Uuid::from_u128(number))
 }
 
-type Said = Result<Answer, Rejection>;
+type CommandResult = Result<Answer, Rejection>;
 
 impl Cluster {
-    /// A site with so many hosts, all of which have reported.
+    /// A site with `hosts` hosts, all of which have reported.
     pub fn of(hosts: u16) -> Cluster {
         let mut cluster = Cluster { fold: Fold::default(), clock_ms: 1_000_000, counter: 0, secrets: 100 };
         cluster.root(Cluster::init_command()).expect("a new site");
         for number in 2..=hosts {
             let secret_hash = cluster.token(TokenPurpose::Join, 60_000);
             let join = Command::HostJoin { secret_hash, candidate: Cluster::candidate(number) };
-            cluster.ask(Actor::Joiner, HostId(1), join).expect("a fresh token");
+            cluster.submit(Actor::Joiner, HostId(1), join).expect("a fresh token");
         }
         for index in 0..usize::from(hosts) {
             let host = cluster.host(index);
             let facts = cluster.fold.state.hosts.get(&host).expect("joined").facts.clone();
             let report = cluster.report(host);
-            cluster.ask(Actor::Host(host), host, Command::ReportHost { report, facts }).expect("its first word");
+            cluster
+                .submit(Actor::Host(host), host, Command::ReportHost { report, facts })
+                .expect("the first report is accepted");
         }
         cluster
     }
@@ -100,14 +102,14 @@ impl Cluster {
         Cluster::define_with(name, disks, 0)
     }
 
-    /// With so many network cards.
+    /// Defines a VM with `disks` and `nics` NICs.
     pub fn define_with(name: &str, disks: Vec<Disk>, nics: usize) -> Command {
         let nic = |number| Nic::new(&format!("n{number}"), "br0");
         let spec = VmSpec { disks, nics: (0..nics).map(nic).collect(), ..Cluster::spec(1, 64) };
         Cluster::definition(name, spec, RunStrategy::Manual)
     }
 
-    /// On one network, with the address that is given or made.
+    /// Defines a VM with one NIC, whose MAC address is `mac` or generated.
     pub fn define_with_nic(name: &str, mac: Option<MacAddr>) -> Command {
         Cluster::define_on_network(name, Nic { mac, ..Nic::new("lan", "br0") })
     }
@@ -125,39 +127,39 @@ impl Cluster {
         Request { actor, origin, idempotency: None, command }
     }
 
-    pub fn ask(&mut self, actor: Actor, origin: HostId, command: Command) -> Said {
+    pub fn submit(&mut self, actor: Actor, origin: HostId, command: Command) -> CommandResult {
         let request = self.request(actor, origin, command);
-        self.say(&request)
+        self.submit_request(&request)
     }
 
-    pub fn root(&mut self, command: Command) -> Said {
-        self.ask(Actor::Root(HostId(1)), HostId(1), command)
+    pub fn root(&mut self, command: Command) -> CommandResult {
+        self.submit(Actor::Root(HostId(1)), HostId(1), command)
     }
 
-    pub fn duty(&mut self, command: Command) -> Said {
+    pub fn duty(&mut self, command: Command) -> CommandResult {
         let leader = self.host(0);
-        self.ask(Actor::Duty(leader), leader, command)
+        self.submit(Actor::Duty(leader), leader, command)
     }
 
-    pub fn keyed(&mut self, key: &str, body: u8, command: Command) -> Said {
+    pub fn keyed(&mut self, key: &str, body: u8, command: Command) -> CommandResult {
         let mut request = self.request(Actor::Root(HostId(1)), HostId(1), command);
         request.idempotency = Some(IdempotencyKey { key: key.to_owned(), body_hash: [body; 32] });
-        self.say(&request)
+        self.submit_request(&request)
     }
 
-    pub fn say(&mut self, request: &Request) -> Said {
+    pub fn submit_request(&mut self, request: &Request) -> CommandResult {
         self.clock_ms += 1;
         match self.fold.decide(request, self.clock_ms) {
-            Decision::Batch { batch, sealed, answer } => {
+            Decision::Batch { batch, sealed, answer: result } => {
                 self.fold.append(&batch, &sealed);
-                Ok(answer)
+                Ok(result)
             }
-            Decision::Settled(answer) => Ok(answer),
+            Decision::Settled(result) => Ok(result),
             Decision::Rejected(rejection) => Err(rejection),
         }
     }
 
-    /// Makes a token and returns the hash of its secret.
+    /// Creates a token and returns the hash of its secret.
     pub fn token(&mut self, purpose: TokenPurpose, ttl_ms: u64) -> [u8; 32] {
         self.secrets += 1;
         let secret_hash = [self.secrets; 32];
@@ -165,12 +167,12 @@ impl Cluster {
         secret_hash
     }
 
-    /// A machine with a fresh token becomes a host.
+    /// Joins a new host with a fresh token.
     pub fn join(&mut self, number: u16) -> HostId {
         let secret_hash = self.token(TokenPurpose::Join, 60_000);
         let join = Command::HostJoin { secret_hash, candidate: Cluster::candidate(number) };
         let by = self.host(0);
-        let joined = self.ask(Actor::Joiner, by, join).expect("a fresh token");
+        let joined = self.submit(Actor::Joiner, by, join).expect("a fresh token");
         match joined.created {
             Some(statemachine::state::Created::Host(host)) => host,
             other => panic!("a join creates a host, not {other:?}"),
@@ -178,7 +180,7 @@ impl Cluster {
     }
 
     pub fn host(&self, index: usize) -> HostId {
-        *self.fold.state.hosts.iter().nth(index).expect("so many hosts").0
+        *self.fold.state.hosts.iter().nth(index).expect("the host exists").0
     }
 
     pub fn vm(&self, name: &str) -> VmId {
@@ -195,17 +197,17 @@ impl Cluster {
         let mut facts = self.fold.state.hosts.get(&host).expect("joined").facts.clone();
         facts.capacity.memory_mib = memory_mib;
         let report = self.report(host);
-        self.ask(Actor::Host(host), host, Command::ReportHost { report, facts }).expect("changed facts");
+        self.submit(Actor::Host(host), host, Command::ReportHost { report, facts }).expect("changed facts");
     }
 
-    pub fn reboot(&mut self, host: HostId, boot: BootId) -> Said {
+    pub fn reboot(&mut self, host: HostId, boot: BootId) -> CommandResult {
         let mut facts = self.fold.state.hosts.get(&host).expect("joined").facts.clone();
         facts.boot = boot;
         let report = ReportId { boot, ..self.report(host) };
-        self.ask(Actor::Host(host), host, Command::ReportHost { report, facts })
+        self.submit(Actor::Host(host), host, Command::ReportHost { report, facts })
     }
 
-    pub fn start(&mut self, name: &str) -> Said {
+    pub fn start(&mut self, name: &str) -> CommandResult {
         let vm = self.vm(name);
         self.root(Command::VmStart { vm, host: None })
     }
@@ -214,7 +216,7 @@ impl Cluster {
         let (vm, permit) = (self.vm(name), self.permit(name));
         let report = self.report(permit.host);
         let exited = Command::ReportVmExited { report, vm, epoch: permit.epoch, reason, detail: String::new() };
-        self.ask(Actor::Host(permit.host), permit.host, exited).expect("its own guest");
+        self.submit(Actor::Host(permit.host), permit.host, exited).expect("the host runs the guest");
     }
 
     pub fn permit(&self, name: &str) -> Permit {
@@ -231,10 +233,10 @@ impl Cluster {
         view::vm_status(&self.fold.state, id, vm)
     }
 
-    /// What the leader's planner owes, once.
+    /// Runs one round of the leader's planner.
     pub fn run_duties(&mut self) {
         for command in planner::due(&self.fold.state, self.host(0)) {
-            self.duty(command).expect("what is due is possible here");
+            self.duty(command).expect("a planned command is accepted");
         }
     }
 }

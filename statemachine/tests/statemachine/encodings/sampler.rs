@@ -1,7 +1,8 @@
-//! A serde deserializer that invents values, so that no hand-written list of samples can miss a variant.
+//! A serde deserializer that generates values, so that no handwritten list of samples can miss a variant.
 //!
-//! It asks each type for its binary layout and fills it with non-default values: `Some`, `true`, one element per list, a different number
-//! for each number, and the field's name for each string. Enums take their last variant unless [`Choices`] names another.
+//! It follows each type's binary layout and fills it with non-default values: `Some`, `true`, one element per list, a
+//! different value for each number, and the field's name for each string. Enums take their last variant unless
+//! [`Choices`] names another.
 
 use std::any::type_name;
 use std::collections::{BTreeMap, BTreeSet};

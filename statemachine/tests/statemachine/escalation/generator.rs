@@ -1,4 +1,4 @@
-//! Random commands about the objects of a state, whoever they belong to.
+//! Generates random commands for the objects of a state, regardless of their owner.
 
 use statemachine::State;
 use statemachine::command::{

@@ -1,4 +1,4 @@
-//! The limits of `docs/operations/people.md`, as predicates on the state before and after one user's command.
+//! The limits of `docs/guides/users.md`, as predicates on the state before and after one user's command.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! No sequence of permitted commands takes a user beyond the limits in `docs/operations/people.md`.
+//! No sequence of permitted commands takes a user beyond the limits in `docs/guides/users.md`.
 //!
 //! [`generator`] makes the commands, and [`limits`] compares the state before and after each, without using the
 //! permission rules. [`regressions`] has one test for each known escalation.
@@ -64,9 +64,9 @@ fn run(workload: Workload, role: UserRole, scope: fn(&Site) -> Scope, seed: u64)
             Workload::Storage if generator.one_in(2) => generator.storage_command(&before),
             Workload::Storage | Workload::Vms => generator.user_command(&before),
         });
-        let Ok(answer) = site.ask(&user, command.clone()) else { continue };
+        let Ok(result) = site.submit(&user, command.clone()) else { continue };
         let is_take = matches!(&command, Command::Storage(it) if matches!(**it, StorageCommand::PoolTake { .. }));
-        let taken = match answer.created {
+        let taken = match result.created {
             Some(Created::Vm(vm)) if is_take => Some(vm),
             _ => None,
         };

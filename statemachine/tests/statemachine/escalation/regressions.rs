@@ -13,14 +13,14 @@ use crate::world::people::account;
 
 #[track_caller]
 pub fn assert_needs(site: &mut Site, user: &Actor, command: Command, needed: &str) {
-    match site.ask(user, command) {
+    match site.submit(user, command) {
         Err(Rejection::Forbidden { why, .. }) => assert_eq!(why, format!("it needs the role {needed}")),
-        other => panic!("expected a rejection that asks for {needed}, got {other:?}"),
+        other => panic!("expected a rejection that requires {needed}, got {other:?}"),
     }
 }
 
 fn take_vm(site: &mut Site, user: &Actor) -> VmId {
-    match site.ask(user, take()).unwrap().created {
+    match site.submit(user, take()).unwrap().created {
         Some(Created::Vm(vm)) => vm,
         other => panic!("taking from a pool returned {other:?}"),
     }
@@ -45,8 +45,8 @@ fn a_vm_admin_cannot_restore_a_setting_that_needs_a_cluster_admin() {
     let ann = site.user("ann", UserRole::Admin, Scope::Vm(web));
     let (ha, plain) = (restore(&site, "web", "ha"), restore(&site, "web", "plain"));
     assert_needs(&mut site, &ann, ha, "admin on the cluster");
-    site.ask(&ann, change(web, two_vcpus())).unwrap();
-    site.ask(&ann, plain).unwrap();
+    site.submit(&ann, change(web, two_vcpus())).unwrap();
+    site.submit(&ann, plain).unwrap();
     assert_eq!(site.state().vms.get(&web).unwrap().spec.vcpus, 1);
 }
 
@@ -55,7 +55,7 @@ fn a_running_restore_cannot_undo_a_later_change() {
     let mut site = Site::new();
     let web = site.cluster.vm("web");
     let (ann, plain) = (site.user("ann", UserRole::Admin, Scope::Vm(web)), restore(&site, "web", "plain"));
-    site.cluster.ask(ann, HostId(1), plain).unwrap();
+    site.cluster.submit(ann, HostId(1), plain).unwrap();
     let rejection = site.cluster.root(change(web, set_ha(true))).unwrap_err().to_string();
     assert!(rejection.contains("quorate job wait"), "{rejection}");
 }
@@ -74,19 +74,19 @@ fn the_refresh_of_a_pool_vm_does_not_block_a_change() {
 fn a_cluster_admin_creates_resizes_and_clones_in_their_cluster() {
     let mut site = Site::new();
     let ann = site.user("ann", UserRole::Admin, Scope::Cluster(DEFAULT));
-    site.ask(&ann, new_disk("app-root", MIB, DiskOrigin::Blank)).unwrap();
+    site.submit(&ann, new_disk("app-root", MIB, DiskOrigin::Blank)).unwrap();
     assert_needs(&mut site, &ann, define("app", DEFAULT, "app-root"), "admin on the site");
     // An unused disk needs the role on every cluster. Once it is attached, the VM's cluster is enough.
     let on_other =
         |role| Command::RoleSet { principal: Principal::User(account("ann")), scope: Scope::Cluster(OTHER), role };
     site.set_up(on_other(Some(UserRole::Admin)));
-    site.ask(&ann, define("app", DEFAULT, "app-root")).unwrap();
+    site.submit(&ann, define("app", DEFAULT, "app-root")).unwrap();
     site.set_up(on_other(None));
     let state = site.state();
     let (disk, template) = (state.find_disk("app-root").unwrap(), state.versions_of("base")[0].0);
-    site.ask(&ann, StorageCommand::DiskResize { disk, bytes: 2 * MIB }.into()).unwrap();
+    site.submit(&ann, StorageCommand::DiskResize { disk, bytes: 2 * MIB }.into()).unwrap();
     for (name, from) in [("copy", Original::Vm(site.cluster.vm("app"))), ("thin", Original::Template(template))] {
-        site.ask(&ann, clone_vm(name, from, VmSpecChange::default())).unwrap();
+        site.submit(&ann, clone_vm(name, from, VmSpecChange::default())).unwrap();
     }
     let state = site.state();
     let size = |name| state.chain_of_disk(state.find_disk(name).unwrap()).unwrap()[0].1.bytes;
@@ -123,7 +123,7 @@ fn a_pool_user_holds_one_vm_until_it_is_returned() {
     assert_ne!(anns, bobs);
     assert_eq!(take_vm(&mut site, &ann), anns);
     assert_needs(&mut site, &ann, stop(bobs), "operator on the VM");
-    site.ask(&ann, stop(anns)).unwrap();
+    site.submit(&ann, stop(anns)).unwrap();
     assert!(!site.state().pool_members.get(&anns).unwrap().taken);
     assert_needs(&mut site, &ann, Command::VmStart { vm: anns, host: None }, "operator on the VM");
 }

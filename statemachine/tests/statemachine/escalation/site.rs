@@ -178,25 +178,25 @@ impl Site {
     }
 
     pub fn root(&mut self, command: Command) -> Result<Answer, Rejection> {
-        self.ask(&Actor::Root(HostId(1)), command)
+        self.submit(&Actor::Root(HostId(1)), command)
     }
 
-    /// Sends a command, and finishes all that follows from it.
-    pub fn ask(&mut self, actor: &Actor, command: Command) -> Result<Answer, Rejection> {
-        let answer = self.cluster.ask(actor.clone(), HostId(1), command)?;
+    /// Submits a command, and runs all resulting work to completion.
+    pub fn submit(&mut self, actor: &Actor, command: Command) -> Result<Answer, Rejection> {
+        let result = self.cluster.submit(actor.clone(), HostId(1), command)?;
         for _ in 0..100 {
             let before = self.cluster.fold.head.seq;
             self.run_duties();
             self.run_guests();
             self.run_jobs();
             if self.cluster.fold.head.seq == before {
-                return Ok(answer);
+                return Ok(result);
             }
         }
         panic!("the site does not become idle: {:?}", self.state().jobs.values().collect::<Vec<_>>());
     }
 
-    /// Runs duties and guests, and leaves the jobs that they create unfinished.
+    /// Runs leader tasks and guests, and leaves the jobs that they create unfinished.
     pub fn run_without_jobs(&mut self) {
         for _ in 0..10 {
             self.run_duties();
@@ -220,7 +220,7 @@ impl Site {
             } else if vm.observed.is_none() {
                 let report = self.cluster.report(permit.host);
                 let up = Command::ReportVmStatus { report, vm: *id, epoch: permit.epoch, status: GuestStatus::Up };
-                self.cluster.ask(Actor::Host(permit.host), permit.host, up).expect("the host runs the guest");
+                self.cluster.submit(Actor::Host(permit.host), permit.host, up).expect("the host runs the guest");
             }
         }
     }
@@ -240,6 +240,6 @@ impl Site {
     }
 
     fn report(&mut self, host: HostId, report: StorageReport) {
-        let _ = self.cluster.ask(Actor::Host(host), host, StorageCommand::Report { host, report }.into());
+        let _ = self.cluster.submit(Actor::Host(host), host, StorageCommand::Report { host, report }.into());
     }
 }

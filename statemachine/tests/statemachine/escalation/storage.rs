@@ -48,7 +48,7 @@ fn moving_a_disk_needs_admin_on_both_domains() {
         grant(&mut site, UserRole::Operator, Scope::Domain(second));
         assert_needs(&mut site, &ann, command.clone(), "admin on the storage domain");
         grant(&mut site, UserRole::Admin, Scope::Domain(second));
-        site.cluster.ask(ann, HostId(1), command).expect("she is admin on both");
+        site.cluster.submit(ann, HostId(1), command).expect("she is admin on both");
     }
 }
 
@@ -61,7 +61,7 @@ fn cloning_to_a_named_domain_needs_operator_on_it() {
         StorageCommand::VmClone { name, from, full: true, domain: Some(SAN), change: Box::default() }.into();
     assert_needs(&mut site, &ann, command.clone(), "operator on the storage domain");
     grant(&mut site, UserRole::Operator, Scope::Domain(SAN));
-    site.ask(&ann, command).expect("she has both roles");
+    site.submit(&ann, command).expect("she has both roles");
     let on_clone = (Principal::User(account("ann")), Scope::Vm(site.cluster.vm("dev")));
     assert_eq!(site.state().roles.get(&on_clone), Some(&UserRole::Admin));
 }

@@ -60,10 +60,10 @@ fn hosts_share_a_kdump_definition_and_each_has_one_with_bounded_timeouts() {
         add(&mut cluster, host, &definition("kdump", kdump::AGENT, &[("ipport", "7410")]));
     }
     for (device, expected) in [
-        (definition("second", kdump::AGENT, &[]), "kdump device kdump already"),
+        (definition("second", kdump::AGENT, &[]), "already has the kdump device kdump"),
         (definition("kdump", kdump::AGENT, &[("dump_timeout", "3601")]), "dump_timeout must be 1 to 3600"),
         (definition("kdump", kdump::AGENT, &[("timeout", "1m")]), "timeout must be 1 to 3600"),
-        (definition("kdump", kdump::AGENT, &[("ipport", "99999")]), "options are not acceptable: ipport must be"),
+        (definition("kdump", kdump::AGENT, &[("ipport", "99999")]), "options are invalid: ipport must be"),
         (definition("kdump", kdump::AGENT, &[("family", "bogus")]), "family must be auto, ipv4 or ipv6"),
     ] {
         let error = rejection(&mut cluster, home, device);
@@ -81,32 +81,34 @@ fn kdump_switches_nothing_and_delays_only_an_automatic_power_off() {
     };
     let is_delayed = |cluster: &Cluster| {
         let state = &cluster.fold.state;
-        kdump::delaying(state, home, state.power_orders.get(&home).expect("an order")).is_some()
+        kdump::delaying(state, home, state.power_orders.get(&home).expect("a power request")).is_some()
     };
     add(&mut cluster, home, &definition("kdump", kdump::AGENT, &[]));
     assert!(usable(&cluster).is_empty());
     let outlook = fencing::outlook(&cluster.fold.state, home);
-    assert!(outlook.contains("no fence device that switches its power"), "{outlook}");
+    assert!(outlook.contains("no fence device that controls its power"), "{outlook}");
     assert!(!outlook.contains("kdump message"), "{outlook}");
     has_device(&mut cluster, home);
     assert_eq!(usable(&cluster), ["ipmi"]);
     assert!(fencing::outlook(&cluster.fold.state, home).contains("waits 60 s for a kdump message"));
 
     cluster.root(Cluster::define_ha("db", 1, 64)).expect("a definition");
-    starts(&mut cluster, "db", home);
-    lose(&mut cluster, home);
+    start_on(&mut cluster, "db", home);
+    mark_unreachable(&mut cluster, home);
     cluster.run_duties();
     assert!(is_delayed(&cluster));
-    let order = cluster.fold.state.power_orders.get(&home).expect("an order").clone();
+    let order = cluster.fold.state.power_orders.get(&home).expect("a power request").clone();
     let outcome = PowerOutcome::Failed("Unable to connect".to_owned());
     let report = Command::ReportPower { by: order.by, host: home, order: order.at, outcome };
-    cluster.ask(Actor::Host(order.by), order.by, report).expect("its order");
+    cluster.submit(Actor::Host(order.by), order.by, report).expect("the request is assigned to this host");
     let retry = Command::HostPower { host: home, action: PowerAction::Off, by: Some(order.by) };
-    cluster.duty(retry).expect("it is lost");
+    cluster.duty(retry).expect("the host is unreachable");
     assert!(!is_delayed(&cluster), "a retry");
 
     cluster.duty(Command::HostRecover { host: home }).expect("it responds again");
-    lose(&mut cluster, home);
-    cluster.root(Command::HostPower { host: home, action: PowerAction::Off, by: None }).expect("it is lost");
+    mark_unreachable(&mut cluster, home);
+    cluster
+        .root(Command::HostPower { host: home, action: PowerAction::Off, by: None })
+        .expect("the host is unreachable");
     assert!(!is_delayed(&cluster), "an operator's order");
 }

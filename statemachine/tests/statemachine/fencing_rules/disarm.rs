@@ -9,14 +9,14 @@ fn switch(cluster: &mut Cluster, armed: bool) -> Seq {
 }
 
 fn report(cluster: &mut Cluster, host: HostId, disarmed_at: Seq, is_suspended: bool) -> Result<(), Rejection> {
-    cluster.ask(Actor::Host(host), host, Command::ReportWatchdog { host, disarmed_at, is_suspended }).map(drop)
+    cluster.submit(Actor::Host(host), host, Command::ReportWatchdog { host, disarmed_at, is_suspended }).map(drop)
 }
 
 fn site_with_guest() -> (Cluster, HostId) {
     let mut cluster = site(3);
     let home = cluster.host(2);
     cluster.root(Cluster::define_ha("db", 1, 64)).expect("a definition");
-    starts(&mut cluster, "db", home);
+    start_on(&mut cluster, "db", home);
     (cluster, home)
 }
 
@@ -32,17 +32,17 @@ fn the_outlook_names_disarmed_fencing_first_and_counts_all_guests_of_a_power_off
     let Command::VmDefine { spec, .. } = &mut cache else { panic!("not a VM definition") };
     spec.release = Some(ReleaseClass::Power);
     cluster.root(cache).expect("a definition");
-    starts(&mut cluster, "cache", home);
+    start_on(&mut cluster, "cache", home);
     change(&mut cluster, home, |facts| facts.watchdog_timeout_ms = None);
     add_verified(&mut cluster, home, &super::definitions::definition("bmc", "fence_ipmilan", &[("ip", "192.0.2.9")]));
     switch(&mut cluster, false);
-    lose(&mut cluster, home);
+    mark_unreachable(&mut cluster, home);
     let outlook = fencing::outlook(&cluster.fold.state, home);
     assert!(outlook.contains("2 guests that must wait: fencing is disarmed"), "{outlook}");
 
     switch(&mut cluster, true);
     let outlook = fencing::outlook(&cluster.fold.state, home);
-    assert!(outlook.contains("2 guests to start elsewhere when it is switched off"), "{outlook}");
+    assert!(outlook.contains("2 guests to restart elsewhere once it is powered off"), "{outlook}");
 }
 
 #[test]
@@ -56,7 +56,7 @@ fn arming_does_not_fence_a_host_until_it_has_resumed_its_watchdog() {
 
     switch(&mut cluster, true);
     assert_eq!(gaps(&cluster), [Gap::WatchdogSuspended { host: "host3".to_owned() }]);
-    let lost_at = lose(&mut cluster, home);
+    let lost_at = mark_unreachable(&mut cluster, home);
     assert_eq!(fencing::wanted(&cluster.fold.state, home), None);
     let error = fence(&mut cluster, home, lost_at).expect_err("its guest may still write").to_string();
     assert!(error.contains("its watchdog is suspended"), "{error}");
@@ -68,7 +68,7 @@ fn arming_does_not_fence_a_host_until_it_has_resumed_its_watchdog() {
 #[test]
 fn arming_fences_a_host_that_never_suspended_its_watchdog() {
     let (mut cluster, home) = site_with_guest();
-    let lost_at = lose(&mut cluster, home);
+    let lost_at = mark_unreachable(&mut cluster, home);
     let disarmed_at = switch(&mut cluster, false);
     switch(&mut cluster, true);
     assert_eq!(report(&mut cluster, home, disarmed_at, true), Err(Rejection::StaleReport));

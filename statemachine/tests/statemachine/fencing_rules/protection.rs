@@ -6,16 +6,16 @@ use super::*;
 
 fn report_service(cluster: &mut Cluster, host: HostId, is_stopped: bool) {
     let boot = cluster.report(host).boot;
-    cluster.ask(Actor::Host(host), host, Command::ReportService { host, boot, is_stopped }).expect("its own boot");
+    cluster.submit(Actor::Host(host), host, Command::ReportService { host, boot, is_stopped }).expect("its own boot");
 }
 
 #[test]
 fn the_power_is_not_cut_where_that_does_harm_and_a_lease_is_enough() {
     fn plain_guest(cluster: &mut Cluster, home: HostId) {
         cluster.root(Cluster::define("web", 1, 64, RunStrategy::Manual)).expect("a definition");
-        starts(cluster, "web", home);
+        start_on(cluster, "web", home);
     }
-    let cases: [(&str, ReleaseClass, bool, Hinder); 7] = [
+    let cases: [(&str, ReleaseClass, bool, Setup); 7] = [
         ("only HA guests", ReleaseClass::Lease, true, |_, _| {}),
         ("a plain guest", ReleaseClass::Lease, false, plain_guest),
         ("an orderly stop", ReleaseClass::Lease, false, |cluster, home| report_service(cluster, home, true)),
@@ -36,11 +36,11 @@ fn the_power_is_not_cut_where_that_does_harm_and_a_lease_is_enough() {
         let (mut cluster, home) = site_with_guest(class);
         has_device(&mut cluster, home);
         prepare(&mut cluster, home);
-        assert_eq!(fencing::outlook(&cluster.fold.state, home).contains("ipmi switches it off"), is_cut, "{case}");
-        let lost_at = lose(&mut cluster, home);
+        assert_eq!(fencing::outlook(&cluster.fold.state, home).contains("ipmi powers it off"), is_cut, "{case}");
+        let lost_at = mark_unreachable(&mut cluster, home);
         assert_eq!(action_due(&cluster, home), is_cut.then_some(PowerAction::Off), "{case}");
         if !is_cut {
-            fence(&mut cluster, home, lost_at).expect("its leases are over");
+            fence(&mut cluster, home, lost_at).expect("its leases have expired");
             cluster.run_duties();
             assert_ne!(cluster.permit("db").host, home, "{case}");
             assert!(cluster.fold.state.power_orders.is_empty(), "{case}");
@@ -77,7 +77,7 @@ fn a_failing_device_protects_nothing_until_it_works_or_is_changed() {
         "{gaps:?}"
     );
     let outlook = Protection::new(&cluster.fold.state, &[]).outlook(home);
-    assert!(!outlook.contains("switches it off") && outlook.contains("not protected: db"), "{outlook}");
+    assert!(!outlook.contains("powers it off") && outlook.contains("not protected: db"), "{outlook}");
     set_failing(&mut cluster, false);
     assert_eq!(gaps_of_db(&cluster, &[]), []);
     set_failing(&mut cluster, true);
@@ -93,8 +93,8 @@ fn a_vm_is_not_protected_on_a_host_that_the_quorum_depends_on() {
     assert_eq!(gaps_of_db(&cluster, &voters), []);
     assert_eq!(gaps_of_db(&cluster, &[home]), [no_quorum()]);
     let outlook = Protection::new(&cluster.fold.state, &[home]).outlook(home);
-    assert!(outlook.starts_with("when it is lost, no guest restarts") && outlook.contains("--witness"), "{outlook}");
-    lose(&mut cluster, voters[1]);
+    assert!(outlook.starts_with("if it fails, no guest restarts") && outlook.contains("--witness"), "{outlook}");
+    mark_unreachable(&mut cluster, voters[1]);
     assert_eq!(gaps_of_db(&cluster, &voters).first(), Some(&no_quorum()));
 }
 
@@ -103,9 +103,9 @@ fn no_failover_is_promised_for_a_loss_that_would_silence_half_of_the_hosts() {
     let mut cluster = site(4);
     let (home, other) = (cluster.host(2), cluster.host(3));
     cluster.root(Cluster::define_ha("db", 1, 64)).expect("a definition");
-    starts(&mut cluster, "db", home);
-    lose(&mut cluster, other);
+    start_on(&mut cluster, "db", home);
+    mark_unreachable(&mut cluster, other);
     assert!(matches!(gaps_of_db(&cluster, &[])[..], [Gap::NoFencing { .. }]));
     let outlook = Protection::new(&cluster.fold.state, &[]).outlook(home);
-    assert!(outlook.contains("2 of 4 hosts are silent"), "{outlook}");
+    assert!(outlook.contains("2 of 4 hosts are unreachable"), "{outlook}");
 }

@@ -65,8 +65,8 @@ fn a_lun_grows_and_never_shrinks() {
     let mut site = Site::new();
     let grow = |domain, extents: &[u32]| StorageCommand::DomainGrow { domain, extents: extents.to_vec() };
     let before = site.state().domain_space(SAN).unwrap();
-    assert_rejected(&mut site, grow(SAN, &[799]), "not as the site knows");
-    assert_rejected(&mut site, grow(SAN, &[900, 900]), "not as the site knows");
+    assert_rejected(&mut site, grow(SAN, &[799]), "do not match the recorded layout");
+    assert_rejected(&mut site, grow(SAN, &[900, 900]), "do not match the recorded layout");
     assert_rejected(&mut site, grow(NAS, &[]), "file system");
     site.ok(grow(SAN, &[880]));
     let after = site.state().domain_space(SAN).unwrap();

@@ -1,4 +1,5 @@
-//! What lies on the domains. It knows nothing of tokens: whoever has a place writes there.
+//! A model of the data on the domains. It does not check fencing tokens: any host that knows a location can write
+//! there.
 
 use std::collections::BTreeMap;
 
@@ -11,21 +12,21 @@ pub type Content = BTreeMap<u8, u64>;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Place {
     File(VolumeId),
-    /// The first, which stands for all of them.
+    /// The first extent of a volume, which represents all of them.
     Extent(u32),
 }
 
 #[derive(Debug, Clone, Default)]
 struct Image {
     blocks: Content,
-    /// As its header says.
+    /// The backing volume in the image header.
     parent: Option<VolumeId>,
 }
 
 #[derive(Debug, Default)]
 pub struct Medium(BTreeMap<Place, Image>);
 
-/// Each host goes by the state that it knows, however old.
+/// The location of a volume according to `state`. Each host uses its own state, however stale.
 fn place(state: &State, id: VolumeId) -> Option<Place> {
     Some(state.volumes.get(&id)?.extents.first().map_or(Place::File(id), |run| Place::Extent(run.first)))
 }
@@ -47,7 +48,7 @@ impl Medium {
         Some(content)
     }
 
-    /// A vmm opens a chain only if its headers name what the log does.
+    /// The VMM opens a backing chain only if its headers match the log.
     pub fn opens(&self, state: &State, top: VolumeId) -> bool {
         let chain = state.chain(top).unwrap_or_default();
         chain.iter().all(|(id, volume)| self.image(state, *id).is_some_and(|image| image.parent == volume.parent))
@@ -62,7 +63,7 @@ impl Medium {
         Some(())
     }
 
-    /// `None`: something that it needs is not there.
+    /// Executes a task. `None` if a volume that it needs does not exist.
     pub fn work(&mut self, state: &State, task: &Task) -> Option<()> {
         match *task {
             Task::Fill { volume, source: Source::Copy(from) } => self.make(state, volume, self.read(state, from)?),

@@ -7,7 +7,7 @@ use statemachine::storage::{DomainId, DomainPlace, JobId, MIB, MirrorPhase, Outc
 use uuid::Uuid;
 
 use super::Checked;
-use super::rules::{refuses, snapshot};
+use super::rules::{assert_rejected, snapshot};
 use super::site::{NAS, Site, new_disk};
 use crate::cluster::Cluster;
 
@@ -29,7 +29,7 @@ impl Scenario {
         for (domain, host, name) in [(OLD, source, "old"), (NEW, target, "new")] {
             let place = DomainPlace::Local { host, path: "/srv/own".to_owned() };
             let add = StorageCommand::DomainAdd { domain, name: name.to_owned(), place, secret: None, generation: 1 };
-            site.ask(Actor::Root(host), host, add.into()).unwrap();
+            site.submit(Actor::Root(host), host, add.into()).unwrap();
             site.ok(StorageCommand::DomainStock { domain, items: Vec::new() });
         }
         site.ok(new_disk("golden", OLD, MIB));
@@ -66,7 +66,11 @@ impl Scenario {
 
     fn commit(&mut self, job: JobId) -> Checked<Seq> {
         let (report, vm, migration) = (self.site.cluster.report(self.target), self.vm, MigrationId(job.0));
-        self.site.ask(Actor::Host(self.target), self.target, Command::ReportMigrationLoaded { report, vm, migration })
+        self.site.submit(
+            Actor::Host(self.target),
+            self.target,
+            Command::ReportMigrationLoaded { report, vm, migration },
+        )
     }
 
     fn volumes_on(&self, domain: DomainId) -> Vec<VolumeId> {
@@ -113,7 +117,7 @@ fn whatever_ends_the_job_or_the_migration_ends_both_and_leaves_no_copy() {
             let (report, vm, epoch) = (it.site.cluster.report(it.source), it.vm, it.site.cluster.permit("app").epoch);
             let (reason, detail) = (ExitReason::GuestPoweredOff, String::new());
             let exited = Command::ReportVmExited { report, vm, epoch, reason, detail };
-            it.site.ask(Actor::Host(it.source), it.source, exited).unwrap();
+            it.site.submit(Actor::Host(it.source), it.source, exited).unwrap();
         },
     ];
     for (number, end) in endings.into_iter().enumerate() {
@@ -137,9 +141,9 @@ fn whatever_ends_the_job_or_the_migration_ends_both_and_leaves_no_copy() {
 fn disks_are_copied_only_at_a_users_request_and_only_to_a_host_with_a_local_domain() {
     let Scenario { mut site, vm, source, .. } = Scenario::new();
     let host = Some(site.cluster.host(0));
-    refuses(&mut site, Command::VmMigrate { vm, host }, "quorate storage add");
+    assert_rejected(&mut site, Command::VmMigrate { vm, host }, "quorate storage create");
     site.ok(Command::HostMaintenance { host: source });
-    site.duty(Command::VmMigrate { vm, host: None });
+    site.leader_task(Command::VmMigrate { vm, host: None });
     assert!(site.state().moving(vm).is_none());
     site.user(Command::VmMigrate { vm, host: None }).unwrap();
     assert_eq!(site.state().mirror_phase(vm), Some(MirrorPhase::Copying));
@@ -155,7 +159,7 @@ fn queued_moves_cannot_leave_the_disks_of_one_vm_on_two_hosts() {
     site.ok(Cluster::define_with_disks("two", disks.to_vec()));
     let [a, b] = ["a", "b"].map(|name| site.state().find_disk(name).unwrap());
     site.user(StorageCommand::DiskMove { disk: a, domain: OLD }).unwrap();
-    refuses(&mut site, StorageCommand::DiskMove { disk: b, domain: NEW }, "local to another host");
+    assert_rejected(&mut site, StorageCommand::DiskMove { disk: b, domain: NEW }, "local to another host");
     site.ok(StorageCommand::DiskMove { disk: b, domain: OLD });
 }
 

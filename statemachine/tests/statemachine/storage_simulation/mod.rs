@@ -1,7 +1,8 @@
-//! Storage in a simulation: the real rules, and a model of hosts, guests and what lies on the domains.
+//! A storage simulation: the real rules, with a model of hosts, guests and the contents of domains.
 //!
-//! Users order work at random while guests write. Hosts stop at any moment, are fenced, and wake to finish all that they were at without looking
-//! at the log. After each move every disk and snapshot has to read as [`oracle`] says. `QUORATE_SEEDS` sets the number of runs.
+//! Users submit random operations while guests write. Hosts stall at any moment, are fenced, and later finish their
+//! work without checking the log. After each step, every disk and snapshot must have the contents that [`oracle`]
+//! expects. `QUORATE_SEEDS` sets the number of runs.
 
 mod luns;
 mod medium;
@@ -15,7 +16,7 @@ use std::collections::BTreeMap;
 
 use statemachine::mutant::{self, Mutant};
 
-/// What went wrong.
+/// A result whose error describes the violation.
 type Checked<T = ()> = Result<T, String>;
 
 #[test]

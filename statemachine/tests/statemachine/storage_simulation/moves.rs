@@ -1,4 +1,4 @@
-//! One run: what users and fate do, by the dice.
+//! One simulation run: a random sequence of user operations and faults.
 
 use statemachine::command::{Actor, Command, Original, StorageCommand};
 use statemachine::ids::{DataCenterId, HostId, VmId};
@@ -11,9 +11,9 @@ use crate::cluster::Cluster;
 
 const MOVES: u64 = 2500;
 
-struct Dice(blake3::OutputReader);
+struct Rng(blake3::OutputReader);
 
-impl Dice {
+impl Rng {
     fn below(&mut self, end: usize) -> usize {
         let mut bytes = [0; 4];
         self.0.fill(&mut bytes);
@@ -30,11 +30,11 @@ impl Dice {
     }
 }
 
-/// The names of its events.
+/// Runs the simulation for `seed`, and returns the names of its events.
 pub fn run(seed: u64) -> Checked<Vec<&'static str>> {
-    let (mut site, mut dice) = (Site::new(), Dice(blake3::Hasher::new().update(&seed.to_le_bytes()).finalize_xof()));
+    let (mut site, mut rng) = (Site::new(), Rng(blake3::Hasher::new().update(&seed.to_le_bytes()).finalize_xof()));
     for number in 0..MOVES {
-        if one_move(&mut site, &mut dice, number).is_some() {
+        if one_move(&mut site, &mut rng, number).is_some() {
             site.check().map_err(|why| format!("move {number}: {why}"))?;
         }
     }
@@ -56,58 +56,59 @@ pub fn run(seed: u64) -> Checked<Vec<&'static str>> {
     }
 }
 
-/// `None`: nothing came of it.
-fn one_move(site: &mut Site, dice: &mut Dice, number: u64) -> Option<()> {
-    let (state, host) = (site.state(), site.cluster.host(dice.below(3)));
+/// Executes one random step. `None` if it had no effect.
+fn one_move(site: &mut Site, rng: &mut Rng, number: u64) -> Option<()> {
+    let (state, host) = (site.state(), site.cluster.host(rng.below(3)));
     let awake = site.workers.iter().filter(|(_, worker)| !site.stopped.contains(&worker.host));
-    let (token, guest) = (dice.key(awake), dice.key(site.guests.iter()));
-    match dice.below(200) {
-        0..60 => site.work(token?, dice.toss()),
-        60..120 => drop(site.take(host, dice.key(state.jobs.iter())?)?),
-        120..145 => site.write(guest?, dice.below(6) as u8, number)?,
-        145..175 => drop(site.user(order(site, dice, number)?).ok()?),
+    let (token, guest) = (rng.key(awake), rng.key(site.guests.iter()));
+    match rng.below(200) {
+        0..60 => site.work(token?, rng.toss()),
+        60..120 => drop(site.take(host, rng.key(state.jobs.iter())?)?),
+        120..145 => site.write(guest?, rng.below(6) as u8, number)?,
+        145..175 => drop(site.user(order(site, rng, number)?).ok()?),
         175..185 => site.tick(),
-        185..188 => drop(site.user(Command::VmStart { vm: dice.key(state.vms.iter())?, host: None })),
+        185..188 => drop(site.user(Command::VmStart { vm: rng.key(state.vms.iter())?, host: None })),
         188 => shut_down(site, guest?),
-        189 if dice.toss() => site.end(token?, Outcome::Interrupted),
+        189 if rng.toss() => site.end(token?, Outcome::Interrupted),
         189 => site.end(token?, Outcome::Failed("an I/O error".to_owned())),
         190..193 => wake(site, host),
         _ if host == HostId(1) => {}
         193..196 if site.workers.values().any(|worker| worker.host == host) => drop(site.stopped.insert(host)),
         _ if site.stopped.contains(&host) => {
-            site.duty(Command::HostLost { host });
-            (dice.below(4) > 0).then(|| site.user(Command::HostConfirmOff { host }));
+            site.leader_task(Command::HostLost { host });
+            (rng.below(4) > 0).then(|| site.user(Command::HostConfirmOff { host }));
             site.tick();
         }
-        // The role goes to a host to which something can happen.
+        // Move the SPM role to a host that can fail.
         _ if state.keeper(NAS) == Some(HostId(1)) => {
-            let _ = site.ask(Actor::Host(HostId(1)), HostId(1), Command::SpmRelease { data_center: DataCenterId(1) });
-            site.duty(Command::SpmGrant { data_center: DataCenterId(1), host });
+            let _ =
+                site.submit(Actor::Host(HostId(1)), HostId(1), Command::SpmRelease { data_center: DataCenterId(1) });
+            site.leader_task(Command::SpmGrant { data_center: DataCenterId(1), host });
         }
         _ => {}
     }
     Some(())
 }
 
-fn order(site: &Site, dice: &mut Dice, number: u64) -> Option<Command> {
+fn order(site: &Site, rng: &mut Rng, number: u64) -> Option<Command> {
     use StorageCommand::*;
     let (state, name, note) = (site.state(), format!("n{number}"), String::new());
-    let (vm, disk, domain) = (dice.key(state.vms.iter())?, dice.key(state.disks.iter())?, [NAS, SAN][dice.below(2)]);
-    let (kept, template) = (dice.key(state.snapshots.iter()), dice.key(state.templates.iter()));
+    let (vm, disk, domain) = (rng.key(state.vms.iter())?, rng.key(state.disks.iter())?, [NAS, SAN][rng.below(2)]);
+    let (kept, template) = (rng.key(state.snapshots.iter()), rng.key(state.templates.iter()));
     let from = [None, kept.map(|(vm, id)| Original::Snapshot(vm, id)), template.map(Original::Template)];
-    let from = from[dice.below(3)].unwrap_or(Original::Vm(vm));
-    let command = match dice.below(24) {
-        0..6 => SnapshotCreate { vm, name: Some(name), note, memory: dice.below(4) == 0 },
+    let from = from[rng.below(3)].unwrap_or(Original::Vm(vm));
+    let command = match rng.below(24) {
+        0..6 => SnapshotCreate { vm, name: Some(name), note, memory: rng.below(4) == 0 },
         6..11 => SnapshotRemove { vm: kept?.0, snapshot: kept?.1 },
-        11..13 => SnapshotRestore { vm: kept?.0, snapshot: kept?.1, preview: dice.toss(), memory: false },
+        11..13 => SnapshotRestore { vm: kept?.0, snapshot: kept?.1, preview: rng.toss(), memory: false },
         13..16 => DiskMove { disk, domain },
         16 => DiskResize { disk, bytes: (1 + number / 32) * MIB },
         17..20 if state.vms.len() < 5 => {
-            VmClone { name, from, full: false, domain: dice.toss().then_some(domain), change: Box::default() }
+            VmClone { name, from, full: false, domain: rng.toss().then_some(domain), change: Box::default() }
         }
         20 if state.templates.len() < 2 => TemplateCreate { name, note, from, domain: Some(domain), seal: false },
         21 => TemplateRemove { template: template? },
-        22 => JobCancel { job: dice.key(state.jobs.iter())? },
+        22 => JobCancel { job: rng.key(state.jobs.iter())? },
         23 if state.vms.len() > 2 => return Some(Command::VmDelete { vm }),
         _ => return None,
     };
@@ -116,7 +117,7 @@ fn order(site: &Site, dice: &mut Dice, number: u64) -> Option<Command> {
 
 fn wake(site: &mut Site, host: HostId) {
     site.stopped.remove(&host);
-    site.duty(Command::HostRecover { host });
+    site.leader_task(Command::HostRecover { host });
 }
 
 fn shut_down(site: &mut Site, vm: VmId) {
@@ -126,22 +127,23 @@ fn shut_down(site: &mut Site, vm: VmId) {
     }
 }
 
-/// What the domains say of themselves is all that a new site needs, and it deletes nothing while it has only one of them.
+/// The domain metadata is enough for a new site to import everything, and that site deletes nothing while it has only
+/// one of the domains.
 fn import_elsewhere(site: &Site) -> Checked {
     let old = site.state();
     for domains in [[NAS, SAN], [SAN, NAS]] {
-        let mut heir = Cluster::of(1);
+        let mut new_site = Cluster::of(1);
         for domain in domains {
-            add_domain(&mut heir, domain);
+            add_domain(&mut new_site, domain);
             let found = Description::of(&old, domain).expect("a domain").items;
             for items in found.chunks(7).map(<[_]>::to_vec).chain([Vec::new()]) {
-                heir.root(StorageCommand::DomainStock { domain, items }.into()).map_err(|why| why.to_string())?;
+                new_site.root(StorageCommand::DomainStock { domain, items }.into()).map_err(|why| why.to_string())?;
             }
-            if let Some(chore) = statemachine::storage::chores::due(&heir.fold.state, 0).first() {
-                return Err(format!("the new site takes something for unused: {chore:?}"));
+            if let Some(command) = statemachine::storage::chores::due(&new_site.fold.state, 0).first() {
+                return Err(format!("the new site considers something unused: {command:?}"));
             }
         }
-        let new = &heir.fold.state;
+        let new = &new_site.fold.state;
         if (&new.disks, &new.snapshots, &new.templates, new.vms.len())
             != (&old.disks, &old.snapshots, &old.templates, old.vms.len())
         {

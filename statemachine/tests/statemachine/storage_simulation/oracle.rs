@@ -1,4 +1,5 @@
-//! What each disk and snapshot has to hold, from what users were told. It knows no layers. Each VM has one disk.
+//! The expected contents of each disk and snapshot, derived from the events that users see. The oracle does not model
+//! layers. Each VM has one disk.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +15,7 @@ use super::medium::{Content, Medium};
 pub struct Oracle {
     pub disks: BTreeMap<DiskId, Content>,
     snapshots: BTreeMap<SnapshotId, Content>,
-    /// A copy is as its original was at some moment since it was ordered.
+    /// Pending copies. Each must equal its source at some moment after it was ordered.
     unmade: BTreeMap<DiskId, (Option<DiskId>, Vec<Content>)>,
     jobs: BTreeSet<JobId>,
 }
@@ -44,7 +45,7 @@ impl Oracle {
         Some((Some(disk), vec![self.disks[&disk].clone()]))
     }
 
-    pub fn hear(&mut self, state: &State, medium: &Medium, command: &Command, event: &Event) -> Checked {
+    pub fn observe(&mut self, state: &State, medium: &Medium, command: &Command, event: &Event) -> Checked {
         match event {
             Event::DiskDefined(e) if !self.disks.contains_key(&e.disk) => match e.definition.top {
                 None => {
@@ -66,12 +67,12 @@ impl Oracle {
             Event::JobOrdered(e) => drop(self.jobs.insert(e.job)),
             Event::JobEnded(e) => {
                 let has_cause = |why: &String| {
-                    ["cancelled", "guest ended", "an I/O error", "was aborted", "interrupted the copy"]
+                    ["cancelled", "guest stopped", "an I/O error", "was aborted", "interrupted the copy"]
                         .iter()
                         .any(|it| why.contains(it))
                 };
                 if !self.jobs.remove(&e.job) || !e.failure.as_ref().is_none_or(has_cause) {
-                    return Err(format!("a job ended twice, or failed for nothing: {e:?}"));
+                    return Err(format!("a job ended twice, or failed without a cause: {e:?}"));
                 }
             }
             _ => {}

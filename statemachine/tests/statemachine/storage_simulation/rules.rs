@@ -1,4 +1,4 @@
-//! Rules that the dice do not reach. One story each.
+//! Tests of storage rules that the random simulation does not reach, one scenario each.
 
 use statemachine::command::{Actor, Command, DomainChange, StorageCommand, StorageReport, VmChange, VmSpecChange};
 use statemachine::ids::DataCenterId;
@@ -12,9 +12,9 @@ use super::site::{NAS, SAN, Site, add_domain, new_disk};
 use crate::cluster::Cluster;
 
 #[track_caller]
-pub(super) fn refuses(site: &mut Site, command: impl Into<Command>, words: &str) {
-    let said = site.user(command).expect_err(words);
-    assert!(said.contains(words), "{said}");
+pub(super) fn assert_rejected(site: &mut Site, command: impl Into<Command>, expected: &str) {
+    let error = site.user(command).expect_err(expected);
+    assert!(error.contains(expected), "{error}");
 }
 
 pub(super) fn snapshot(site: &Site, vm: &str) -> StorageCommand {
@@ -22,7 +22,7 @@ pub(super) fn snapshot(site: &Site, vm: &str) -> StorageCommand {
 }
 
 #[test]
-fn a_schedule_keeps_its_newest_snapshots_and_all_that_people_took() {
+fn a_schedule_keeps_its_newest_snapshots_and_all_manual_ones() {
     let mut site = Site::new();
     let vm = site.cluster.vm("web");
     site.ok(snapshot(&site, "web"));
@@ -36,12 +36,12 @@ fn a_schedule_keeps_its_newest_snapshots_and_all_that_people_took() {
 }
 
 #[test]
-fn a_chain_has_an_end_and_can_still_be_moved_there() {
+fn a_chain_at_its_length_limit_can_still_be_moved() {
     let mut site = Site::new();
     site.ok(Command::VmStart { vm: site.cluster.vm("web"), host: None });
     let (more, disk) = (snapshot(&site, "web"), site.state().find_disk("web").unwrap());
     (1..CHAIN_MAX).for_each(|_| site.ok(more.clone()));
-    refuses(&mut site, more, "quorate snapshot list web");
+    assert_rejected(&mut site, more, "quorate snapshot list web");
     site.ok(StorageCommand::DiskMove { disk, domain: SAN });
     assert_eq!(
         site.state().volumes.values().filter(|it| it.disk == disk).map(|it| it.domain).collect::<Vec<_>>(),
@@ -55,8 +55,8 @@ fn a_host_without_a_domain_takes_no_guests_and_no_spm_unless_all_are_without_it(
     let (spm, vm) = (site.state().keeper(SAN).unwrap(), site.cluster.vm("web"));
     let lost = StorageReport::Reach { domain: SAN, trouble: Some("no path".to_owned()) };
     site.report(spm, lost.clone()).and_then(|_| site.settle()).unwrap();
-    refuses(&mut site, Command::VmStart { vm, host: Some(spm) }, "no path");
-    site.ask(Actor::Host(spm), spm, Command::SpmRelease { data_center: DataCenterId(1) }).unwrap();
+    assert_rejected(&mut site, Command::VmStart { vm, host: Some(spm) }, "no path");
+    site.submit(Actor::Host(spm), spm, Command::SpmRelease { data_center: DataCenterId(1) }).unwrap();
     site.report(site.cluster.host(0), lost.clone()).and_then(|_| site.settle()).unwrap();
     assert_eq!(site.state().keeper(NAS), Some(site.cluster.host(2)));
     for index in 0..3 {
@@ -65,7 +65,7 @@ fn a_host_without_a_domain_takes_no_guests_and_no_spm_unless_all_are_without_it(
     let state = site.state();
     assert_eq!(state.domain_status(SAN, state.domains.get(&SAN).unwrap()), DomainStatus::Inactive);
     site.ok(Command::VmStart { vm, host: Some(spm) });
-    refuses(&mut site, new_disk("more", SAN, MIB), "Inactive");
+    assert_rejected(&mut site, new_disk("more", SAN, MIB), "Inactive");
 }
 
 #[test]
@@ -73,7 +73,7 @@ fn a_full_domain_makes_nothing_new_and_still_deletes() {
     let mut site = Site::new();
     let space = Space { total_bytes: 1000 * GIB, free_bytes: 4 * GIB };
     site.report(site.state().keeper(NAS).unwrap(), StorageReport::Space { domain: NAS, space }).unwrap();
-    refuses(&mut site, new_disk("more", NAS, MIB), "4 GiB free");
+    assert_rejected(&mut site, new_disk("more", NAS, MIB), "4 GiB free");
     site.ok(Command::VmDelete { vm: site.cluster.vm("web") });
     assert!(site.state().volumes.values().all(|volume| volume.domain == SAN));
 }
@@ -102,10 +102,14 @@ fn a_domain_in_use_stays_active_and_one_in_maintenance_starts_no_guest() {
     let change = DomainChange { phase: Some(DomainPhase::Maintenance), ..DomainChange::default() };
     let [web, db] = ["web", "db"].map(|name| Command::VmStart { vm: site.cluster.vm(name), host: None });
     site.ok(web);
-    refuses(&mut site, StorageCommand::DomainChange { domain: NAS, change: change.clone() }, "quorate vm stop web");
-    refuses(&mut site, StorageCommand::DomainRemove { domain: NAS, force: true }, "quorate vm stop web");
+    assert_rejected(
+        &mut site,
+        StorageCommand::DomainChange { domain: NAS, change: change.clone() },
+        "quorate vm stop web",
+    );
+    assert_rejected(&mut site, StorageCommand::DomainRemove { domain: NAS, force: true }, "quorate vm stop web");
     site.ok(StorageCommand::DomainChange { domain: SAN, change });
-    refuses(&mut site, db, "quorate storage activate san");
+    assert_rejected(&mut site, db, "quorate storage activate san");
 }
 
 #[test]
@@ -130,7 +134,7 @@ fn a_disk_that_was_moved_half_way_is_whole_when_its_domain_comes_back() {
     site.cluster.exit("web", statemachine::state::ExitReason::GuestPoweredOff);
     for domain in [NAS, SAN] {
         let change = DomainChange { phase: Some(DomainPhase::Detached), ..DomainChange::default() };
-        refuses(&mut site, StorageCommand::DomainChange { domain, change }, "quorate disk move web");
+        assert_rejected(&mut site, StorageCommand::DomainChange { domain, change }, "quorate disk move web");
     }
     let items = Description::of(&site.state(), SAN).unwrap().items;
     site.user(StorageCommand::DomainRemove { domain: SAN, force: true }).unwrap();
@@ -142,13 +146,13 @@ fn a_disk_that_was_moved_half_way_is_whole_when_its_domain_comes_back() {
 }
 
 #[test]
-fn a_recovered_site_keeps_off_its_shared_domains_until_it_is_told() {
+fn a_recovered_site_does_not_use_shared_domains_until_they_are_activated() {
     let mut site = Site::new();
     let generation = site.state().site.unwrap().generation + 1;
     let job = JobId(site.user(new_disk("more", NAS, MIB)).unwrap().0);
-    site.duty(Command::SiteRecover { generation, ca: Fingerprint([1; 32]) });
+    site.leader_task(Command::SiteRecover { generation, ca: Fingerprint([1; 32]) });
     let start = Command::VmStart { vm: site.cluster.vm("db"), host: None };
-    refuses(&mut site, start, "quorate storage activate san");
+    assert_rejected(&mut site, start, "quorate storage activate san");
     site.tick();
     let spm = site.state().keeper(NAS).unwrap();
     assert_eq!(site.take(spm, job), None);
@@ -169,7 +173,7 @@ fn a_disk_that_an_undo_would_give_back_goes_to_no_other_vm() {
     site.ok(Command::VmChange { vm, change: VmChange { spec, ..VmChange::default() } });
     let snapshot = site.state().snapshots_of(vm)[0].0;
     site.ok(StorageCommand::SnapshotRestore { vm, snapshot, preview: true, memory: false });
-    refuses(&mut site, Cluster::define_on_disk("other", "disk:data", false), "snapshots of vm web have it");
+    assert_rejected(&mut site, Cluster::define_on_disk("other", "disk:data", false), "snapshots of VM web include it");
 }
 
 #[test]
@@ -178,12 +182,12 @@ fn a_job_that_only_a_lost_host_could_do_does_not_keep_its_vm_down() {
     let (host, vm, domain) = (site.cluster.host(2), site.cluster.vm("web"), DomainId(uuid::Uuid::max()));
     let place = DomainPlace::Local { host, path: "/srv/own".to_owned() };
     let add = StorageCommand::DomainAdd { domain, name: "own".to_owned(), place, secret: None, generation: 1 };
-    site.ask(Actor::Root(host), host, add.into()).unwrap();
+    site.submit(Actor::Root(host), host, add.into()).unwrap();
     site.ok(StorageCommand::DomainStock { domain, items: Vec::new() });
     site.ok(Command::VmStart { vm, host: Some(host) });
     site.user(StorageCommand::DiskMove { disk: site.state().find_disk("web").unwrap(), domain }).unwrap();
     site.stopped.insert(host);
-    site.duty(Command::HostLost { host });
+    site.leader_task(Command::HostLost { host });
     site.ok(Command::HostConfirmOff { host });
     site.ok(Command::VmStart { vm, host: None });
     assert_ne!(site.cluster.permit("web").host, host);
@@ -248,7 +252,7 @@ fn the_move_of_a_second_disk_waits_for_that_of_the_first() {
     let [_, second] =
         [web, data].map(|disk| JobId(site.user(StorageCommand::DiskMove { disk, domain: SAN }).unwrap().0));
     for disk in [web, data] {
-        refuses(&mut site, StorageCommand::DiskMove { disk, domain: NAS }, "is under way");
+        assert_rejected(&mut site, StorageCommand::DiskMove { disk, domain: NAS }, "is in progress");
     }
     assert_eq!(site.take(site.cluster.permit("web").host, second), None);
     site.settle().unwrap();
@@ -271,7 +275,7 @@ fn no_guest_opens_a_top_whose_header_a_fenced_host_may_still_write() {
         let rebase = site.take(paused, job).unwrap();
         assert!(site.state().attempts.get(&rebase).unwrap().written().eq([exposed]));
         site.stopped.insert(paused);
-        site.duty(Command::HostLost { host: paused });
+        site.leader_task(Command::HostLost { host: paused });
         site.user(Command::HostConfirmOff { host: paused }).unwrap();
         site.user(Command::VmStart { vm, host: None }).unwrap();
         for _ in 0..20 {

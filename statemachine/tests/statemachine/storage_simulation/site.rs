@@ -1,4 +1,5 @@
-//! Three hosts with a directory and a LUN, doing as hostd does. The first leads, and nothing happens to it.
+//! Three simulated hosts that behave like hostd, with a directory domain and a LUN domain. The first host leads and
+//! never fails.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -20,7 +21,7 @@ pub const SAN: DomainId = DomainId(Uuid::from_u128(2));
 
 pub struct Worker {
     pub host: HostId,
-    /// When it took its step.
+    /// The state at the time that the worker claimed its step.
     knows: State,
     tasks: VecDeque<Task>,
     guest: Option<(VmId, Permit)>,
@@ -28,7 +29,7 @@ pub struct Worker {
 
 pub struct Guest {
     pub permit: Permit,
-    /// By which it has opened its disk. `None` while that is closed.
+    /// The state with which the guest opened its disk. `None` while the disk is closed.
     opened: Option<State>,
 }
 
@@ -43,7 +44,7 @@ pub struct Site {
     fault: Checked,
 }
 
-/// Up to where what is on it is told.
+/// Adds a domain, up to but not including the import of its contents.
 pub fn add_domain(cluster: &mut Cluster, domain: DomainId) {
     let luns = vec!["/dev/lun".to_owned()];
     let (name, place) = match domain {
@@ -76,7 +77,7 @@ impl Site {
         let (medium, oracle, workers, guests, stopped, events) = Default::default();
         let mut site =
             Site { cluster: Cluster::of(3), medium, oracle, workers, guests, stopped, events, fault: Ok(()) };
-        site.duty(Command::SpmGrant { data_center: DataCenterId(1), host: site.cluster.host(1) });
+        site.leader_task(Command::SpmGrant { data_center: DataCenterId(1), host: site.cluster.host(1) });
         for (name, domain) in [("web", NAS), ("db", SAN)] {
             add_domain(&mut site.cluster, domain);
             site.ok(StorageCommand::DomainStock { domain, items: Vec::new() });
@@ -90,13 +91,13 @@ impl Site {
         self.cluster.fold.state.clone()
     }
 
-    pub fn ask(&mut self, actor: Actor, origin: HostId, command: Command) -> Checked<Seq> {
+    pub fn submit(&mut self, actor: Actor, origin: HostId, command: Command) -> Checked<Seq> {
         let request = self.cluster.request(actor, origin, command);
         self.cluster.clock_ms += 1;
         match self.cluster.fold.decide(&request, self.cluster.clock_ms) {
             Decision::Rejected(why) => Err(why.to_string()),
-            Decision::Settled(answer) => Ok(answer.seq),
-            Decision::Batch { batch, sealed, answer } => {
+            Decision::Settled(response) => Ok(response.seq),
+            Decision::Batch { batch, sealed, answer: response } => {
                 self.cluster.fold.apply_sealed(&sealed).expect("what was decided applies");
                 let state = self.state();
                 for event in &batch.events {
@@ -104,43 +105,43 @@ impl Site {
                     self.fault = self
                         .fault
                         .clone()
-                        .and_then(|()| self.oracle.hear(&state, &self.medium, &request.command, event));
+                        .and_then(|()| self.oracle.observe(&state, &self.medium, &request.command, event));
                 }
                 self.guests.retain(|id, guest| state.vms.get(id).is_some_and(|vm| vm.permit == Some(guest.permit)));
-                Ok(answer.seq)
+                Ok(response.seq)
             }
         }
     }
 
     pub fn user(&mut self, command: impl Into<Command>) -> Checked<Seq> {
-        self.ask(Actor::Root(HostId(1)), HostId(1), command.into())
+        self.submit(Actor::Root(HostId(1)), HostId(1), command.into())
     }
 
-    /// It is accepted, and all that follows from it is done.
+    /// Submits a command that must be accepted, and runs all resulting work.
     #[track_caller]
     pub fn ok(&mut self, command: impl Into<Command>) {
         self.user(command).and_then(|_| self.settle()).unwrap();
     }
 
-    pub fn duty(&mut self, command: Command) {
-        let _ = self.ask(Actor::Duty(HostId(1)), HostId(1), command);
+    pub fn leader_task(&mut self, command: Command) {
+        let _ = self.submit(Actor::Duty(HostId(1)), HostId(1), command);
     }
 
     pub fn report(&mut self, host: HostId, report: StorageReport) -> Checked<Seq> {
-        self.ask(Actor::Host(host), host, StorageCommand::Report { host, report }.into())
+        self.submit(Actor::Host(host), host, StorageCommand::Report { host, report }.into())
     }
 
-    /// The leader's duties, and the start of guests that have a permit.
+    /// Runs the leader tasks, and starts the guests that have a permit.
     pub fn tick(&mut self) {
         let state = self.state();
         let due = planner::due(&state, HostId(1)).into_iter().chain(chores::due(&state, self.cluster.clock_ms));
-        due.for_each(|command| self.duty(command));
+        due.for_each(|command| self.leader_task(command));
         for (vm, permit) in state.vms.iter().filter_map(|(id, vm)| Some((*id, vm.permit?))) {
             if !self.guests.contains_key(&vm) && !self.stopped.contains(&permit.host) {
                 self.guests.insert(vm, Guest { permit, opened: Some(state.clone()) });
                 let (report, status) = (self.cluster.report(permit.host), GuestStatus::Up);
                 let up = Command::ReportVmStatus { report, vm, epoch: permit.epoch, status };
-                self.ask(Actor::Host(permit.host), permit.host, up).expect("its own guest");
+                self.submit(Actor::Host(permit.host), permit.host, up).expect("its own guest");
             }
         }
     }
@@ -152,7 +153,7 @@ impl Site {
         self.medium.write(opened, opened.disks.get(&disk)?.top?, &blocks)
     }
 
-    /// One thread of a host has a guest's disks at a time.
+    /// Claims the job's next step for `host`. Only one worker at a time holds a guest's disks.
     pub fn take(&mut self, host: HostId, job: JobId) -> Option<Seq> {
         let state = self.state();
         let guest = state.jobs.get(&job)?.vm.and_then(|vm| Some((vm, state.vms.get(&vm)?.permit?)));
@@ -165,7 +166,7 @@ impl Site {
         Some(token)
     }
 
-    /// One task, or the report.
+    /// Runs the attempt's next task, or sends its final report.
     pub fn work(&mut self, token: Seq, guest_is_fast: bool) {
         let Some(worker) = self.workers.get_mut(&token).filter(|it| !self.stopped.contains(&it.host)) else { return };
         let guest = worker.guest.and_then(|(vm, permit)| self.guests.get_mut(&vm).filter(|it| it.permit == permit));
@@ -183,7 +184,7 @@ impl Site {
     pub fn end(&mut self, token: Seq, outcome: Outcome) {
         let worker = self.workers.remove(&token).expect("at work");
         let before = self.state();
-        self.report(worker.host, StorageReport::Ended { token, outcome }).expect("an end is always heard");
+        self.report(worker.host, StorageReport::Ended { token, outcome }).expect("a final report is always accepted");
         if before.attempts.get(&token).is_some_and(|it| it.fenced) && before.jobs != self.state().jobs {
             self.fault = Err(format!("the report of attempt {token}, which is fenced, has changed a job"));
         }
@@ -194,7 +195,7 @@ impl Site {
         }
     }
 
-    /// Until nothing is left to do.
+    /// Runs leader tasks and jobs until nothing is left to do.
     pub fn settle(&mut self) -> Checked {
         for _ in 0..1000 {
             let before = self.cluster.fold.head.seq;
@@ -210,7 +211,7 @@ impl Site {
                 return Ok(());
             }
         }
-        Err(format!("it never comes to rest: {:?}", self.state().jobs.values().collect::<Vec<_>>()))
+        Err(format!("the site never becomes idle: {:?}", self.state().jobs.values().collect::<Vec<_>>()))
     }
 
     pub fn check(&self) -> Checked {

@@ -1,4 +1,4 @@
-//! Random steps about devices that come and leave, memory, processors, and how guests may be moved.
+//! Random steps about hot-plug, memory targets, host CPUs and migration policies.
 
 use pnet_base::MacAddr;
 use statemachine::command::{Command, ReportId, VmChange, VmSpecChange};
@@ -9,14 +9,14 @@ use statemachine::state::{
 
 use super::Step;
 
-pub enum Said {
+pub enum SentBy {
     User(Command),
     Host(Command),
 }
 
-pub fn step(state: &State, step: &Step, vm: VmId, epoch: Epoch, report: ReportId) -> Said {
+pub fn step(state: &State, step: &Step, vm: VmId, epoch: Epoch, report: ReportId) -> SentBy {
     let Step { action, a, b, .. } = *step;
-    let change = |spec| Said::User(Command::VmChange { vm, change: VmChange { spec, ..VmChange::default() } });
+    let change = |spec| SentBy::User(Command::VmChange { vm, change: VmChange { spec, ..VmChange::default() } });
     match action {
         53 | 54 => change(VmSpecChange { plug: plug(a, b), ..VmSpecChange::default() }),
         55 => {
@@ -29,24 +29,24 @@ pub fn step(state: &State, step: &Step, vm: VmId, epoch: Epoch, report: ReportId
             let plugs = state.plugs.get(&vm).cloned().unwrap_or_default();
             let about: Vec<&String> = plugs.leaving.iter().chain(&plugs.coming).collect();
             let device = about.get(usize::from(a) % about.len().max(1)).map_or("root", |device| device.as_str());
-            let words = || "not now".to_owned();
-            let word = match b % 5 {
+            let detail = || "not now".to_owned();
+            let status = match b % 5 {
                 0 => DeviceReport::Plugged,
-                1 => DeviceReport::NotPlugged(words()),
-                2 => DeviceReport::Kept(words()),
+                1 => DeviceReport::NotPlugged(detail()),
+                2 => DeviceReport::Kept(detail()),
                 _ => DeviceReport::Unplugged,
             };
             let epoch = if b.is_multiple_of(9) { Epoch(epoch.0.saturating_sub(1)) } else { epoch };
-            Said::Host(Command::ReportVmDevice { report, vm, epoch, device: device.to_owned(), word })
+            SentBy::Host(Command::ReportVmDevice { report, vm, epoch, device: device.to_owned(), word: status })
         }
-        58 if a.is_multiple_of(2) => Said::User(Command::VmMemory { vm, mib: 64 + u64::from(b % 4) * 64 }),
+        58 if a.is_multiple_of(2) => SentBy::User(Command::VmMemory { vm, mib: 64 + u64::from(b % 4) * 64 }),
         58 => {
             let policy = MigrationPolicy { downtime_ms: Some(u32::from(b % 50)), ..MigrationPolicy::default() };
-            Said::User(Command::ClusterMigrationPolicy { cluster: ClusterId(1), policy })
+            SentBy::User(Command::ClusterMigrationPolicy { cluster: ClusterId(1), policy })
         }
         _ if a.is_multiple_of(4) => {
             let machine = HostMachine { kernel: format!("6.{}", b % 3), ..HostMachine::default() };
-            Said::Host(Command::ReportMachine { report, machine: Box::new(machine) })
+            SentBy::Host(Command::ReportMachine { report, machine: Box::new(machine) })
         }
         _ => {
             let models = CpuModel::NAMED[usize::from(a % 3).min(2)..].to_vec();
@@ -58,12 +58,12 @@ pub fn step(state: &State, step: &Step, vm: VmId, epoch: Epoch, report: ReportId
                 tsc_khz: 2_000_000,
                 scales_tsc: false,
             };
-            Said::Host(Command::ReportProcessor { report, processor })
+            SentBy::Host(Command::ReportProcessor { report, processor })
         }
     }
 }
 
-/// Few disks, so that two VMs ask for the same one.
+/// Few disks, so that two VMs request the same one.
 fn plug(a: u16, b: u16) -> Devices {
     match b % 4 {
         0 => {

@@ -1,4 +1,4 @@
-//! A small world in which random steps become requests about things that exist, or nearly do.
+//! A generator that turns random steps into requests, mostly about entities that exist.
 
 mod devices;
 pub mod people;
@@ -92,11 +92,11 @@ pub fn spec(a: u16) -> VmSpec {
         disks.push(Disk { shareable: true, ..Disk::raw("common", "/srv/common") });
     }
     if a.is_multiple_of(6) {
-        // On what another may write as its own.
+        // Backed by an image that another VM may write.
         let backing = vec![BackingImage { path: format!("/srv/disk{}", a % 12 / 2), format: DiskFormat::Raw }];
         disks.push(Disk { format: DiskFormat::Qcow2, backing, ..Disk::raw("data", &format!("/srv/top{a}")) });
     }
-    // Few addresses, so that two VMs ask for the same; a card without one gets its own.
+    // Few MAC addresses, so that two VMs request the same one. A NIC without one gets a generated address.
     let nic = |mac| Nic { mac, ..Nic::new("lan", "br0") };
     let nics = match a % 7 {
         2 => vec![nic(None)],
@@ -135,7 +135,7 @@ impl World {
             if step.b.is_multiple_of(50) { self.clock_ms.saturating_sub(500_000) } else { self.clock_ms + 700 };
         self.counter += 1;
         let Step { action, a, b, .. } = *step;
-        // Rare ways need many steps.
+        // Rare code paths need more steps.
         let action = match action {
             60..=63 => 41,
             64..=67 => 45,
@@ -175,7 +175,7 @@ impl World {
                 let ttl_ms = if b.is_multiple_of(7) { 1 } else { 10_000_000 };
                 (root, leader, Command::TokenCreate { purpose, secret_hash, ttl_ms, note: String::new() })
             }
-            // By root, by a token, or by a browser, which is refused or signs out.
+            // A sign-in or sign-out by root, a token or a session. A session's sign-in is rejected.
             2 if b.is_multiple_of(2) => {
                 self.tokens += 1;
                 let token = pick(&tokens, b / 2).filter(|_| !a.is_multiple_of(4)).map(Actor::Token);
@@ -210,10 +210,10 @@ impl World {
             9 => (root, leader, Command::HostActivate { host: any_host }),
             10 => (root, leader, Command::HostCallBack { host: any_host }),
             11 => {
-                let resting = state.hosts.iter().find(|(_, host)| {
+                let idle = state.hosts.iter().find(|(_, host)| {
                     host.administrative == statemachine::state::Administrative::Maintenance && host.usage.vms == 0
                 });
-                let host = resting.map_or(any_host, |(id, _)| *id);
+                let host = idle.map_or(any_host, |(id, _)| *id);
                 (root, leader, Command::HostRemove { host })
             }
             12 => {
@@ -332,8 +332,8 @@ impl World {
                 suspension_step(state, step, self.counter).unwrap_or((root, leader, Command::VmSuspend { vm: about }))
             }
             53..=59 => match devices::step(state, step, about, epoch, holder_report) {
-                devices::Said::User(command) => (root, leader, command),
-                devices::Said::Host(command) => (Actor::Host(holder), holder, command),
+                devices::SentBy::User(command) => (root, leader, command),
+                devices::SentBy::Host(command) => (Actor::Host(holder), holder, command),
             },
             38 | 39 => (Actor::Host(holder), holder, {
                 let interface = GuestInterface {
@@ -345,15 +345,15 @@ impl World {
                 let epoch = if b.is_multiple_of(9) { Epoch(epoch.0.saturating_sub(1)) } else { epoch };
                 Command::ReportVmGuest { report: holder_report, vm: about, epoch, facts: facts.into() }
             }),
-            // What the leader owes, or a stray duty.
+            // A command that the planner has due, or a stray leader task.
             _ => {
-                let owed = planner::due(state, leader);
+                let due = planner::due(state, leader);
                 let stray = match b % 3 {
                     0 => Command::SpmGrant { data_center: DataCenterId(1), host: any_host },
                     1 if a.is_multiple_of(2) => Command::EventsTrim { upto: Seq(u64::from(b % 64)) },
                     _ => Command::VmPlace { vm },
                 };
-                let command = owed.get(usize::from(b) % (owed.len() + 1)).cloned().unwrap_or(stray);
+                let command = due.get(usize::from(b) % (due.len() + 1)).cloned().unwrap_or(stray);
                 (Actor::Duty(leader), leader, command)
             }
         };
@@ -375,7 +375,7 @@ fn webhook_step(state: &State, step: &Step, leader: HostId) -> (Actor, HostId, C
     match (state.webhooks.is_empty(), b % 5) {
         (false, 0) => (Actor::Root(leader), leader, Command::WebhookRemove { name }),
         (false, 1) => (Actor::Root(leader), leader, Command::WebhookResend { name, after: Seq(u64::from(a % 64)) }),
-        // Sometimes by a leader that does not know it was sent back.
+        // Sometimes by a leader that has not seen a resend.
         (false, 2 | 3) => {
             let known = if a.is_multiple_of(7) { Seq(from.0 + 1) } else { from };
             (Actor::Duty(leader), leader, Command::WebhookAdvance { name, from: known, upto: Seq(from.0 + 3) })
@@ -392,16 +392,16 @@ fn webhook_step(state: &State, step: &Step, leader: HostId) -> (Actor, HostId, C
     }
 }
 
-/// What becomes of a host that is lost, or its fence devices.
+/// A random step of fencing, fence device management or a site upgrade.
 fn fencing_step(state: &State, step: &Step, any_host: HostId) -> (Actor, HostId, Command) {
     let Step { a, b, .. } = *step;
     let leader = state.hosts.iter().next().map_or(any_host, |(id, _)| *id);
-    let (root, duty) = (Actor::Root(leader), Actor::Duty(leader));
+    let (root, leader_task) = (Actor::Root(leader), Actor::Duty(leader));
     let lost: Vec<HostId> = state.losses.iter().map(|(host, _)| *host).collect();
     let host = pick(&lost, a).unwrap_or(any_host);
     let open = state.power_orders.iter().find(|(_, order)| order.outcome.is_none());
     if let Some((host, order)) = open.filter(|_| b.is_multiple_of(2)) {
-        let failed = PowerOutcome::Failed("it does not answer".to_owned());
+        let failed = PowerOutcome::Failed("no response".to_owned());
         let outcome = if a.is_multiple_of(3) { failed } else { PowerOutcome::Done };
         let by = order.by;
         return (Actor::Host(by), by, Command::ReportPower { by, host: *host, order: order.at, outcome });
@@ -410,14 +410,18 @@ fn fencing_step(state: &State, step: &Step, any_host: HostId) -> (Actor, HostId,
     if let Some((host, _)) = unverified.filter(|_| !b.is_multiple_of(3)) {
         let power = if a.is_multiple_of(5) { PowerAction::Off } else { PowerAction::On };
         return (
-            duty,
+            leader_task,
             leader,
             Command::FenceDeviceCheck { host: *host, device: Box::new(fence_device_of(*host)), power },
         );
     }
     if let Some((host, _)) = state.fence_devices.iter().next().filter(|_| a.is_multiple_of(11)) {
         let device = Box::new(fence_device_of(*host));
-        return (duty, leader, Command::FenceDeviceHealth { host: *host, device, is_failing: b.is_multiple_of(2) });
+        return (
+            leader_task,
+            leader,
+            Command::FenceDeviceHealth { host: *host, device, is_failing: b.is_multiple_of(2) },
+        );
     }
     if let Some(known) = state.hosts.get(&host).filter(|_| a.is_multiple_of(17)) {
         let report = Command::ReportService { host, boot: known.facts.boot, is_stopped: b.is_multiple_of(2) };
@@ -428,12 +432,12 @@ fn fencing_step(state: &State, step: &Step, any_host: HostId) -> (Actor, HostId,
         let report = Command::ReportWatchdog { host, disarmed_at: *seq, is_suspended: disarmed.is_some() };
         return (Actor::Host(host), host, report);
     }
-    let at_it = state.upgrades.iter().find_map(|(host, upgrade)| match upgrade.step {
+    let upgrading = state.upgrades.iter().find_map(|(host, upgrade)| match upgrade.step {
         UpgradeStep::UnderWay { order, .. } => Some((*host, order)),
         _ => None,
     });
     match b % 14 {
-        12 => match at_it {
+        12 => match upgrading {
             Some((host, order)) => {
                 let failure = a.is_multiple_of(4).then(|| "no space".to_owned());
                 (Actor::Host(host), host, Command::ReportUpgrade { host, order, failure })
@@ -450,30 +454,30 @@ fn fencing_step(state: &State, step: &Step, any_host: HostId) -> (Actor, HostId,
             // Sometimes of an earlier loss.
             let lost_at = state.losses.get(&host).map_or(Seq(1), |loss| Seq(loss.at.0 - u64::from(a % 13 == 0)));
             let evidence = if b.is_multiple_of(2) { ReleaseEvidence::Lease } else { ReleaseEvidence::Power };
-            (duty, leader, Command::HostFence { host, lost_at, evidence })
+            (leader_task, leader, Command::HostFence { host, lost_at, evidence })
         }
     }
 }
 
-/// What one of the two hosts, or a user, says of a migration that is under way.
+/// A random report or user command for a migration in progress.
 fn migration_step(state: &State, step: &Step, counter: u64) -> Option<(Actor, HostId, Command)> {
     let Step { a, b, .. } = *step;
     let moving: Vec<(VmId, Migration)> = state.migrations.iter().map(|(vm, moving)| (*vm, moving.clone())).collect();
     let (vm, Migration { id, from, to, .. }) = moving.get(usize::from(a) % moving.len().max(1))?.clone();
     // Sometimes an older one, and sometimes the wrong host.
     let migration = if b.is_multiple_of(11) { MigrationId(id.0.saturating_sub(1)) } else { id };
-    let speaker = |right: HostId, wrong: HostId| if b.is_multiple_of(13) { wrong } else { right };
+    let reporter = |right: HostId, wrong: HostId| if b.is_multiple_of(13) { wrong } else { right };
     let report = |host: HostId| {
         let boot = state.hosts.get(&host).map_or(BootId::default(), |host| host.facts.boot);
         ReportId { host, boot, counter }
     };
     let (host, command) = match b % 8 {
         0..=3 => {
-            let host = speaker(to, from);
+            let host = reporter(to, from);
             (host, Command::ReportMigrationLoaded { report: report(host), vm, migration })
         }
         4 | 5 => {
-            let host = speaker(from, to);
+            let host = reporter(from, to);
             let progress = MigrationProgress { round: u32::from(a % 4), ..MigrationProgress::default() };
             (host, Command::ReportMigrationProgress { report: report(host), vm, migration, progress })
         }
@@ -490,7 +494,7 @@ fn migration_step(state: &State, step: &Step, counter: u64) -> Option<(Actor, Ho
     Some((Actor::Host(host), host, command))
 }
 
-/// What becomes of a guest that is being suspended, is suspended, or resumes.
+/// A random step for a guest that is suspending, suspended or resuming.
 fn suspension_step(state: &State, step: &Step, counter: u64) -> Option<(Actor, HostId, Command)> {
     let Step { a, b, .. } = *step;
     let all: Vec<(VmId, Suspension)> = state.suspensions.iter().map(|(vm, it)| (*vm, it.clone())).collect();
@@ -524,7 +528,7 @@ fn suspension_step(state: &State, step: &Step, counter: u64) -> Option<(Actor, H
     Some((actor, origin, command))
 }
 
-/// Of some of what a guest is made of.
+/// A random change to some fields of a VM spec.
 fn some_change(number: u16) -> VmSpecChange {
     let VmSpec { vcpus, memory_mib, disks, nics, release, .. } = spec(number / 3);
     VmSpecChange {

@@ -1,4 +1,4 @@
-//! Random steps about users, roles and directories. Few names, so that they meet.
+//! Random steps about users, roles and directories. Few names, so that they collide.
 
 use statemachine::command::{Actor, Command, Proof, UserChange};
 use statemachine::ids::{ClusterId, HostId, VmId};
@@ -36,8 +36,9 @@ pub fn step(state: &State, step: &Step, vm: VmId, leader: HostId) -> (Actor, Hos
         }
         (6, _) => Command::UserTokenCreate { user, secret_hash, ttl_ms: 5000, note: String::new() },
         (7 | 8, _) => {
-            let said = Proof::Directory { subject: "1".to_owned(), full_name: name, groups: [user.clone()].into() };
-            let proof = if user.is_local() { Proof::Password(password) } else { said };
+            let by_directory =
+                Proof::Directory { subject: "1".to_owned(), full_name: name, groups: [user.clone()].into() };
+            let proof = if user.is_local() { Proof::Password(password) } else { by_directory };
             return (
                 Actor::User { name: user, token: None, address: None },
                 leader,

@@ -1,4 +1,4 @@
-//! What the scheduler is told, at random.
+//! Random steps about affinity groups, labels and scheduling settings.
 
 use std::collections::BTreeSet;
 
@@ -59,8 +59,8 @@ pub fn step(state: &State, step: &Step, vm: VmId, host: HostId, report: ReportId
         }
         6 => match state.vms.iter().find_map(|(vm, known)| Some((*vm, known.permit?))) {
             Some((vm, permit)) if a.is_multiple_of(3) => {
-                let unwell = Command::VmUnwell { vm, epoch: permit.epoch, detail: String::new() };
-                (Actor::Host(permit.host), permit.host, unwell)
+                let probe_failed = Command::VmUnwell { vm, epoch: permit.epoch, detail: String::new() };
+                (Actor::Host(permit.host), permit.host, probe_failed)
             }
             _ => (Actor::Host(host), host, Command::ReportLoad { report, busy: a.is_multiple_of(2) }),
         },
