@@ -1,14 +1,14 @@
-//! Decides queued commands on the leader, and holds every answer until its ground is applied and the lead proved
-//! since (ADR 10).
+//! Decides queued commands on the leader. Holds each response until the batches that it depends on are applied and the
+//! leadership has been confirmed since the decision (ADR 10).
 //!
-//! [`session`] is the pure half: a speculative fold, entries in flight, answers held back; no clock, no runtime. [`shell`]
-//! is the task around it: it begins a session with a barrier, feeds it from a bounded queue, proposes what it decides
-//! `with_leader`, and ends it at the first error, timeout or `Superseded`. Whoever waited is then told to retry with the
-//! same key: what became of a command in flight is unknown, and the key is what makes a retry safe.
+//! [`session`] is the pure part, without clock or runtime: a speculative fold, the entries in flight and the held
+//! responses. [`shell`] is the task around it. It starts a session with a barrier, feeds it from a bounded queue,
+//! proposes its batches `with_leader`, and ends it at the first error, timeout or `Superseded`. Waiting callers must
+//! then retry with the same idempotency key, because the outcome of a command in flight is unknown.
 //!
-//! Why a session: openraft refuses single proposals while it stays leader, and a restarted leader may hold an unapplied
-//! tail. Why answers are held: they may rest on batches that are lost with the leader. (docs/design/hazards.md,
-//! *refused proposal*, *unapplied tail*, *answer without ground*.)
+//! Sessions exist because openraft can reject single proposals while it remains leader, and a restarted leader may have
+//! an unapplied tail. Responses are held because they may depend on batches that are lost with the leader
+//! (docs/design/hazards.md, *refused proposal*, *unapplied tail*, *answer without ground*).
 
 pub mod session;
 pub mod shell;
@@ -19,7 +19,7 @@ use thiserror::Error;
 
 pub use shell::{Decider, DeciderLimits};
 
-/// Why a command was not accepted, or why that is not known.
+/// Why a command was not accepted, or why its outcome is unknown.
 #[derive(Debug, Clone, PartialEq, Error, Serialize, Deserialize)]
 pub enum ProposeError {
     #[error(transparent)]
@@ -27,14 +27,14 @@ pub enum ProposeError {
     /// The outcome is unknown: it may have been accepted. A retry with the same idempotency key is safe.
     #[error("the outcome is not known: {why}; retry with the same idempotency key")]
     Retry { why: String },
-    /// Nothing happened.
-    #[error("the leader has {queued} commands waiting and takes no more now; retry in a moment")]
+    /// The queue is full. The command had no effect.
+    #[error("the leader is busy with {queued} queued commands; retry in a moment")]
     Busy { queued: usize },
-    /// Nothing happened: there is no leader, or this host does not know it.
-    #[error("the cluster has no leader now; retry in a second, and see `quorate host list` if it stays so")]
+    /// There is no leader, or this host does not know it. The command had no effect.
+    #[error("the cluster has no leader now; retry in a second, and check `quorate host list` if this persists")]
     NoLeader,
-    /// Nothing happened: the host that was asked does not lead; `leader` may.
-    #[error("this host does not lead{}; retry", .leader.map(|host| format!(", host {host} does")).unwrap_or_default())]
+    /// The receiving host is not the leader, but `leader` may be. The command had no effect.
+    #[error("this host is not the leader{}; retry", .leader.map(|host| format!(" (the leader is host {host})")).unwrap_or_default())]
     NotLeader { leader: Option<HostId> },
 }
 
@@ -50,23 +50,23 @@ impl From<Rejection> for ProposeError {
     }
 }
 
-/// Whether this host leads. Derived from the full vote, so that two leaderships with a moment of none between them are
-/// never taken for one.
+/// Whether this host is the leader. Derived from the full vote, so that two separate leaderships are never mistaken for
+/// one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Leadership {
     Following {
         leader: Option<HostId>,
     },
     Leading {
-        /// Rises with every session of this process; a duty that spans two sessions was interrupted.
+        /// Increases with every session of this process. A leader task that spans two sessions was interrupted.
         session: u64,
-        /// The session's barrier is applied: decisions rest on everything that earlier leaders committed.
+        /// The session's barrier is applied, so decisions see everything that earlier leaders committed.
         ready: bool,
     },
 }
 
 impl Leadership {
-    /// The session of a leader that decides.
+    /// The session number, if this host is the leader and ready to decide.
     pub fn ready_session(self) -> Option<u64> {
         match self {
             Leadership::Leading { session, ready: true } => Some(session),

@@ -1,13 +1,13 @@
-//! What a host that does not lead sends to the leader: commands, many in one message ([`crate::node`] sends and serves them).
+//! The message in which a follower forwards several commands to the leader. [`crate::node`] sends and serves it.
 
 use serde::{Deserialize, Serialize};
 use statemachine::codec::{self, CodecError};
 use statemachine::command::Request;
 
-/// Commands of one message.
+/// The maximum number of commands in one message.
 pub const TOGETHER: usize = 256;
 
-/// One command as bytes: encoded once, by whoever has it.
+/// A command that its sender has encoded, so that it is encoded only once.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct EncodedCommand(#[serde(with = "serde_bytes")] Vec<u8>);
 
@@ -21,16 +21,19 @@ impl EncodedCommand {
     }
 }
 
-/// The message that carries these commands, in this order.
+/// Encodes a message with these commands, in order.
 pub fn encode(commands: &[EncodedCommand]) -> Vec<u8> {
     codec::encode(&commands)
 }
 
-/// The commands of a message from a peer.
+/// Decodes the commands of a message from a peer.
 pub fn decode(body: &[u8]) -> Result<Vec<Request>, CodecError> {
     let commands: Vec<EncodedCommand> = codec::decode(body)?;
     if commands.len() > TOGETHER {
-        return Err(CodecError::BadValue(format!("{} commands in a message that holds {TOGETHER}", commands.len())));
+        return Err(CodecError::BadValue(format!(
+            "a message has {} commands, but the limit is {TOGETHER}",
+            commands.len()
+        )));
     }
     commands.iter().map(|command| codec::decode(&command.0)).collect()
 }

@@ -1,24 +1,25 @@
-//! The replicated log of Quorate: Raft, its stores, its transport, and the decider.
+//! Quorate's replicated log: Raft, its stores, its transport, and the decider.
 //!
-//! The path of data: a [`statemachine::command::Request`] reaches the leader, is decided into a sealed batch, is
-//! proposed inside a log entry, becomes durable in the write-ahead log of a majority, comes out of the log on every host,
-//! is appended to the fold by compare-and-append, and is served from event segments.
+//! Data flow: a [`statemachine::command::Request`] reaches the leader, which decides it into a sealed batch and
+//! proposes that in a log entry. The entry becomes durable in the write-ahead log of a majority. Every host then
+//! appends the batch to its fold by compare-and-append, and serves it from event segments.
 //!
-//! - [`causes`]: errors in full.
-//! - [`types`]: what openraft is told about us. Nothing else in the product names openraft.
-//! - [`platform`]: clock, disk, entropy and the way to end: everything that a simulation replaces.
+//! - [`causes`]: formats error chains.
+//! - [`types`]: the openraft type configuration. No other crate uses openraft directly.
+//! - [`platform`]: clock, disk, entropy and process exit: everything that a simulation replaces.
 //! - [`tasks`]: supervision of background tasks, here and in hostd.
-//! - [`store`]: what is durable when (README.md has the table).
-//! - [`pki`], [`transport`]: who a peer is, and how hosts talk. [`network`]: Raft's messages on it.
-//! - [`decider`]: commands become batches on the leader, and answers wait for their ground.
-//! - [`machine`]: a state directory belongs to one machine.
-//! - [`recover`]: one host goes on when the majority is lost.
-//! - [`node`]: one host's member: the door for hostd. [`membership`]: who should vote. [`feed`]: members are pushed to, others pull.
-//!   [`forwarded`]: commands on their way to the leader.
+//! - [`store`]: the durable state (README.md has the table of what is durable when).
+//! - [`pki`], [`transport`]: peer authentication and RPC. [`network`]: Raft messages over that transport.
+//! - [`decider`]: turns commands into batches on the leader, and holds each response until the state behind it is
+//!   committed.
+//! - [`machine`]: binds a state directory to one machine.
+//! - [`recover`]: continues with one host after the quorum is permanently lost.
+//! - [`node`]: one host's Raft node, and the API for hostd. [`membership`]: which hosts should vote. [`feed`]: the pull
+//!   protocol for non-members. [`forwarded`]: commands forwarded to the leader.
 //!
-//! docs/design/log.md says what each store is for, docs/protocol/consensus.md how a command becomes a fact.
+//! docs/design/log.md describes the purpose of each store, and docs/protocol/consensus.md how a command is committed.
 //!
-//! Start reading at [`node::NodeOn::propose`], and at [`store::Store::open`] for what is on the disk.
+//! Start reading at [`node::NodeOn::propose`], and at [`store::Store::open`] for the on-disk state.
 
 pub mod decider;
 pub mod feed;

@@ -1,9 +1,10 @@
-//! Whose state directory this is. A host's key, vote and log exist once: on a second machine they would run its guests twice and vote twice.
+//! Binds a state directory to one machine. A second machine with the same key, vote and log would run the host's guests
+//! twice and vote twice.
 //!
-//! Beside the identity lies a record of the machine: its boot, its hardware, and which file the record itself is. A reboot changes the first
-//! alone. What changes more is a clone of the system disk, or a directory that was copied or came back from a backup; such a hostd
-//! belongs to no site until a person says that it is the host ([`adopt`]). Within one boot a directory may be moved as one likes: nothing
-//! runs it twice there, since hostd locks it.
+//! A record next to the identity stores the boot ID, the hardware IDs and the identity of the record file itself. A
+//! reboot changes only the boot ID. Any other change indicates a cloned system disk, or a directory that was copied or
+//! restored from a backup. Such a hostd stays out of the site until an operator confirms that it is the host
+//! ([`adopt`]). Within one boot the directory may be moved freely, because hostd's lock prevents a second instance.
 
 use std::collections::BTreeSet;
 use std::os::unix::fs::MetadataExt;
@@ -16,32 +17,33 @@ use statemachine::codec;
 use statemachine::ids::BootId;
 use thiserror::Error;
 
-/// Of the identity.
+/// The file name in the identity directory.
 const RECORD: &str = "machine";
 
 #[derive(Debug, Error)]
 pub enum MachineError {
     #[error(
-        "the state in {data_dir} is that of host {name}, and this is another machine: {why}. A clone must not run the guests of its original. \
-         To make it a host of its own: `systemctl stop hostd && mv {data_dir} {data_dir}.clone && systemctl start hostd`, then `quorate join \
-         TOKEN`. If the original is off for good, or this is the original with other parts: `systemctl stop hostd && quorate store adopt && \
-         systemctl start hostd`"
+        "the state in {data_dir} belongs to host {name}, but this is another machine: {why}. A clone must not run \
+         the guests of its original. To make it a separate host: `systemctl stop hostd && mv {data_dir} \
+         {data_dir}.clone && systemctl start hostd`, then `quorate join TOKEN`. If the original is permanently off, \
+         or this is the original with replaced hardware: `systemctl stop hostd && quorate store adopt && systemctl \
+         start hostd`"
     )]
     Another { data_dir: String, name: String, why: String },
     #[error("cannot {operation} {path}: {source}", path = path.display())]
     File { operation: &'static str, path: PathBuf, source: io::Error },
 }
 
-/// What tells one machine from another, as far as it says.
+/// The hardware IDs of a machine, where available.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hardware {
-    /// SMBIOS's own number of the board, or of the virtual machine.
+    /// The SMBIOS UUID of the mainboard or VM.
     pub board: Option<String>,
-    /// Addresses of network cards that are parts of the machine.
+    /// The permanent MAC addresses of the physical NICs.
     pub cards: BTreeSet<String>,
 }
 
-/// One file and no copy of it: inode, and when it was born, in nanoseconds.
+/// Identifies a file, but not its copies: the inode and the creation time in nanoseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 struct Place {
     inode: u64,
@@ -56,36 +58,37 @@ struct Record {
 }
 
 impl Hardware {
-    /// As the kernel shows it below `sys`.
+    /// Reads the IDs from the sysfs mounted at `sys`.
     pub fn look(sys: &Path) -> Hardware {
         let read = |path: PathBuf| fs::read_to_string(path).ok().map(|text| text.trim().to_lowercase());
-        let board = read(sys.join("class/dmi/id/product_uuid")).filter(|board| is_of_one_machine(board));
+        let board = read(sys.join("class/dmi/id/product_uuid")).filter(|board| is_unique_uuid(board));
         let links = fs::read_dir(sys.join("class/net")).into_iter().flatten().flatten().map(|entry| entry.path());
-        // Bridges, taps and bonds have no device; a random address is no part of the machine.
+        // Bridges, taps and bonds have no device, and a random MAC address does not identify the machine.
         let real = links.filter(|link| link.join("device").exists());
         let own = real.filter(|link| read(link.join("addr_assign_type")).as_deref() == Some("0"));
         Hardware { board, cards: own.filter_map(|link| read(link.join("address"))).collect() }
     }
 
-    /// Why this cannot be the same machine.
+    /// Why `other` cannot be the same machine.
     fn differs(&self, other: &Hardware) -> Option<&'static str> {
         match (&self.board, &other.board) {
-            (Some(own), Some(others)) => (own != others).then_some("its board has another number"),
+            (Some(own), Some(others)) => (own != others).then_some("its board has a different SMBIOS UUID"),
             _ => {
                 let both_known = !self.cards.is_empty() && !other.cards.is_empty();
-                (both_known && self.cards.is_disjoint(&other.cards)).then_some("it has none of its network cards")
+                (both_known && self.cards.is_disjoint(&other.cards)).then_some("it has none of the original NICs")
             }
         }
     }
 }
 
-/// Some makers write one number into all of their boards.
-fn is_of_one_machine(board: &str) -> bool {
+/// Some vendors give all their boards the same UUID.
+fn is_unique_uuid(board: &str) -> bool {
     let digits: BTreeSet<char> = board.chars().filter(char::is_ascii_hexdigit).collect();
     board.len() == 36 && digits.len() > 2 && board != "03000200-0400-0500-0006-000700080009"
 }
 
-/// Refuses a state directory that another machine's is a copy of; else remembers this one. `name` is for its words.
+/// Fails if the state directory comes from another machine; otherwise records this machine. `name` is for the error
+/// message.
 pub fn check(data_dir: &Path, name: &str, boot: BootId, hardware: &Hardware) -> Result<(), MachineError> {
     let path = data_dir.join("identity").join(RECORD);
     let known = match fs::read(&path) {
@@ -94,11 +97,11 @@ pub fn check(data_dir: &Path, name: &str, boot: BootId, hardware: &Hardware) -> 
         Err(source) => return Err(MachineError::File { operation: "read", path, source }),
     };
     if let Some(known) = known {
-        let place = place_of(&path)?;
+        let place = file_id_of(&path)?;
         if known.boot == boot && known.place == place {
             return Ok(());
         }
-        let copied = (known.place != place).then_some("the directory was copied, or came back from a backup");
+        let copied = (known.place != place).then_some("the directory was copied or restored from a backup");
         let why = known.hardware.differs(hardware).or(copied).filter(|_| known.boot != boot);
         if let Some(why) = why {
             let (data_dir, name, why) = (data_dir.display().to_string(), name.to_owned(), why.to_owned());
@@ -108,7 +111,7 @@ pub fn check(data_dir: &Path, name: &str, boot: BootId, hardware: &Hardware) -> 
     write(&path, boot, hardware)
 }
 
-/// A person's word that no other machine has this state, or ever will again.
+/// Applies the operator's confirmation that no other machine will use this state again.
 pub fn adopt(data_dir: &Path) -> Result<(), MachineError> {
     let path = data_dir.join("identity").join(RECORD);
     match fs::remove_file(&path) {
@@ -119,18 +122,18 @@ pub fn adopt(data_dir: &Path) -> Result<(), MachineError> {
     }
 }
 
-fn place_of(path: &Path) -> Result<Place, MachineError> {
-    let failed = |source| MachineError::File { operation: "look at", path: path.to_owned(), source };
+fn file_id_of(path: &Path) -> Result<Place, MachineError> {
+    let failed = |source| MachineError::File { operation: "stat", path: path.to_owned(), source };
     let inode = fs::metadata(path).map_err(failed)?.ino();
-    // A file system that does not keep it says nothing more than the inode.
-    let seen = rustix::fs::statx(rustix::fs::CWD, path, AtFlags::empty(), StatxFlags::BTIME).ok();
-    let born = seen.filter(|seen| StatxFlags::from_bits_retain(seen.stx_mask).contains(StatxFlags::BTIME));
+    // If the file system has no creation time, only the inode is compared.
+    let stat = rustix::fs::statx(rustix::fs::CWD, path, AtFlags::empty(), StatxFlags::BTIME).ok();
+    let born = stat.filter(|stat| StatxFlags::from_bits_retain(stat.stx_mask).contains(StatxFlags::BTIME));
     let born_ns =
-        born.map_or(0, |seen| i128::from(seen.stx_btime.tv_sec) * 1_000_000_000 + i128::from(seen.stx_btime.tv_nsec));
+        born.map_or(0, |stat| i128::from(stat.stx_btime.tv_sec) * 1_000_000_000 + i128::from(stat.stx_btime.tv_nsec));
     Ok(Place { inode, born_ns })
 }
 
-/// The record names its own file, so that is made first and gets its name last.
+/// The record contains the identity of its own file, so create the file first and rename it last.
 fn write(path: &Path, boot: BootId, hardware: &Hardware) -> Result<(), MachineError> {
     let new = path.with_extension("new");
     let failed = |operation, path: &Path| {
@@ -138,7 +141,7 @@ fn write(path: &Path, boot: BootId, hardware: &Hardware) -> Result<(), MachineEr
         move |source| MachineError::File { operation, path, source }
     };
     let file = fs::File::create(&new).map_err(failed("create", &new))?;
-    let record = Record { boot, place: place_of(&new)?, hardware: hardware.clone() };
+    let record = Record { boot, place: file_id_of(&new)?, hardware: hardware.clone() };
     io::Write::write_all(&mut &file, &codec::encode(&record)).map_err(failed("write", &new))?;
     file.sync_all().map_err(failed("sync", &new))?;
     fs::rename(&new, path).map_err(failed("rename", &new))
@@ -150,7 +153,7 @@ mod tests {
     use uuid::Uuid;
 
     fn machine(board: Option<&str>, cards: &[&str]) -> Hardware {
-        Hardware { board: board.map(str::to_owned), cards: cards.iter().map(|card| (*card).to_owned()).collect() }
+        Hardware { board: board.map(str::to_owned), cards: cards.iter().map(|mac| (*mac).to_owned()).collect() }
     }
 
     fn boot(n: u128) -> BootId {
@@ -170,47 +173,47 @@ mod tests {
     }
 
     #[test]
-    fn a_host_that_reboots_or_gets_another_card_stays_itself() {
+    fn a_reboot_or_a_replaced_nic_is_the_same_machine() {
         let (_root, data) = state();
-        let with_cards = |cards: &[&str]| machine(None, cards);
-        check(&data, "h1", boot(1), &with_cards(&["a", "b"])).unwrap();
-        check(&data, "h1", boot(2), &with_cards(&["a", "b"])).unwrap();
-        check(&data, "h1", boot(3), &with_cards(&["b", "c"])).unwrap();
-        check(&data, "h1", boot(4), &with_cards(&["c", "d"])).unwrap();
+        let with_nics = |cards: &[&str]| machine(None, cards);
+        check(&data, "h1", boot(1), &with_nics(&["a", "b"])).unwrap();
+        check(&data, "h1", boot(2), &with_nics(&["a", "b"])).unwrap();
+        check(&data, "h1", boot(3), &with_nics(&["b", "c"])).unwrap();
+        check(&data, "h1", boot(4), &with_nics(&["c", "d"])).unwrap();
         check(&data, "h1", boot(5), &Hardware::default()).unwrap();
     }
 
     #[test]
-    fn a_clone_is_refused_until_a_person_says_that_it_is_the_host() {
+    fn a_clone_is_rejected_until_it_is_adopted() {
         let (_root, data) = state();
         let original = machine(Some("4c4c4544-0042"), &["a"]);
         check(&data, "h1", boot(1), &original).unwrap();
-        let refusal = check(&data, "h1", boot(2), &machine(Some("4c4c4544-0043"), &["a"])).unwrap_err().to_string();
-        assert!(refusal.contains("h1") && refusal.contains("board") && refusal.contains("store adopt"), "{refusal}");
-        check(&data, "h1", boot(2), &original).expect("the original goes on");
+        let error = check(&data, "h1", boot(2), &machine(Some("4c4c4544-0043"), &["a"])).unwrap_err().to_string();
+        assert!(error.contains("h1") && error.contains("board") && error.contains("store adopt"), "{error}");
+        check(&data, "h1", boot(2), &original).expect("the original still starts");
         adopt(&data).unwrap();
         check(&data, "h1", boot(3), &machine(Some("4c4c4544-0043"), &["a"])).unwrap();
         check(&data, "h1", boot(4), &original).unwrap_err();
     }
 
     #[test]
-    fn a_directory_that_was_copied_is_refused_after_a_boot_whatever_the_hardware_says() {
+    fn a_copied_directory_is_rejected_after_a_reboot_on_any_hardware() {
         let (root, data) = state();
         check(&data, "h1", boot(1), &Hardware::default()).unwrap();
         let copied = root.path().join("copied");
         copy(&data, &copied);
-        let refusal = check(&copied, "h1", boot(2), &Hardware::default()).unwrap_err().to_string();
-        assert!(refusal.contains("copied"), "{refusal}");
+        let error = check(&copied, "h1", boot(2), &Hardware::default()).unwrap_err().to_string();
+        assert!(error.contains("copied"), "{error}");
         // Moved to another disk while the machine runs.
         check(&copied, "h1", boot(1), &Hardware::default()).unwrap();
         check(&copied, "h1", boot(2), &Hardware::default()).unwrap();
     }
 
     #[test]
-    fn numbers_that_a_maker_gave_to_all_boards_say_nothing() {
+    fn placeholder_board_uuids_are_ignored() {
         let all = ["00000000-0000-0000-0000-000000000000", "ffffffff-ffff-ffff-ffff-ffffffffffff", "not settable"];
-        assert!(!all.into_iter().any(is_of_one_machine));
-        assert!(!is_of_one_machine("03000200-0400-0500-0006-000700080009"));
-        assert!(is_of_one_machine("4c4c4544-0042-3510-8057-c4c04f4d3532"));
+        assert!(!all.into_iter().any(is_unique_uuid));
+        assert!(!is_unique_uuid("03000200-0400-0500-0006-000700080009"));
+        assert!(is_unique_uuid("4c4c4544-0042-3510-8057-c4c04f4d3532"));
     }
 }

@@ -1,14 +1,14 @@
-//! Who should be a voter: a pure function from what the cluster believes to the next single step.
+//! Plans the Raft membership: a pure function from the cluster state to the next single step.
 //!
-//! One voter until three hosts are alive, and again when fewer than three belong to the site; else three, or five where
-//! the site asks for them and has them. Other hosts are standby learners, at most four; removed hosts leave. Voters are
-//! kept as they are, but for two reasons: one that was away for ten minutes is replaced by a learner that is there, and
-//! one that shares a failure domain with another by a learner of a domain of its own. One step at a time, through one
-//! controller ([`crate::node::NodeOn::reconcile_membership`]): concurrent changes may end in a joint configuration for
-//! good; one whose leader died halfway is ended by the next leader.
+//! A site has one voter until three hosts are alive, and again when it has fewer than three hosts. Otherwise it has
+//! three, or five if it is configured for five and has enough hosts. Up to four other hosts are standby learners, and
+//! removed hosts leave. A voter is replaced in only two cases: by a reachable learner after it was unreachable for ten
+//! minutes, or by a learner in another failure domain if it shares its domain with a voter. One controller
+//! ([`crate::node::NodeOn::reconcile_membership`]) takes one step at a time, because concurrent changes can leave a
+//! permanent joint configuration. If a leader fails halfway through a change, the next leader completes it.
 //!
-//! A witness votes like any host, but passes the leadership on and never votes alone. The single voter of a two-host
-//! site passes its vote on when it enters maintenance or shuts down.
+//! A witness votes like any host, but transfers the leadership away and is never the only voter. The single voter of a
+//! two-host site transfers its vote when it enters maintenance or shuts down.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,7 +16,7 @@ use statemachine::mutant::{self, Mutant};
 use statemachine::state::{Administrative, Host, Liveness};
 use statemachine::{HostId, State};
 
-/// Below this many hosts one votes alone: two voters are worse than one.
+/// With fewer hosts there is a single voter, because two voters are less available than one.
 pub const VOTERS_MIN: usize = 3;
 pub const STANDBY_LEARNERS: usize = 4;
 
@@ -25,15 +25,15 @@ pub const STANDBY_LEARNERS: usize = 4;
 pub struct Current {
     pub leader: HostId,
     pub voters: BTreeSet<HostId>,
-    /// With the address in the membership entry.
+    /// All members, with their addresses from the membership entry.
     pub addresses: BTreeMap<HostId, String>,
-    /// Learners that hold nearly all of the log: promoting another would stall commits until it caught up.
+    /// Learners that have nearly all of the log. Promoting any other would stall commits until it caught up.
     pub caught_up: BTreeSet<HostId>,
-    /// Hosts that were away for so long that another takes their place among the voters.
+    /// Hosts that have been unreachable long enough to be replaced as voters.
     pub gone: BTreeSet<HostId>,
-    /// The newest membership entry is not committed yet: a change is under way.
+    /// The newest membership entry is not committed yet.
     pub is_changing: bool,
-    /// The voters that a joint configuration leads to.
+    /// The target voters of a joint configuration.
     pub joint: Option<BTreeSet<HostId>>,
 }
 
@@ -49,7 +49,7 @@ pub enum Step {
         host: HostId,
         address: String,
     },
-    /// The member listens elsewhere now.
+    /// The member's address has changed.
     SetAddress {
         host: HostId,
         address: String,
@@ -59,20 +59,21 @@ pub enum Step {
     RemoveLearner {
         host: HostId,
     },
-    /// The leader is to leave: another voter first.
+    /// Transfers the leadership to another voter, before the leader leaves.
     TransferLeader {
         to: HostId,
     },
 }
 
 impl Step {
-    /// A hand-over was asked for, no more, when it is taken; every other step is in the log.
+    /// False for a leadership transfer, which is only requested. Every other step is committed when it has been taken.
     pub fn is_done_when_taken(&self) -> bool {
         !matches!(self, Step::TransferLeader { .. })
     }
 }
 
-/// The next step towards what `state` demands; `None` when there is nothing to do, or nothing that may be done now.
+/// The next step towards the membership that `state` requires. `None` if there is nothing to do, or nothing is allowed
+/// now.
 pub fn plan(state: &State, current: &Current) -> Option<Step> {
     if current.is_changing {
         return None;
@@ -80,14 +81,16 @@ pub fn plan(state: &State, current: &Current) -> Option<Step> {
     if let Some(step) = hand_over(state, current).filter(|_| current.joint.is_none()) {
         return Some(step);
     }
-    // A committed joint configuration: the leader that began the change died before its second half, and nobody else will
-    // take it. Until then every commit needs a majority of both (found by the simulation, seed 50).
+    // A committed joint configuration means that the previous leader failed before the second half of a change.
+    // Complete it, because until then every commit needs a majority of both configurations (found by the simulation,
+    // seed 50).
     let wanted = current.joint.clone().unwrap_or_else(|| wanted_voters(state, current));
     if (wanted != current.voters || current.joint.is_some()) && !wanted.is_empty() {
         if !wanted.contains(&current.leader) {
-            // A leader that removes itself leaves a gap; a voter of both configurations leaves none.
-            let heir = current.voters.intersection(&wanted).next();
-            return heir.map(|to| Step::TransferLeader { to: *to });
+            // A leader that removes itself leaves the site leaderless, so first transfer to a voter of both
+            // configurations.
+            let successor = current.voters.intersection(&wanted).next();
+            return successor.map(|to| Step::TransferLeader { to: *to });
         }
         return Some(Step::SetVoters(wanted));
     }
@@ -126,15 +129,15 @@ fn hand_over(state: &State, current: &Current) -> Option<Step> {
 /// How a host that is about to be removed stops being a voter.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Release {
-    /// It is none.
+    /// The host is not a voter.
     NoVoter,
     Voters(BTreeSet<HostId>),
-    /// It leads: these vote, then that one leads, and takes it out.
+    /// The host is the leader: set these voters, then transfer the leadership to `to`, which removes the host.
     HandOver {
         voters: Option<BTreeSet<HostId>>,
         to: HostId,
     },
-    /// It is the only voter, and nobody else could be one: the site would end with it.
+    /// The host is the only voter and no other host can replace it, so removing it would end the site.
     Nobody,
 }
 
@@ -147,12 +150,12 @@ pub fn release(state: &State, current: &Current, host: HostId) -> Release {
         if let Some(to) = others.min_by_key(|voter| state.is_witness(*voter)) {
             return Release::HandOver { voters: None, to };
         }
-        let able = |other: &HostId| {
+        let is_eligible = |other: &HostId| {
             current.caught_up.contains(other)
                 && state.hosts.get(other).is_some_and(|it| is_alive(it) && !it.is_witness())
         };
-        let heir = current.learners().find(able);
-        return heir.map_or(Release::Nobody, |to| Release::HandOver { voters: Some([host, to].into()), to });
+        let successor = current.learners().find(is_eligible);
+        return successor.map_or(Release::Nobody, |to| Release::HandOver { voters: Some([host, to].into()), to });
     }
     let mut without = state.clone();
     without.hosts.remove(&host);
@@ -162,8 +165,8 @@ pub fn release(state: &State, current: &Current, host: HostId) -> Release {
     }
 }
 
-/// Keeps the voters that still belong, fills up from caught-up learners, and drops to the leader alone when the site
-/// has too few hosts for a majority that survives one of them.
+/// Keeps the voters that are still in the site and fills up from caught-up learners. Shrinks to a single voter if the
+/// site has too few hosts to tolerate a failure.
 fn wanted_voters(state: &State, current: &Current) -> BTreeSet<HostId> {
     let kept: BTreeSet<HostId> = current.voters.iter().copied().filter(|host| state.hosts.contains(host)).collect();
     if state.hosts.len() < VOTERS_MIN {
@@ -176,7 +179,8 @@ fn wanted_voters(state: &State, current: &Current) -> BTreeSet<HostId> {
     let size = voter_count(state);
     while choice.voters.len() > size && choice.drop_one() {}
     while choice.voters.len() < size && choice.add_one() {}
-    // One becomes three at once, and three become five: an even number needs one more answer and survives no more losses.
+    // Grow from one to three, or from three to five, in one step: an even number needs a larger quorum and tolerates no
+    // more failures.
     let alive = state.hosts.iter().filter(|(_, host)| is_alive(host)).count();
     let alone = kept.len() <= 1 && (choice.voters.len() < VOTERS_MIN || alive < VOTERS_MIN);
     let even = choice.voters.len() > kept.len() && kept.len() >= VOTERS_MIN && choice.voters.len() < size;
@@ -191,11 +195,12 @@ fn wanted_voters(state: &State, current: &Current) -> BTreeSet<HostId> {
 
 /// How many hosts should vote in a site of at least three.
 fn voter_count(state: &State) -> usize {
-    let asked = state.site.as_ref().map_or(VOTERS_MIN, |site| site.voters.into());
-    if state.hosts.len() >= asked { asked } else { VOTERS_MIN }
+    let configured = state.site.as_ref().map_or(VOTERS_MIN, |site| site.voters.into());
+    if state.hosts.len() >= configured { configured } else { VOTERS_MIN }
 }
 
-/// A set of voters that is being put together. Whoever leads stays: it cannot take itself out without a gap.
+/// A voter set under construction. The leader always stays in it, because removing itself would leave the site
+/// leaderless.
 struct Choice<'a> {
     state: &'a State,
     current: &'a Current,
@@ -208,40 +213,40 @@ impl Choice<'_> {
         (!domain.is_empty()).then_some(domain)
     }
 
-    /// Another voter would fail together with this host.
-    fn is_doubled(&self, host: HostId) -> bool {
+    /// Whether another voter is in this host's failure domain.
+    fn shares_domain(&self, host: HostId) -> bool {
         let domain = self.domain(host);
         domain.is_some() && self.voters.iter().any(|other| *other != host && self.domain(*other) == domain)
     }
 
-    /// Learners that may vote at once, those first that share no domain with a voter.
+    /// The best learner to promote now, preferring one that shares no failure domain with a voter.
     fn candidate(&self) -> Option<HostId> {
-        let able = |host: &HostId| {
-            let is_there = self.state.hosts.get(host).is_some_and(is_alive);
-            is_there && self.current.caught_up.contains(host) && !self.voters.contains(host)
+        let is_eligible = |host: &HostId| {
+            let is_reachable = self.state.hosts.get(host).is_some_and(is_alive);
+            is_reachable && self.current.caught_up.contains(host) && !self.voters.contains(host)
         };
-        self.current.learners().filter(able).min_by_key(|host| (self.is_doubled(*host), *host))
+        self.current.learners().filter(is_eligible).min_by_key(|host| (self.shares_domain(*host), *host))
     }
 
-    /// The voter that is missed least: away, then doubled, then the newest.
-    fn least(&self) -> Option<HostId> {
+    /// The voter to drop first: an unreachable one, then one that shares a failure domain, then the newest.
+    fn least_needed(&self) -> Option<HostId> {
         let others = self.voters.iter().copied().filter(|host| *host != self.current.leader);
-        others.max_by_key(|host| (self.current.gone.contains(host), self.is_doubled(*host), *host))
+        others.max_by_key(|host| (self.current.gone.contains(host), self.shares_domain(*host), *host))
     }
 
     fn drop_one(&mut self) -> bool {
-        self.least().is_some_and(|host| self.voters.remove(&host))
+        self.least_needed().is_some_and(|host| self.voters.remove(&host))
     }
 
     fn add_one(&mut self) -> bool {
         self.candidate().is_some_and(|host| self.voters.insert(host))
     }
 
-    /// A voter that is away, or doubled, makes room for a learner that is not.
+    /// Replaces a voter that is unreachable or shares a failure domain with a better learner.
     fn replace_one(&mut self) {
-        let (Some(old), Some(new)) = (self.least(), self.candidate()) else { return };
+        let (Some(old), Some(new)) = (self.least_needed(), self.candidate()) else { return };
         let is_gone = self.current.gone.contains(&old);
-        let spreads = self.is_doubled(old) && !self.is_doubled(new);
+        let spreads = self.shares_domain(old) && !self.shares_domain(new);
         if is_gone || spreads {
             self.voters.remove(&old);
             self.voters.insert(new);
@@ -271,12 +276,12 @@ fn joining(state: &State, current: &Current) -> Option<Step> {
     if current.learners().count() < standby {
         return Some(Step::AddLearner { host: *host, address: known.address.clone() });
     }
-    // A learner that is away keeps its slot from one that is there, and could take a voter's place.
-    let away = current.learners().find(|learner| current.gone.contains(learner))?;
-    is_alive(known).then_some(Step::RemoveLearner { host: away })
+    // Evict an unreachable learner, whose slot a reachable host needs in order to replace a voter.
+    let unreachable_learner = current.learners().find(|learner| current.gone.contains(learner))?;
+    is_alive(known).then_some(Step::RemoveLearner { host: unreachable_learner })
 }
 
-/// A host that joined and did not report yet counts: its learner is how it learns that it joined.
+/// A host that has joined but not reported yet counts as alive, because it learns of its join by becoming a learner.
 fn is_alive(host: &Host) -> bool {
     matches!(host.liveness, Liveness::Alive | Liveness::New)
 }
@@ -334,7 +339,7 @@ mod tests {
         hosts.iter().copied().map(HostId).collect()
     }
 
-    /// Host 1 leads, every learner has caught up.
+    /// Host 1 is the leader, and every learner has caught up.
     fn members(voters: &[u64], learners: &[u64]) -> Current {
         let all = voters.iter().chain(learners);
         Current {
@@ -398,7 +403,7 @@ mod tests {
     }
 
     #[test]
-    fn a_voter_that_was_away_for_long_is_replaced_by_one_that_is_there() {
+    fn a_long_unreachable_voter_is_replaced() {
         let site =
             state(&[(1, Liveness::Alive), (2, Liveness::Alive), (3, Liveness::Unreachable), (4, Liveness::Alive)]);
         let current = Current { gone: ids(&[3]), ..members(&[1, 2, 3], &[4]) };
@@ -408,19 +413,19 @@ mod tests {
         let after = converge(&site, current);
         assert_eq!(after.learners().collect::<Vec<_>>(), vec![HostId(3)], "it comes back as a learner");
         let leads = Current { gone: ids(&[1]), ..members(&[1, 2, 3], &[4]) };
-        assert_eq!(plan(&site, &leads), None, "who leads is not away");
+        assert_eq!(plan(&site, &leads), None, "the leader is never unreachable");
     }
 
     #[test]
-    fn a_slot_goes_to_a_host_that_is_there_and_of_another_rack_first() {
+    fn a_slot_goes_to_a_reachable_host_in_another_rack_first() {
         let hosts: Vec<(u64, Liveness)> =
             (1..=10).map(|id| (id, if id == 8 { Liveness::Unreachable } else { Liveness::Alive })).collect();
         let racks: Vec<(u64, &str)> = (1..=10).map(|id| (id, if id == 10 { "b" } else { "a" })).collect();
         let site = with_domains(state(&hosts), &racks);
         let full = members(&[1, 2, 3], &[4, 5, 6, 7]);
-        assert_eq!(plan(&site, &full), None, "every slot is taken by a host that is there");
-        let away = Current { gone: ids(&[5]), ..full.clone() };
-        assert_eq!(plan(&site, &away), Some(Step::RemoveLearner { host: HostId(5) }));
+        assert_eq!(plan(&site, &full), None, "every slot is taken by a reachable host");
+        let unreachable_learner = Current { gone: ids(&[5]), ..full.clone() };
+        assert_eq!(plan(&site, &unreachable_learner), Some(Step::RemoveLearner { host: HostId(5) }));
         let free = members(&[1, 2, 3], &[4, 6, 7]);
         let step = Step::AddLearner { host: HostId(10), address: address(10) };
         assert_eq!(plan(&site, &free), Some(step), "its rack has no vote yet");
@@ -510,16 +515,16 @@ mod tests {
     }
 
     #[test]
-    fn five_vote_where_the_site_asks_for_them_and_has_them() {
-        let asks = |hosts: &[u64]| site(hosts, 2, 5);
-        assert_eq!(converge(&asks(&[1, 2, 3, 4]), members(&[1], &[])).voters, ids(&[1, 2, 3]));
+    fn five_vote_if_configured_and_available() {
+        let with_five = |hosts: &[u64]| site(hosts, 2, 5);
+        assert_eq!(converge(&with_five(&[1, 2, 3, 4]), members(&[1], &[])).voters, ids(&[1, 2, 3]));
         let mut one_short = members(&[1, 2, 3], &[4, 5]);
         one_short.caught_up = ids(&[4]);
-        assert_eq!(plan(&asks(&[1, 2, 3, 4, 5]), &one_short), None, "four are no better than three");
-        let seven = converge(&asks(&[1, 2, 3, 4, 5, 6, 7]), members(&[1, 2, 3], &[]));
+        assert_eq!(plan(&with_five(&[1, 2, 3, 4, 5]), &one_short), None, "four are no better than three");
+        let seven = converge(&with_five(&[1, 2, 3, 4, 5, 6, 7]), members(&[1, 2, 3], &[]));
         assert_eq!((seven.voters, seven.addresses.len()), (ids(&[1, 2, 3, 4, 5]), 7));
         let fewer = converge(&alive(&[1, 2, 3, 4, 5, 6]), members(&[1, 2, 3, 4, 5], &[6]));
-        assert_eq!(fewer.voters, ids(&[1, 2, 3]), "and three again when it asks for no more");
+        assert_eq!(fewer.voters, ids(&[1, 2, 3]), "back to three when the site is configured for three");
     }
 
     #[test]
@@ -553,18 +558,18 @@ mod tests {
     }
 
     #[test]
-    fn a_change_whose_leader_died_halfway_is_ended_by_the_next() {
+    fn the_next_leader_completes_an_interrupted_change() {
         let mut state = alive(&[2, 3, 4]);
         state.removed_hosts.insert(HostId(1), Seq(9));
         let half = Current { leader: HostId(2), joint: Some(ids(&[2, 3])), ..members(&[1, 2, 3], &[4]) };
         assert_eq!(plan(&state, &half), Some(Step::SetVoters(ids(&[2, 3]))));
         let removed_leads = Current { leader: HostId(1), ..half.clone() };
         assert_eq!(plan(&state, &removed_leads), Some(Step::TransferLeader { to: HostId(2) }));
-        assert_eq!(plan(&state, &Current { is_changing: true, ..half }), None, "its second half is on its way");
+        assert_eq!(plan(&state, &Current { is_changing: true, ..half }), None, "the second half is in flight");
     }
 
     #[test]
-    fn nothing_begins_while_a_change_is_under_way() {
+    fn no_step_starts_while_a_change_is_in_progress() {
         let current = Current { is_changing: true, ..members(&[1], &[2, 3]) };
         assert_eq!(plan(&alive(&[1, 2, 3]), &current), None);
         let mut removed = alive(&[1, 2]);

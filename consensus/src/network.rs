@@ -1,9 +1,9 @@
-//! openraft's network on our [`Transport`]: this side asks, [`serve`] answers, [`exchange`] drives a stream of appends,
-//! [`reach`] tells the log who falls silent.
+//! Implements openraft's network traits on our [`Transport`]. This module is the client and [`serve`] the server.
+//! [`exchange`] drives a stream of appends, and [`reach`] logs unresponsive peers.
 //!
-//! Pre-vote and leader transfer are implemented because openraft's defaults would grant the one and refuse the other
-//! (docs/design/hazards.md, *raised term*). `soft_ttl` bounds each request; a stream has a bound on the wait for each
-//! answer, without which a follower that went silent would wedge replication for ever.
+//! Pre-vote and leader transfer are implemented because openraft's defaults would always grant the first and reject the
+//! second (docs/design/hazards.md, *raised term*). `soft_ttl` bounds each request. A stream has a timeout for each
+//! response, without which an unresponsive follower would block replication forever.
 
 mod exchange;
 mod messages;
@@ -36,28 +36,28 @@ use crate::store::snapshot::SnapshotHandle;
 use crate::transport::{Channel, Peer, Transport, TransportError};
 use crate::types::{NodeId, PeerAddress, Snapshot, TypeConfig, Vote};
 
-/// Pause between attempts at a host that cannot be reached.
-const RETRY_PAUSE: Duration = Duration::from_millis(100);
+/// The delay between attempts to reach an unreachable host.
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// Where hosts listen, newest knowledge first.
+/// Resolves a host to its most recently known address.
 pub trait AddressBook: Send + Sync + 'static {
     fn address(&self, host: HostId) -> Option<String>;
 }
 
 #[derive(Debug, Clone, Copy)]
 pub struct NetworkLimits {
-    /// A follower that leaves an append unanswered this long has its stream reopened.
+    /// The timeout for a follower's response to an append, after which its stream is reopened.
     pub append_answer: Duration,
-    /// From offering a snapshot to its installation.
+    /// The timeout from offering a snapshot to its installation.
     pub snapshot: Duration,
 }
 
-/// Makes the clients that openraft sends through.
+/// The factory for openraft's RPC clients.
 #[derive(Clone)]
 pub struct Network {
     transport: Arc<dyn Transport>,
     addresses: Arc<dyn AddressBook>,
-    /// Where this host is reached.
+    /// This host's own address.
     address: String,
     limits: NetworkLimits,
 }
@@ -96,22 +96,22 @@ impl<R: AsyncRuntime> RaftNetworkFactory<TypeConfig<R>> for Network {
     }
 }
 
-/// One purpose (appends, or heartbeats), one peer.
+/// A client for one peer and one channel: appends or heartbeats.
 pub struct PeerClient {
     network: Network,
     host: HostId,
     /// The address in the membership entry, for a host that the fold does not know yet.
     fallback: String,
     channel: Channel,
-    /// The long stream, between two sessions of openraft.
+    /// Holds the long-lived stream between two openraft sessions.
     slot: Slot,
-    /// Whether its heartbeats are answered, for the log.
+    /// Tracks responses to heartbeats, for logging.
     reach: Reach,
 }
 
 impl PeerClient {
     fn peer(&self) -> Result<Peer, TransportError> {
-        // A factory that connects a node to itself makes openraft panic (its FAQ): say no instead.
+        // openraft panics if a node connects to itself (see its FAQ), so return an error instead.
         if self.host == self.network.transport.local() {
             let why = "a host does not send Raft messages to itself".to_owned();
             return Err(TransportError::Unreachable { host: self.host, why });
@@ -120,18 +120,18 @@ impl PeerClient {
         Ok(Peer { host: self.host, address })
     }
 
-    async fn ask<Q, A>(&self, channel: Channel, question: &Q, timeout: Duration) -> Result<A, TransportError>
+    async fn call<Q, A>(&self, channel: Channel, request: &Q, timeout: Duration) -> Result<A, TransportError>
     where
         Q: Serialize,
         A: DeserializeOwned,
     {
-        let body = Bytes::from(codec::encode(question));
-        let answer = self.network.transport.call(self.peer()?, channel, body, timeout).await?;
-        codec::decode(&answer).map_err(|source| TransportError::BadRecord { host: self.host, source })
+        let body = Bytes::from(codec::encode(request));
+        let result = self.network.transport.call(self.peer()?, channel, body, timeout).await?;
+        codec::decode(&result).map_err(|source| TransportError::BadRecord { host: self.host, source })
     }
 }
 
-/// What openraft makes of our errors: `Unreachable` pauses it, anything else is tried again at once.
+/// Maps our errors for openraft, which backs off after `Unreachable` and retries any other error immediately.
 fn rpc_error<R: AsyncRuntime>(error: TransportError) -> RPCError<TypeConfig<R>> {
     match error {
         TransportError::Unreachable { .. } | TransportError::Refused { .. } => Unreachable::new(&error).into(),
@@ -148,13 +148,13 @@ impl<R: AsyncRuntime> RaftNetworkV2<TypeConfig<R>> for PeerClient {
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<TypeConfig<R>>, RPCError<TypeConfig<R>>> {
         let input = Box::pin(futures::stream::once(async move { request }));
-        let mut answers = RaftNetworkV2::<TypeConfig<R>>::stream_append(self, input, option).await?;
+        let mut responses = RaftNetworkV2::<TypeConfig<R>>::stream_append(self, input, option).await?;
         let mut response = None;
-        // Polled to its end, so that the long stream is kept.
-        while let Some(answer) = answers.next().await {
-            response = Some(AppendEntriesResponse::from(answer?));
+        // Poll to the end, so that the long-lived stream is returned for reuse.
+        while let Some(result) = responses.next().await {
+            response = Some(AppendEntriesResponse::from(result?));
         }
-        response.ok_or_else(|| NetworkError::from_string("the stream ended without an answer").into())
+        response.ok_or_else(|| NetworkError::from_string("the stream ended without a response").into())
     }
 
     fn stream_append<'s, S>(
@@ -172,10 +172,10 @@ impl<R: AsyncRuntime> RaftNetworkV2<TypeConfig<R>> for PeerClient {
         S: Stream<Item = AppendEntriesRequest<TypeConfig<R>>> + OptionalSend + Unpin + 'static,
     {
         async move {
-            // A heartbeat whose answer openraft did not wait for is known as unanswered when the next one leaves.
+            // openraft may abandon a heartbeat, so a missing response is detected when the next one is sent.
             let reach = (self.channel == Channel::Heartbeats).then(|| self.reach.clone());
             if let Some(reach) = &reach {
-                reach.leaves(self.host, Instant::now());
+                reach.on_send(self.host, Instant::now());
             }
             let peer = self.peer().map_err(rpc_error)?;
             let kept = self.slot.take();
@@ -186,20 +186,20 @@ impl<R: AsyncRuntime> RaftNetworkV2<TypeConfig<R>> for PeerClient {
                     opening.await.map_err(rpc_error)?
                 }
             };
-            // A heartbeat that is late is worth nothing; an append may wait for the follower's disk.
+            // A late heartbeat is useless, but an append may wait for the follower's disk.
             let limit = match self.channel {
                 Channel::Heartbeats => option.hard_ttl(),
                 _ => self.network.limits.append_answer.max(option.soft_ttl()),
             };
-            let answers = exchange::exchange(self.host, self.slot.clone(), stream, input, limit);
-            let Some(reach) = reach else { return Ok(answers) };
+            let responses = exchange::exchange(self.host, self.slot.clone(), stream, input, limit);
+            let Some(reach) = reach else { return Ok(responses) };
             let host = self.host;
-            let noted = move |answer: &Result<_, _>| {
-                if answer.is_ok() {
-                    reach.answers(host, Instant::now());
+            let record_response = move |result: &Result<_, _>| {
+                if result.is_ok() {
+                    reach.on_response(host, Instant::now());
                 }
             };
-            Ok(answers.inspect(noted).boxed())
+            Ok(responses.inspect(record_response).boxed())
         }
         .boxed()
     }
@@ -209,7 +209,7 @@ impl<R: AsyncRuntime> RaftNetworkV2<TypeConfig<R>> for PeerClient {
         request: VoteRequest<TypeConfig<R>>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig<R>>, RPCError<TypeConfig<R>>> {
-        self.ask(Channel::Vote, &request, option.soft_ttl()).await.map_err(rpc_error)
+        self.call(Channel::Vote, &request, option.soft_ttl()).await.map_err(rpc_error)
     }
 
     async fn pre_vote(
@@ -217,7 +217,7 @@ impl<R: AsyncRuntime> RaftNetworkV2<TypeConfig<R>> for PeerClient {
         request: VoteRequest<TypeConfig<R>>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig<R>>, RPCError<TypeConfig<R>>> {
-        self.ask(Channel::PreVote, &request, option.soft_ttl()).await.map_err(rpc_error)
+        self.call(Channel::PreVote, &request, option.soft_ttl()).await.map_err(rpc_error)
     }
 
     async fn full_snapshot(
@@ -229,11 +229,11 @@ impl<R: AsyncRuntime> RaftNetworkV2<TypeConfig<R>> for PeerClient {
     ) -> Result<SnapshotResponse<TypeConfig<R>>, StreamingError<TypeConfig<R>>> {
         let address = self.network.address.clone();
         let offer = SnapshotOffer { address, vote, manifest: snapshot.snapshot.manifest.encode() };
-        let offered = self.ask(Channel::SnapshotOffer, &offer, self.network.limits.snapshot);
+        let offered = self.call(Channel::SnapshotOffer, &offer, self.network.limits.snapshot);
         tokio::select! {
             biased;
             closed = cancel => Err(StreamingError::Closed(closed)),
-            answer = offered => answer.map_err(|error| match error {
+            result = offered => result.map_err(|error| match error {
                 TransportError::Unreachable { .. } | TransportError::Refused { .. } => {
                     StreamingError::Unreachable(Unreachable::new(&error))
                 }
@@ -247,10 +247,10 @@ impl<R: AsyncRuntime> RaftNetworkV2<TypeConfig<R>> for PeerClient {
         request: TransferLeaderRequest<TypeConfig<R>>,
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig<R>>, RPCError<TypeConfig<R>>> {
-        self.ask(Channel::TransferLeader, &request, option.soft_ttl()).await.map_err(rpc_error)
+        self.call(Channel::TransferLeader, &request, option.soft_ttl()).await.map_err(rpc_error)
     }
 
     fn backoff(&self) -> Option<Backoff> {
-        Some(Backoff::new(std::iter::repeat(RETRY_PAUSE)))
+        Some(Backoff::new(std::iter::repeat(RETRY_DELAY)))
     }
 }

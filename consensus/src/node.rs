@@ -1,11 +1,12 @@
-//! One host's member of the cluster: the door through which hostd proposes, reads, listens and calls its peers.
+//! One host's Raft node: the API through which hostd proposes commands, reads state, follows events and calls its
+//! peers.
 //!
-//! - [`proposals`]: a command reaches the leader and comes back with its seq; [`forward`]: many of them in one message.
-//! - [`reads`]: the applied fold, waiting for a seq, linearizable reads from any host.
-//! - [`members`]: membership steps, one at a time; leader transfer.
-//! - [`handler`]: what this host answers its peers. [`pull`]: a host that is no member asks for what was committed.
-//! - [`guard`]: the leader that can no longer lead well gives up; snapshots and purges.
-//! - [`status`]: what people and `/metrics` see.
+//! - [`proposals`]: sends a command to the leader and returns its seq. [`forward`]: batches forwarded commands.
+//! - [`reads`]: the applied fold, waiting for a seq, and linearizable reads from any host.
+//! - [`members`]: membership steps, one at a time, and leader transfer.
+//! - [`handler`]: serves requests from peers. [`pull`]: fetches committed batches on a non-member.
+//! - [`guard`]: makes an unhealthy leader step down, and triggers snapshots and purges.
+//! - [`status`]: status and metrics.
 //!
 //! Start at [`NodeOn::bootstrap`] for the first host of a site and [`NodeOn::start`] for every other start.
 
@@ -58,26 +59,26 @@ use crate::transport::quic::{QuicError, QuicTransport};
 use crate::transport::{Peer, Transport};
 use crate::types::{LogId, PeerAddress, TokioRuntime, TypeConfig};
 
-/// The product's node. A simulation brings its own runtime: [`NodeOn`].
+/// The production node. A simulation uses [`NodeOn`] with its own runtime.
 pub type Node = NodeOn<TokioRuntime>;
 pub(crate) type RaftOn<R> = Raft<TypeConfig<R>, StateMachine>;
 
-/// How long the first host waits to lead itself.
-const FIRST_ELECTION: Duration = Duration::from_secs(30);
+/// How long the first host waits to elect itself.
+const FIRST_ELECTION_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Error)]
 pub enum NodeError {
-    #[error("the timers are not acceptable")]
+    #[error("the Raft timers are invalid")]
     Timers(#[source] openraft::ConfigError),
-    #[error("the store of this host does not open")]
+    #[error("cannot open the store of this host")]
     Store(#[from] StoreError),
-    #[error("the transport does not start")]
+    #[error("cannot start the transport")]
     Transport(#[from] QuicError),
     #[error("the host's keys cannot be read")]
     Keys(#[from] PkiError),
     #[error("the consensus core stopped: {why}")]
     Core { why: String },
-    #[error("this site is initialised already; start this host without `init`, or wipe its data directory first")]
+    #[error("this site is already initialized; start this host without `init`, or wipe its data directory first")]
     AlreadyInitialised,
     #[error("the first command of the site was not accepted")]
     Genesis(#[source] ProposeError),
@@ -85,7 +86,7 @@ pub enum NodeError {
     NoFirstLeader { after_ms: u64 },
 }
 
-/// See the module. Cloning is cheap and names the same node.
+/// A handle to the Raft node. Clones are cheap and refer to the same node.
 pub struct NodeOn<R: AsyncRuntime> {
     inner: Arc<Inner<R>>,
 }
@@ -109,23 +110,23 @@ pub(crate) struct Inner<R: AsyncRuntime> {
     health: Arc<Health>,
     closing: Closing,
     decider: Decider,
-    /// Commands that wait for a message to their leader.
+    /// Commands that wait to be forwarded to the leader.
     lanes: forward::Lanes,
     /// Reads that wait for a ReadIndex round.
     reads: mpsc::Sender<reads::Waiting>,
     service: RaftService<R, StateMachine>,
     addresses: Arc<Addresses>,
     peer_handler: RwLock<Option<Arc<dyn PeerHandler>>>,
-    /// When a leader's append or heartbeat last arrived, and when a member that knows the leader last answered a pull:
-    /// milliseconds of boottime.
-    heard_ms: AtomicU64,
+    /// The boottime in milliseconds of the last append or heartbeat from a leader, and of the last pull response from a
+    /// member that knows the leader.
+    leader_contact_ms: AtomicU64,
     pulled_ms: AtomicU64,
-    /// What members say, while this host is none.
+    /// The membership as members report it, while this host is not a member.
     outlook: watch::Sender<Option<Outlook>>,
-    /// The newest entry known that made others the members, without this host: what its own log says of it is older.
+    /// The newest known membership entry that excludes this host. It overrides older entries in the local log.
     left: Mutex<Option<LogId>>,
-    /// Since when a leader knows a host as unreachable: milliseconds of its boottime.
-    away_since_ms: Mutex<BTreeMap<HostId, u64>>,
+    /// On the leader, the boottime in milliseconds since which each host has been unreachable.
+    unreachable_since_ms: Mutex<BTreeMap<HostId, u64>>,
     /// See [`NodeOn::set_may_vote_alone`].
     may_vote_alone: AtomicBool,
     /// One membership change at a time.
@@ -134,7 +135,7 @@ pub(crate) struct Inner<R: AsyncRuntime> {
     stop: CancellationToken,
 }
 
-/// Where hosts listen: as the fold knows it, else as the membership entry said.
+/// Host addresses from the fold, with the membership entry as fallback.
 pub(crate) struct Addresses {
     fold: watch::Receiver<Arc<Fold>>,
     members: Mutex<BTreeMap<HostId, String>>,
@@ -150,21 +151,21 @@ impl AddressBook for Addresses {
 }
 
 impl Node {
-    /// Starts the first host of a new site: exactly one host does this, once. `genesis` is its `SiteInit`.
+    /// Starts the first host of a new site. Exactly one host does this, once. `genesis` is its `SiteInit`.
     ///
-    /// A host that lost power half-way may do it again; one whose site exists is told so.
+    /// The call can be repeated after a power loss. It fails if the site already exists.
     pub async fn bootstrap(config: NodeConfig, identity: Identity, genesis: Request) -> Result<Node, NodeError> {
         let node = Node::start(config, identity).await?;
         node.initialise(genesis).await?;
         Ok(node)
     }
 
-    /// Starts this host's member. A host that has just joined starts empty and is found by its leader.
+    /// Starts this host's node. A host that has just joined starts empty, and the leader contacts it.
     pub async fn start(config: NodeConfig, identity: Identity) -> Result<Node, NodeError> {
         Node::start_with(config, identity, Platform::real()).await
     }
 
-    /// As [`Node::start`], over real QUIC, on a platform whose clock, for one, may be another than the machine's.
+    /// Like [`Node::start`], over real QUIC, but on a given platform, for example with another clock.
     pub async fn start_with(config: NodeConfig, identity: Identity, platform: Platform) -> Result<Node, NodeError> {
         std::fs::create_dir_all(&config.data_dir).map_err(|source| PkiError::File {
             operation: "create",
@@ -178,7 +179,7 @@ impl Node {
 }
 
 impl<R: AsyncRuntime> NodeOn<R> {
-    /// Starts a member on a given platform and transport: what a simulation and tests call.
+    /// Starts a node on a given platform and transport, for the simulation and tests.
     pub async fn start_on(
         config: NodeConfig,
         platform: Platform,
@@ -199,14 +200,21 @@ impl<R: AsyncRuntime> NodeOn<R> {
             .map_err(|error| NodeError::Core { why: error.to_string() })?;
         let limits = DeciderLimits { entry: config.propose_timeout() };
         let (reads, reads_waiting) = mpsc::channel(reads::READS_WAITING);
-        let (outlook, told) = watch::channel(None);
+        let (outlook, outlook_rx) = watch::channel(None);
         let started_ms = platform.clock.boottime_ns() / 1_000_000;
         let stop = CancellationToken::new();
         let inner = Arc::new(Inner {
             host,
             lanes: forward::Lanes::default(),
             reads,
-            decider: Decider::start_until(&stop, raft.clone(), fold.clone(), told, platform.clock.clone(), limits),
+            decider: Decider::start_until(
+                &stop,
+                raft.clone(),
+                fold.clone(),
+                outlook_rx,
+                platform.clock.clone(),
+                limits,
+            ),
             service: RaftService::new(raft.clone(), store.snapshot_files, transport.clone()),
             history: History::new(platform.clone(), store.snapshots.clone(), store.events.clone()),
             snapshots: store.snapshots,
@@ -220,18 +228,18 @@ impl<R: AsyncRuntime> NodeOn<R> {
             fold,
             addresses,
             peer_handler: RwLock::default(),
-            heard_ms: AtomicU64::new(started_ms),
+            leader_contact_ms: AtomicU64::new(started_ms),
             pulled_ms: AtomicU64::new(0),
             outlook,
             left: Mutex::default(),
-            away_since_ms: Mutex::default(),
+            unreachable_since_ms: Mutex::default(),
             may_vote_alone: AtomicBool::new(true),
             membership: tokio::sync::Mutex::default(),
             guard: Mutex::default(),
             stop,
         });
         inner.transport.serve(Arc::new(handler::NodeHandler::new(&inner)));
-        tasks::spawn("raft-guard", &inner.stop, guard::watch_over(Arc::downgrade(&inner)));
+        tasks::spawn("raft-guard", &inner.stop, guard::monitor(Arc::downgrade(&inner)));
         let sharing = reads::share_rounds(Arc::downgrade(&inner), reads_waiting);
         tasks::spawn("raft-reads", &inner.stop, sharing);
         let pulling = pull::pull_while_outside(Arc::downgrade(&inner));
@@ -251,8 +259,8 @@ impl<R: AsyncRuntime> NodeOn<R> {
             let members = BTreeMap::from([(self.inner.host.0, first)]);
             raft.initialize(members).await.map_err(|error| core(error.to_string()))?;
         }
-        self.wait_to_lead(FIRST_ELECTION).await?;
-        // A former life may have proposed it and lost power before it was told: the barrier has shown it now.
+        self.wait_to_lead(FIRST_ELECTION_TIMEOUT).await?;
+        // An earlier run may have proposed it and lost power before the response. The barrier has applied it now.
         if self.fold().state.site.is_some() {
             return Err(NodeError::AlreadyInitialised);
         }
@@ -265,7 +273,7 @@ impl<R: AsyncRuntime> NodeOn<R> {
         let leads = leadership.wait_for(|leadership| leadership.ready_session().is_some());
         match tokio::time::timeout(limit, leads).await {
             Ok(Ok(_)) => Ok(()),
-            Ok(Err(_)) => Err(NodeError::Core { why: "it stopped while it was elected".to_owned() }),
+            Ok(Err(_)) => Err(NodeError::Core { why: "it stopped during the election".to_owned() }),
             Err(_) => Err(NodeError::NoFirstLeader { after_ms: limit.as_millis() as u64 }),
         }
     }
@@ -278,7 +286,7 @@ impl<R: AsyncRuntime> NodeOn<R> {
         &self.inner.platform
     }
 
-    /// Whether this host leads, in which session, and whether it decides yet. Duties of the leader hang on this.
+    /// Whether this host is the leader, in which session, and whether it is ready. Leader tasks depend on this.
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
         self.inner.decider.leadership()
     }
@@ -288,22 +296,22 @@ impl<R: AsyncRuntime> NodeOn<R> {
         &self.inner.events
     }
 
-    /// The state as it was.
+    /// Access to past states.
     pub fn history(&self) -> &History {
         &self.inner.history
     }
 
-    /// Stops the member: no proposal, no answer, no write after this returns.
+    /// Stops the node. No proposal, response or write happens after this returns.
     pub async fn shutdown(&self) {
         self.inner.stop.cancel();
         self.inner.transport.shutdown().await;
         if let Err(error) = self.inner.raft.shutdown().await {
-            tracing::warn!("the consensus core did not stop in order: {error}");
+            tracing::warn!("the consensus core did not shut down cleanly: {error}");
         }
     }
 
-    /// As [`Self::shutdown`], and the data directory may be opened again when this returns. The last holder of the node
-    /// calls it: others would keep the store open.
+    /// Like [`Self::shutdown`], but the data directory can be reopened when this returns. Call it on the last handle,
+    /// because other handles keep the store open.
     pub async fn close(self) {
         self.shutdown().await;
         let closing = self.inner.closing.clone();
@@ -314,7 +322,7 @@ impl<R: AsyncRuntime> NodeOn<R> {
 
 impl<R: AsyncRuntime> Inner<R> {
     fn peer(&self, host: HostId) -> Option<Peer> {
-        self.note_members();
+        self.cache_member_addresses();
         self.addresses.address(host).map(|address| Peer { host, address })
     }
 
@@ -322,12 +330,12 @@ impl<R: AsyncRuntime> Inner<R> {
         self.platform.clock.boottime_ns() / 1_000_000
     }
 
-    fn hear(&self) {
-        self.heard_ms.store(self.boottime_ms(), Ordering::Relaxed);
+    fn record_leader_contact(&self) {
+        self.leader_contact_ms.store(self.boottime_ms(), Ordering::Relaxed);
     }
 
-    /// Leads, or follows whom. A leader that was not heard for two election timeouts is unknown: openraft goes on
-    /// naming it, since a campaign that gets no pre-vote changes nothing.
+    /// The current leadership. A leader that has been silent for two election timeouts counts as unknown: openraft
+    /// still reports it, because a failed pre-vote changes nothing.
     fn leadership_now(&self) -> Leadership {
         let leadership = *self.decider.leadership().borrow();
         let pulled_ms = self.boottime_ms().saturating_sub(self.pulled_ms.load(Ordering::Relaxed));
@@ -340,9 +348,9 @@ impl<R: AsyncRuntime> Inner<R> {
         }
     }
 
-    /// Since a leader appended to this host.
+    /// The time since the last append from a leader.
     fn silence_ms(&self) -> u64 {
-        self.boottime_ms().saturating_sub(self.heard_ms.load(Ordering::Relaxed))
+        self.boottime_ms().saturating_sub(self.leader_contact_ms.load(Ordering::Relaxed))
     }
 
     fn leader_now(&self) -> Option<HostId> {
@@ -352,8 +360,8 @@ impl<R: AsyncRuntime> Inner<R> {
         }
     }
 
-    /// Remembers the addresses of the membership entry, for hosts that the fold does not name yet.
-    fn note_members(&self) {
+    /// Caches the addresses of the membership entry, for hosts that are not in the fold yet.
+    fn cache_member_addresses(&self) {
         let metrics = self.raft.metrics();
         let membership = metrics.borrow_watched().membership_config.clone();
         let members = membership.nodes().map(|(host, node)| (HostId(*host), node.address.clone())).collect();

@@ -1,14 +1,15 @@
-//! The cluster's own certificate authority, and who a certificate says its bearer is.
+//! The site's CA, and the host identity in certificates.
 //!
-//! A host is proven by a certificate of this site's authority whose name is `host-<id>.<site>.quorate`
-//! ([`server_name`]): dialling checks that name, accepting reads it ([`PeerName::of_certificate`]), so a connection
-//! can reach neither another host nor another site by accident. The authority's key is a file on voters only; the log
-//! holds fingerprints and serials, never a secret. Files and TLS settings are in [`identity`].
+//! A host authenticates with a certificate from this site's CA for the name `host-<id>.<site>.quorate`
+//! ([`server_name`]). The client verifies that name and the server reads it ([`PeerName::of_certificate`]), so a
+//! connection cannot reach the wrong host or site by accident. The CA key is a file on voters only; the log has only
+//! fingerprints and serial numbers, never this key. Files and TLS settings are in [`identity`].
 //!
-//! What proves a host is its key and the authority's word on it. The log says who belongs to the site, so hosts take each other's
-//! certificates whatever the clocks say ([`verify`]); [`validity`] is for everybody else, and for renewal.
+//! The log decides which hosts belong to the site, so hosts accept each other's certificates regardless of their
+//! validity period ([`verify`]). [`validity`] is for all other clients, and for renewal.
 //!
-//! People may have their browsers trust the authority, so it can vouch for its own hosts alone ([`names_of_hosts`], ADR 27).
+//! Users may add the CA to their browsers, so a name constraint limits it to the site's hosts ([`names_of_hosts`], ADR
+//! 27).
 //!
 //! Start at [`ClusterCa::create`], then [`ClusterCa::sign_request`].
 
@@ -33,54 +34,54 @@ use x509_parser::extensions::GeneralName;
 pub use identity::{Clients, Identity};
 pub use validity::{Validity, WrongTime};
 
-/// Twenty years, renewed at two thirds with the same key, which is what hosts and tokens know the authority by.
+/// Twenty years. Renewed at two thirds with the same key, by which hosts and tokens identify the CA.
 pub const CA_LIFETIME_MS: u64 = 20 * 365 * DAY_MS;
 /// One year, renewed at two thirds.
 pub const HOST_LIFETIME_MS: u64 = 365 * DAY_MS;
 const DAY_MS: u64 = 24 * 60 * 60 * 1000;
-/// The authority is valid since the year 2000: the clock of the host where a site begins may be ahead by years.
+/// The CA is valid from the year 2000, because the clock of the first host may be years ahead.
 const CA_NOT_BEFORE_MS: u64 = 946_684_800_000;
-/// A host's certificate is valid since a year before it was made, whatever clock was ahead then. Both together stay below the 825 days
-/// beyond which some clients refuse a server.
+/// A host certificate is backdated by a year, in case the issuer's clock is ahead. The total validity stays below 825
+/// days, above which some clients reject a server.
 const HOST_BACKDATE_MS: u64 = 365 * DAY_MS;
-/// Certificates can say no later end: the last second of the year 9999.
+/// The latest time that a certificate can express: the last second of the year 9999.
 const LAST_MS: u64 = 253_402_300_799_000;
 
 #[derive(Debug, Error)]
 pub enum PkiError {
-    #[error("cannot make a certificate or key")]
+    #[error("cannot create a certificate or key")]
     Make(#[source] rcgen::Error),
-    #[error("the signing request is refused: it does not parse, or its signature is not by its own key")]
+    #[error("the signing request is invalid: it does not parse, or it is not signed by its own key")]
     BadRequest(#[source] rcgen::Error),
-    #[error("the signing request asks for an unknown name {name}")]
+    #[error("the signing request has the invalid name {name}")]
     BadName { name: String },
     #[error("the certificate does not parse: {why}")]
     BadCertificate { why: String },
-    #[error("the certificate names no host of a Quorate site; expected `host-<id>.<site>.quorate`")]
+    #[error("the certificate is not for a host of a Quorate site; expected `host-<id>.<site>.quorate`")]
     NotAHost,
-    #[error("the certificate is of site {found}, this host belongs to site {expected}")]
+    #[error("the certificate is for site {found}, but this host belongs to site {expected}")]
     OtherSite { expected: SiteId, found: SiteId },
-    #[error("the certificate names host {found}, this is host {expected}", found = found.host, expected = expected.host)]
+    #[error("the certificate is for host {found}, but this is host {expected}", found = found.host, expected = expected.host)]
     OtherHost { expected: PeerName, found: PeerName },
     #[error("{operation} {path}")]
     File { operation: &'static str, path: std::path::PathBuf, source: std::io::Error },
     #[error("{path} holds no {what} in PEM form; restore it from a backup, or wipe this host's state and join again")]
     BadPem { path: std::path::PathBuf, what: &'static str },
-    #[error("certificate and key do not make a TLS configuration")]
+    #[error("cannot build a TLS configuration from the certificate and key")]
     Tls(#[source] rustls::Error),
 }
 
-/// The DNS name that a host's certificate carries and that its peers ask for.
+/// The DNS name in a host's certificate, which its peers verify.
 pub fn server_name(site: SiteId, host: HostId) -> String {
     format!("host-{host}.{}", domain(site))
 }
 
-/// Below it are the names of all hosts of a site, and no others.
+/// The DNS domain that contains exactly the site's hosts.
 fn domain(site: SiteId) -> String {
     format!("{site}.quorate")
 }
 
-/// Whom a certificate proves, once TLS has verified its chain.
+/// The identity in a certificate whose chain TLS has verified.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PeerName {
     pub site: SiteId,
@@ -88,7 +89,7 @@ pub struct PeerName {
 }
 
 impl PeerName {
-    /// Reads the host's name out of a certificate. The chain is TLS's business; this trusts it.
+    /// Reads the host's name from a certificate. Does not verify the chain, which TLS must have done.
     pub fn of_certificate(der: &[u8]) -> Result<PeerName, PkiError> {
         let (_, certificate) = x509_parser::parse_x509_certificate(der)
             .map_err(|error| PkiError::BadCertificate { why: error.to_string() })?;
@@ -143,7 +144,7 @@ impl HostKey {
         Fingerprint::of(&self.pair.subject_public_key_info())
     }
 
-    /// A certificate signing request in PEM. Names are the signer's business, so it asks for none.
+    /// A certificate signing request in PEM. It requests no names, because the signer chooses them.
     pub fn signing_request(&self) -> Result<String, PkiError> {
         let mut params = CertificateParams::default();
         params.distinguished_name = common_name("quorate host".to_owned());
@@ -158,7 +159,7 @@ pub fn request_fingerprint(request_pem: &str) -> Result<Fingerprint, PkiError> {
     Ok(Fingerprint::of(&request.public_key.subject_public_key_info()))
 }
 
-/// A certificate that was issued, and the facts of it that enter the log.
+/// An issued certificate, with the attributes that are recorded in the log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Issued {
     pub certificate_pem: String,
@@ -168,7 +169,7 @@ pub struct Issued {
     pub not_after_ms: u64,
 }
 
-/// The authority of one site, with its key.
+/// The CA of one site, with its key.
 pub struct ClusterCa {
     site: SiteId,
     certificate_pem: String,
@@ -177,16 +178,16 @@ pub struct ClusterCa {
 }
 
 impl ClusterCa {
-    /// A new authority for a new site.
+    /// Creates the CA of a new site.
     pub fn create(site: SiteId, now_ms: u64) -> Result<ClusterCa, PkiError> {
         ClusterCa::self_signed(site, KeyPair::generate().map_err(PkiError::Make)?, Some(names_of_hosts(site)), now_ms)
     }
 
-    /// The same authority with a certificate that ends later. Key and name are the same, so whoever trusts the old certificate trusts
-    /// what this one signs, and the other way round.
+    /// Returns the same CA with a certificate that expires later. The key and the name are unchanged, so the old and
+    /// the new certificate each validate what the other signed.
     pub fn renewed(&self, now_ms: u64) -> Result<ClusterCa, PkiError> {
         let key = KeyPair::from_pem(&self.key_pem).map_err(PkiError::Make)?;
-        // That of a site of an earlier release may have vouched for other names.
+        // A CA from an earlier release has no name constraints, and may have signed other names.
         let names = has_name_constraints(&self.certificate_pem)?.then(|| names_of_hosts(self.site));
         ClusterCa::self_signed(self.site, key, names, now_ms)
     }
@@ -202,7 +203,7 @@ impl ClusterCa {
         params.distinguished_name = common_name(format!("Quorate site {site}"));
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-        // Two certificates of one issuer with one serial are refused by some clients, and no host has the id 0.
+        // Some clients reject two certificates with the same issuer and serial number. No host has the ID 0.
         let serial = serial_of(&key.subject_public_key_info(), HostId(0), now_ms);
         params.serial_number = Some(SerialNumber::from_slice(&serial));
         set_validity(&mut params, CA_NOT_BEFORE_MS.min(now_ms), now_ms.saturating_add(CA_LIFETIME_MS));
@@ -210,7 +211,7 @@ impl ClusterCa {
         ClusterCa::from_pem(site, certificate.pem(), key.serialize_pem())
     }
 
-    /// The authority from its two files.
+    /// Loads the CA from its certificate and key.
     pub fn from_pem(site: SiteId, certificate_pem: String, key_pem: String) -> Result<ClusterCa, PkiError> {
         let key = KeyPair::from_pem(&key_pem).map_err(PkiError::Make)?;
         let issuer = Issuer::from_ca_cert_pem(&certificate_pem, key).map_err(PkiError::Make)?;
@@ -225,17 +226,17 @@ impl ClusterCa {
         &self.certificate_pem
     }
 
-    /// The secret. It leaves this host only towards a voter, over mutual TLS.
+    /// The private key. It is sent only to voters, over mutual TLS.
     pub fn key_pem(&self) -> &str {
         &self.key_pem
     }
 
-    /// blake3 of the authority's public key: what `SiteInit.ca` and join tokens hold.
+    /// blake3 of the CA's public key, as in `SiteInit.ca` and join tokens.
     pub fn fingerprint(&self) -> Fingerprint {
         Fingerprint::of(&self.issuer.key().subject_public_key_info())
     }
 
-    /// Certifies that the key of this request is `host`, reachable under `addresses`.
+    /// Issues a certificate for `host` at `addresses` to the key of this request.
     pub fn sign_request(
         &self,
         request_pem: &str,
@@ -245,7 +246,7 @@ impl ClusterCa {
     ) -> Result<Issued, PkiError> {
         let mut request = CertificateSigningRequestParams::from_pem(request_pem).map_err(PkiError::BadRequest)?;
         let public_key = request.public_key.subject_public_key_info();
-        // What the request asks for is ignored: only its key and its proof of possession count.
+        // Ignore the requested parameters. Only the key and its proof of possession are used.
         request.params = self.host_params(host, addresses, now_ms)?;
         let serial = serial_of(&public_key, host, now_ms);
         request.params.serial_number = Some(SerialNumber::from_slice(&serial));
@@ -273,7 +274,8 @@ impl ClusterCa {
     }
 }
 
-/// Fingerprint of the public key inside a certificate in PEM: how a joining host checks the authority that its token names.
+/// The fingerprint of the public key in a PEM certificate. A joining host compares it with the CA fingerprint in its
+/// token.
 pub fn certificate_key_fingerprint(certificate_pem: &str) -> Result<Fingerprint, PkiError> {
     let (_, pem) = x509_parser::pem::parse_x509_pem(certificate_pem.as_bytes())
         .map_err(|error| PkiError::BadCertificate { why: error.to_string() })?;
@@ -281,7 +283,7 @@ pub fn certificate_key_fingerprint(certificate_pem: &str) -> Result<Fingerprint,
     Ok(Fingerprint::of(certificate.public_key().raw))
 }
 
-/// Whoever trusts the authority trusts it for these names. Addresses are not bound: hosts may get any.
+/// Limits the CA to the DNS names of its hosts. IP addresses are unconstrained, because a host may have any.
 fn names_of_hosts(site: SiteId) -> NameConstraints {
     NameConstraints { permitted_subtrees: vec![GeneralSubtree::DnsName(domain(site))], excluded_subtrees: Vec::new() }
 }
@@ -311,7 +313,7 @@ fn set_validity(params: &mut CertificateParams, not_before_ms: u64, not_after_ms
     params.not_after = at(not_after_ms);
 }
 
-/// Sixteen positive bytes, unique for a key, a host and a millisecond: no state, no randomness.
+/// A positive 16-byte serial number, unique per key, host and millisecond. Needs no state or randomness.
 fn serial_of(public_key: &[u8], host: HostId, now_ms: u64) -> [u8; 16] {
     let mut hasher = blake3::Hasher::new();
     hasher.update(b"quorate serial\0").update(public_key);
@@ -339,7 +341,7 @@ mod tests {
     }
 
     #[test]
-    fn an_issued_certificate_names_its_host_and_the_joiner_can_check_the_authority() {
+    fn an_issued_certificate_names_its_host_and_the_joiner_can_check_the_ca() {
         let ca = ClusterCa::create(site(), NOW_MS).unwrap();
         let key = HostKey::generate().unwrap();
         let request = key.signing_request().unwrap();
@@ -355,8 +357,8 @@ mod tests {
         assert_eq!(issued.serial.len(), 32);
     }
 
-    /// Does a browser that trusts `ca` believe a certificate of its making, at this name?
-    fn is_believed(ca: &ClusterCa, made_for: &str, asked: &str) -> bool {
+    /// Whether a browser that trusts `ca` accepts a certificate for `made_for` at the name `requested`.
+    fn is_trusted(ca: &ClusterCa, made_for: &str, requested: &str) -> bool {
         let key = KeyPair::generate().unwrap();
         let mut params = CertificateParams::new([made_for.to_owned()]).unwrap();
         set_validity(&mut params, NOW_MS, NOW_MS + DAY_MS);
@@ -366,20 +368,20 @@ mod tests {
         let provider = std::sync::Arc::new(rustls::crypto::ring::default_provider());
         let verifier = WebPkiServerVerifier::builder_with_provider(roots.into(), provider).build().unwrap();
         let (name, now) =
-            (asked.to_owned().try_into().unwrap(), UnixTime::since_unix_epoch(Duration::from_millis(NOW_MS)));
+            (requested.to_owned().try_into().unwrap(), UnixTime::since_unix_epoch(Duration::from_millis(NOW_MS)));
         verifier.verify_server_cert(certificate.der(), &[], &name, &[], now).is_ok()
     }
 
     #[test]
-    fn whoever_trusts_the_authority_trusts_it_for_hosts_alone() {
+    fn the_ca_is_trusted_only_for_host_names() {
         let bound = ClusterCa::create(site(), NOW_MS).unwrap();
         let former = ClusterCa::self_signed(site(), KeyPair::generate().unwrap(), None, NOW_MS).unwrap();
         let host = server_name(site(), HostId(3));
         for (ca, is_bound) in [(&bound, true), (&former, false)] {
-            // A renewed one is as it was: hosts trust what either has signed.
+            // Renewal keeps the constraints, because hosts trust what either certificate has signed.
             for ca in [ca, &ca.renewed(NOW_MS + 1).unwrap()] {
-                assert!(is_believed(ca, &host, &host) && is_believed(ca, "192.0.2.7", "192.0.2.7"));
-                assert_eq!(is_believed(ca, "bank.example", "bank.example"), !is_bound);
+                assert!(is_trusted(ca, &host, &host) && is_trusted(ca, "192.0.2.7", "192.0.2.7"));
+                assert_eq!(is_trusted(ca, "bank.example", "bank.example"), !is_bound);
             }
         }
     }
@@ -398,14 +400,14 @@ mod tests {
     }
 
     #[test]
-    fn the_authority_survives_its_files() {
+    fn the_ca_round_trips_through_pem() {
         let ca = ClusterCa::create(site(), NOW_MS).unwrap();
         let again = ClusterCa::from_pem(site(), ca.certificate_pem().to_owned(), ca.key_pem().to_owned()).unwrap();
         assert_eq!(again.fingerprint(), ca.fingerprint());
     }
 
     #[test]
-    fn a_renewed_authority_vouches_for_old_certificates_and_the_old_one_for_new() {
+    fn the_old_and_the_renewed_ca_validate_each_others_certificates() {
         const LATER_MS: u64 = NOW_MS + CA_LIFETIME_MS;
         let old = ClusterCa::create(site(), NOW_MS).unwrap();
         let new = old.renewed(LATER_MS).unwrap();
@@ -423,7 +425,7 @@ mod tests {
     }
 
     #[test]
-    fn certificates_made_by_any_clock_can_be_written_down() {
+    fn certificates_can_be_issued_at_any_clock_time() {
         for now_ms in [0, 1, NOW_MS, LAST_MS, u64::MAX] {
             let ca = ClusterCa::create(site(), now_ms).unwrap();
             let request = HostKey::generate().unwrap().signing_request().unwrap();
@@ -433,7 +435,7 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_without_a_host_name_is_nobody() {
+    fn a_certificate_without_a_host_name_is_rejected() {
         let ca = ClusterCa::create(site(), NOW_MS).unwrap();
         let (_, pem) = x509_parser::pem::parse_x509_pem(ca.certificate_pem().as_bytes()).unwrap();
         assert!(matches!(PeerName::of_certificate(&pem.contents), Err(PkiError::NotAHost)));

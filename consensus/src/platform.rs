@@ -1,7 +1,8 @@
-//! Everything that a host asks of the machine below it: time, disk, randomness, threads, and the way to end.
+//! The operating system services that a simulation replaces: time, disk, randomness, threads and process exit.
 //!
-//! The crate calls `std::time`, `std::fs`, `std::thread` and a random source here and nowhere else, so that a
-//! simulation can give each host a clock that lies, a disk that loses what was not synced, and a seed.
+//! The Raft node and its store use these only through [`Platform`], so that a simulation can give each host a faulty
+//! clock, a disk that loses unsynced data, and a seed. The identity and key files are outside it: `recover`, `machine`,
+//! `pki::identity`, `transport::quic::keys` and `Node::start_with` call `std::fs` directly.
 
 use std::fmt::{self, Display};
 use std::sync::Arc;
@@ -11,14 +12,14 @@ use rustix::time::ClockId;
 
 pub use crate::store::disk::{Disk, DiskError, DiskFile, RealDisk};
 
-/// Exit status of a host that may not go on (sysexits' `EX_IOERR`).
+/// The exit status after a fatal error (sysexits' `EX_IOERR`).
 pub const EXIT_FATAL: i32 = 74;
 
 pub trait Clock: Send + Sync + 'static {
-    /// What the clock on the wall says: milliseconds since the Unix epoch. It may jump.
+    /// Wall-clock time in milliseconds since the Unix epoch. It may jump.
     fn wall_ms(&self) -> u64;
 
-    /// `CLOCK_BOOTTIME` in nanoseconds: never jumps, and counts while the machine sleeps.
+    /// `CLOCK_BOOTTIME` in nanoseconds. It never jumps, and includes the time in suspend.
     fn boottime_ns(&self) -> u64;
 }
 
@@ -26,10 +27,10 @@ pub trait Entropy: Send + Sync + 'static {
     fn fill(&self, bytes: &mut [u8]);
 }
 
-/// A disk error is fatal and never retried: the kernel may have dropped the very pages that a second `fsync`
-/// would call clean. So is a batch that fits and does not decode.
+/// Handles fatal errors. A disk error is never retried, because the kernel may have dropped the dirty pages and a
+/// second `fsync` would succeed. A batch that follows the head but does not decode is also fatal.
 pub trait Exit: Send + Sync + 'static {
-    /// Ends this host. A simulation returns from it; callers then report an error and do no more I/O.
+    /// Exits the process. In a simulation this returns, and the caller must then report an error and do no more I/O.
     fn fatal(&self, why: &dyn Display);
 }
 
@@ -38,7 +39,7 @@ pub trait Exit: Send + Sync + 'static {
 pub enum Blocking {
     /// On threads of the runtime's blocking pool.
     Threads,
-    /// In place, so that a simulation stays on one thread and in one order.
+    /// Inline, so that a simulation stays single-threaded and deterministic.
     Inline,
 }
 
@@ -78,13 +79,13 @@ impl Platform {
         T: Send + 'static,
         F: FnOnce() -> T + Send + 'static,
     {
-        if let Some(goes_on) = self.disk.hangs() {
-            goes_on.await;
+        if let Some(resumed) = self.disk.hangs() {
+            resumed.await;
         }
         self.blocking.run(work).await
     }
 
-    /// The machine itself.
+    /// The real operating system.
     pub fn real() -> Platform {
         Platform {
             clock: Arc::new(RealClock),
@@ -124,7 +125,7 @@ pub struct ProcessExit;
 
 impl Exit for ProcessExit {
     fn fatal(&self, why: &dyn Display) {
-        tracing::error!("this host stops: {why}");
+        tracing::error!("hostd exits after a fatal error: {why}");
         std::process::exit(EXIT_FATAL);
     }
 }

@@ -1,16 +1,17 @@
-//! A site that lost the majority of its voters for good goes on with one host: `quorate recover`.
+//! `quorate recover`: continues a site with one host after it has permanently lost the majority of its voters.
 //!
-//! Raft can decide nothing here, so a person does, and gives their word that every other host is off or wiped. What is made:
+//! Raft cannot decide this, so the operator does, and confirms that every other host is powered off or wiped. The
+//! steps:
 //!
-//! 1. `identity.next/`: a new certificate authority with the old [`sealing`] keys, this host's certificate by it, and which
-//!    generation begins;
-//! 2. `raft/`: this host is the only member ([`crate::store::alone`]);
-//! 3. `identity.next/` takes the place of `identity/`, which is kept as `identity.generation-N/`.
+//! 1. Create `identity.next/` with a new CA that keeps the old [`sealing`] keys, this host's certificate from it, and
+//!    the new generation number.
+//! 2. Rewrite `raft/` so that this host is the only member ([`crate::store::alone`]).
+//! 3. Replace `identity/` with `identity.next/`, and keep the old one as `identity.generation-N/`.
 //!
-//! A power cut leaves the old site, or a directory that hostd refuses until the command is repeated. `identity.next/` must not be
-//! deleted from then on: behind the second step the store names this host alone, under the old authority.
-//! The first word of the host when it leads is `SiteRecover`: the others leave the log, with all that they held. Their certificates
-//! are of the old authority, so no host of the old site is heard, whatever it believes.
+//! A power loss leaves either the old site, or a directory that hostd rejects until the command is repeated.
+//! `identity.next/` must not be deleted then: after the second step the store has this host as its only member, under
+//! the old CA. The host's first command as leader is `SiteRecover`, which removes the other hosts and everything that
+//! they held. Their certificates are from the old CA, so no host of the old site can connect.
 
 use std::path::{Path, PathBuf};
 
@@ -26,56 +27,56 @@ use crate::platform::Platform;
 use crate::store::alone::{LastEntry, Whole};
 use crate::store::{Store, StoreError};
 
-/// Of hostd's data directory.
+/// Subdirectories of hostd's data directory.
 const IDENTITY: &str = "identity";
 const RAFT: &str = "raft";
-/// A recovery that was begun and not carried through.
+/// Exists while a recovery is incomplete.
 pub const IDENTITY_NEXT: &str = "identity.next";
-/// In the identity, until the log knows.
+/// A file in the identity directory, until the recovery is in the log.
 const RECOVERY_FILE: &str = "recovery";
 
 #[derive(Debug, Error)]
 pub enum RecoverError {
-    #[error("the identity of this host cannot be read or made")]
+    #[error("cannot read or create the identity of this host")]
     Identity(#[from] PkiError),
     #[error("the store of this host cannot be recovered")]
     Store(#[from] StoreError),
-    #[error("this host's log names no site; recover a host that was a member")]
+    #[error("this host's log has no site; recover a host that was a member")]
     NoSite,
     #[error(
-        "host {host} is not in the log of this host: it was removed, or had not heard of its own join; recover another one"
+        "host {host} is not in its own log: it was removed, or had not yet replicated its join; recover another host"
     )]
     NotAHost { host: HostId },
     #[error("{path} cannot be moved", path = path.display())]
     Move { path: PathBuf, source: std::io::Error },
-    #[error("{path} does not say which generation begins: {source}", path = path.display())]
+    #[error("cannot read the new generation from {path}: {source}", path = path.display())]
     Damaged { path: PathBuf, source: CodecError },
 }
 
-/// What a site goes on with, for a person to judge before they agree.
+/// A preview of a recovery, for the operator to confirm.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Prospect {
     pub site: String,
     pub host: String,
-    /// The generation that begins.
+    /// The new generation.
     pub generation: u32,
-    /// How hosts are compared. `None`: it pulled, so all that it has was committed.
+    /// For comparing hosts. `None` if the host pulled, so that all its batches are committed.
     pub last_entry: Option<LastEntry>,
     /// The last batch that this host has, and when it was decided.
     pub head: Seq,
     pub at_ms: u64,
-    /// Who leaves, with how many VMs that held a permit there.
+    /// The hosts to be removed, each with the number of VMs that had a permit on it.
     pub leave: Vec<(String, u32)>,
 }
 
-/// What the log must be told first.
+/// A started recovery, which must be the first command in the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Begun {
     pub generation: u32,
     pub ca: Fingerprint,
 }
 
-/// Looks at what this host has, and changes nothing but a torn end of its log. hostd must be stopped.
+/// Previews the recovery. Changes nothing, except for truncating a torn end of the log. hostd must be stopped.
 pub async fn look(data_dir: &Path) -> Result<Prospect, RecoverError> {
     let identity = Identity::load(&data_dir.join(IDENTITY))?;
     let store = Store::open(Platform::real(), &data_dir.join(RAFT)).await?;
@@ -100,40 +101,40 @@ fn prospect(whole: &Whole, own: HostId) -> Result<Prospect, RecoverError> {
     })
 }
 
-/// Carries it through. May be repeated after a power cut. hostd must be stopped.
+/// Performs the recovery. May be repeated after a power loss. hostd must be stopped.
 pub async fn carry_out(data_dir: &Path, now_ms: u64) -> Result<Prospect, RecoverError> {
-    let present = data_dir.join(IDENTITY);
+    let current = data_dir.join(IDENTITY);
     let next = data_dir.join(IDENTITY_NEXT);
-    if !present.exists() && next.join(CERTIFICATE_FILE).exists() {
+    if !current.exists() && next.join(CERTIFICATE_FILE).exists() {
         // Power was lost between the last two steps.
-        rename(&next, &present)?;
+        rename(&next, &current)?;
         return look(data_dir).await;
     }
-    let old = Identity::load(&present)?;
+    let old = Identity::load(&current)?;
     let store = Store::open(Platform::real(), &data_dir.join(RAFT)).await?;
     let whole = store.whole().await?;
     let prospect = prospect(&whole, old.host())?;
     let address = whole.fold.state.hosts.get(&old.host()).map(|host| host.address.clone()).unwrap_or_default();
-    // Its certificate is written last: an identity that is whole is used again.
+    // The certificate is written last, so its presence means a complete identity, which is reused.
     if !next.join(CERTIFICATE_FILE).exists() {
-        make_identity(&present, &next, &old, &address, prospect.generation, now_ms)?;
+        create_identity(&current, &next, &old, &address, prospect.generation, now_ms)?;
     }
     store.go_on_alone(old.host(), address).await?;
-    rename(&present, &aside(data_dir, prospect.generation - 1))?;
-    rename(&next, &present)?;
+    rename(&current, &backup_path(data_dir, prospect.generation - 1))?;
+    rename(&next, &current)?;
     Ok(prospect)
 }
 
-/// Where the identity of a generation is kept: beside that of an earlier try, if there was one.
-fn aside(data_dir: &Path, generation: u32) -> PathBuf {
+/// An unused path for the old identity of a generation. Earlier attempts are kept.
+fn backup_path(data_dir: &Path, generation: u32) -> PathBuf {
     let name = format!("{IDENTITY}.generation-{generation}");
     let tries = (2_u32..).map(|again| format!("{name}.{again}"));
     let mut names = std::iter::once(name.clone()).chain(tries);
     names.find(|name| !data_dir.join(name).exists()).map_or_else(|| data_dir.join(&name), |name| data_dir.join(name))
 }
 
-fn make_identity(
-    present: &Path,
+fn create_identity(
+    current: &Path,
     next: &Path,
     old: &Identity,
     address: &str,
@@ -144,9 +145,9 @@ fn make_identity(
         let path = path.to_owned();
         move |source| PkiError::File { operation, path, source }
     };
-    let inherited = read_ca_key(present, old)?.map(|old_key| sealing::inherited_from(&old_key)).unwrap_or_default();
+    let inherited = read_ca_key(current, old)?.map(|old_key| sealing::inherited_from(&old_key)).unwrap_or_default();
     std::fs::create_dir_all(next).map_err(file("create", next))?;
-    let key_file = present.join(KEY_FILE);
+    let key_file = current.join(KEY_FILE);
     let key = HostKey::from_pem(&std::fs::read_to_string(&key_file).map_err(file("read", &key_file))?)?;
     let ca = ClusterCa::create(old.site(), now_ms)?;
     let address = address.parse::<std::net::SocketAddr>().ok().map(|address| address.ip());
@@ -155,7 +156,7 @@ fn make_identity(
     write_private(&next.join(RECOVERY_FILE), &codec::encode(&begun))?;
     write_private(&next.join(CA_KEY_FILE), format!("{}{inherited}", ca.key_pem()).as_bytes())?;
     Identity::new(ca.certificate_pem(), &issued.certificate_pem, &key.to_pem())?.save(next)?;
-    // The store must never name this host alone while the new identity may still vanish.
+    // The new identity must be durable before the store makes this host the only member.
     sync_parent(next).map_err(file("sync", next))?;
     Ok(())
 }
@@ -195,7 +196,7 @@ fn rename(from: &Path, to: &Path) -> Result<(), RecoverError> {
     sync_parent(from).map_err(moved)
 }
 
-/// A recovery that was begun here and is not in the log yet.
+/// The recovery that was started on this host and is not in the log yet.
 pub fn begun(identity_dir: &Path) -> Result<Option<Begun>, RecoverError> {
     let path = identity_dir.join(RECOVERY_FILE);
     match std::fs::read(&path) {
@@ -205,7 +206,7 @@ pub fn begun(identity_dir: &Path) -> Result<Option<Begun>, RecoverError> {
     }
 }
 
-/// The log knows.
+/// Removes the marker once the recovery is in the log.
 pub fn finished(identity_dir: &Path) -> Result<(), RecoverError> {
     let path = identity_dir.join(RECOVERY_FILE);
     match std::fs::remove_file(&path) {

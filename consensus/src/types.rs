@@ -1,7 +1,8 @@
-//! What openraft is told about us: the types that a log entry is made of.
+//! The openraft type configuration, and the types in a log entry.
 //!
-//! [`TypeConfig`] is generic over the async runtime alone, so that the product (tokio) and a simulation (a seeded
-//! runtime) run the same code. No other type here depends on it: the store and its files are the same in both.
+//! [`TypeConfig`] is generic only over the async runtime, so that production (tokio) and a simulation (a seeded
+//! runtime) run the same code. No other type here depends on the runtime, so the store and its files are the same in
+//! both.
 
 use std::cmp::Ordering;
 use std::fmt;
@@ -14,16 +15,16 @@ use serde::{Deserialize, Serialize};
 use statemachine::batch::SealedBatch;
 use statemachine::fold::Applied;
 
-/// What a cluster runs on: tokio, or a simulation's.
+/// The runtime trait: tokio, or a simulation's runtime.
 pub use openraft::AsyncRuntime;
-/// The product's runtime, under the name that spares a dependency of our own.
+/// The production runtime, re-exported here to avoid a direct dependency.
 #[allow(deprecated)]
 pub use openraft::impls::TokioRuntime;
 
-/// A host in Raft's eyes: the number inside its `HostId`.
+/// A host's Raft node ID: the number in its `HostId`.
 pub type NodeId = u64;
 
-/// Standard Raft: at most one leader a term, so that a leader id is never shared by two.
+/// Standard Raft: at most one leader per term, so a leader ID is never shared.
 pub type LeaderId = openraft::impls::leader_id_std::LeaderId<u64, NodeId>;
 pub type CommittedLeaderId = <LeaderId as RaftLeaderId>::Committed;
 pub type LogId = openraft::LogId<CommittedLeaderId>;
@@ -60,7 +61,7 @@ impl<R: AsyncRuntime> openraft::RaftTypeConfig for TypeConfig<R> {
     type ErrorSource = openraft::impls::BoxedErrorSource;
 }
 
-// Written by hand: a derive would ask the same of `R`, of which no value exists.
+// Implemented by hand, because a derive would require the same traits of `R`, which is never instantiated.
 impl<R> fmt::Debug for TypeConfig<R> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("TypeConfig")
@@ -106,8 +107,8 @@ impl fmt::Display for PeerAddress {
     }
 }
 
-/// What one log entry carries: the batches of one group commit, in order. None of them: the barrier with which a
-/// decider session begins.
+/// The payload of a log entry: the batches of one group commit, in order. An empty proposal is the barrier that starts
+/// a decider session.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Proposal {
     /// Shared: one entry is held by the log's cache, its writer and a replication stream for each follower.
@@ -123,7 +124,7 @@ impl Proposal {
         Proposal::new(Vec::new())
     }
 
-    /// Bytes of all batches, which is nearly the size of the entry.
+    /// The total size of the batches, which is nearly the size of the entry.
     pub fn size_bytes(&self) -> usize {
         self.batches.iter().map(|batch| batch.as_bytes().len()).sum()
     }
@@ -138,7 +139,7 @@ impl fmt::Display for Proposal {
     }
 }
 
-/// What became of each batch of a proposal, in the same order. Empty for barriers and membership entries.
+/// The result of each batch of a proposal, in order. Empty for barriers and membership entries.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct ProposalResult {
     pub applied: Vec<Applied>,

@@ -1,4 +1,5 @@
-//! One session of the decider, without clock or runtime: what was decided, what is in flight, who waits for what.
+//! The state of one decider session, without clock or runtime: the decided batches, the entries in flight and the
+//! waiting callers.
 
 use std::collections::VecDeque;
 use std::mem;
@@ -13,15 +14,15 @@ use statemachine::{Fold, Rejection, Seq};
 pub const ENTRY_COMMANDS: usize = 512;
 pub const ENTRY_BYTES: usize = 512 << 10;
 
-/// What a caller is told, once an entry that was proposed after the decision is applied.
+/// The caller's result. It is released once an entry proposed after the decision is applied.
 pub type Outcome = Result<Answer, Rejection>;
 
-/// Why a session may not go on.
+/// Why a session must end.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Broken {
-    /// A batch of ours did not follow the head: somebody else's came first.
+    /// One of our batches did not follow the head, because another batch was applied first.
     Superseded { expected: Seq },
-    /// The log answered for other batches than were proposed.
+    /// The log returned results for other batches than were proposed.
     Misplaced { expected: Seq, got: Option<Applied> },
 }
 
@@ -36,33 +37,34 @@ impl std::fmt::Display for Broken {
 }
 
 struct Held<W> {
-    /// Number of the entry that must be applied first: the one that closes this decision's group. It holds all that was decided
-    /// before, or comes after it; and a leader whose entry is applied led when it was decided. A refusal, or a yes that changes
-    /// nothing, would else come from a leader that was deposed meanwhile.
+    /// The number of the entry that must be applied first: the one that closes this decision's group. It contains or
+    /// follows all earlier decisions, and its commit proves that this host was the leader at the decision. Otherwise a
+    /// rejection or a no-op success could come from a deposed leader.
     entry: u64,
     waiter: W,
     outcome: Outcome,
 }
 
-/// `W` is whoever waits: a oneshot sender in the product, a name in tests.
+/// `W` identifies a waiting caller: a oneshot sender in production, a name in tests.
 pub struct Session<W> {
-    /// Applied plus everything decided since.
+    /// The applied state plus everything decided since.
     speculative: Fold,
     applied: Seq,
     /// Decided, not yet proposed.
     open: Vec<SealedBatch>,
     open_bytes: usize,
     open_commands: usize,
-    /// Seqs of each proposed entry, oldest first; none in an entry that only proves the lead.
+    /// The first and last seq of each proposed entry, oldest first. The range is empty for an entry that only confirms
+    /// the leadership.
     in_flight: VecDeque<(Seq, Seq)>,
-    /// Entries that were applied, since the session began.
+    /// The number of entries applied in this session.
     entries_applied: u64,
     /// In the order of decisions, so in order of entries.
     held: VecDeque<Held<W>>,
 }
 
 impl<W> Session<W> {
-    /// Begins on the fold in which the session's barrier is applied.
+    /// Starts a session on the fold in which its barrier is applied.
     pub fn begin(applied: &Fold) -> Session<W> {
         Session {
             speculative: applied.clone(),
@@ -76,7 +78,7 @@ impl<W> Session<W> {
         }
     }
 
-    /// Decides one request; its waiter is answered by [`Self::release`] when the entry of its group is applied.
+    /// Decides one request. [`Self::release`] returns its waiter once the entry of its group is applied.
     pub fn decide(&mut self, request: &Request, wall_ms: u64, waiter: W) {
         self.open_commands += 1;
         let level = self.speculative.state.site.as_ref().map_or(0, |site| site.feature_level);
@@ -93,11 +95,11 @@ impl<W> Session<W> {
                 Ok(answer)
             }
         };
-        let hasty = match outcome {
+        let releases_early = match outcome {
             Ok(_) => mutant::is_on(Mutant::AcknowledgeBeforeQuorum),
             Err(_) => mutant::is_on(Mutant::AnswerBeforeGround),
         };
-        if hasty {
+        if releases_early {
             self.held.push_front(Held { entry: 0, waiter, outcome });
             return;
         }
@@ -105,12 +107,12 @@ impl<W> Session<W> {
         self.held.push_back(Held { entry, waiter, outcome });
     }
 
-    /// The open entry takes no more commands.
+    /// Whether the open entry has reached its limit.
     pub fn is_full(&self) -> bool {
         self.open_commands >= ENTRY_COMMANDS || self.open_bytes >= ENTRY_BYTES
     }
 
-    /// Closes the open entry for proposing; `None` if nothing was decided. It is empty when what was decided changes nothing.
+    /// Closes the open entry for proposing. `None` if nothing was decided, and empty if the decisions changed nothing.
     pub fn take_entry(&mut self) -> Option<Vec<SealedBatch>> {
         if mem::take(&mut self.open_commands) == 0 {
             return None;
@@ -127,7 +129,7 @@ impl<W> Session<W> {
         self.in_flight.len()
     }
 
-    /// The oldest entry in flight came out of the log with these results.
+    /// Records that the oldest entry in flight was applied with these results.
     pub fn entry_applied(&mut self, results: &[Applied]) -> Result<(), Broken> {
         let Some((first, last)) = self.in_flight.pop_front() else {
             return Err(Broken::Misplaced { expected: self.applied.next(), got: results.first().copied() });
@@ -146,7 +148,7 @@ impl<W> Session<W> {
         Ok(())
     }
 
-    /// The next waiter whose entry is applied, with its answer.
+    /// The next waiter whose entry is applied, with its outcome.
     pub fn release(&mut self) -> Option<(W, Outcome)> {
         if self.held.front()?.entry > self.entries_applied {
             return None;
@@ -154,7 +156,7 @@ impl<W> Session<W> {
         self.held.pop_front().map(|held| (held.waiter, held.outcome))
     }
 
-    /// The session is over: these waiters learn nothing but that they must retry.
+    /// Ends the session, and returns the waiters that must retry.
     pub fn end(self) -> impl Iterator<Item = W> {
         self.held.into_iter().map(|held| held.waiter)
     }
@@ -163,7 +165,7 @@ impl<W> Session<W> {
 fn too_large(sealed: &SealedBatch, limit: usize) -> Rejection {
     Rejection::Invalid {
         field: "command".to_owned(),
-        why: format!("its events take {} bytes, one command may take {limit}", sealed.as_bytes().len()),
+        why: format!("its events take {} bytes, but the limit for one command is {limit}", sealed.as_bytes().len()),
     }
 }
 

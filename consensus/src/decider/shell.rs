@@ -1,4 +1,4 @@
-//! The task around a [`Session`]: queue, barrier, proposals, deadlines, leadership.
+//! The task that runs a [`Session`]: command queue, barrier, proposals, timeouts and leadership changes.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -27,18 +27,18 @@ use crate::store::snapshot::SnapshotHandle;
 use crate::tasks;
 use crate::types::{CommittedLeaderId, Proposal, TypeConfig};
 
-/// Commands that wait for the decider; one more is shed.
+/// The capacity of the command queue. Further commands are rejected as busy.
 pub const QUEUE: usize = 4096;
-/// Entries proposed and not yet applied; beyond this the group of the next one grows instead.
+/// The limit of proposed but unapplied entries. At the limit, commands accumulate for the next entry.
 const ENTRIES_IN_FLIGHT: usize = 16;
-/// Pause before the next session when one ended while this host still leads, so that a leader without a quorum does not
-/// spin on refused barriers.
-const NEXT_SESSION_PAUSE: Duration = Duration::from_millis(50);
+/// The delay before the next session while this host is still the leader, so that a leader without a quorum does not
+/// spin on rejected barriers.
+const NEXT_SESSION_DELAY: Duration = Duration::from_millis(50);
 
 #[derive(Debug, Clone, Copy)]
 pub struct DeciderLimits {
-    /// An entry that is not applied this long after it was proposed ends the session: openraft's responder may stay
-    /// silent for minutes.
+    /// The session ends if an entry is not applied within this time, because openraft's responder can stay pending for
+    /// minutes.
     pub entry: Duration,
 }
 
@@ -50,7 +50,7 @@ struct Queued {
 type Reply = oneshot::Sender<Result<Answer, ProposeError>>;
 type Completion<R> = OneshotReceiverOf<TypeConfig<R>, ClientWriteResult<TypeConfig<R>>>;
 
-/// The door to the decider's queue. Cloning is cheap.
+/// A handle to the decider's queue. Cloning is cheap.
 #[derive(Clone)]
 pub struct Decider {
     queue: mpsc::Sender<Queued>,
@@ -58,11 +58,11 @@ pub struct Decider {
 }
 
 impl Decider {
-    /// Starts the task; it ends when raft does, or when the last door is dropped.
+    /// Starts the task. It ends when Raft stops or the last handle is dropped.
     pub fn start<R, SM>(
         raft: Raft<TypeConfig<R>, SM>,
         fold: watch::Receiver<Arc<Fold>>,
-        told: watch::Receiver<Option<Outlook>>,
+        outlook_rx: watch::Receiver<Option<Outlook>>,
         clock: Arc<dyn Clock>,
         limits: DeciderLimits,
     ) -> Decider
@@ -70,7 +70,7 @@ impl Decider {
         R: AsyncRuntime,
         SM: RaftStateMachine<TypeConfig<R>, SnapshotData = SnapshotHandle>,
     {
-        Decider::start_until(&CancellationToken::new(), raft, fold, told, clock, limits)
+        Decider::start_until(&CancellationToken::new(), raft, fold, outlook_rx, clock, limits)
     }
 
     /// The decider returns when the Raft core stops. Unless `shutdown` is cancelled by then, that is a task failure.
@@ -78,7 +78,7 @@ impl Decider {
         shutdown: &CancellationToken,
         raft: Raft<TypeConfig<R>, SM>,
         fold: watch::Receiver<Arc<Fold>>,
-        told: watch::Receiver<Option<Outlook>>,
+        outlook_rx: watch::Receiver<Option<Outlook>>,
         clock: Arc<dyn Clock>,
         limits: DeciderLimits,
     ) -> Decider
@@ -88,7 +88,8 @@ impl Decider {
     {
         let (queue, commands) = mpsc::channel(QUEUE);
         let (announce, leadership) = watch::channel(Leadership::Following { leader: None });
-        let shell = Shell { raft, fold, told, clock, limits, commands, announce, session: 0, ended: String::new() };
+        let shell =
+            Shell { raft, fold, outlook_rx, clock, limits, commands, announce, session: 0, ended: String::new() };
         tasks::spawn_graceful("raft-core", shutdown, shell.run());
         Decider { queue, leadership }
     }
@@ -97,40 +98,41 @@ impl Decider {
         self.leadership.clone()
     }
 
-    /// Commands that wait.
+    /// The number of queued commands.
     pub fn queued(&self) -> usize {
         QUEUE - self.queue.capacity()
     }
 
-    /// Queues a command and waits for its answer. Bounded by the decider's own deadlines.
+    /// Queues a command and waits for its result. The decider's timeouts bound the wait.
     pub async fn propose(&self, request: Request) -> Result<Answer, ProposeError> {
-        let (reply, answer) = oneshot::channel();
+        let (reply, result) = oneshot::channel();
         self.queue.try_send(Queued { request, reply }).map_err(|error| match error {
             mpsc::error::TrySendError::Full(_) => ProposeError::Busy { queued: QUEUE },
             mpsc::error::TrySendError::Closed(_) => ProposeError::NoLeader,
         })?;
-        answer.await.unwrap_or_else(|_| Err(ProposeError::retry("this host is stopping")))
+        result.await.unwrap_or_else(|_| Err(ProposeError::retry("this host is stopping")))
     }
 }
 
 struct Shell<R: AsyncRuntime, SM: RaftStateMachine<TypeConfig<R>, SnapshotData = SnapshotHandle>> {
     raft: Raft<TypeConfig<R>, SM>,
     fold: watch::Receiver<Arc<Fold>>,
-    /// On a host that is no member: what members say.
-    told: watch::Receiver<Option<Outlook>>,
+    /// On a non-member, the membership as members report it.
+    outlook_rx: watch::Receiver<Option<Outlook>>,
     clock: Arc<dyn Clock>,
     limits: DeciderLimits,
     commands: mpsc::Receiver<Queued>,
     announce: watch::Sender<Leadership>,
     session: u64,
-    /// Why the last session ended: a leader without a quorum ends one each [`NEXT_SESSION_PAUSE`], and says so once.
+    /// Why the last session ended. A leader without a quorum ends one every [`NEXT_SESSION_DELAY`], and logs that only
+    /// once.
     ended: String,
 }
 
-/// The task is to end: raft stopped, or nobody can propose any more.
+/// The task must end, because Raft stopped or all handles were dropped.
 struct Stop;
 
-/// Who leads, by the full vote.
+/// The leader according to the full vote.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum View {
     Leader(CommittedLeaderId),
@@ -157,21 +159,24 @@ where
             let why = match self.begin(leader).await {
                 Ok(session) => {
                     self.announce(Leadership::Leading { session: self.session, ready: true });
-                    tracing::info!(session = self.session, "this host leads and decides");
+                    tracing::info!(session = self.session, "this host is the leader and accepts commands");
                     self.ended.clear();
                     self.lead(leader, session).await
                 }
                 Err(why) => why,
             };
             if why == self.ended {
-                tracing::debug!(session = self.session, "a decider session ended as the one before: {why}");
+                tracing::debug!(
+                    session = self.session,
+                    "a decider session ended for the same reason as the last: {why}"
+                );
             } else {
                 tracing::info!(session = self.session, "a decider session ended: {why}");
             }
             self.announce_following();
             self.drain(&why);
             self.ended = why;
-            tokio::time::sleep(NEXT_SESSION_PAUSE).await;
+            tokio::time::sleep(NEXT_SESSION_DELAY).await;
         }
         self.commands.close();
         self.drain("this host is stopping");
@@ -185,9 +190,9 @@ where
         if metrics.state.is_leader() && vote.is_committed() && HostId(*vote.leader_id.node_id()) == local {
             return View::Leader(vote.leader_id.to_committed());
         }
-        let told = || self.told.borrow().as_ref().and_then(|outlook| outlook.leader);
-        // openraft goes on naming the leader that it last heard, also on a host that hears none any more.
-        View::Other(told().or(metrics.current_leader.map(HostId)).filter(|leader| *leader != local))
+        let reported_leader = || self.outlook_rx.borrow().as_ref().and_then(|outlook| outlook.leader);
+        // Prefer the members' report: openraft keeps returning the last leader that it had contact with.
+        View::Other(reported_leader().or(metrics.current_leader.map(HostId)).filter(|leader| *leader != local))
     }
 
     fn announce(&self, leadership: Leadership) {
@@ -202,7 +207,7 @@ where
         self.announce(Leadership::Following { leader });
     }
 
-    /// Returns when this host leads. Commands that come meanwhile are told who does.
+    /// Returns when this host is the leader. Until then, rejects commands with the current leader.
     async fn follow(&mut self) -> Result<(), Stop> {
         let mut metrics = self.raft.metrics();
         loop {
@@ -213,7 +218,7 @@ where
             tokio::select! {
                 biased;
                 changed = metrics.changed() => changed.map_err(|_| Stop)?,
-                Ok(()) = self.told.changed() => {}
+                Ok(()) = self.outlook_rx.changed() => {}
                 command = self.commands.recv() => {
                     let Queued { reply, .. } = command.ok_or(Stop)?;
                     let _ = reply.send(Err(ProposeError::NotLeader { leader }));
@@ -222,8 +227,8 @@ where
         }
     }
 
-    /// Proposes the barrier and waits for it to be applied: from here on the fold holds everything that any earlier
-    /// leader, and this one's former life, may have committed.
+    /// Proposes the barrier and waits until it is applied. The fold then has everything that any earlier leader,
+    /// including this host before a restart, may have committed.
     async fn begin(&mut self, leader: CommittedLeaderId) -> Result<Session<Reply>, String> {
         if mutant::is_on(Mutant::DeciderWithoutBarrier) {
             return Ok(Session::begin(&self.fold.borrow().clone()));
@@ -237,14 +242,14 @@ where
                     completed.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
                     return Ok(Session::begin(&self.fold.borrow().clone()));
                 }
-                _ = metrics.changed() => self.still(leader)?,
+                _ = metrics.changed() => self.check_still_leader(leader)?,
                 () = tokio::time::sleep_until(flight.deadline) => return Err("its barrier was not applied in time".into()),
             }
         }
     }
 
-    fn still(&self, leader: CommittedLeaderId) -> Result<(), String> {
-        if self.view() == View::Leader(leader) { Ok(()) } else { Err("this host leads no more".to_owned()) }
+    fn check_still_leader(&self, leader: CommittedLeaderId) -> Result<(), String> {
+        if self.view() == View::Leader(leader) { Ok(()) } else { Err("this host is no longer the leader".to_owned()) }
     }
 
     async fn propose(&self, proposal: Proposal, leader: CommittedLeaderId) -> Result<Flight<R>, String> {
@@ -255,7 +260,7 @@ where
         Ok(Flight { completion, deadline })
     }
 
-    /// Decides until something ends the session; returns what.
+    /// Decides commands until the session ends, and returns the reason.
     async fn lead(&mut self, leader: CommittedLeaderId, mut session: Session<Reply>) -> String {
         let why = match self.serve(leader, &mut session).await {
             Ok(never) => match never {},
@@ -278,7 +283,7 @@ where
             while let Some((reply, outcome)) = session.release() {
                 let _ = reply.send(outcome.map_err(ProposeError::from));
             }
-            let room = session.entries_in_flight() < ENTRIES_IN_FLIGHT;
+            let has_capacity = session.entries_in_flight() < ENTRIES_IN_FLIGHT;
             tokio::select! {
                 biased;
                 completed = oldest(&mut flights) => {
@@ -286,8 +291,8 @@ where
                     let result = completed?;
                     session.entry_applied(&result).map_err(|broken| broken.to_string())?;
                 }
-                _ = metrics.changed() => self.still(leader)?,
-                command = self.commands.recv(), if room => {
+                _ = metrics.changed() => self.check_still_leader(leader)?,
+                command = self.commands.recv(), if has_capacity => {
                     let command = command.ok_or("this host is stopping")?;
                     self.decide_group(session, command);
                     if let Some(batches) = session.take_entry() {
@@ -298,12 +303,12 @@ where
         }
     }
 
-    /// Decides this command and all that wait with it, up to the size of one entry.
+    /// Decides this command and the other queued ones, up to the size of one entry.
     fn decide_group(&mut self, session: &mut Session<Reply>, first: Queued) {
         let wall_ms = self.clock.wall_ms();
         let mut next = Some(first);
         while let Some(Queued { request, reply }) = next {
-            // Nobody waits for it any more: its caller timed out while it was queued, and will retry.
+            // Skip a command whose caller timed out while it was queued. The caller will retry.
             if !reply.is_closed() {
                 session.decide(&request, wall_ms, reply);
             }
@@ -318,7 +323,7 @@ where
     }
 }
 
-/// The result of the oldest proposal; never returns while there is none. openraft answers in the order of the log.
+/// The result of the oldest proposal. Never returns if there is none. openraft completes proposals in log order.
 async fn oldest<R: AsyncRuntime>(
     flights: &mut VecDeque<Flight<R>>,
 ) -> Result<Vec<statemachine::fold::Applied>, String> {

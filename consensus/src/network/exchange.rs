@@ -1,7 +1,8 @@
-//! One session of appends on a long stream: requests go out as openraft makes them, answers come back in order.
+//! One session of appends on a long-lived stream. Requests are sent as openraft produces them, and responses return in
+//! order.
 //!
-//! Everything is polled by the stream that openraft holds, with no task beside it: when openraft drops a session, no
-//! half of it goes on taking entries from the state that its successor reads.
+//! The stream that openraft holds polls everything, with no separate task. So when openraft drops a session, no part of
+//! it keeps consuming entries that belong to the next session.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -23,12 +24,12 @@ use super::rpc_error;
 use crate::transport::{PeerStream, RecordSink, RecordSource, TransportError};
 use crate::types::{Entry, TypeConfig};
 
-/// Requests that a follower may leave unanswered before the next one waits.
+/// The maximum number of requests in flight to a follower.
 const IN_FLIGHT: usize = 64;
-/// A request is cut into records of about this size, so that none comes near the limit of one.
+/// A request is split into records of about this size, well below the record size limit.
 const RECORD_BYTES: usize = 4 << 20;
 
-/// The long stream between two sessions. A session takes it, and gives it back only when every request was answered.
+/// Holds the long-lived stream between sessions. A session returns it only if every request has its response.
 #[derive(Clone, Default)]
 pub(super) struct Slot(Arc<Mutex<Option<PeerStream>>>);
 
@@ -37,19 +38,19 @@ impl Slot {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).take()
     }
 
-    fn keep(&self, stream: PeerStream) {
+    fn put(&self, stream: PeerStream) {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(stream);
     }
 }
 
-/// When each unanswered request left, and a bell for the next one.
+/// The send time of each request in flight, and a notification for the next send.
 #[derive(Default)]
-struct Unanswered {
+struct InFlight {
     sent_at: Mutex<VecDeque<Instant>>,
     sent: Notify,
 }
 
-impl Unanswered {
+impl InFlight {
     fn push(&self) {
         self.sent_at.lock().unwrap_or_else(PoisonError::into_inner).push_back(Instant::now());
         self.sent.notify_one();
@@ -67,9 +68,9 @@ impl Unanswered {
 type Sent = (Box<dyn RecordSink>, Result<(), TransportError>);
 type Received = (Box<dyn RecordSource>, Result<Option<Bytes>, TransportError>);
 
-/// The reading half: at rest while nothing is unanswered, so that a finished session leaves no half-read record.
+/// The read half. It is idle while no request is in flight, so that a finished session leaves no partly read record.
 enum Reading {
-    Rest(Box<dyn RecordSource>),
+    Idle(Box<dyn RecordSource>),
     Busy(BoxFuture<'static, Received>),
     Gone,
 }
@@ -82,17 +83,17 @@ struct Exchange {
     /// The sink, once everything is sent.
     sink: Option<Box<dyn RecordSink>>,
     reading: Reading,
-    unanswered: Arc<Unanswered>,
+    in_flight: Arc<InFlight>,
     window: Arc<Semaphore>,
     limit: Duration,
 }
 
-/// What openraft is told of one request.
-type Answered<R> = Result<StreamAppendResult<TypeConfig<R>>, RPCError<TypeConfig<R>>>;
+/// The result of one request, as openraft receives it.
+type AppendResult<R> = Result<StreamAppendResult<TypeConfig<R>>, RPCError<TypeConfig<R>>>;
 
 enum Step {
-    Answer(AppendAnswer),
-    /// All sent, all answered.
+    Response(AppendAnswer),
+    /// All requests were sent and have their responses.
     Finished,
 }
 
@@ -102,43 +103,45 @@ pub(super) fn exchange<R, S>(
     stream: PeerStream,
     input: S,
     limit: Duration,
-) -> BoxStream<'static, Answered<R>>
+) -> BoxStream<'static, AppendResult<R>>
 where
     R: AsyncRuntime,
     S: Stream<Item = AppendEntriesRequest<TypeConfig<R>>> + OptionalSend + Unpin + 'static,
 {
-    let unanswered = Arc::new(Unanswered::default());
+    let in_flight = Arc::new(InFlight::default());
     let window = Arc::new(Semaphore::new(IN_FLIGHT));
     let exchange = Exchange {
         host,
         slot,
-        sending: send_all(stream.sink, input, unanswered.clone(), window.clone()).boxed(),
+        sending: send_all(stream.sink, input, in_flight.clone(), window.clone()).boxed(),
         sink: None,
-        reading: Reading::Rest(stream.source),
-        unanswered,
+        reading: Reading::Idle(stream.source),
+        in_flight,
         window,
         limit,
     };
-    let answers = futures::stream::unfold(Some(exchange), |exchange| async move {
+    let responses = futures::stream::unfold(Some(exchange), |exchange| async move {
         let mut exchange = exchange?;
         match exchange.step().await {
-            Ok(Step::Answer(answer @ AppendAnswer::Matching(_))) => Some((Ok(answer.into_result()), Some(exchange))),
-            // After any other answer the follower has ended the stream: it is not kept.
-            Ok(Step::Answer(answer)) => Some((Ok(answer.into_result()), None)),
+            Ok(Step::Response(response @ AppendAnswer::Matching(_))) => {
+                Some((Ok(response.into_result()), Some(exchange)))
+            }
+            // After any other response the follower has closed the stream, so it is not reused.
+            Ok(Step::Response(response)) => Some((Ok(response.into_result()), None)),
             Ok(Step::Finished) => {
-                exchange.give_back();
+                exchange.return_stream();
                 None
             }
             Err(error) => Some((Err(rpc_error(error)), None)),
         }
     });
-    answers.boxed()
+    responses.boxed()
 }
 
 impl Exchange {
     async fn step(&mut self) -> Result<Step, TransportError> {
         loop {
-            let oldest = self.unanswered.oldest();
+            let oldest = self.in_flight.oldest();
             if self.sink.is_some() && oldest.is_none() {
                 return Ok(Step::Finished);
             }
@@ -149,14 +152,14 @@ impl Exchange {
             tokio::select! {
                 biased;
                 (source, received) = read(&mut self.reading) => {
-                    self.reading = Reading::Rest(source);
-                    return self.received(received?).map(Step::Answer);
+                    self.reading = Reading::Idle(source);
+                    return self.received(received?).map(Step::Response);
                 }
                 (sink, sent) = &mut self.sending, if self.sink.is_none() => {
                     sent?;
                     self.sink = Some(sink);
                 }
-                () = self.unanswered.sent.notified() => {}
+                () = self.in_flight.sent.notified() => {}
                 () = tokio::time::sleep_until(deadline), if oldest.is_some() => {
                     return Err(TransportError::timeout(self.host, self.limit));
                 }
@@ -166,7 +169,7 @@ impl Exchange {
 
     fn start_reading(&mut self) {
         self.reading = match std::mem::replace(&mut self.reading, Reading::Gone) {
-            Reading::Rest(mut source) => Reading::Busy(Box::pin(async move {
+            Reading::Idle(mut source) => Reading::Busy(Box::pin(async move {
                 let received = source.next().await;
                 (source, received)
             })),
@@ -178,15 +181,15 @@ impl Exchange {
         let host = self.host;
         let record =
             record.ok_or_else(|| TransportError::Closed { host, why: "it ended a stream of appends".to_owned() })?;
-        let answer = codec::decode(&record).map_err(|source| TransportError::BadRecord { host, source })?;
-        self.unanswered.pop();
+        let response = codec::decode(&record).map_err(|source| TransportError::BadRecord { host, source })?;
+        self.in_flight.pop();
         self.window.add_permits(1);
-        Ok(answer)
+        Ok(response)
     }
 
-    fn give_back(self) {
-        if let (Some(sink), Reading::Rest(source)) = (self.sink, self.reading) {
-            self.slot.keep(PeerStream { sink, source });
+    fn return_stream(self) {
+        if let (Some(sink), Reading::Idle(source)) = (self.sink, self.reading) {
+            self.slot.put(PeerStream { sink, source });
         }
     }
 }
@@ -194,38 +197,38 @@ impl Exchange {
 async fn read(reading: &mut Reading) -> Received {
     match reading {
         Reading::Busy(receiving) => receiving.await,
-        Reading::Rest(_) | Reading::Gone => std::future::pending().await,
+        Reading::Idle(_) | Reading::Gone => std::future::pending().await,
     }
 }
 
 async fn send_all<R, S>(
     mut sink: Box<dyn RecordSink>,
     mut input: S,
-    unanswered: Arc<Unanswered>,
+    in_flight: Arc<InFlight>,
     window: Arc<Semaphore>,
 ) -> Sent
 where
     R: AsyncRuntime,
     S: Stream<Item = AppendEntriesRequest<TypeConfig<R>>> + OptionalSend + Unpin + 'static,
 {
-    // Room first, request second: a request that waits here would be stale when it leaves.
-    let mut room = room_for_one(&window).await;
+    // Acquire the window first: a request that waited for it would be stale when sent.
+    let mut has_permit = acquire_permit(&window).await;
     while let Some(request) = input.next().await {
-        for part in cut(request) {
-            if !std::mem::take(&mut room) {
-                room_for_one(&window).await;
+        for part in split_request(request) {
+            if !std::mem::take(&mut has_permit) {
+                acquire_permit(&window).await;
             }
-            unanswered.push();
+            in_flight.push();
             if let Err(error) = sink.send(Bytes::from(codec::encode(&part))).await {
                 return (sink, Err(error));
             }
         }
-        room = room_for_one(&window).await;
+        has_permit = acquire_permit(&window).await;
     }
     (sink, Ok(()))
 }
 
-async fn room_for_one(window: &Semaphore) -> bool {
+async fn acquire_permit(window: &Semaphore) -> bool {
     match window.acquire().await {
         Ok(permit) => permit.forget(),
         // The window is never closed.
@@ -234,9 +237,10 @@ async fn room_for_one(window: &Semaphore) -> bool {
     true
 }
 
-/// Cuts a request whose entries would not fit one record. Each part names the entry before it, so it is a request of
-/// its own.
-fn cut<R: AsyncRuntime>(request: AppendEntriesRequest<TypeConfig<R>>) -> Vec<AppendEntriesRequest<TypeConfig<R>>> {
+/// Splits a request whose entries exceed one record. Each part has its own `prev_log_id`, so it is a complete request.
+fn split_request<R: AsyncRuntime>(
+    request: AppendEntriesRequest<TypeConfig<R>>,
+) -> Vec<AppendEntriesRequest<TypeConfig<R>>> {
     let AppendEntriesRequest { vote, mut prev_log_id, entries, leader_commit } = request;
     let mut parts = Vec::with_capacity(1);
     let mut part = Vec::with_capacity(entries.len());

@@ -1,4 +1,4 @@
-//! What Raft messages look like between hosts, where openraft's own types do not say.
+//! The wire types for Raft messages that openraft's own types do not cover.
 
 use openraft::AsyncRuntime;
 use openraft::raft::{StreamAppendError, StreamAppendResult};
@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::types::{LogId, TypeConfig, Vote};
 
-/// One answer on a stream of appends. A stream ends after an answer that is not `Matching`.
+/// One response on a stream of appends. The stream ends after any response other than `Matching`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum AppendAnswer {
     /// Everything up to here is on the follower's disk and equal to the leader's.
@@ -34,7 +34,7 @@ impl AppendAnswer {
     }
 }
 
-/// A leader offers a snapshot; the receiver pulls the files that it lacks, then installs and answers.
+/// A leader's snapshot offer. The receiver pulls the files that it lacks, installs the snapshot and responds.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SnapshotOffer {
     /// Where the leader serves the files; a host that has just joined may not know it otherwise.
@@ -44,7 +44,7 @@ pub struct SnapshotOffer {
     pub manifest: Vec<u8>,
 }
 
-/// Asks for a piece of a part that a manifest names.
+/// Requests a chunk of a part that a manifest lists.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct ChunkRequest {
     pub(super) part: String,

@@ -1,4 +1,4 @@
-//! Answers the Raft messages of other hosts.
+//! Serves the Raft RPCs of other hosts.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,24 +19,24 @@ use crate::store::snapshot::SnapshotHandle;
 use crate::transport::{Channel, Peer, PeerStream, Refusal, Transport};
 use crate::types::TypeConfig;
 
-/// Largest piece of a snapshot in one answer; one piece is in flight at a time, so that bulk stays small beside
+/// The largest snapshot chunk in one response. Only one is in flight at a time, so that bulk data does not delay
 /// heartbeats.
 pub const CHUNK_BYTES: u32 = 256 << 10;
-/// A piece that does not come ends the transfer; the next offer goes on where it stopped.
+/// A chunk timeout ends the transfer. The next offer resumes it.
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Fetches pieces of a snapshot from the host that offered it.
+/// Fetches snapshot chunks from the host that offered the snapshot.
 pub trait ChunkSource: Send + Sync {
-    /// At most [`CHUNK_BYTES`] of `part` from `offset`; empty when that host no longer keeps it.
+    /// At most [`CHUNK_BYTES`] of `part` from `offset`. Empty if that host no longer has the part.
     fn chunk(&self, part: &str, offset: u64) -> BoxFuture<'_, Result<Bytes, String>>;
 }
 
-/// The parts behind snapshots, by names that mean the same on every host.
+/// The files of snapshots, addressed by part names that are the same on every host.
 pub trait SnapshotFiles: Send + Sync + 'static {
-    /// A piece of a part that this host keeps.
+    /// Reads a chunk of a local part.
     fn read(&self, part: String, offset: u64, len: u32) -> BoxFuture<'static, Result<Bytes, String>>;
 
-    /// Pulls what `manifest` names and this host lacks: verified and durable when it returns.
+    /// Pulls the parts of `manifest` that this host lacks. They are verified and durable when this returns.
     fn pull<'a>(
         &'a self,
         manifest: &'a [u8],
@@ -44,7 +44,7 @@ pub trait SnapshotFiles: Send + Sync + 'static {
     ) -> BoxFuture<'a, Result<SnapshotHandle, String>>;
 }
 
-/// The part of a handler that speaks Raft.
+/// The handler for Raft RPCs.
 pub struct RaftService<R: AsyncRuntime, SM: RaftStateMachine<TypeConfig<R>, SnapshotData = SnapshotHandle>> {
     raft: Raft<TypeConfig<R>, SM>,
     files: Arc<dyn SnapshotFiles>,
@@ -67,39 +67,39 @@ where
     }
 
     pub async fn vote(&self, body: Bytes) -> Result<Bytes, Refusal> {
-        answer(self.raft.vote(question(&body)?).await)
+        response(self.raft.vote(decode_request(&body)?).await)
     }
 
     pub async fn pre_vote(&self, body: Bytes) -> Result<Bytes, Refusal> {
-        answer(self.raft.pre_vote(question(&body)?).await)
+        response(self.raft.pre_vote(decode_request(&body)?).await)
     }
 
     pub async fn transfer_leader(&self, body: Bytes) -> Result<Bytes, Refusal> {
-        answer(self.raft.handle_transfer_leader(question(&body)?).await)
+        response(self.raft.handle_transfer_leader(decode_request(&body)?).await)
     }
 
     pub async fn chunk(&self, body: Bytes) -> Result<Bytes, Refusal> {
-        let ChunkRequest { part, offset } = question(&body)?;
+        let ChunkRequest { part, offset } = decode_request(&body)?;
         self.files.read(part, offset, CHUNK_BYTES).await.map_err(Refusal::new)
     }
 
     /// Pulls and installs the snapshot that `leader` offers.
     pub async fn install(&self, leader: HostId, body: Bytes) -> Result<Bytes, Refusal> {
-        let offer: SnapshotOffer = question(&body)?;
+        let offer: SnapshotOffer = decode_request(&body)?;
         let peer = Peer { host: leader, address: offer.address };
-        let (_turn, handle) = self.fetch(peer, &offer.manifest).await.map_err(Refusal::new)?;
-        answer(self.raft.install_full_snapshot(offer.vote, handle.snapshot()).await)
+        let (_guard, handle) = self.fetch(peer, &offer.manifest).await.map_err(Refusal::new)?;
+        response(self.raft.install_full_snapshot(offer.vote, handle.snapshot()).await)
     }
 
-    /// Pulls what `manifest` names and this host lacks. Nobody else does while the guard lives.
+    /// Pulls the parts of `manifest` that this host lacks. The returned guard excludes other pulls.
     pub async fn fetch(&self, from: Peer, manifest: &[u8]) -> Result<(MutexGuard<'_, ()>, SnapshotHandle), String> {
-        let turn = self.installing.try_lock().map_err(|_| "a snapshot is being installed already".to_owned())?;
+        let guard = self.installing.try_lock().map_err(|_| "a snapshot is being installed already".to_owned())?;
         let source = PeerParts { transport: self.transport.clone(), peer: from };
         let handle = self.files.pull(manifest, &source).await?;
-        Ok((turn, handle))
+        Ok((guard, handle))
     }
 
-    /// Serves a stream of appends or heartbeats until it ends. `admits` is asked about each record that arrives.
+    /// Serves a stream of appends or heartbeats until it ends. `admits` is checked for each record.
     pub async fn appends(&self, stream: PeerStream, admits: impl Fn() -> bool + Send + Sync + 'static) {
         let PeerStream { mut sink, source } = stream;
         let requests = futures::stream::unfold((source, admits), |(mut source, admits)| async move {
@@ -109,8 +109,8 @@ where
             let request: AppendEntriesRequest<TypeConfig<R>> = codec::decode(&record).ok()?;
             admits().then_some((request, (source, admits)))
         });
-        let mut answers = Box::pin(self.raft.stream_append(requests));
-        while let Some(Ok(result)) = answers.next().await {
+        let mut responses = Box::pin(self.raft.stream_append(requests));
+        while let Some(Ok(result)) = responses.next().await {
             let record = Bytes::from(codec::encode(&AppendAnswer::of(result)));
             if sink.send(record).await.is_err() {
                 return;
@@ -132,10 +132,10 @@ impl ChunkSource for PeerParts {
     }
 }
 
-fn question<Q: DeserializeOwned>(body: &[u8]) -> Result<Q, Refusal> {
+fn decode_request<Q: DeserializeOwned>(body: &[u8]) -> Result<Q, Refusal> {
     codec::decode(body).map_err(Refusal::new)
 }
 
-fn answer<A: Serialize, E: ToString>(result: Result<A, E>) -> Result<Bytes, Refusal> {
-    result.map(|answer| Bytes::from(codec::encode(&answer))).map_err(Refusal::new)
+fn response<A: Serialize, E: ToString>(result: Result<A, E>) -> Result<Bytes, Refusal> {
+    result.map(|response| Bytes::from(codec::encode(&response))).map_err(Refusal::new)
 }

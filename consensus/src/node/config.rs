@@ -1,4 +1,4 @@
-//! What a node is told by its host.
+//! The configuration of a Raft node.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -19,7 +19,7 @@ pub struct Timers {
 }
 
 impl Default for Timers {
-    /// Fails over in 0.9 .. 1.2 s; round trips up to 25 ms.
+    /// Fails over in 0.9 to 1.2 s, with round trips of up to 25 ms.
     fn default() -> Timers {
         Timers { heartbeat_ms: 100, election_min_ms: 300, election_max_ms: 600 }
     }
@@ -40,20 +40,20 @@ pub struct NodeConfig {
     pub listen: SocketAddr,
     /// `address:port` under which other hosts reach this one.
     pub address: String,
-    /// Hosts of the site that this one was told of when it joined. Asked for what was committed until the log names others.
+    /// The hosts that this host learned of when it joined. It pulls from them until the log lists others.
     pub peers: Vec<Peer>,
     pub timers: Timers,
-    /// From forwarding a command to its answer; beyond it the caller is told to retry.
+    /// The timeout from forwarding a command to its response, after which the caller must retry.
     pub propose_timeout_ms: u64,
-    /// From asking for a linearizable read to this host having applied it.
+    /// The timeout from requesting a linearizable read until this host has applied it.
     pub read_timeout_ms: u64,
     /// Log entries between two snapshots.
     pub snapshot_every: u64,
     /// Sizes of the stores' files.
     pub store: StoreConfig,
-    /// Log entries kept behind a snapshot, so that a host that was away briefly needs no snapshot.
+    /// Log entries kept before a snapshot, so that a briefly unreachable host needs no snapshot.
     pub keep_behind_snapshot: u64,
-    /// A host that pulls, and lacks more batches than this of a snapshot, takes the snapshot instead.
+    /// A puller that is more than this many batches behind a snapshot gets the snapshot instead.
     pub snapshot_ahead: u64,
     /// A voter that is unreachable for this long is replaced.
     pub replace_voter_after_ms: u64,
@@ -89,7 +89,7 @@ impl NodeConfig {
         Duration::from_millis(self.timers.heartbeat_ms)
     }
 
-    /// openraft's settings. Those that deviate from its defaults say why.
+    /// openraft's settings. Each deviation from its defaults has a comment.
     pub(super) fn raft(&self) -> Result<Config, openraft::ConfigError> {
         let config = Config {
             cluster_name: "quorate".to_owned(),
@@ -100,13 +100,13 @@ impl NodeConfig {
             enable_pre_vote: Some(true),
             // A restarted leader must be elected: it would lead under its old id with an unapplied tail.
             enable_leader_restore: Some(mutant::is_on(Mutant::LeaderRestore)),
-            // A leader that is refused stops its heartbeats, so that voters who would refuse it for good elect another
-            // (docs/design/hazards.md, *late answers*). openraft asks for at least lease + election.
-            quorum_loss_probe_interval: Some(REFUSED_LEADER_MS.max(2 * self.timers.election_max_ms)),
+            // A leader without a quorum stops its heartbeats, so that voters that would reject it forever elect another
+            // (docs/design/hazards.md, *late answers*). openraft requires at least lease + election timeout.
+            quorum_loss_probe_interval: Some(REJECTED_LEADER_MS.max(2 * self.timers.election_max_ms)),
             // Snapshots and purges are triggered here, after the segments that cover them are synced.
             snapshot_policy: SnapshotPolicy::Never,
             max_in_snapshot_log_to_keep: u64::MAX,
-            // A lagging host gets a snapshot when the log it needs is gone, not for lagging.
+            // A lagging host gets a snapshot only when the log that it needs is purged.
             replication_lag_threshold: 1 << 40,
             // Openraft's default of 200 ms would cut every real snapshot short.
             install_snapshot_timeout: SNAPSHOT_MS,
@@ -116,7 +116,7 @@ impl NodeConfig {
     }
 }
 
-/// A leader that its voters refuse this long stops heartbeats and alarms.
-pub(super) const REFUSED_LEADER_MS: u64 = 3_000;
-/// Transfer and installation of one snapshot.
+/// A leader that its voters have rejected for this long stops its heartbeats and raises an alarm.
+pub(super) const REJECTED_LEADER_MS: u64 = 3_000;
+/// The timeout for transferring and installing one snapshot.
 pub(super) const SNAPSHOT_MS: u64 = 600_000;

@@ -1,9 +1,10 @@
-//! Commands on their way from a host that does not lead: those that wait go together in one message, as the leader's group commit
-//! takes them.
+//! Forwards commands from a follower to the leader. Waiting commands share one message, matching the leader's group
+//! commit.
 //!
-//! Each leader has a lane. Whoever finds fewer than [`SENDERS`] messages under way in it sends what waits; everybody else is taken
-//! along by the next message. So a command alone goes at once, and under load a message carries what came while those before it were
-//! committed. A leader that answers no more holds up its own lane and nobody else's.
+//! Each leader has a queue, called a lane. A caller that finds fewer than [`SENDERS`] messages in flight starts a
+//! sender; other commands go with the next message. So a single command is sent immediately, and under load a message
+//! carries the commands that arrived while earlier ones were committed. An unresponsive leader blocks only its own
+//! lane.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -21,12 +22,12 @@ use crate::forwarded::{self, EncodedCommand, TOGETHER};
 use crate::tasks;
 use crate::transport::{Channel, Peer, Refusal};
 
-/// Messages to one leader at once: while one is committed the next gathers.
+/// Concurrent messages to one leader: the next one fills while one is committed.
 const SENDERS: usize = 2;
-/// Bytes of one message, but for a single command that is larger.
-const TOGETHER_BYTES: usize = 256 << 10;
-/// Commands that wait in one lane.
-const WAITING: usize = 4096;
+/// The size limit of a message. A larger command is sent alone.
+const MESSAGE_BYTES_MAX: usize = 256 << 10;
+/// The capacity of a lane.
+const LANE_CAPACITY: usize = 4096;
 
 type Outcome = Result<Answer, ProposeError>;
 
@@ -41,16 +42,16 @@ struct Lane {
     senders: usize,
 }
 
-/// Lanes by leader; one that is empty is forgotten.
+/// The lanes by leader. Empty lanes are removed.
 #[derive(Default)]
 pub(super) struct Lanes(Mutex<BTreeMap<HostId, Lane>>);
 
-/// What came of entering a lane.
+/// The result of adding a command to a lane.
 #[derive(Debug, PartialEq, Eq)]
 enum Entered {
-    /// Nobody takes it along: the caller sends.
+    /// The caller must start a sender.
     Sends,
-    TakenAlong,
+    Queued,
     Full,
 }
 
@@ -62,37 +63,37 @@ impl Lanes {
     fn enter(&self, leader: HostId, waiting: Waiting) -> Entered {
         let mut lanes = self.lanes();
         let lane = lanes.entry(leader).or_default();
-        if lane.waiting.len() >= WAITING {
+        if lane.waiting.len() >= LANE_CAPACITY {
             return Entered::Full;
         }
         lane.waiting.push_back(waiting);
         if lane.senders >= SENDERS {
-            return Entered::TakenAlong;
+            return Entered::Queued;
         }
         lane.senders += 1;
         Entered::Sends
     }
 
-    /// What the next message carries; none when the lane is empty, and its sender has left.
+    /// Takes the commands for the next message. If there are none, the calling sender is unregistered and must exit.
     fn next(&self, leader: HostId) -> Vec<Waiting> {
         let mut lanes = self.lanes();
         let Some(lane) = lanes.get_mut(&leader) else { return Vec::new() };
-        let (mut together, mut bytes) = (Vec::new(), 0);
+        let (mut group, mut bytes) = (Vec::new(), 0);
         while let Some(next) = lane.waiting.front()
-            && together.len() < TOGETHER
-            && (together.is_empty() || bytes + next.request.bytes() <= TOGETHER_BYTES)
+            && group.len() < TOGETHER
+            && (group.is_empty() || bytes + next.request.bytes() <= MESSAGE_BYTES_MAX)
         {
             bytes += next.request.bytes();
-            // Whoever gave up has been told that the outcome is unknown; it need not be done any more.
-            together.extend(lane.waiting.pop_front().filter(|waiting| !waiting.reply.is_closed()));
+            // Skip commands whose callers timed out. They were already informed that the outcome is unknown.
+            group.extend(lane.waiting.pop_front().filter(|waiting| !waiting.reply.is_closed()));
         }
-        if together.is_empty() {
+        if group.is_empty() {
             lane.senders -= 1;
             if lane.senders == 0 {
                 lanes.remove(&leader);
             }
         }
-        together
+        group
     }
 }
 
@@ -101,7 +102,7 @@ impl<R: AsyncRuntime> Inner<R> {
         let Some(peer) = self.peer(leader) else {
             return Err(ProposeError::NoLeader);
         };
-        // A leader of an older release could read nothing of the message, and it may carry the commands of others.
+        // A leader of an older release could not decode the message, which may also carry other callers' commands.
         let (needed, level) = (request.command.feature_level(), self.fold.borrow().state.feature_level());
         if needed > level {
             return Err(ProposeError::Rejected(Box::new(Rejection::FeatureLevel { needed, level })));
@@ -109,15 +110,15 @@ impl<R: AsyncRuntime> Inner<R> {
         let (reply, outcome) = oneshot::channel();
         let waiting = Waiting { request: EncodedCommand::of(&request), reply };
         if let Command::HostRemove { .. } = request.command {
-            // It waits for a change of the members; nobody waits with it.
-            let _ = self.send_together(&peer, vec![waiting]).await;
+            // Sent alone, because it waits for a membership change and must not delay other commands.
+            let _ = self.send_group(&peer, vec![waiting]).await;
         } else {
             match self.lanes.enter(leader, waiting) {
-                Entered::Full => return Err(ProposeError::Busy { queued: WAITING }),
-                Entered::TakenAlong => {}
+                Entered::Full => return Err(ProposeError::Busy { queued: LANE_CAPACITY }),
+                Entered::Queued => {}
                 Entered::Sends => {
-                    // A task of its own: it goes on for others when this caller gives up.
-                    let sending = self.clone().empty_lane(peer);
+                    // A separate task, so that it keeps sending for others if this caller is canceled.
+                    let sending = self.clone().drain_lane(peer);
                     let sending = self.stop.clone().run_until_cancelled_owned(sending);
                     tasks::spawn_job("raft-forward", async move { sending.await.unwrap_or_default() });
                 }
@@ -126,33 +127,33 @@ impl<R: AsyncRuntime> Inner<R> {
         match tokio::time::timeout(self.config.propose_timeout(), outcome).await {
             Ok(Ok(outcome)) => outcome,
             Ok(Err(_)) => Err(ProposeError::retry("this host is stopping")),
-            Err(_) => Err(ProposeError::retry(format!("host {leader} did not answer in time"))),
+            Err(_) => Err(ProposeError::retry(format!("host {leader} did not respond in time"))),
         }
     }
 
-    async fn empty_lane(self: Arc<Self>, peer: Peer) {
+    async fn drain_lane(self: Arc<Self>, peer: Peer) {
         loop {
-            let together = self.lanes.next(peer.host);
-            if together.is_empty() {
+            let group = self.lanes.next(peer.host);
+            if group.is_empty() {
                 return;
             }
-            self.send_together(&peer, together).await;
+            self.send_group(&peer, group).await;
         }
     }
 
-    async fn send_together(&self, peer: &Peer, together: Vec<Waiting>) {
+    async fn send_group(&self, peer: &Peer, group: Vec<Waiting>) {
         let (requests, replies): (Vec<EncodedCommand>, Vec<_>) =
-            together.into_iter().map(|waiting| (waiting.request, waiting.reply)).unzip();
+            group.into_iter().map(|waiting| (waiting.request, waiting.reply)).unzip();
         let body = Bytes::from(forwarded::encode(&requests));
-        let answer = self.transport.call(peer.clone(), Channel::Propose, body, self.config.propose_timeout()).await;
-        let outcomes = answer.map_err(|error| error.to_string()).and_then(|answer| {
-            let outcomes: Vec<Outcome> = codec::decode(&answer).map_err(|error| error.to_string())?;
+        let response = self.transport.call(peer.clone(), Channel::Propose, body, self.config.propose_timeout()).await;
+        let outcomes = response.map_err(|error| error.to_string()).and_then(|response| {
+            let outcomes: Vec<Outcome> = codec::decode(&response).map_err(|error| error.to_string())?;
             match outcomes.len() == replies.len() {
                 true => Ok(outcomes),
-                false => Err(format!("{} answers to {} commands", outcomes.len(), replies.len())),
+                false => Err(format!("{} responses for {} commands", outcomes.len(), replies.len())),
             }
         });
-        // A caller that gave up hears nothing.
+        // Ignore send errors: the caller may have timed out.
         match outcomes {
             Ok(outcomes) => replies.into_iter().zip(outcomes).for_each(|(reply, outcome)| drop(reply.send(outcome))),
             Err(why) => {
@@ -162,11 +163,11 @@ impl<R: AsyncRuntime> Inner<R> {
         }
     }
 
-    /// On the leader: forwarded commands, decided in their order or not at all, and answered together.
+    /// On the leader: decides forwarded commands in order, or not at all, and returns all outcomes in one response.
     pub(super) async fn serve_forwarded(&self, from: HostId, body: &[u8]) -> Result<Bytes, Refusal> {
         let requests = forwarded::decode(body).map_err(Refusal::new)?;
         if !requests.iter().all(|request| request.may_come_from(from)) {
-            return Err(Refusal::new(format!("host {from} forwarded a request in another's name")));
+            return Err(Refusal::new(format!("host {from} forwarded a request on behalf of another host")));
         }
         let outcomes = requests.into_iter().map(|request| self.propose_forwarded(Request { origin: from, ..request }));
         let outcomes: Vec<Outcome> = futures::future::join_all(outcomes).await;
@@ -193,23 +194,23 @@ mod tests {
     const LEADER: HostId = HostId(3);
 
     #[test]
-    fn the_first_two_send_and_take_along_who_comes_meanwhile() {
+    fn the_first_two_callers_send_and_later_ones_are_queued() {
         let lanes = Lanes::default();
         let entered: Vec<_> =
             (0..5).map(|_| waiting(10)).map(|(it, outcome)| (lanes.enter(LEADER, it), outcome)).collect();
         let how: Vec<_> = entered.iter().map(|(entered, _)| entered).collect();
         use Entered::*;
-        assert_eq!(how, [&Sends, &Sends, &TakenAlong, &TakenAlong, &TakenAlong]);
+        assert_eq!(how, [&Sends, &Sends, &Queued, &Queued, &Queued]);
         assert_eq!(lanes.next(LEADER).len(), 5);
         assert!(lanes.next(LEADER).is_empty() && lanes.next(LEADER).is_empty(), "both senders leave");
-        assert!(lanes.lanes().is_empty(), "an empty lane is forgotten");
+        assert!(lanes.lanes().is_empty(), "an empty lane is removed");
     }
 
     #[test]
     fn a_message_is_bounded_and_a_large_command_goes_alone() {
         let lanes = Lanes::default();
         let mut kept = Vec::new();
-        for bytes in [TOGETHER_BYTES * 2, 10, TOGETHER_BYTES] {
+        for bytes in [MESSAGE_BYTES_MAX * 2, 10, MESSAGE_BYTES_MAX] {
             let (it, outcome) = waiting(bytes);
             lanes.enter(LEADER, it);
             kept.push(outcome);
@@ -226,10 +227,10 @@ mod tests {
     }
 
     #[test]
-    fn who_gave_up_is_not_sent_and_a_full_lane_says_so() {
+    fn canceled_commands_are_skipped_and_a_full_lane_is_reported() {
         let lanes = Lanes::default();
         let mut kept = Vec::new();
-        for at in 0..WAITING {
+        for at in 0..LANE_CAPACITY {
             let (it, outcome) = waiting(1);
             lanes.enter(LEADER, it);
             if at % 2 == 0 {
@@ -237,12 +238,12 @@ mod tests {
             }
         }
         assert_eq!(lanes.enter(LEADER, waiting(1).0), Entered::Full);
-        assert_eq!(lanes.enter(HostId(4), waiting(1).0), Entered::Sends, "another leader's lane is its own");
+        assert_eq!(lanes.enter(HostId(4), waiting(1).0), Entered::Sends, "each leader has a separate lane");
         let mut sent = 0;
         loop {
             match lanes.next(LEADER).len() {
                 0 => break,
-                together => sent += together,
+                group => sent += group,
             }
         }
         assert_eq!(sent, kept.len());

@@ -1,11 +1,12 @@
-//! Watches over this member: a leader that can no longer lead well gives up, and the log does not grow for ever.
+//! Monitors this node: makes an unhealthy leader step down, and compacts the log.
 //!
-//! - **Gray leader**: heartbeats do not need the leader's disk, so a leader whose append or apply hangs
-//!   would lead on while nothing commits. Older than 2 s: hand over; still leading after 2 s more: exit.
-//! - **Refused leader** (docs/design/hazards.md, *late answers*): voters that answer pings and refuse appends. openraft
-//!   stops its heartbeats after 3 s (`quorum_loss_probe_interval`); this alarms.
-//! - **Heartbeat too short** for the network: below three times the p99 round trip elections become likely.
-//! - Snapshots every so many entries, and purges behind them, by explicit trigger only.
+//! - **Gray leader**: heartbeats do not need the leader's disk, so a leader whose append or apply hangs would stay
+//!   leader while nothing commits. After 2 s it transfers the leadership; if it is still the leader 2 s later, it
+//!   exits.
+//! - **Rejected leader** (docs/design/hazards.md, *late answers*): the voters respond to pings but reject appends.
+//!   openraft stops its heartbeats after 3 s (`quorum_loss_probe_interval`), and this module raises the alarm.
+//! - **Heartbeat too short** for the network: below three times the p99 round trip, elections become likely.
+//! - Snapshots and log purges, which are triggered only from here.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, PoisonError, Weak};
@@ -17,32 +18,32 @@ use openraft::{AsyncRuntime, Instant as _};
 use statemachine::HostId;
 
 use super::Inner;
-use super::config::REFUSED_LEADER_MS;
+use super::config::REJECTED_LEADER_MS;
 use crate::store::snapshot::{Log, Since};
 use crate::transport::Channel;
 
 const TICK: Duration = Duration::from_millis(250);
-/// Own append or apply older than this: the leader is gray.
+/// A leader whose own append or apply is older than this is gray.
 const GRAY_NS: u64 = 2_000_000_000;
-/// What a hand-over may take before the host exits instead: two seconds. In ticks, because a process that stood still for three
-/// has learned nothing about its disk (found by the simulation, seed 518).
+/// The timeout of a leadership transfer before the host exits: two seconds. Counted in ticks, because time in which the
+/// process was paused is no evidence about its disk (found by the simulation, seed 518).
 const HAND_OVER_TICKS: u64 = 8;
 /// Round trips remembered for the p99, over all peers.
 const ROUND_TRIPS: usize = 512;
 /// A warning is repeated after this many ticks: a minute.
 const REPEAT_TICKS: u64 = 240;
 
-/// What the guard found last.
+/// The guard's latest findings.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct GuardReport {
-    /// This host leads, and its disk or its apply hangs.
+    /// This host is the leader, and its disk or its apply hangs.
     pub is_gray: bool,
-    /// This host leads, its peers answer, and no majority accepts its appends.
+    /// This host is the leader and its peers respond, but no majority accepts its appends.
     pub is_refused: bool,
     /// The heartbeat interval is below three times the p99 round trip.
     pub heartbeat_too_short: bool,
     pub round_trip_p99: Duration,
-    /// Since this process started.
+    /// Leadership transfers since this process started.
     pub hand_overs: u64,
 }
 
@@ -50,12 +51,12 @@ pub struct GuardReport {
 struct Guard {
     round_trips: VecDeque<Duration>,
     report: GuardReport,
-    /// The tick in which a gray leader asked another voter to take over.
+    /// The tick in which a gray leader requested a leadership transfer.
     hand_over_since: Option<u64>,
     ticks: u64,
 }
 
-pub(super) async fn watch_over<R: AsyncRuntime>(node: Weak<Inner<R>>) {
+pub(super) async fn monitor<R: AsyncRuntime>(node: Weak<Inner<R>>) {
     let mut guard = Guard::default();
     loop {
         tokio::time::sleep(TICK).await;
@@ -82,11 +83,11 @@ impl<R: AsyncRuntime> Inner<R> {
 impl Guard {
     async fn tick<R: AsyncRuntime>(&mut self, inner: &Arc<Inner<R>>) {
         self.ticks += 1;
-        inner.note_members();
+        inner.cache_member_addresses();
         self.check_round_trips(inner);
         self.check_gray(inner).await;
-        self.check_refused(inner).await;
-        keep_log_short(inner).await;
+        self.check_rejected(inner).await;
+        compact_log(inner).await;
     }
 
     fn check_round_trips<R: AsyncRuntime>(&mut self, inner: &Inner<R>) {
@@ -124,12 +125,12 @@ impl Guard {
                 tracing::error!(
                     append_age_ms = ages.0,
                     apply_age_ms = ages.1,
-                    "this leader's disk hangs; handing over"
+                    "this leader's disk hangs; transferring the leadership"
                 );
-                if let Some(heir) = inner.best_heir()
+                if let Some(heir) = inner.best_successor()
                     && let Err(error) = inner.transfer(heir).await
                 {
-                    tracing::warn!(%heir, "the hand-over was not accepted: {error}");
+                    tracing::warn!(%heir, "cannot transfer the leadership: {error}");
                 }
             }
             Some(since) if self.ticks > since + HAND_OVER_TICKS => {
@@ -139,16 +140,16 @@ impl Guard {
         }
     }
 
-    async fn check_refused<R: AsyncRuntime>(&mut self, inner: &Arc<Inner<R>>) {
+    async fn check_rejected<R: AsyncRuntime>(&mut self, inner: &Arc<Inner<R>>) {
         let acked = {
             let metrics = inner.raft.metrics();
             let metrics = metrics.borrow_watched();
             metrics.state.is_leader().then(|| metrics.last_quorum_acked.map(|at| at.elapsed()))
         };
-        let silent = acked.flatten().is_some_and(|age| age > Duration::from_millis(REFUSED_LEADER_MS));
-        let was_refused = std::mem::replace(&mut self.report.is_refused, false);
+        let silent = acked.flatten().is_some_and(|age| age > Duration::from_millis(REJECTED_LEADER_MS));
+        let was_rejected = std::mem::replace(&mut self.report.is_refused, false);
         let peers = inner.peers();
-        // A lone voter is its own majority: openraft notes no acknowledgement, and nobody refuses.
+        // A single voter is its own majority, so openraft records no acknowledgment.
         if !silent || peers.is_empty() {
             return;
         }
@@ -156,20 +157,21 @@ impl Guard {
             .iter()
             .filter_map(|peer| inner.peer(*peer))
             .map(|peer| inner.transport.call(peer, Channel::Ping, Bytes::new(), inner.config.heartbeat() * 5));
-        let answers = futures::future::join_all(pings).await.into_iter().filter(Result::is_ok).count();
-        // With this host they are a majority: the network works, so it is we who are refused.
-        self.report.is_refused = answers + 1 > peers.len().div_ceil(2);
-        if self.report.is_refused && !was_refused {
+        let responses = futures::future::join_all(pings).await.into_iter().filter(Result::is_ok).count();
+        // If a majority, including this host, is reachable, the network works and the voters are rejecting this leader.
+        self.report.is_refused = responses + 1 > peers.len().div_ceil(2);
+        if self.report.is_refused && !was_rejected {
             tracing::error!(
                 round_trip_p99_ms = self.report.round_trip_p99.as_millis() as u64,
-                "peers answer and refuse this leader's appends; it stops its heartbeats so that another is elected"
+                "peers are reachable but reject this leader's appends; stopping heartbeats so that another leader is \
+                 elected"
             );
         }
     }
 }
 
-/// Snapshots when enough was applied since the last one, and purges what is well behind it.
-async fn keep_log_short<R: AsyncRuntime>(inner: &Inner<R>) {
+/// Takes a snapshot when enough was applied since the last one, and purges the log well behind it.
+async fn compact_log<R: AsyncRuntime>(inner: &Inner<R>) {
     let (applied, snapshot, purged) = {
         let metrics = inner.raft.metrics();
         let metrics = metrics.borrow_watched();
@@ -181,14 +183,14 @@ async fn keep_log_short<R: AsyncRuntime>(inner: &Inner<R>) {
     if since.is_due(inner.config.snapshot_every, state_bytes)
         && let Err(error) = inner.raft.trigger().snapshot().await
     {
-        tracing::warn!("a snapshot was not begun: {error}");
+        tracing::warn!("cannot start a snapshot: {error}");
     }
-    // The snapshot's manifest is durable with all segments that it names, so what it covers may go.
+    // The manifest and all its segments are durable, so the entries that the snapshot covers can be purged.
     let log = Log { snapshot, purged, disk_bytes: inner.health.counters().wal_disk_bytes, state_bytes };
     if let Some(upto) = log.purge_upto(inner.config.snapshot_every, inner.config.keep_behind_snapshot)
         && let Err(error) = inner.raft.trigger().purge_log(upto).await
     {
-        tracing::warn!("the log was not purged: {error}");
+        tracing::warn!("cannot purge the log: {error}");
     }
 }
 

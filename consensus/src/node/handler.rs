@@ -1,4 +1,4 @@
-//! What this host answers its peers.
+//! Dispatches the requests and streams of peers.
 
 use std::sync::{Arc, PoisonError, Weak};
 
@@ -11,13 +11,13 @@ use statemachine::{HostId, codec};
 use super::{Inner, NodeOn};
 use crate::transport::{Channel, Handler, PeerKind, PeerStream, Refusal};
 
-/// Answers the requests of the layer above (hostd). `from` is proven by its certificate.
+/// Handles hostd's own peer requests. `from` is authenticated by its certificate.
 pub trait PeerHandler: Send + Sync + 'static {
     fn call(&self, from: HostId, kind: PeerKind, body: Bytes) -> BoxFuture<'static, Result<Bytes, Refusal>>;
 }
 
 impl<R: AsyncRuntime> NodeOn<R> {
-    /// Who answers [`NodeOn::peer_call`] on this host. The last one set counts.
+    /// Sets the handler for [`NodeOn::peer_call`] on this host, replacing any earlier one.
     pub fn set_peer_handler(&self, handler: Arc<dyn PeerHandler>) {
         *self.inner.peer_handler.write().unwrap_or_else(PoisonError::into_inner) = Some(handler);
     }
@@ -35,8 +35,8 @@ impl<R: AsyncRuntime> NodeHandler<R> {
 }
 
 impl<R: AsyncRuntime> Handler for NodeHandler<R> {
-    /// Known removed: refused. Unknown: a newer host of this site's authority, served (docs/design/hazards.md,
-    /// *locked out*).
+    /// Rejects hosts that are known to be removed. An unknown host with a certificate from this site's CA is newer, and
+    /// is served (docs/design/hazards.md, *locked out*).
     fn admits(&self, host: HostId) -> bool {
         self.inner.upgrade().is_some_and(|inner| inner.admits(host))
     }
@@ -59,7 +59,7 @@ impl<R: AsyncRuntime> Handler for NodeHandler<R> {
             let stop = inner.stop.clone();
             let admits = move || {
                 weak.upgrade().is_some_and(|inner| {
-                    inner.hear();
+                    inner.record_leader_contact();
                     inner.admits(from)
                 })
             };
@@ -83,7 +83,7 @@ impl<R: AsyncRuntime> Inner<R> {
             Channel::SnapshotChunk => self.service.chunk(body).await,
             Channel::Propose => self.serve_forwarded(from, &body).await,
             Channel::ReadIndex => {
-                let seq = self.confirm_lead().await.map_err(Refusal::new)?;
+                let seq = self.confirm_leadership().await.map_err(Refusal::new)?;
                 Ok(Bytes::from(codec::encode(&seq)))
             }
             Channel::Ping => Ok(Bytes::new()),

@@ -15,25 +15,25 @@ use super::{Inner, NodeOn};
 use crate::membership::{self, Current, Release, Step};
 use crate::types::{LogId, PeerAddress, Proposal};
 
-/// A learner this close to the leader's log, in entries, counts as caught up.
-const CAUGHT_UP_WITHIN: u64 = 500;
+/// A learner within this many entries of the leader's log counts as caught up.
+const CAUGHT_UP_LAG_MAX: u64 = 500;
 
 #[derive(Debug, Error)]
 pub enum MemberError {
-    #[error("this host does not lead; membership is changed on the leader")]
+    #[error("this host is not the leader; only the leader changes the membership")]
     NotLeader,
-    #[error("host {host} is not a voter, so it cannot lead")]
+    #[error("host {host} is not a voter, so it cannot be the leader")]
     NotAVoter { host: HostId },
     #[error("the membership change was not accepted: {why}")]
     Refused { why: String },
 }
 
 impl<R: AsyncRuntime> NodeOn<R> {
-    /// Takes the next step of [`membership::plan`], if there is one and no other is under way. hostd calls this on the
-    /// leader every second or so; returning the step says that it is done.
+    /// Executes the next step of [`membership::plan`], if there is one and no other is in progress. hostd calls this on
+    /// the leader about once a second. A returned step is complete.
     pub async fn reconcile_membership(&self) -> Result<Option<Step>, MemberError> {
         let inner = &self.inner;
-        let Ok(_turn) = inner.membership.try_lock() else {
+        let Ok(_guard) = inner.membership.try_lock() else {
             return Ok(None);
         };
         let current = inner.current().ok_or(MemberError::NotLeader)?;
@@ -53,7 +53,7 @@ impl<R: AsyncRuntime> NodeOn<R> {
         {
             return Ok(None);
         }
-        tracing::info!(?step, "the membership changes");
+        tracing::info!(?step, "changing the Raft membership");
         inner.take_step(step.clone()).await?;
         Ok(Some(step))
     }
@@ -69,7 +69,8 @@ impl<R: AsyncRuntime> NodeOn<R> {
         self.inner.current()
     }
 
-    /// Hands the lead to another voter. Returns when the request is made; [`NodeOn::leadership`] tells the outcome.
+    /// Transfers the leadership to another voter. Returns once it is requested; [`NodeOn::leadership`] shows the
+    /// outcome.
     pub async fn transfer_leader(&self, to: HostId) -> Result<(), MemberError> {
         self.inner.transfer(to).await
     }
@@ -80,13 +81,13 @@ impl<R: AsyncRuntime> Inner<R> {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         if !metrics.state.is_leader() {
-            // Whoever leads next counts anew, and so does this host when it leads again.
-            self.away_since_ms.lock().unwrap_or_else(PoisonError::into_inner).clear();
+            // Each leader, including this host in a later term, restarts these timers.
+            self.unreachable_since_ms.lock().unwrap_or_else(PoisonError::into_inner).clear();
             return None;
         }
         let membership = metrics.membership_config.membership();
         let last = metrics.last_log_index.unwrap_or(0);
-        let near = |matched: Option<u64>| matched.is_some_and(|index| index + CAUGHT_UP_WITHIN >= last);
+        let near = |matched: Option<u64>| matched.is_some_and(|index| index + CAUGHT_UP_LAG_MAX >= last);
         let replication = metrics.replication.as_ref();
         let caught_up = replication.into_iter().flatten();
         Some(Current {
@@ -106,15 +107,15 @@ impl<R: AsyncRuntime> Inner<R> {
         })
     }
 
-    /// Hosts that the log has called unreachable for as long as a voter may be away, on this leader's clock.
+    /// Hosts that have been unreachable in the log for `replace_voter_after_ms`, by this leader's clock.
     fn gone(&self) -> BTreeSet<HostId> {
         let now_ms = self.boottime_ms();
         let fold = self.fold.borrow().clone();
-        let away = fold.state.hosts.iter().filter(|(_, host)| host.liveness == Liveness::Unreachable);
-        let away: BTreeSet<HostId> = away.map(|(host, _)| *host).collect();
-        let mut since = self.away_since_ms.lock().unwrap_or_else(PoisonError::into_inner);
-        since.retain(|host, _| away.contains(host));
-        for host in away {
+        let unreachable = fold.state.hosts.iter().filter(|(_, host)| host.liveness == Liveness::Unreachable);
+        let unreachable: BTreeSet<HostId> = unreachable.map(|(host, _)| *host).collect();
+        let mut since = self.unreachable_since_ms.lock().unwrap_or_else(PoisonError::into_inner);
+        since.retain(|host, _| unreachable.contains(host));
+        for host in unreachable {
             since.entry(host).or_insert(now_ms);
         }
         let long =
@@ -138,46 +139,46 @@ impl<R: AsyncRuntime> Inner<R> {
         Ok(())
     }
 
-    /// Takes a host out of the voters, if it is one, with another in its place where there is one.
+    /// Removes a host from the voters, if it is one, and promotes a replacement if there is one.
     pub(super) async fn release_voter(&self, host: HostId, state: &State) -> Result<(), MemberError> {
         let current = self.current().ok_or(MemberError::NotLeader)?;
-        let refused = |why: &str| Err(MemberError::Refused { why: why.to_owned() });
+        let reject = |why: &str| Err(MemberError::Refused { why: why.to_owned() });
         let release = membership::release(state, &current, host);
         if release == Release::NoVoter {
             return Ok(());
         }
         if current.is_changing {
-            return refused("another change of the membership is under way");
+            return reject("another membership change is in progress");
         }
         tracing::info!(%host, ?release, "a host is about to be removed");
         match release {
             Release::NoVoter => Ok(()),
-            // A witness that leads cannot leave the voters itself.
+            // A witness that is the leader cannot remove itself from the voters.
             Release::Voters(voters) if !voters.contains(&current.leader) => {
-                refused("a witness leads, and hands over first")
+                reject("the leader is a witness, and must transfer the leadership first")
             }
             Release::Voters(voters) => self.take_step(Step::SetVoters(voters)).await,
             Release::HandOver { voters, to } => {
                 if let Some(voters) = voters {
                     if !self.follows_now(to).await {
-                        return refused("the other host does not answer at this moment, and would have to vote");
+                        return reject("the other host would have to vote, but is not responding");
                     }
                     self.take_step(Step::SetVoters(voters)).await?;
                 }
                 self.take_step(Step::TransferLeader { to }).await?;
-                refused("it leads, and hands over first")
+                reject("it is the leader, and must transfer the leadership first")
             }
-            Release::Nobody => refused("it is the only one, and no other host that is up has the whole log"),
+            Release::Nobody => reject("it is the only voter, and no other host that is up has the whole log"),
         }
     }
 
-    /// Whether a host takes in an entry that is written now. A voter more raises the majority at once: who died a second ago, and
-    /// is alive in the log still, must not become one.
+    /// Whether a host replicates an entry that is written now. Adding a voter raises the quorum immediately, so a host
+    /// that has just failed, but is still alive in the log, must not become one.
     async fn follows_now(&self, host: HostId) -> bool {
         let Ok(written) = self.raft.client_write(Proposal::barrier()).await else { return false };
         let has = |matched: &Option<LogId>| matched.is_some_and(|log_id| log_id.index >= written.log_id.index);
-        let within = Duration::from_millis(self.config.timers.election_max_ms);
-        let waits = self.raft.wait(Some(within));
+        let timeout = Duration::from_millis(self.config.timers.election_max_ms);
+        let waits = self.raft.wait(Some(timeout));
         let follows = waits.metrics(
             |metrics| metrics.replication.as_ref().and_then(|hosts| hosts.get(&host.0)).is_some_and(has),
             "a host follows now",
@@ -190,12 +191,12 @@ impl<R: AsyncRuntime> Inner<R> {
         if !current.voters.contains(&to) {
             return Err(MemberError::NotAVoter { host: to });
         }
-        let asked = self.raft.trigger().transfer_leader(to.0).await;
-        asked.map_err(|error| MemberError::Refused { why: error.to_string() })
+        let requested = self.raft.trigger().transfer_leader(to.0).await;
+        requested.map_err(|error| MemberError::Refused { why: error.to_string() })
     }
 
-    /// The voter, other than this host, whose log is nearest to ours.
-    pub(super) fn best_heir(&self) -> Option<HostId> {
+    /// The other voter whose log is most up to date.
+    pub(super) fn best_successor(&self) -> Option<HostId> {
         let current = self.current()?;
         let fold = self.fold.borrow().clone();
         let is_other_host = |id: &HostId| *id != self.host && !fold.state.is_witness(*id);

@@ -1,4 +1,4 @@
-//! Commands on their way to the leader.
+//! Routes commands to the leader, and hostd's own requests to peers.
 
 use std::time::Duration;
 
@@ -13,15 +13,15 @@ use crate::decider::{Leadership, ProposeError};
 use crate::transport::{Channel, PeerKind, TransportError};
 
 impl<R: AsyncRuntime> NodeOn<R> {
-    /// Has a command decided, by this host or by the leader that it knows, and waits until it is applied there.
+    /// Submits a command to the leader, which may be this host, and waits until it is applied there.
     ///
-    /// Nothing is retried here: [`ProposeError::Retry`] says that the outcome is unknown, and only the caller knows
-    /// whether its command carries an idempotency key.
+    /// Nothing is retried here: [`ProposeError::Retry`] means that the outcome is unknown, and only the caller knows
+    /// whether its command has an idempotency key.
     pub async fn propose(&self, request: Request) -> Result<Answer, ProposeError> {
         let inner = &self.inner;
         let leader = match inner.leadership_now() {
             Leadership::Leading { .. } => match inner.decide(request.clone()).await {
-                // It lost the lead between the look and the queue; nothing happened, so forwarding is no retry.
+                // The leadership was lost after the check. The command had no effect, so forwarding it is not a retry.
                 Err(ProposeError::NotLeader { leader }) => leader,
                 decided => return decided,
             },
@@ -33,7 +33,7 @@ impl<R: AsyncRuntime> NodeOn<R> {
         }
     }
 
-    /// A request of the layer above to a host, this one included.
+    /// Sends one of hostd's own requests to a host, which may be this one.
     pub async fn peer_call(
         &self,
         to: HostId,
@@ -57,7 +57,7 @@ impl<R: AsyncRuntime> NodeOn<R> {
 }
 
 impl<R: AsyncRuntime> Inner<R> {
-    /// A forwarded command: decided here or not at all. It is never forwarded twice, so it cannot circle.
+    /// Decides a forwarded command here or not at all. It is never forwarded again, so it cannot loop.
     pub(super) async fn propose_forwarded(&self, request: Request) -> Result<Answer, ProposeError> {
         match self.leadership_now() {
             Leadership::Leading { .. } => self.decide(request).await,
@@ -65,8 +65,8 @@ impl<R: AsyncRuntime> Inner<R> {
         }
     }
 
-    /// On the leader. A voter stops being one before its removal is decided: whoever asked for that may switch it off at once,
-    /// and of two voters both would be needed to go on without it (found by the simulation, seed 197).
+    /// On the leader. A voter is demoted before its removal is decided: the operator may power it off immediately, and
+    /// with two voters both are needed to demote one (found by the simulation, seed 197).
     async fn decide(&self, request: Request) -> Result<Answer, ProposeError> {
         let Command::HostRemove { host } = request.command else {
             return self.decider.propose(request).await;
@@ -75,13 +75,15 @@ impl<R: AsyncRuntime> Inner<R> {
         if matches!(fold.decide(&request, self.platform.clock.wall_ms()), Decision::Rejected(_)) {
             return self.decider.propose(request).await;
         }
-        // Until it is decided nobody makes it a voter again.
-        let _turn = self.membership.lock().await;
+        // Hold the lock until the decision, so that the host is not promoted again.
+        let _guard = self.membership.lock().await;
         let releasing = self.release_voter(host, &fold.state);
         match tokio::time::timeout(self.config.propose_timeout(), releasing).await {
             Ok(Ok(())) => self.decider.propose(request).await,
-            Ok(Err(error)) => Err(ProposeError::retry(format!("host {host} still votes: {error}"))),
-            Err(_) => Err(ProposeError::retry(format!("host {host} still votes: no majority took it out in time"))),
+            Ok(Err(error)) => Err(ProposeError::retry(format!("host {host} is still a voter: {error}"))),
+            Err(_) => {
+                Err(ProposeError::retry(format!("host {host} is still a voter: the membership change timed out")))
+            }
         }
     }
 }

@@ -1,8 +1,8 @@
-//! A host that is no member pulls what was committed; a member serves it ([`crate::feed`], ADR 13).
+//! Pulls committed batches on a host outside the Raft group, and serves pulls on a member ([`crate::feed`], ADR 13).
 //!
-//! The host's log and vote stay empty. What it pulls goes through the same state machine as what openraft applies, so that
-//! everything above sees one fold and one stream. When a slot among the members becomes free, the leader adds the host as a
-//! learner: what comes out of the log then and is in the fold already changes nothing.
+//! The puller's log and vote stay empty. Pulled batches go through the same state machine as those that openraft
+//! applies, so the layers above see one fold and one stream. When a member slot becomes free, the leader adds the host
+//! as a learner, and log entries that are already in the fold are no-ops.
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError, Weak};
@@ -22,55 +22,55 @@ use crate::store::event_store::EventStoreError;
 use crate::store::state_machine::PulledEnd;
 use crate::transport::{Channel, Peer, Refusal};
 
-/// A busy stream is asked for this often, so that 500 hosts cost each member some thousand small answers a second.
-const BETWEEN: Duration = Duration::from_millis(50);
-/// Pause before the next member is asked when one does not answer well.
-const AFTER_FAILURE: Duration = Duration::from_millis(250);
-/// After so many answers without news another member is asked.
-const QUIET_ANSWERS: u32 = 8;
-/// A member looks this often whether it still is one.
-const MEMBER_LOOKS: Duration = Duration::from_secs(1);
-/// On top of the wait that was asked for.
-const ANSWER_WITHIN: Duration = Duration::from_secs(2);
-/// The same failure is told again after this long.
-const REPEAT: Duration = Duration::from_secs(60);
+/// The poll interval on a busy stream, so that 500 hosts cost each member a few thousand small responses per second.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// The delay before trying the next member after a failure.
+const RETRY_DELAY: Duration = Duration::from_millis(250);
+/// After this many empty responses, switch to another member.
+const EMPTY_RESPONSES_MAX: u32 = 8;
+/// How often a member checks whether it is still a member.
+const MEMBERSHIP_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// The timeout, in addition to the requested wait.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
+/// The minimum interval between two logged failures.
+const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Pulls whenever this host is no member and no leader appends to it; ends with the node.
+/// Pulls while this host is not a member and gets no appends from a leader. Ends with the node.
 pub(super) async fn pull_while_outside<R: AsyncRuntime>(node: Weak<Inner<R>>) {
     let (mut turn, mut quiet) = (0, 0);
-    let mut told: Option<Instant> = None;
+    let mut logged_at: Option<Instant> = None;
     loop {
         let Some(inner) = node.upgrade() else { return };
         if !inner.is_outside() {
             inner.outlook.send_if_modified(|outlook| outlook.take().is_some());
-            if inner.is_member() && inner.is_unheard() {
-                inner.ask_who_is_member(turn).await;
+            if inner.is_member() && inner.has_no_leader_contact() {
+                inner.check_membership(turn).await;
                 turn += 1;
             }
             drop(inner);
-            tokio::time::sleep(MEMBER_LOOKS).await;
+            tokio::time::sleep(MEMBERSHIP_CHECK_INTERVAL).await;
             continue;
         }
         let pause = match inner.pull(turn).await {
             Ok(Next::More) => Duration::ZERO,
-            Ok(Next::Later) => BETWEEN,
+            Ok(Next::Later) => POLL_INTERVAL,
             Ok(Next::Quiet) => {
-                // One whose apply hangs says "nothing new" for ever.
+                // A member whose apply hangs returns empty responses forever.
                 quiet += 1;
-                turn += usize::from(quiet % QUIET_ANSWERS == 0);
+                turn += usize::from(quiet % EMPTY_RESPONSES_MAX == 0);
                 Duration::ZERO
             }
             Ok(Next::OtherMember) => {
                 turn += 1;
-                AFTER_FAILURE
+                RETRY_DELAY
             }
             Err(why) => {
                 turn += 1;
-                if inner.is_outside() && told.is_none_or(|at| at.elapsed() > REPEAT) {
-                    tracing::warn!("this host pulls what was committed, and cannot now: {why}");
-                    told = Some(Instant::now());
+                if inner.is_outside() && logged_at.is_none_or(|at| at.elapsed() > LOG_INTERVAL) {
+                    tracing::warn!("cannot pull committed batches: {why}");
+                    logged_at = Some(Instant::now());
                 }
-                AFTER_FAILURE
+                RETRY_DELAY
             }
         };
         drop(inner);
@@ -82,9 +82,9 @@ enum Next {
     /// The member has more.
     More,
     Later,
-    /// Nothing happened while the member held the request.
+    /// The long poll returned no batches.
     Quiet,
-    /// This one knows no leader, or is behind us.
+    /// This member knows no leader, or is behind this host.
     OtherMember,
 }
 
@@ -96,40 +96,43 @@ impl<R: AsyncRuntime> Inner<R> {
         is_named && *self.left.lock().unwrap_or_else(PoisonError::into_inner) <= *membership.log_id()
     }
 
-    /// No leader appends to it, and it is none.
-    fn is_unheard(&self) -> bool {
+    /// Whether this host is not the leader and gets no appends from one.
+    fn has_no_leader_contact(&self) -> bool {
         let leads = matches!(self.leadership_now(), Leadership::Leading { .. });
         !leads && self.silence_ms() > 3 * self.config.timers.election_max_ms
     }
 
-    /// No member, and no leader appends to it: one that is being added hears its leader before it knows.
+    /// Whether this host should pull. It must also get no appends, because a new learner gets them before its log shows
+    /// the membership.
     pub(super) fn is_outside(&self) -> bool {
-        !self.is_member() && self.is_unheard()
+        !self.is_member() && self.has_no_leader_contact()
     }
 
-    /// A host that was away may have lost its slot meanwhile, and nobody appends to it to say so: its own log calls it a member for
-    /// ever (found by the simulation, seed 260). A later entry, committed, says otherwise.
-    async fn ask_who_is_member(&self, turn: usize) {
+    /// Checks with a member whether this host still is one. A host that lost its slot while it was unreachable gets no
+    /// more appends, so its own log would list it as a member forever (found by the simulation, seed 260).
+    async fn check_membership(&self, turn: usize) {
         let Some(source) = self.source(turn) else { return };
         let body = Bytes::from(codec::encode(&PullRequest { after: Seq(u64::MAX), wait_ms: 0 }));
-        let Ok(answer) = self.transport.call(source, Channel::Pull, body, ANSWER_WITHIN).await else { return };
-        let Ok(Pulled { outlook, .. }) = codec::decode(&answer) else { return };
+        let Ok(response) = self.transport.call(source, Channel::Pull, body, RESPONSE_TIMEOUT).await else { return };
+        let Ok(Pulled { outlook, .. }) = codec::decode(&response) else { return };
         let known = *self.raft.metrics().borrow_watched().membership_config.log_id();
         if outlook.ends_membership_of(self.host, known) {
-            tracing::info!("this host lost its place in the Raft group while it was away; it pulls from now on");
+            tracing::info!(
+                "this host was removed from the Raft group while it was unreachable; it now pulls committed batches"
+            );
             *self.left.lock().unwrap_or_else(PoisonError::into_inner) = outlook.since;
         }
     }
 
-    /// On a member: what was committed after what the asker has.
+    /// On a member: returns the batches committed after the puller's head.
     pub(super) async fn serve_pull(&self, body: &[u8]) -> Result<Bytes, Refusal> {
         let request: PullRequest = codec::decode(body).map_err(Refusal::new)?;
         if !self.is_member() {
-            return Err(Refusal::new("this host is no member of the Raft group; it pulls itself"));
+            return Err(Refusal::new("this host is not a member of the Raft group, and pulls itself"));
         }
         let mut head = self.events.watch_head();
         let wait = Duration::from_millis(u64::from(request.wait_ms.min(WAIT_MAX_MS)));
-        // Nothing new in time is an answer too: it says who leads.
+        // Respond after a timeout too, because an empty response still reports the leader.
         let _ = tokio::time::timeout(wait, head.wait_for(|head| *head > request.after)).await;
         let what = self.committed_after(request).await.map_err(Refusal::new)?;
         Ok(Bytes::from(codec::encode(&Pulled { what, outlook: self.outlook_of_member() })))
@@ -168,8 +171,8 @@ impl<R: AsyncRuntime> Inner<R> {
         }
     }
 
-    /// Whom to ask: members in an order that this host's id turns, the leader last, then every other host that is known, since the
-    /// members may all have changed while this one was away.
+    /// The host to pull from: the members, rotated by this host's ID, with the leader last, then every other known
+    /// host, because all members may have changed while this host was down.
     fn source(&self, turn: usize) -> Option<Peer> {
         let mut hosts: Vec<HostId> = Vec::new();
         if let Some(outlook) = &*self.outlook.borrow() {
@@ -187,23 +190,24 @@ impl<R: AsyncRuntime> Inner<R> {
                 hosts.push(host);
             }
         }
-        let told = |host| self.config.peers.iter().find(|peer| peer.host == host).map(|peer| peer.address.clone());
-        let address = |host| self.addresses.address(host).or_else(|| told(host));
+        let configured_address =
+            |host| self.config.peers.iter().find(|peer| peer.host == host).map(|peer| peer.address.clone());
+        let address = |host| self.addresses.address(host).or_else(|| configured_address(host));
         let others = hosts.into_iter().filter(|host| *host != self.host);
         let known: Vec<Peer> = others.filter_map(|host| Some(Peer { host, address: address(host)? })).collect();
         known.get(turn % known.len().max(1)).cloned()
     }
 
     async fn pull(self: &Arc<Self>, turn: usize) -> Result<Next, String> {
-        let source = self.source(turn).ok_or("it knows no other host; join it again")?;
+        let source = self.source(turn).ok_or("no other host is known; join this host again")?;
         let after = self.fold.borrow().head.seq;
         let wait = Duration::from_millis(self.config.timers.election_max_ms);
         let request = PullRequest { after, wait_ms: wait.as_millis() as u32 };
         let body = Bytes::from(codec::encode(&request));
-        let answer = self.transport.call(source.clone(), Channel::Pull, body, wait + ANSWER_WITHIN).await;
-        let answer = answer.map_err(words)?;
+        let response = self.transport.call(source.clone(), Channel::Pull, body, wait + RESPONSE_TIMEOUT).await;
+        let response = response.map_err(error_message)?;
         let Pulled { what, outlook } =
-            codec::decode(&answer).map_err(|error| format!("host {}: {error}", source.host))?;
+            codec::decode(&response).map_err(|error| format!("host {}: {error}", source.host))?;
         let knows_leader = outlook.leader.is_some();
         if knows_leader {
             self.pulled_ms.store(self.boottime_ms(), Ordering::Relaxed);
@@ -213,23 +217,25 @@ impl<R: AsyncRuntime> Inner<R> {
             Committed::Batches { batches, head } if batches.is_empty() && head < after => Next::OtherMember,
             Committed::Batches { batches, .. } if batches.is_empty() => Next::Quiet,
             Committed::Batches { batches, head } => {
-                let every = self.config.snapshot_every;
-                let appended = self.raft.with_state_machine(move |store| Box::pin(store.append_pulled(batches, every)));
-                match appended.await.map_err(words)?.map_err(words)? {
+                let snapshot_interval = self.config.snapshot_every;
+                let appended = self
+                    .raft
+                    .with_state_machine(move |store| Box::pin(store.append_pulled(batches, snapshot_interval)));
+                match appended.await.map_err(error_message)?.map_err(error_message)? {
                     PulledEnd::At(seq) if seq < head => Next::More,
                     PulledEnd::At(_) => Next::Later,
                     PulledEnd::Misfit { after } => {
-                        return Err(format!("what host {} sent does not follow seq {after}", source.host));
+                        return Err(format!("the batches from host {} do not follow seq {after}", source.host));
                     }
                     PulledEnd::Unsound { why } => {
-                        return Err(format!("host {} sent what it cannot have: {why}", source.host));
+                        return Err(format!("host {} sent invalid batches: {why}", source.host));
                     }
                 }
             }
             Committed::Snapshot { manifest } => {
-                let (_turn, snapshot) = self.service.fetch(source, &manifest).await?;
+                let (_guard, snapshot) = self.service.fetch(source, &manifest).await?;
                 let installed = self.raft.with_state_machine(move |store| Box::pin(store.install_pulled(snapshot)));
-                installed.await.map_err(words)?.map_err(words)?;
+                installed.await.map_err(error_message)?.map_err(error_message)?;
                 Next::More
             }
         };
@@ -237,6 +243,6 @@ impl<R: AsyncRuntime> Inner<R> {
     }
 }
 
-fn words(error: impl std::fmt::Display) -> String {
+fn error_message(error: impl std::fmt::Display) -> String {
     error.to_string()
 }

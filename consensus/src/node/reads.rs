@@ -1,4 +1,4 @@
-//! Reads: what this host has applied, and what the cluster has committed. None rests on a lease
+//! Local reads of the applied state, and linearizable reads of the committed state. Neither relies on a leader lease
 //! (docs/design/hazards.md, *stale lead*).
 
 use std::sync::{Arc, Weak};
@@ -18,17 +18,18 @@ use crate::transport::Channel;
 pub enum ReadError {
     #[error("the cluster has no leader now, so no read is known to be current; retry in a second")]
     NoLeader,
-    #[error("the leader could not confirm that it still leads: {why}; retry")]
+    #[error("the leader could not confirm its leadership: {why}; retry")]
     NotConfirmed { why: String },
     #[error(
-        "this host has applied seq {applied}, seq {wanted} did not arrive within {after_ms} ms; retry, or ask another host"
+        "this host has applied seq {applied}, and seq {wanted} did not arrive within {after_ms} ms; retry, or use \
+         another host"
     )]
     Lagging { applied: Seq, wanted: Seq, after_ms: u64 },
 }
 
 /// A read that waits for a round.
 pub(super) type Waiting = oneshot::Sender<Result<Seq, ReadError>>;
-/// Reads that wait for the next round; more of them wait outside.
+/// The capacity of the queue for the next round. Further reads wait to enter it.
 pub(super) const READS_WAITING: usize = 4096;
 
 impl<R: AsyncRuntime> NodeOn<R> {
@@ -47,8 +48,8 @@ impl<R: AsyncRuntime> NodeOn<R> {
         self.inner.wait_applied(seq, timeout).await
     }
 
-    /// A seq that covers every command that was answered before this call, applied on this host when it returns: the
-    /// fold is then linearizable. One ReadIndex round on the leader; also what a grant rests on.
+    /// Returns a seq that covers every command completed before this call and is applied on this host, so the fold is
+    /// then linearizable. Costs one ReadIndex round on the leader. Grants rely on it too.
     pub async fn read_index(&self) -> Result<Seq, ReadError> {
         let (waiting, round) = oneshot::channel();
         let stopping = |_| ReadError::NotConfirmed { why: "this host is stopping".to_owned() };
@@ -59,17 +60,17 @@ impl<R: AsyncRuntime> NodeOn<R> {
     }
 }
 
-/// Gives each round to all reads that wait for one: a thousand readers cost the leader no more than one. Whoever comes while a
-/// round runs waits for the next, because a read may not rest on a round that began before it.
+/// Shares each ReadIndex round among all waiting reads, so a thousand readers cost the leader no more than one. A read
+/// that arrives during a round waits for the next, because it must not use a round that started before it.
 pub(super) async fn share_rounds<R: AsyncRuntime>(node: Weak<Inner<R>>, mut reads: mpsc::Receiver<Waiting>) {
     while let Some(first) = reads.recv().await {
         let Some(inner) = node.upgrade() else { return };
-        let mut together = vec![first];
+        let mut group = vec![first];
         while let Ok(next) = reads.try_recv() {
-            together.push(next);
+            group.push(next);
         }
         let seq = inner.read_round().await;
-        for waiting in together {
+        for waiting in group {
             let _ = waiting.send(seq.clone());
         }
     }
@@ -86,33 +87,36 @@ impl<R: AsyncRuntime> Inner<R> {
         Err(ReadError::Lagging { applied, wanted: seq, after_ms: timeout.as_millis() as u64 })
     }
 
-    /// On the leader: one round to a majority that starts now, then this host's apply up to what was committed.
-    pub(super) async fn confirm_lead(&self) -> Result<Seq, ReadError> {
+    /// On the leader: confirms the leadership with a new round to a majority, then waits until the commit index is
+    /// applied.
+    pub(super) async fn confirm_leadership(&self) -> Result<Seq, ReadError> {
         let timeout = self.config.read_timeout();
         let not_confirmed = |why: String| ReadError::NotConfirmed { why };
         let round = tokio::time::timeout(timeout, self.raft.get_read_linearizer(ReadPolicy::ReadIndex)).await;
         let linearizer = round
-            .map_err(|_| not_confirmed(format!("no majority answered within {} ms", timeout.as_millis())))?
+            .map_err(|_| not_confirmed(format!("no majority responded within {} ms", timeout.as_millis())))?
             .map_err(|error| not_confirmed(error.to_string()))?;
         let applied = linearizer.try_await_ready(&self.raft, Some(timeout)).await;
         applied
             .map_err(|error| not_confirmed(error.to_string()))?
-            .map_err(|_| not_confirmed("its own apply is behind".to_owned()))?;
+            .map_err(|_| not_confirmed("it has not applied the committed entries yet".to_owned()))?;
         Ok(self.fold.borrow().head.seq)
     }
 
     async fn read_round(&self) -> Result<Seq, ReadError> {
         match self.leadership_now() {
-            Leadership::Leading { .. } => self.confirm_lead().await,
-            Leadership::Following { leader: Some(leader) } => self.ask_leader(leader, self.config.read_timeout()).await,
+            Leadership::Leading { .. } => self.confirm_leadership().await,
+            Leadership::Following { leader: Some(leader) } => {
+                self.request_read_index(leader, self.config.read_timeout()).await
+            }
             Leadership::Following { leader: None } => Err(ReadError::NoLeader),
         }
     }
 
-    async fn ask_leader(&self, leader: HostId, timeout: Duration) -> Result<Seq, ReadError> {
+    async fn request_read_index(&self, leader: HostId, timeout: Duration) -> Result<Seq, ReadError> {
         let peer = self.peer(leader).ok_or(ReadError::NoLeader)?;
-        let answer = self.transport.call(peer, Channel::ReadIndex, Bytes::new(), timeout).await;
-        let answer = answer.map_err(|error| ReadError::NotConfirmed { why: error.to_string() })?;
-        codec::decode(&answer).map_err(|error| ReadError::NotConfirmed { why: error.to_string() })
+        let response = self.transport.call(peer, Channel::ReadIndex, Bytes::new(), timeout).await;
+        let response = response.map_err(|error| ReadError::NotConfirmed { why: error.to_string() })?;
+        codec::decode(&response).map_err(|error| ReadError::NotConfirmed { why: error.to_string() })
     }
 }

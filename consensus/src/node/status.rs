@@ -1,4 +1,4 @@
-//! What people and `/metrics` see of a member.
+//! The status and metrics of a node.
 
 use openraft::async_runtime::WatchReceiver;
 use openraft::{AsyncRuntime, Instant as _, ServerState};
@@ -15,7 +15,7 @@ pub enum Role {
     Candidate,
     /// Holds the log and does not vote.
     Learner,
-    /// No member of the Raft group: pulls what was committed from one ([`crate::feed`]).
+    /// Not a member of the Raft group; pulls committed batches from one ([`crate::feed`]).
     Puller,
 }
 
@@ -23,7 +23,7 @@ pub enum Role {
 pub struct NodeStatus {
     pub host: HostId,
     pub role: Role,
-    /// `None` as well when it was not heard for two election timeouts.
+    /// Also `None` if the leader has been silent for two election timeouts.
     pub leader: Option<HostId>,
     pub voters: Vec<HostId>,
     pub learners: Vec<HostId>,
@@ -32,8 +32,8 @@ pub struct NodeStatus {
     pub leadership: Leadership,
 }
 
-/// Gauges and counters for `quorate_raft_*`, `quorate_disk_*` and `quorate_peer_*`. Terms and log indexes are for
-/// graphs and for people who debug; nothing may be decided on them.
+/// Gauges and counters for `quorate_raft_*`, `quorate_disk_*` and `quorate_peer_*`. Terms and log indexes are only for
+/// graphs and debugging; no decision may depend on them.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct NodeMetrics {
     pub is_leader: bool,
@@ -45,7 +45,7 @@ pub struct NodeMetrics {
     pub snapshot_index: u64,
     pub purged_index: u64,
     pub applied_seq: Seq,
-    /// On a leader that is not the only voter: since a majority last answered.
+    /// On a leader that is not the only voter: the time since a majority last responded.
     pub quorum_ack_age_ms: Option<u64>,
     /// Commands that wait for the decider.
     pub queued_commands: usize,

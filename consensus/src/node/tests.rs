@@ -1,4 +1,4 @@
-//! What only the inside can do to a member: put into its log what a decider never would.
+//! Tests that need the node's internals, such as writing log entries that a decider never would.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,7 +32,7 @@ fn token(number: u8) -> Request {
     })
 }
 
-/// A member alone in its site.
+/// A node that is the only host of its site.
 async fn alone() -> Node {
     alone_on(Platform::real()).await
 }
@@ -73,9 +73,9 @@ fn decided(fold: &Fold, number: u8) -> SealedBatch {
     }
 }
 
-/// openraft refused batch 4 of a pipeline and committed 5: it must be a no-op, not a poison pill.
+/// openraft rejected batch 4 of a pipeline and committed 5, which must be a no-op and not a poison pill.
 #[tokio::test]
-async fn a_batch_behind_a_hole_is_superseded_and_halts_nobody() {
+async fn a_batch_after_a_gap_is_superseded_and_stops_no_host() {
     let node = alone().await;
     let fold = node.fold();
     let mut ahead = Fold::clone(&fold);
@@ -86,21 +86,21 @@ async fn a_batch_behind_a_hole_is_superseded_and_halts_nobody() {
     assert_eq!(write(&node, vec![behind_the_hole]).await.applied, [Applied::Superseded]);
     assert_eq!(node.fold().head, fold.head, "nothing changed");
     let answer = node.propose(token(3)).await.unwrap();
-    assert_eq!(answer.seq, fold.head.seq.next(), "and the member goes on");
+    assert_eq!(answer.seq, fold.head.seq.next(), "the node keeps working");
     node.close().await;
 }
 
-/// A batch of somebody else's takes the place of ours: the session ends, and its callers retry.
+/// A foreign batch takes the seq of ours, so the session ends and its callers retry.
 #[tokio::test]
 async fn a_decider_whose_batch_is_superseded_begins_a_new_session_and_repeats_no_seq() {
     let node = alone().await;
     let session = node.leadership().borrow().ready_session().unwrap();
-    // Behind the decider's back: its speculative head is now wrong.
+    // Bypass the decider, which makes its speculative head wrong.
     let stranger = decided(&node.fold(), 1);
     assert_eq!(write(&node, vec![stranger]).await.applied, [Applied::Applied(Seq(2))]);
 
-    let refused = node.propose(token(2)).await.unwrap_err();
-    assert!(matches!(refused, ProposeError::Retry { .. }), "{refused:?}");
+    let error = node.propose(token(2)).await.unwrap_err();
+    assert!(matches!(error, ProposeError::Retry { .. }), "{error:?}");
     let mut leadership = node.leadership();
     let next = leadership.wait_for(|leadership| leadership.ready_session().is_some_and(|next| next > session));
     tokio::time::timeout(Duration::from_secs(30), next).await.unwrap().unwrap();
@@ -108,21 +108,22 @@ async fn a_decider_whose_batch_is_superseded_begins_a_new_session_and_repeats_no
     node.close().await;
 }
 
-/// Ends nothing, and remembers what was said.
+/// Records fatal errors instead of exiting.
 #[derive(Default)]
-struct Said(Mutex<Vec<String>>);
+struct FatalErrors(Mutex<Vec<String>>);
 
-impl crate::platform::Exit for Said {
+impl crate::platform::Exit for FatalErrors {
     fn fatal(&self, why: &dyn std::fmt::Display) {
         self.0.lock().unwrap().push(why.to_string());
     }
 }
 
-/// Only a batch that fits and does not decode stops a host; one that is no batch at all cannot be shown not to fit.
+/// Only a batch that follows the head and does not decode stops a host. Garbage counts too, because its position cannot
+/// be checked.
 #[tokio::test]
-async fn bytes_that_are_no_batch_stop_the_host_in_words() {
-    let said = Arc::new(Said::default());
-    let platform = Platform { disk: Arc::new(MemoryDisk::new()), exit: said.clone(), ..Platform::real() };
+async fn an_undecodable_batch_stops_the_host_with_a_message() {
+    let fatal_errors = Arc::new(FatalErrors::default());
+    let platform = Platform { disk: Arc::new(MemoryDisk::new()), exit: fatal_errors.clone(), ..Platform::real() };
     let config = NodeConfig::new("/data", "0.0.0.0:0".parse().unwrap(), "192.0.2.1:7443");
     let node = Node::start_on(config, platform, Switchboard::new().transport(HostId(1))).await.unwrap();
     node.inner
@@ -135,11 +136,11 @@ async fn bytes_that_are_no_batch_stop_the_host_in_words() {
     let garbage = SealedBatch::from_bytes(codec::seal(RecordKind::Batch, b"garbage"));
     let (responder, completion) = ProgressResponder::complete_only();
     node.inner.raft.write(Proposal::new(vec![garbage])).responder(responder).await.unwrap();
-    assert!(completion.await.is_err(), "its proposer is not answered");
-    assert!(said.0.lock().unwrap()[0].contains("does not decode"), "{:?}", said.0.lock().unwrap());
+    assert!(completion.await.is_err(), "the proposal never completes");
+    assert!(fatal_errors.0.lock().unwrap()[0].contains("cannot be decoded"), "{:?}", fatal_errors.0.lock().unwrap());
 }
 
-/// A clock that runs ahead of the real one by as much as the test says.
+/// A clock that is ahead of the real one by a configurable offset.
 #[derive(Default)]
 struct Skewed(AtomicU64);
 
@@ -153,23 +154,23 @@ impl Clock for Skewed {
     }
 }
 
-/// A lone voter is acknowledged by nobody: that is no refusal, and it goes on for ever.
+/// A single voter gets no acknowledgments, which must not count as being rejected.
 #[tokio::test]
-async fn a_lone_leader_is_not_refused_by_silence() {
+async fn a_single_voter_is_never_reported_as_rejected() {
     let node = alone().await;
-    // Longer than a refused leader of several voters is given.
-    tokio::time::sleep(Duration::from_millis(config::REFUSED_LEADER_MS + 1000)).await;
+    // Longer than the timeout for a rejected leader.
+    tokio::time::sleep(Duration::from_millis(config::REJECTED_LEADER_MS + 1000)).await;
     assert!(!node.metrics().guard.is_refused);
     assert_eq!(node.metrics().quorum_ack_age_ms, None);
     node.propose(token(1)).await.unwrap();
     node.close().await;
 }
 
-/// Heartbeats do not need the leader's disk, so a leader whose disk hangs would lead for ever.
+/// Heartbeats do not need the leader's disk, so a leader whose disk hangs would stay leader forever.
 #[tokio::test]
-async fn a_leader_whose_disk_hangs_gives_up_the_lead_or_ends() {
-    let (said, clock) = (Arc::new(Said::default()), Arc::new(Skewed::default()));
-    let node = alone_on(Platform { exit: said.clone(), clock: clock.clone(), ..Platform::real() }).await;
+async fn a_leader_whose_disk_hangs_steps_down_or_exits() {
+    let (fatal_errors, clock) = (Arc::new(FatalErrors::default()), Arc::new(Skewed::default()));
+    let node = alone_on(Platform { exit: fatal_errors.clone(), clock: clock.clone(), ..Platform::real() }).await;
     let until = async |holds: &dyn Fn() -> bool| {
         let deadline = tokio::time::Instant::now() + Duration::from_secs(30);
         while !holds() {
@@ -177,7 +178,7 @@ async fn a_leader_whose_disk_hangs_gives_up_the_lead_or_ends() {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
-    // Whatever else the writer ends meanwhile, this append does not.
+    // Keep this append pending, even if the writer completes others.
     let hung_since_ns = clock.boottime_ns();
     let hang = || node.inner.health.append_began(hung_since_ns);
     clock.0.fetch_add(3_000_000_000, Ordering::Relaxed);
@@ -186,14 +187,14 @@ async fn a_leader_whose_disk_hangs_gives_up_the_lead_or_ends() {
         node.metrics().guard.is_gray
     })
     .await;
-    assert_eq!(node.metrics().guard.hand_overs, 1, "it asked for a successor");
-    assert!(said.0.lock().unwrap().is_empty(), "and gave it time");
+    assert_eq!(node.metrics().guard.hand_overs, 1, "it requested a leadership transfer");
+    assert!(fatal_errors.0.lock().unwrap().is_empty(), "and gave it time");
     clock.0.fetch_add(3_000_000_000, Ordering::Relaxed);
     until(&|| {
         hang();
-        !said.0.lock().unwrap().is_empty()
+        !fatal_errors.0.lock().unwrap().is_empty()
     })
     .await;
-    assert!(said.0.lock().unwrap()[0].contains("disk hangs"));
+    assert!(fatal_errors.0.lock().unwrap()[0].contains("disk hangs"));
     node.close().await;
 }

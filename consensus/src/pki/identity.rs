@@ -1,7 +1,7 @@
-//! A host's identity: its certificate, its key, its authority's certificate; as files, and as TLS settings.
+//! A host's identity: its certificate, its key and the CA certificate, as files and as TLS configurations.
 //!
-//! A renewed certificate ([`Identity::renewed`], [`Identity::show`]) is shown from the next handshake on by every setting that was made
-//! before. No connection ends for it.
+//! Existing TLS configurations present a renewed certificate ([`Identity::renewed`], [`Identity::show`]) from their
+//! next handshake. No connection is closed for it.
 
 use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
@@ -17,26 +17,26 @@ use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use statemachine::{HostId, SiteId};
 
 use super::validity::Validity;
-use super::verify::WheneverMade;
+use super::verify::IgnoreValidity;
 use super::{HostKey, PeerName, PkiError};
 
 /// File names inside the identity directory.
 pub const CA_FILE: &str = "ca.pem";
 pub const CERTIFICATE_FILE: &str = "host.pem";
-/// The authority's key: on voters.
+/// The CA's key, only on voters.
 pub const CA_KEY_FILE: &str = "ca.key";
 pub const KEY_FILE: &str = "host.key";
 
-/// Whether a server asks its clients for a certificate of this site.
+/// Whether a server requires a client certificate of this site.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Clients {
-    /// Peers: no certificate, no service.
+    /// For peers, which must present one.
     Required,
-    /// The API: hosts show one, people show a token, joiners have neither yet.
+    /// For the API: hosts present a certificate, users a token, and joining hosts have neither yet.
     Optional,
 }
 
-/// Everything that proves who this host is. Cloning is cheap.
+/// The credentials of this host. Cloning is cheap.
 #[derive(Clone)]
 pub struct Identity {
     name: PeerName,
@@ -44,35 +44,35 @@ pub struct Identity {
     certificate_pem: Arc<str>,
     key_pem: Arc<str>,
     chains: Chains,
-    /// Shared with all clones, and with those that were renewed from them.
-    shown: Arc<Shown>,
+    /// Shared with all clones and renewals.
+    active: Arc<ActiveChains>,
 }
 
-/// The certificate with its key, as it is shown to clients and to servers.
+/// The certificate chains and key that this host presents as a server and as a client.
 #[derive(Debug, Clone)]
 struct Chains {
-    /// Ends with the authority itself: a joining host has only the fingerprint of its key, and must see the certificate.
+    /// Includes the CA certificate, because a joining host has only the fingerprint of the CA's key.
     as_server: Arc<CertifiedKey>,
     as_client: Arc<CertifiedKey>,
 }
 
-/// What handshakes show now.
+/// The chains that handshakes currently present.
 #[derive(Debug)]
-struct Shown(RwLock<Chains>);
+struct ActiveChains(RwLock<Chains>);
 
-impl Shown {
+impl ActiveChains {
     fn now(&self) -> Chains {
         self.0.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 }
 
-impl ResolvesServerCert for Shown {
+impl ResolvesServerCert for ActiveChains {
     fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         Some(self.now().as_server)
     }
 }
 
-impl ResolvesClientCert for Shown {
+impl ResolvesClientCert for ActiveChains {
     fn resolve(&self, _: &[&[u8]], _: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
         Some(self.now().as_client)
     }
@@ -105,23 +105,24 @@ impl Identity {
             ca_pem: ca_pem.into(),
             certificate_pem: certificate_pem.into(),
             key_pem: key_pem.into(),
-            shown: Arc::new(Shown(RwLock::new(chains.clone()))),
+            active: Arc::new(ActiveChains(RwLock::new(chains.clone()))),
             chains,
         })
     }
 
-    /// The same host and key with newer certificates. Nobody sees them before [`Identity::show`].
+    /// The same host and key with newer certificates. They are not presented until [`Identity::show`].
     pub fn renewed(&self, ca_pem: &str, certificate_pem: &str) -> Result<Identity, PkiError> {
         let renewed = Identity::new(ca_pem, certificate_pem, &self.key_pem)?;
         match renewed.name == self.name {
-            true => Ok(Identity { shown: self.shown.clone(), ..renewed }),
+            true => Ok(Identity { active: self.active.clone(), ..renewed }),
             false => Err(PkiError::OtherHost { expected: self.name, found: renewed.name }),
         }
     }
 
-    /// From the next handshake on, every TLS setting that was made of this identity, or of one that it was renewed from, shows this one.
+    /// Makes all TLS configurations of this identity, and of those that it was renewed from, present it from the next
+    /// handshake.
     pub fn show(&self) {
-        *self.shown.0.write().unwrap_or_else(PoisonError::into_inner) = self.chains.clone();
+        *self.active.0.write().unwrap_or_else(PoisonError::into_inner) = self.chains.clone();
     }
 
     pub fn host(&self) -> HostId {
@@ -140,17 +141,17 @@ impl Identity {
         &self.certificate_pem
     }
 
-    /// Milliseconds since 1970 after which the certificate is refused; renewal is due at two thirds of its life.
+    /// The certificate's expiry in Unix milliseconds. Renewal is due at two thirds of its lifetime.
     pub fn not_after_ms(&self) -> Result<u64, PkiError> {
         Ok(self.validity()?.not_after_ms)
     }
 
-    /// When the certificate is good.
+    /// The certificate's validity period.
     pub fn validity(&self) -> Result<Validity, PkiError> {
         Validity::of_pem(&self.certificate_pem)
     }
 
-    /// Asks for a certificate of the key that this host has.
+    /// A signing request for this host's existing key.
     pub fn signing_request(&self) -> Result<String, PkiError> {
         HostKey::from_pem(&self.key_pem)?.signing_request()
     }
@@ -164,8 +165,8 @@ impl Identity {
         Identity::new(&read(CA_FILE)?, &read(CERTIFICATE_FILE)?, &read(KEY_FILE)?)
     }
 
-    /// Writes the three files, the key for this user only. Each is whole or absent, whatever happens meanwhile; the
-    /// certificate goes last, so its presence says that the identity is complete.
+    /// Writes the three files atomically, readable only by this user. The certificate is last, so its presence means
+    /// that the identity is complete.
     pub fn save(&self, directory: &Path) -> Result<(), PkiError> {
         write_private(&directory.join(KEY_FILE), self.key_pem.as_bytes())?;
         write_private(&directory.join(CA_FILE), self.ca_pem.as_bytes())?;
@@ -183,14 +184,14 @@ impl Identity {
         let mut config = ServerConfig::builder_with_provider(provider())
             .with_protocol_versions(&[&rustls::version::TLS13])
             .map_err(PkiError::Tls)?
-            .with_client_cert_verifier(Arc::new(WheneverMade(verifier)))
-            .with_cert_resolver(self.shown.clone());
+            .with_client_cert_verifier(Arc::new(IgnoreValidity(verifier)))
+            .with_cert_resolver(self.active.clone());
         config.alpn_protocols = alpn.iter().map(|protocol| protocol.to_vec()).collect();
         config.max_early_data_size = 0;
         Ok(config)
     }
 
-    /// TLS 1.3 for clients that show this host's certificate.
+    /// TLS 1.3 for clients that present this host's certificate.
     pub fn client_config(&self, alpn: &[&[u8]]) -> Result<ClientConfig, PkiError> {
         let verifier = WebPkiServerVerifier::builder_with_provider(Arc::new(self.roots()?), provider())
             .build()
@@ -199,8 +200,8 @@ impl Identity {
             .with_protocol_versions(&[&rustls::version::TLS13])
             .map_err(PkiError::Tls)?
             .dangerous()
-            .with_custom_certificate_verifier(Arc::new(WheneverMade(verifier)))
-            .with_client_cert_resolver(self.shown.clone());
+            .with_custom_certificate_verifier(Arc::new(IgnoreValidity(verifier)))
+            .with_client_cert_resolver(self.active.clone());
         config.alpn_protocols = alpn.iter().map(|protocol| protocol.to_vec()).collect();
         config.enable_early_data = false;
         Ok(config)

@@ -1,4 +1,4 @@
-//! From when to when a certificate is good, and what to say when it is not: nearly always a clock is wrong.
+//! The validity period of a certificate, and the error outside it, which nearly always means a wrong clock.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use rustls_pki_types::UnixTime;
 
 use super::PkiError;
 
-/// Milliseconds since 1970, in whole seconds; both ends are inside.
+/// Unix milliseconds, in whole seconds. Both ends are inclusive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Validity {
     pub not_before_ms: u64,
@@ -30,17 +30,17 @@ impl Validity {
         Validity::of_der(&pem.contents)
     }
 
-    /// The moment of this span that is nearest to `now_ms`.
+    /// Clamps `now_ms` to this period.
     pub fn nearest(self, now_ms: u64) -> u64 {
         now_ms.max(self.not_before_ms).min(self.not_after_ms)
     }
 
-    /// The same in the terms of TLS.
+    /// Like [`Validity::nearest`], for rustls's time type.
     pub fn nearest_time(self, now: UnixTime) -> UnixTime {
         UnixTime::since_unix_epoch(Duration::from_millis(self.nearest(now.as_secs().saturating_mul(1000))))
     }
 
-    /// What is wrong with `now_ms`, if anything is.
+    /// Fails if `now_ms` is outside the period.
     pub fn check(self, now_ms: u64) -> Result<(), WrongTime> {
         let now = at(now_ms);
         if now_ms < self.not_before_ms {
@@ -52,7 +52,7 @@ impl Validity {
         }
     }
 
-    /// In the last third of a life of `lifetime_ms`, and whenever it is not good.
+    /// True in the last third of `lifetime_ms`, and whenever the certificate is not valid.
     pub fn is_renewal_due(self, lifetime_ms: u64, now_ms: u64) -> bool {
         self.check(now_ms).is_err() || now_ms.saturating_add(lifetime_ms / 3) >= self.not_after_ms
     }
@@ -72,8 +72,14 @@ mod tests {
     fn both_ends_are_inside_and_the_wrong_clock_is_named_with_both_times() {
         assert_eq!((LIFE.check(10_000), LIFE.check(40_999)), (Ok(()), Ok(())));
         let [early, late] = [9_999, 41_000].map(|now_ms| LIFE.check(now_ms).unwrap_err().to_string());
-        assert_eq!(early, "the clock says 1970-01-01T00:00:09Z, and the certificate begins at 1970-01-01T00:00:10Z");
-        assert_eq!(late, "the clock says 1970-01-01T00:00:41Z, and the certificate ended at 1970-01-01T00:00:40Z");
+        assert_eq!(
+            early,
+            "the current time is 1970-01-01T00:00:09Z, but the certificate is not valid before 1970-01-01T00:00:10Z"
+        );
+        assert_eq!(
+            late,
+            "the current time is 1970-01-01T00:00:41Z, but the certificate expired at 1970-01-01T00:00:40Z"
+        );
         assert_eq!([0, 20_000, 90_000].map(|now_ms| LIFE.nearest(now_ms)), [10_000, 20_000, 40_000]);
     }
 
@@ -84,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_time_is_found_where_a_client_buries_it() {
+    fn a_validity_error_is_found_in_nested_io_errors() {
         let time = |s| UnixTime::since_unix_epoch(std::time::Duration::from_secs(s));
         let expired = CertificateError::ExpiredContext { time: time(50), not_after: time(40) };
         let buried = io::Error::other(io::Error::other(rustls::Error::InvalidCertificate(expired)));

@@ -1,8 +1,8 @@
-//! How hosts of a site judge each other's certificates: by authority and name, not by the calendar.
+//! Certificate verification between the hosts of a site: by CA and name, ignoring the validity period.
 //!
-//! The end of a certificate stands in for a revocation that nobody hears of. Here everybody hears: the log says which hosts were
-//! removed, and they are refused by name at every door. So a wrong clock, or two years in a cupboard, must not keep a site from its
-//! majority (ADR 18). A joining host knows no log, and keeps to the calendar; so do people's clients.
+//! Expiry substitutes for a revocation that verifiers might miss. Hosts do not need it: the log lists the removed
+//! hosts, and every endpoint rejects them by name. So a wrong clock, or two years powered off, must not cost a site its
+//! quorum (ADR 18). A joining host has no log yet and checks the validity period, as do users' clients.
 
 use std::sync::Arc;
 
@@ -14,16 +14,16 @@ use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 
 use super::validity::Validity;
 
-/// Judges a certificate as of the moment of its own life that is nearest to now.
+/// Verifies a certificate at the time within its validity period that is nearest to now.
 #[derive(Debug)]
-pub(super) struct WheneverMade<V: ?Sized>(pub(super) Arc<V>);
+pub(super) struct IgnoreValidity<V: ?Sized>(pub(super) Arc<V>);
 
-fn moment(certificate: &CertificateDer<'_>, now: UnixTime) -> UnixTime {
-    // One that does not parse is refused at any time.
+fn verification_time(certificate: &CertificateDer<'_>, now: UnixTime) -> UnixTime {
+    // A certificate that does not parse is rejected at any time.
     Validity::of_der(certificate).map_or(now, |validity| validity.nearest_time(now))
 }
 
-impl ServerCertVerifier for WheneverMade<WebPkiServerVerifier> {
+impl ServerCertVerifier for IgnoreValidity<WebPkiServerVerifier> {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,
@@ -32,7 +32,7 @@ impl ServerCertVerifier for WheneverMade<WebPkiServerVerifier> {
         ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let now = moment(end_entity, now);
+        let now = verification_time(end_entity, now);
         self.0.verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now)
     }
 
@@ -59,7 +59,7 @@ impl ServerCertVerifier for WheneverMade<WebPkiServerVerifier> {
     }
 }
 
-impl ClientCertVerifier for WheneverMade<dyn ClientCertVerifier> {
+impl ClientCertVerifier for IgnoreValidity<dyn ClientCertVerifier> {
     fn offer_client_auth(&self) -> bool {
         self.0.offer_client_auth()
     }
@@ -78,7 +78,7 @@ impl ClientCertVerifier for WheneverMade<dyn ClientCertVerifier> {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        self.0.verify_client_cert(end_entity, intermediates, moment(end_entity, now))
+        self.0.verify_client_cert(end_entity, intermediates, verification_time(end_entity, now))
     }
 
     fn verify_tls12_signature(
@@ -127,16 +127,17 @@ pub(super) mod tests {
         }
     }
 
-    /// Shakes hands in memory, both clocks at `now_ms`. Answers with what the client saw and what the server saw.
+    /// Performs a handshake in memory with both clocks at `now_ms`. Returns the certificates that the client and the
+    /// server received.
     pub(in crate::pki) fn trusts(client: &Identity, server: &Identity, now_ms: u64) -> Result<[Vec<u8>; 2], Error> {
         let mut listening = server.server_config(Clients::Required, &[b"test"]).unwrap();
         let mut dialling = client.client_config(&[b"test"]).unwrap();
         listening.time_provider = Arc::new(At(now_ms));
         dialling.time_provider = Arc::new(At(now_ms));
-        shake(&Arc::new(dialling), &Arc::new(listening), server)
+        handshake(&Arc::new(dialling), &Arc::new(listening), server)
     }
 
-    fn shake(
+    fn handshake(
         dialling: &Arc<rustls::ClientConfig>,
         listening: &Arc<rustls::ServerConfig>,
         server: &Identity,
@@ -165,33 +166,33 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn hosts_of_a_site_know_each_other_whatever_the_clock_says_and_no_others() {
+    fn hosts_accept_only_their_own_site_at_any_clock_time() {
         let ca = ClusterCa::create(SiteId(uuid::Uuid::from_u128(7)), NOW_MS).unwrap();
         let other = ClusterCa::create(ca.site(), NOW_MS).unwrap();
         let (one, two, stranger) = (host(&ca, 1, NOW_MS), host(&ca, 2, NOW_MS), host(&other, 2, NOW_MS));
         for now_ms in [0, NOW_MS - 2 * YEAR_MS, NOW_MS, NOW_MS + 2 * YEAR_MS, NOW_MS + 40 * YEAR_MS] {
             trusts(&one, &two, now_ms).unwrap();
-            let refused = trusts(&stranger, &two, now_ms).unwrap_err();
-            assert!(matches!(refused, Error::InvalidCertificate(_)), "{refused}");
+            let error = trusts(&stranger, &two, now_ms).unwrap_err();
+            assert!(matches!(error, Error::InvalidCertificate(_)), "{error}");
             trusts(&one, &stranger, now_ms).unwrap_err();
         }
     }
 
     #[test]
-    fn a_renewed_certificate_is_shown_by_settings_that_were_made_before() {
+    fn existing_tls_configs_present_a_renewed_certificate() {
         let ca = ClusterCa::create(SiteId(uuid::Uuid::from_u128(7)), NOW_MS).unwrap();
         let (one, two) = (host(&ca, 1, NOW_MS), host(&ca, 2, NOW_MS));
         let listening = Arc::new(two.server_config(Clients::Required, &[b"test"]).unwrap());
         let dialling = Arc::new(one.client_config(&[b"test"]).unwrap());
-        let before = shake(&dialling, &listening, &two).unwrap();
+        let before = handshake(&dialling, &listening, &two).unwrap();
         for identity in [&one, &two] {
             let request = identity.signing_request().unwrap();
             let issued = ca.sign_request(&request, identity.host(), &[], NOW_MS + YEAR_MS).unwrap();
             let renewed = identity.clone().renewed(ca.certificate_pem(), &issued.certificate_pem).unwrap();
             renewed.show();
-            // A new client: the old one would resume its session, which shows nothing.
+            // Use a new client, because the old one would resume its session without certificates.
             let dialling = Arc::new(one.client_config(&[b"test"]).unwrap());
-            let [server, client] = shake(&dialling, &listening, &two).unwrap();
+            let [server, client] = handshake(&dialling, &listening, &two).unwrap();
             let seen = if identity.host() == two.host() { server } else { client };
             assert_eq!(certificate_fingerprint(&seen), issued.fingerprint);
             assert!(!before.contains(&seen));

@@ -1,8 +1,9 @@
-//! The store of a host that goes on alone after the majority of the voters was lost for good ([`crate::recover`]).
+//! Rewrites a store so that its host is the only member, after the quorum is permanently lost ([`crate::recover`]).
 //!
-//! Everything in its own log counts from here on: what a majority had acknowledged is at worst what this host never received,
-//! and what it received and nobody acknowledged was never refused to anybody either. The membership becomes this host, as
-//! if an entry had said so; the log is empty behind a snapshot that says where it ended.
+//! Every entry of the local log is treated as committed. At worst, the host lacks acknowledged entries that it never
+//! received. An entry that it has but that was never acknowledged was not reported to any client as rejected either.
+//! The membership becomes this host alone, as if a membership entry had set it, and the log is left empty after a
+//! snapshot at its last position.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,24 +19,24 @@ use crate::types::{Entry, LogId, Membership, Payload, PeerAddress, StoredMembers
 const READ_BATCHES: usize = 4096;
 const READ_BYTES: usize = 4 << 20;
 
-/// How far a host's log goes: of two members, the one whose last entry has the higher term, then the higher index, has everything
-/// that was acknowledged and that the other has (Raft's election restriction).
+/// The end of a host's log. Of two members, the one with the higher term, then the higher index, has every acknowledged
+/// entry that the other has (Raft's election restriction).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub struct LastEntry {
     pub term: u64,
     pub index: u64,
 }
 
-/// What a host would go on with.
+/// The state that a host would recover with.
 pub struct Whole {
     pub fold: Fold,
-    /// `None` on a host that pulled: all that it has was committed.
+    /// `None` on a host that pulled, whose batches are all committed.
     pub last: Option<LastEntry>,
 }
 
 impl Store {
-    /// Folds everything that is here, and changes nothing: the snapshot, the events behind it that are sealed already (they were
-    /// committed, or would not be sealed), and every entry of the own log.
+    /// Folds everything on this host, read-only: the snapshot, the sealed events after it (which are committed), and
+    /// every entry of the local log.
     pub async fn whole(&self) -> Result<Whole, StoreError> {
         let mut fold = self.fold_sealed().await?;
         self.each_entry(async |entry| {
@@ -88,9 +89,9 @@ impl Store {
         Ok(())
     }
 
-    /// Makes `host` the only member, for good. Durable when it returns; a power cut before leaves what was there.
+    /// Makes `host` the only member. Durable on return; a power loss before that leaves the previous state.
     pub async fn go_on_alone(mut self, host: HostId, address: String) -> Result<(), StoreError> {
-        // A host that pulled has no log, so it begins one.
+        // A host that pulled has no log, so it starts one.
         let last = self.last_entry().unwrap_or_else(|| LogId::new_term_index(1, 1));
         self.state_machine.applied.fold = self.fold_sealed().await?;
         let mut entries = Vec::new();
@@ -112,13 +113,13 @@ impl Store {
             RaftLogStorage::<TypeConfig>::save_vote(&mut self.log, &vote).await.map_err(StoreError::Log)?;
         }
         self.state_machine.build().await?;
-        // The snapshot counts from here on, and covers all of the log.
+        // The snapshot is now current, and covers the whole log.
         RaftLogStorage::<TypeConfig>::purge(&mut self.log, last).await.map_err(StoreError::Log)?;
         self.close().await;
         Ok(())
     }
 
-    /// Lets go of the directory.
+    /// Closes the store and releases the directory.
     pub async fn close(self) {
         let closing = self.closing.clone();
         drop(self);

@@ -1,12 +1,11 @@
-//! Reads a data directory whole and says what in it is sound: `quorate store check`. And makes again what can be made from the
-//! event segments: `quorate store rebuild`.
+//! `quorate store check` verifies a whole data directory. `quorate store rebuild` regenerates what can be derived from
+//! the event segments.
 //!
-//! A check changes nothing: what would have to be opened for writing (redb repairs itself, a torn tail is cut) is opened as a
-//! copy in memory. The segments are folded from the first event on, and the snapshot's state must be what they fold to, bit by
-//! bit: so the state of a host can always be proved from its events, and made again from them.
+//! A check is read-only: files that would be modified by opening them (redb repairs itself, a torn tail is truncated)
+//! are opened as in-memory copies. The segments are folded from the first event, and the snapshot's state must match
+//! the result bit for bit. So a host's state can always be verified against its events, and rebuilt from them.
 //!
-//! Votes and the Raft log cannot be made again from anything: a host that lost them has forgotten what it promised, and must
-//! join anew.
+//! Votes and the Raft log cannot be rebuilt. A host that lost them could break its Raft promises, and must join again.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -28,7 +27,7 @@ use super::wal::Wal;
 use crate::platform::RealDisk;
 use crate::types::LogId;
 
-/// What a data directory is made of.
+/// The components of a data directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Part {
     /// Votes and log markers, `meta.redb`.
@@ -39,7 +38,7 @@ pub enum Part {
     Events,
     /// The snapshot's manifest and state, `snapshots/`.
     State,
-    /// Where in the segments to begin reading, `index/`. Not judged: each of its answers is proved when it is used.
+    /// Read offsets into the segments, `index/`. Not checked, because each lookup is verified when it is used.
     Index,
 }
 
@@ -55,17 +54,17 @@ impl Part {
     }
 }
 
-/// What was found in one part.
+/// The check result for one part.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Finding {
     pub part: Part,
     pub files: usize,
     pub bytes: u64,
-    /// What it holds, in words.
+    /// A description of its content.
     pub holds: String,
-    /// Why it is not sound.
+    /// The damage found, if any.
     pub damage: Option<String>,
-    /// [`Inspection::rebuild`] makes it again.
+    /// Whether [`Inspection::rebuild`] can regenerate it.
     pub can_be_rebuilt: bool,
 }
 
@@ -75,22 +74,22 @@ impl Finding {
     }
 }
 
-/// So many of so many bytes of events were read.
+/// Called with the bytes of events read so far, and the total.
 pub type Progress<'a> = &'a mut dyn FnMut(u64, u64);
 
-/// A data directory that nobody else uses while this lives.
+/// A locked data directory.
 pub struct Inspection {
     dir: PathBuf,
     disk: Arc<dyn Disk>,
     _lock: Box<dyn std::any::Any + Send + Sync>,
 }
 
-/// What the events fold to.
+/// The result of folding the events.
 struct Replayed {
     segments: Vec<SegmentFile>,
-    /// Of the last batch that was read; `None` before the first of a stream whose beginning was trimmed.
+    /// The head after the last batch read. `None` before the first batch of a trimmed stream.
     head: Option<Head>,
-    /// `None` when the stream was trimmed: what it folds to rests on what is gone.
+    /// `None` if the stream was trimmed, because the fold depends on the missing events.
     fold: Option<Fold>,
     /// Head and fold of the chain at the snapshot's seq, when the events reach it.
     chain_at_snapshot: Option<Head>,
@@ -103,7 +102,7 @@ impl Inspection {
         Self::begin_on(Arc::new(RealDisk), dir)
     }
 
-    /// The same on another disk.
+    /// Like [`Inspection::begin`], on a given disk.
     pub fn begin_on(disk: Arc<dyn Disk>, dir: &Path) -> Result<Inspection, StoreError> {
         if !disk.exists(dir)? {
             return Err(StoreError::NoStore { path: dir.to_owned() });
@@ -112,26 +111,26 @@ impl Inspection {
         Ok(Inspection { dir: dir.to_owned(), disk, _lock: lock })
     }
 
-    /// Reads everything.
+    /// Reads and verifies all parts.
     pub fn check(&self, progress: Progress<'_>) -> Result<Vec<Finding>, StoreError> {
         let (mut state, manifest) = self.read_state()?;
         let (events, replayed) = self.read_events(manifest.as_ref(), progress)?;
-        judge_state(&mut state, manifest.as_ref(), replayed.as_ref());
+        verify_state(&mut state, manifest.as_ref(), replayed.as_ref());
         let (votes, values) = self.read_votes()?;
         let (mut log, last) = self.read_log()?;
         if let Some(values) = values.filter(|_| log.damage.is_none()) {
             let applied = manifest.as_ref().and_then(|manifest| manifest.last_applied);
-            let lost = super::nothing_acknowledged_is_missing(&values, last, applied);
+            let lost = super::check_no_acknowledged_loss(&values, last, applied);
             log.damage = lost.err().map(|error| error.to_string());
         }
-        Ok(vec![votes, log, events, state, self.look_at_index()?])
+        Ok(vec![votes, log, events, state, self.read_index()?])
     }
 
-    /// Makes the index again, and the snapshot's state if it is damaged. Says what was done.
+    /// Rebuilds the index, and the snapshot's state if it is damaged. Returns a description of each action.
     pub fn rebuild(&self, progress: Progress<'_>) -> Result<Vec<String>, StoreError> {
         let (mut state, manifest) = self.read_state()?;
         let (events, replayed) = self.read_events(manifest.as_ref(), progress)?;
-        judge_state(&mut state, manifest.as_ref(), replayed.as_ref());
+        verify_state(&mut state, manifest.as_ref(), replayed.as_ref());
         let (None, Some(replayed)) = (&events.damage, replayed) else {
             let why = events.damage.unwrap_or_default();
             return Err(StoreError::CannotRebuild { why: format!("the event segments are damaged: {why}") });
@@ -142,7 +141,7 @@ impl Inspection {
                 return Err(StoreError::CannotRebuild { why: format!("the snapshot is damaged: {damage}") });
             };
             Snapshots::rewrite_state(self.disk.as_ref(), &self.dir.join("snapshots"), &manifest, fold)?;
-            done.push(format!("the state at seq {} was folded again from the events ({damage})", manifest.head.seq));
+            done.push(format!("rebuilt the state at seq {} from the events ({damage})", manifest.head.seq));
         }
         if self.disk.is_real() {
             let dir = self.dir.join("index");
@@ -156,20 +155,20 @@ impl Inspection {
                 index.add(&segment.id, &found);
             }
             index.close();
-            done.push(format!("the event index was made again: {marks} marks of {} segments", replayed.segments.len()));
+            done.push(format!("rebuilt the event index: {marks} marks in {} segments", replayed.segments.len()));
         }
         Ok(done)
     }
 
-    fn files(&self, folder: &str) -> Result<Vec<PathBuf>, StoreError> {
-        let dir = self.dir.join(folder);
+    fn files(&self, subdirectory: &str) -> Result<Vec<PathBuf>, StoreError> {
+        let dir = self.dir.join(subdirectory);
         if !self.disk.exists(&dir)? {
             return Ok(Vec::new());
         }
         Ok(self.disk.list(&dir)?.into_iter().map(|name| dir.join(name)).collect())
     }
 
-    /// The same files in memory, where opening may write.
+    /// Copies the files to memory, where opening them may write.
     fn copy(&self, paths: &[PathBuf]) -> Result<(Arc<MemoryDisk>, u64), StoreError> {
         let copy = MemoryDisk::new();
         let mut bytes = 0;
@@ -187,7 +186,7 @@ impl Inspection {
         if !self.disk.exists(&path)? {
             let has_log = !self.files("wal")?.is_empty();
             found.holds = "nothing".to_owned();
-            found.damage = has_log.then(|| "it is missing: this host has forgotten its votes".to_owned());
+            found.damage = has_log.then(|| "it is missing: this host has lost its votes".to_owned());
             return Ok((found, None));
         }
         let (copy, bytes) = self.copy(std::slice::from_ref(&path))?;
@@ -214,7 +213,7 @@ impl Inspection {
         if !paths.is_empty() {
             match Wal::open(copy, &self.dir.join("wal"), 1 << 20, &mut Reopen(&mut view)) {
                 Ok((_, opened)) if opened.torn_tail_cut => {
-                    found.holds = "; its last write never completed, which is cut at the next start".to_owned();
+                    found.holds = "; its last write is incomplete, and is truncated at the next start".to_owned();
                 }
                 Ok(_) => {}
                 Err(error) => found.damage = Some(error.to_string()),
@@ -248,7 +247,7 @@ impl Inspection {
         Ok((found, Some(manifest)))
     }
 
-    /// Reads every event, folding it.
+    /// Reads and folds every event.
     fn read_events(
         &self,
         manifest: Option<&Manifest>,
@@ -266,14 +265,14 @@ impl Inspection {
         }
         let named: &[SegmentId] = manifest.map_or(&[], |manifest| &manifest.segments);
         if let Some(missing) = named.iter().find(|id| !segments.iter().any(|segment| segment.id == **id)) {
-            let why = format!("{} is named by the snapshot and missing", missing.file_name());
+            let why = format!("{} is listed in the snapshot but missing", missing.file_name());
             found.damage = found.damage.or(Some(why));
         }
         found.bytes = segments.iter().map(|segment| segment.id.bytes).sum();
         if found.damage.is_some() {
             return Ok((found, None));
         }
-        // What a start would remove is nobody's loss.
+        // Ignore leftover segments, which the next start would remove.
         let (segments, _) = segments::select(segments, named);
         let first = segments.first().map_or(Seq(1), |segment| segment.id.first);
         let (head, fold) = match first == Seq(1) {
@@ -294,37 +293,37 @@ impl Inspection {
         let last = replayed.head.map_or(Seq::ZERO, |head| head.seq);
         found.holds = match &replayed.fold {
             Some(_) => format!("batches 1 to {last}"),
-            None => format!("batches {first} to {last}; older ones are trimmed, so only their chain is proved"),
+            None => format!("batches {first} to {last}; older ones are trimmed, so only the hash chain is verified"),
         };
         Ok((found, Some(replayed)))
     }
 
-    fn look_at_index(&self) -> Result<Finding, StoreError> {
-        let holds = "an index and no more: proved whenever it is used".to_owned();
+    fn read_index(&self) -> Result<Finding, StoreError> {
+        let holds = "only an index; verified on each use".to_owned();
         Ok(Finding { files: self.files("index")?.len(), holds, can_be_rebuilt: true, ..Finding::new(Part::Index) })
     }
 }
 
 impl Replayed {
-    /// Follows a segment's batches, and keeps the fold at the snapshot's head.
+    /// Verifies and folds a segment's batches, and saves the fold at the snapshot's head.
     fn take(&mut self, segment: &SegmentFile, manifest: Option<&Manifest>) -> Result<(), String> {
         let bytes = segment.chunk(0, segment.id.bytes).map_err(|error| error.to_string())?;
         if !file::verify(&bytes, &segment.id) {
-            return Err("its content is not what its seal says".to_owned());
+            return Err("its content does not match the hash in its seal".to_owned());
         }
         let before = Seq(segment.id.first.0.saturating_sub(1));
         if let Some(head) = self.head.filter(|head| before > head.seq) {
-            return Err(format!("it begins at {}, the one before ends at {}", segment.id.first, head.seq));
+            return Err(format!("it starts at {}, but the previous segment ends at {}", segment.id.first, head.seq));
         }
         let batches = segment.read(None, before, usize::MAX, usize::MAX).map_err(|error| error.to_string())?;
         for stored in batches.unwrap_or_default() {
-            // Two segments may share batches: an installed snapshot brings its own cut of the stream.
+            // Segments may overlap, because an installed snapshot has its own segment boundaries.
             if self.head.is_some_and(|head| stored.seq <= head.seq) {
                 continue;
             }
             let previous = stored.sealed.previous().map_err(|error| format!("batch {}: {error}", stored.seq))?;
             if self.head.is_some_and(|head| previous != head) {
-                return Err(format!("batch {} does not follow the one before", stored.seq));
+                return Err(format!("batch {} does not follow the previous batch", stored.seq));
             }
             let head = Head { seq: stored.seq, hash: stored.sealed.hash() };
             self.head = Some(head);
@@ -333,39 +332,42 @@ impl Replayed {
             let Some(fold) = &mut self.fold else { continue };
             match fold.apply_sealed(&stored.sealed) {
                 Ok(Applied::Applied(seq)) if seq == stored.seq => {}
-                other => return Err(format!("batch {} does not follow the one before: {other:?}", stored.seq)),
+                other => return Err(format!("batch {} does not follow the previous batch: {other:?}", stored.seq)),
             }
             if is_snapshots {
                 self.at_snapshot = Some(fold.clone());
             }
         }
         match self.head.filter(|head| head.seq == segment.head.seq && *head != segment.head) {
-            Some(head) => Err(format!("its chain ends in {}, its seal says {}", head.hash, segment.head.hash)),
+            Some(head) => Err(format!("its chain ends in {}, but its seal has {}", head.hash, segment.head.hash)),
             None => Ok(()),
         }
     }
 }
 
-/// What the events say of the snapshot, and whether its state can be made again from them.
-fn judge_state(state: &mut Finding, manifest: Option<&Manifest>, replayed: Option<&Replayed>) {
+/// Compares the snapshot with the events, and determines whether its state can be rebuilt from them.
+fn verify_state(state: &mut Finding, manifest: Option<&Manifest>, replayed: Option<&Replayed>) {
     let (Some(manifest), Some(replayed)) = (manifest, replayed) else { return };
     if manifest.head == Head::default() {
         return;
     }
-    let disagreement = disagreement(manifest, replayed);
-    state.can_be_rebuilt = disagreement.is_none() && replayed.at_snapshot.is_some();
-    state.damage = state.damage.take().or(disagreement);
+    let mismatch = mismatch(manifest, replayed);
+    state.can_be_rebuilt = mismatch.is_none() && replayed.at_snapshot.is_some();
+    state.damage = state.damage.take().or(mismatch);
 }
 
-/// Why the snapshot is not what the events lead to.
-fn disagreement(manifest: &Manifest, replayed: &Replayed) -> Option<String> {
+/// How the snapshot differs from the folded events, if it does.
+fn mismatch(manifest: &Manifest, replayed: &Replayed) -> Option<String> {
     let Some(head) = replayed.chain_at_snapshot else {
         let last = replayed.head.map_or(Seq::ZERO, |head| head.seq);
-        return Some(format!("it is at seq {}, the events end at {last}", manifest.head.seq));
+        return Some(format!("it is at seq {}, but the events end at {last}", manifest.head.seq));
     };
     if head != manifest.head {
-        return Some(format!("it stands on batch {}, the events have {} there", manifest.head.hash, head.hash));
+        return Some(format!(
+            "its head batch is {}, but the events have {} at that seq",
+            manifest.head.hash, head.hash
+        ));
     }
     let digest = replayed.at_snapshot.as_ref().map(|fold| fold.state.digest()).filter(|it| *it != manifest.digest);
-    digest.map(|digest| format!("its digest is {}, the events fold to {digest}", manifest.digest))
+    digest.map(|digest| format!("its digest is {}, but the events fold to {digest}", manifest.digest))
 }

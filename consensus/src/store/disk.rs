@@ -1,7 +1,7 @@
-//! The file operations that the stores are built from, each with its durability said.
+//! The file operations that the stores use, with their durability guarantees.
 //!
-//! Start at [`Disk`]. [`RealDisk`] is the machine's; [`crate::store::memory_disk::MemoryDisk`] loses on a power cut
-//! whatever was not synced.
+//! Start at [`Disk`]. [`RealDisk`] uses the file system. [`crate::store::memory_disk::MemoryDisk`] simulates a power
+//! loss that discards unsynced data.
 
 use std::any::Any;
 use std::fs::{File, OpenOptions};
@@ -40,29 +40,29 @@ pub trait Disk: Send + Sync + 'static {
     fn create_dir_all(&self, dir: &Path) -> Result<(), DiskError>;
     /// Opens a file that exists, for reading and writing.
     fn open(&self, path: &Path) -> Result<Arc<dyn DiskFile>, DiskError>;
-    /// Creates a file, or empties the one that is there. The name is durable after [`Disk::sync_dir`].
+    /// Creates or truncates a file. The name is durable after [`Disk::sync_dir`].
     fn create(&self, path: &Path) -> Result<Arc<dyn DiskFile>, DiskError>;
     /// Creates a file of `len` zero bytes whose blocks are written and synced, so that a later write into it changes
     /// no metadata and one `fdatasync` costs one device flush. The name is durable after [`Disk::sync_dir`].
     fn preallocate(&self, path: &Path, len: u64) -> Result<Arc<dyn DiskFile>, DiskError>;
     fn read(&self, path: &Path) -> Result<Vec<u8>, DiskError>;
     fn exists(&self, path: &Path) -> Result<bool, DiskError>;
-    /// Names of the files and folders in a folder, sorted.
+    /// The sorted names of the entries in a directory.
     fn list(&self, dir: &Path) -> Result<Vec<String>, DiskError>;
     fn rename(&self, from: &Path, to: &Path) -> Result<(), DiskError>;
     fn remove(&self, path: &Path) -> Result<(), DiskError>;
-    /// Removes a folder and all in it; fine when it is not there.
+    /// Removes a directory recursively. Succeeds if it does not exist.
     fn remove_dir_all(&self, dir: &Path) -> Result<(), DiskError>;
-    /// Makes created, renamed and removed names in this folder durable.
+    /// Makes created, renamed and removed names in this directory durable.
     fn sync_dir(&self, dir: &Path) -> Result<(), DiskError>;
     /// Takes a lock on a file that lasts until the value is dropped; an error when another process holds it.
     fn lock(&self, path: &Path) -> Result<Box<dyn Any + Send + Sync>, DiskError>;
-    /// When this disk hangs: what ends when it goes on. The machine's own disk hangs in the call itself, on a thread of the pool;
-    /// a simulated one cannot block its only thread.
+    /// If the disk is hung, a future that completes when it recovers. A real disk blocks in the call itself, on a pool
+    /// thread, but a simulated one cannot block its only thread.
     fn hangs(&self) -> Option<BoxFuture<'static, ()>> {
         None
     }
-    /// The paths are the operating system's: sled, which opens files by itself, can use them.
+    /// Whether the paths exist in the operating system, so that sled, which opens files itself, can use them.
     fn is_real(&self) -> bool;
 }
 
@@ -71,9 +71,9 @@ pub trait DiskFile: Send + Sync + 'static {
     fn is_empty(&self) -> Result<bool, DiskError> {
         Ok(self.len()? == 0)
     }
-    /// Fills `bytes` from `offset`; an error when the file ends before.
+    /// Fills `bytes` from `offset`. Fails if the file is too short.
     fn read_at(&self, offset: u64, bytes: &mut [u8]) -> Result<(), DiskError>;
-    /// Hands bytes to the operating system. Durable after [`DiskFile::sync_data`].
+    /// Writes to the page cache. Durable after [`DiskFile::sync_data`].
     fn write_at(&self, offset: u64, bytes: &[u8]) -> Result<(), DiskError>;
     fn set_len(&self, len: u64) -> Result<(), DiskError>;
     /// `fdatasync`: everything written so far survives a power cut when this returns.
@@ -93,7 +93,7 @@ pub fn write_atomically(disk: &dyn Disk, path: &Path, bytes: &[u8]) -> Result<()
     }
 }
 
-/// The machine's own disk.
+/// The real file system.
 #[derive(Debug, Clone, Copy)]
 pub struct RealDisk;
 
@@ -110,7 +110,7 @@ impl RealDisk {
 
 impl Disk for RealDisk {
     fn create_dir_all(&self, dir: &Path) -> Result<(), DiskError> {
-        std::fs::create_dir_all(dir).map_err(|e| DiskError::new("create folder", dir, e))?;
+        std::fs::create_dir_all(dir).map_err(|e| DiskError::new("create directory", dir, e))?;
         match dir.parent() {
             Some(parent) if !parent.as_os_str().is_empty() => self.sync_dir(parent),
             _ => Ok(()),
@@ -145,7 +145,7 @@ impl Disk for RealDisk {
     }
 
     fn exists(&self, path: &Path) -> Result<bool, DiskError> {
-        path.try_exists().map_err(|e| DiskError::new("look for", path, e))
+        path.try_exists().map_err(|e| DiskError::new("stat", path, e))
     }
 
     fn list(&self, dir: &Path) -> Result<Vec<String>, DiskError> {
@@ -168,14 +168,14 @@ impl Disk for RealDisk {
 
     fn remove_dir_all(&self, dir: &Path) -> Result<(), DiskError> {
         match std::fs::remove_dir_all(dir) {
-            Err(e) if e.kind() != io::ErrorKind::NotFound => Err(DiskError::new("remove folder", dir, e)),
+            Err(e) if e.kind() != io::ErrorKind::NotFound => Err(DiskError::new("remove directory", dir, e)),
             _ => Ok(()),
         }
     }
 
     fn sync_dir(&self, dir: &Path) -> Result<(), DiskError> {
-        let folder = File::open(dir).map_err(|e| DiskError::new("open folder", dir, e))?;
-        folder.sync_all().map_err(|e| DiskError::new("sync folder", dir, e))
+        let directory = File::open(dir).map_err(|e| DiskError::new("open directory", dir, e))?;
+        directory.sync_all().map_err(|e| DiskError::new("sync directory", dir, e))
     }
 
     fn lock(&self, path: &Path) -> Result<Box<dyn Any + Send + Sync>, DiskError> {

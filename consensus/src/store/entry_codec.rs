@@ -1,11 +1,11 @@
-//! A log entry as bytes, for the write-ahead log and for the wire.
+//! The encoding of a log entry, for the write-ahead log and for the wire.
 //!
 //! ```text
 //! head length u32 LE | head (log id, kind, lengths of the batches) | the batches' original bytes, one after another
 //! ```
 //!
-//! Batches are copied as they are: encoding them again, byte by byte, would cost more than all the rest of an append.
-//! No checksum here: both users wrap the result in a record (`statemachine::codec`), which has one.
+//! Batches are copied verbatim, because encoding them again byte by byte would cost more than the rest of an append.
+//! There is no checksum here: both users wrap the result in a record (`statemachine::codec`), which has one.
 
 use serde::{Deserialize, Serialize};
 use statemachine::batch::{MAX_BATCH_LEN, SealedBatch};
@@ -13,7 +13,7 @@ use statemachine::codec::{self, CodecError};
 
 use crate::types::{Entry, LogId, Membership, Payload, Proposal};
 
-/// Most batches in one entry: the decider's group commit stops far below.
+/// The maximum number of batches in one entry. The decider's group commit stays far below it.
 pub const MAX_BATCHES: usize = 4096;
 
 #[derive(Serialize, Deserialize)]
@@ -116,14 +116,14 @@ mod tests {
         assert_eq!(&decode_entry(&bytes).expect("what was encoded decodes"), entry);
         assert_eq!(decode_log_id(&bytes), Ok(entry.log_id));
         for cut in 0..bytes.len() {
-            assert!(decode_entry(&bytes[..cut]).is_err(), "an entry cut at {cut} is refused");
+            assert!(decode_entry(&bytes[..cut]).is_err(), "an entry truncated at {cut} is rejected");
         }
         bytes.push(0);
-        assert!(decode_entry(&bytes).is_err(), "bytes after the entry are refused");
+        assert!(decode_entry(&bytes).is_err(), "trailing bytes are rejected");
     }
 
     #[test]
-    fn every_kind_of_entry_survives_its_encoding() {
+    fn every_kind_of_entry_round_trips() {
         let batches = vec![SealedBatch::from_bytes(vec![1; 100]), SealedBatch::from_bytes(vec![2; 3])];
         round_trip(&entry(Payload::Blank));
         round_trip(&entry(Payload::Normal(Proposal::barrier())));

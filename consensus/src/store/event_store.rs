@@ -12,9 +12,9 @@ use crate::store::segments::{SegmentError, Segments, StoredBatch};
 
 #[derive(Debug, Error)]
 pub enum EventStoreError {
-    #[error("events after {after} were trimmed; the oldest that is kept is {oldest}")]
+    #[error("events after {after} were trimmed; the oldest available is {oldest}")]
     Trimmed { after: Seq, oldest: Seq },
-    #[error("{after} lies ahead of this host, which has applied {head}")]
+    #[error("{after} is ahead of this host, which has applied {head}")]
     Ahead { after: Seq, head: Seq },
     #[error(transparent)]
     Segment(#[from] SegmentError),
@@ -22,7 +22,7 @@ pub enum EventStoreError {
     ShuttingDown,
 }
 
-/// Cheap to copy; any number of readers.
+/// Cheap to clone, and safe for any number of readers.
 #[derive(Clone)]
 pub struct EventStore {
     platform: Platform,
@@ -35,8 +35,8 @@ impl EventStore {
         EventStore { platform, segments, head }
     }
 
-    /// Batches after `after`, oldest first: at least one unless `after` is the head, then as many as the limits allow
-    /// and one place holds. Ask again with the last seq for more.
+    /// The batches after `after`, oldest first. Returns at least one unless `after` is the head, and at most what the
+    /// limits allow from one segment or the tail. Call again with the last seq for more.
     pub async fn read(
         &self,
         after: Seq,
@@ -70,14 +70,14 @@ impl EventStore {
         Ok(batches)
     }
 
-    /// When a batch was decided: milliseconds since the Unix epoch, by the log's time, which never runs backwards.
+    /// When a batch was decided, in Unix milliseconds of the log's monotonic time.
     pub async fn stamp_ms(&self, seq: Seq) -> Result<u64, EventStoreError> {
         let read = self.read(Seq(seq.0.saturating_sub(1)), 1, 1).await?;
-        // A batch that does not decode would have stopped this host long ago.
+        // A batch that does not decode would already have stopped this host.
         Ok(read.first().and_then(|batch| batch.sealed.open().ok()).map_or(u64::MAX, |batch| batch.stamp.at_ms))
     }
 
-    /// The last batch that was decided by then; the one before the oldest if none of those that are kept was.
+    /// The last batch decided by `at_ms`, or the seq before the oldest if no retained batch is that old.
     pub async fn last_by(&self, at_ms: u64) -> Result<Seq, EventStoreError> {
         let (oldest, end) = (self.oldest(), self.head().next());
         let after = first_since(oldest, end, at_ms.saturating_add(1), |seq| self.stamp_ms(seq)).await?;
@@ -94,13 +94,13 @@ impl EventStore {
         self.segments.oldest()
     }
 
-    /// Changes each time more can be read.
+    /// Changes whenever more batches can be read.
     pub fn watch_head(&self) -> watch::Receiver<Seq> {
         self.head.clone()
     }
 }
 
-/// The first batch of `begin..end` that was decided at `since_ms` or later, else `end`. Its place is found by halving.
+/// Binary search for the first batch of `begin..end` decided at or after `since_ms`. Returns `end` if there is none.
 pub async fn first_since<E, F>(begin: Seq, end: Seq, since_ms: u64, stamp_ms: impl Fn(Seq) -> F) -> Result<Seq, E>
 where
     F: Future<Output = Result<u64, E>>,

@@ -1,14 +1,13 @@
-//! Numbers about the stores, for `/metrics` and for the check that a leader's disk is not gray (docs/design/hazards.md,
-//! *gray leader*).
+//! Store metrics, for `/metrics` and for detecting a leader whose disk hangs (docs/design/hazards.md, *gray leader*).
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Shared by the writer, the state machine and whoever watches them. All times on the platform's boottime clock.
+/// Shared by the writer, the state machine and their monitors. All times are on the platform's boottime clock.
 #[derive(Debug, Default)]
 pub struct Health {
-    /// When the append that the writer works on was handed in; 0 when idle.
+    /// When the writer's current append was submitted; 0 when idle.
     append_since_ns: AtomicU64,
-    /// When the apply that runs began; 0 when idle.
+    /// When the current apply started; 0 when idle.
     apply_since_ns: AtomicU64,
     wal_syncs: AtomicU64,
     wal_bytes: AtomicU64,
@@ -36,7 +35,7 @@ pub struct HealthCounters {
     /// Batches that did not follow the head when they came out of the log (docs/design/hazards.md, *refused proposal*).
     pub batches_superseded: u64,
     pub snapshots_installed: u64,
-    /// Batches that came from a member and not out of the own log.
+    /// Batches that were pulled from a member instead of applied from the local log.
     pub batches_pulled: u64,
 }
 
@@ -107,7 +106,7 @@ impl Health {
         self.applied_bytes.load(Ordering::Relaxed)
     }
 
-    /// A snapshot holds what was applied when [`Self::applied_bytes`] was this.
+    /// Records that a snapshot covers everything up to this value of [`Self::applied_bytes`].
     pub(crate) fn snapshot_holds(&self, applied_bytes: u64) {
         self.snapshot_bytes.fetch_max(applied_bytes, Ordering::Relaxed);
     }

@@ -1,4 +1,4 @@
-//! The state as it was: that of any seq since the first that is kept, folded from the nearest state before it.
+//! Reconstructs the state at any retained seq by folding from the nearest earlier saved state.
 
 use std::sync::{Arc, Weak};
 
@@ -11,19 +11,19 @@ use super::event_store::{EventStore, EventStoreError};
 use super::snapshot::{SnapshotError, Snapshots};
 use crate::platform::Platform;
 
-/// Each may be as large as the state of now.
+/// The limit of open past states. Each may be as large as the current state.
 const FOLDS_MAX: usize = 4;
-/// Read and folded at once.
-const PIECE_BATCHES: usize = 4096;
-const PIECE_BYTES: usize = 4 << 20;
+/// The limits of one read-and-fold step.
+const CHUNK_BATCHES: usize = 4096;
+const CHUNK_BYTES: usize = 4 << 20;
 
 #[derive(Debug, Error)]
 pub enum HistoryError {
-    #[error("this host can tell no state before that of seq {first}")]
+    #[error("this host has no state before seq {first}")]
     TooOld { first: Seq },
-    #[error("seq {seq} lies ahead of this host, which has applied {head}")]
+    #[error("seq {seq} is ahead of this host, which has applied {head}")]
     Ahead { seq: Seq, head: Seq },
-    #[error("{FOLDS_MAX} looks at former states are open on this host")]
+    #[error("{FOLDS_MAX} reads of past states are already open on this host; retry later")]
     Busy,
     #[error("the event after seq {after} does not follow the state")]
     Misfit { after: Seq },
@@ -41,7 +41,7 @@ pub struct History {
     platform: Platform,
     snapshots: Arc<Snapshots>,
     events: Arc<EventStore>,
-    /// Those that somebody still reads. Held while one is folded: the next waits.
+    /// The states that are still in use. The lock is held while folding, so requests run one at a time.
     open: Mutex<Vec<Weak<Fold>>>,
 }
 
@@ -55,7 +55,7 @@ impl History {
         Ok(self.both(seq, seq).await?.0)
     }
 
-    /// Two states, of which the second is no older. They share what did not change between them.
+    /// The states at two seqs, where `second` is not older. They share their unchanged parts.
     pub async fn both(&self, first: Seq, second: Seq) -> Result<(Arc<Fold>, Arc<Fold>), HistoryError> {
         let head = self.events.head();
         if second > head {
@@ -72,18 +72,18 @@ impl History {
         let snapshots = self.snapshots.clone();
         let begin = self.platform.on_disk(move || snapshots.state_before(first)).await;
         let begin = begin.ok_or(HistoryError::ShuttingDown)??.unwrap_or_default();
-        let before = self.go_on(begin, first).await?;
-        let after = Arc::new(self.go_on(before.clone(), second).await?);
+        let before = self.fold_up_to(begin, first).await?;
+        let after = Arc::new(self.fold_up_to(before.clone(), second).await?);
         let before = Arc::new(before);
         open.extend([Arc::downgrade(&before), Arc::downgrade(&after)]);
         Ok((before, after))
     }
 
-    async fn go_on(&self, mut fold: Fold, upto: Seq) -> Result<Fold, HistoryError> {
+    async fn fold_up_to(&self, mut fold: Fold, upto: Seq) -> Result<Fold, HistoryError> {
         while fold.head.seq < upto {
             let after = fold.head.seq;
-            let count = PIECE_BATCHES.min((upto.0 - after.0) as usize);
-            let batches = self.events.read(after, count, PIECE_BYTES).await.map_err(|error| match error {
+            let count = CHUNK_BATCHES.min((upto.0 - after.0) as usize);
+            let batches = self.events.read(after, count, CHUNK_BYTES).await.map_err(|error| match error {
                 EventStoreError::Trimmed { .. } => HistoryError::TooOld { first: self.snapshots.first_state() },
                 other => HistoryError::Events(other),
             })?;

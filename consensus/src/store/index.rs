@@ -1,7 +1,7 @@
-//! The serving index over event segments: where in a segment to begin reading (ADR 0002).
+//! The index of event segments: the offset in a segment at which to start reading (ADR 0002).
 //!
-//! It is rebuilt from the segments whenever it is missing, stale or wrong, so it may lose anything at any time. A mark
-//! that it gives is proved by the batch that is read there.
+//! The index is rebuilt from the segments whenever it is missing, stale or wrong, so it may lose data at any time. Each
+//! mark that it returns is verified against the batch at that offset.
 
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -14,23 +14,23 @@ use super::disk::Disk;
 use super::segments::file::SegmentId;
 
 pub trait EventIndex: Send + Sync + 'static {
-    /// Remembers where batches of a segment begin: (seq, offset), rising.
+    /// Records marks for a segment: (seq, offset) of batch starts, ascending.
     fn add(&self, segment: &SegmentId, marks: &[(Seq, u64)]);
 
     /// The last mark of the segment at or before `seq`; `None` when the segment is not known.
     fn find(&self, segment: &SegmentId, seq: Seq) -> Option<(Seq, u64)>;
 
-    /// Forgets the marks of a segment that is gone.
+    /// Removes the marks of a deleted segment.
     fn remove(&self, segment: &SegmentId);
 
-    /// Lets go of files; the index answers `None` afterwards.
+    /// Closes the files. Lookups return `None` afterwards.
     fn close(&self);
 }
 
 /// Segment, then seq: the marks of a segment are one range of keys.
 fn key(segment: &SegmentId, seq: Seq) -> [u8; 24] {
     let mut key = [0; 24];
-    // A segment is its content: 8 bytes of its hash keep a stale entry of another apart.
+    // Include 8 bytes of the content hash, so that stale entries of another segment do not match.
     key[..8].copy_from_slice(&segment.first.0.to_be_bytes());
     key[8..16].copy_from_slice(&segment.hash[..8]);
     key[16..].copy_from_slice(&seq.0.to_be_bytes());
@@ -77,7 +77,7 @@ pub struct SledIndex {
 const CACHE_BYTES: u64 = 4 << 20;
 
 impl SledIndex {
-    /// Opens the index of a folder; removes and begins again what sled cannot read.
+    /// Opens the index in a directory. Deletes and recreates an index that sled cannot read.
     pub fn open(disk: &dyn Disk, dir: &Path) -> Result<SledIndex, sled::Error> {
         let config = sled::Config::new().path(dir).cache_capacity(CACHE_BYTES).flush_every_ms(Some(1000));
         let opened = catch_unwind(AssertUnwindSafe(|| config.open()?.open_tree("marks")));
@@ -88,7 +88,7 @@ impl SledIndex {
             }
             // sled panics on some damage; either way only an index is lost.
             Ok(Err(_)) | Err(_) => {
-                tracing::warn!(dir = %dir.display(), "the event index was unreadable; it is built again from the segments");
+                tracing::warn!(dir = %dir.display(), "the event index is unreadable; rebuilding it from the segments");
                 disk.remove_dir_all(dir).map_err(|error| sled::Error::Io(error.into()))?;
                 config.open()?.open_tree("marks")?
             }

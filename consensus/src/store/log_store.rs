@@ -1,4 +1,4 @@
-//! openraft's log storage: hands changes to the one writer, serves reads from memory or the write-ahead log.
+//! openraft's log storage: sends changes to the single writer, and serves reads from memory or the write-ahead log.
 
 use std::fmt::Debug;
 use std::io;
@@ -19,7 +19,7 @@ use crate::store::log_view::{LogView, Source};
 use crate::store::log_writer::{Job, Work};
 use crate::types::{Entry, LeaderId, LogId, TypeConfig, Vote};
 
-/// A reader takes about this much at a time, so that a follower that was away costs no memory here.
+/// The approximate size of one read, so that a lagging follower costs little memory.
 const READ_CHUNK_BYTES: usize = 1 << 20;
 
 pub struct LogStore {
@@ -27,7 +27,7 @@ pub struct LogStore {
     jobs: mpsc::Sender<Job>,
 }
 
-/// Reads the log; many of them, next to the writer.
+/// Reads the log. Many readers can run concurrently with the writer.
 #[derive(Clone)]
 pub struct LogReader {
     platform: Platform,
@@ -73,7 +73,7 @@ impl LogReader {
         self.view().purged
     }
 
-    /// The first entries of `start..end` that are there, about one chunk of them.
+    /// The first existing entries of `start..end`, about one chunk.
     pub async fn read_some(&self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
         let source = {
             let view = self.view();
@@ -112,7 +112,7 @@ impl LogReader {
         }
     }
 
-    /// A log that cannot be read is a disk error: this host may not go on.
+    /// An unreadable log is a disk error, which is fatal.
     fn fatal(&self, error: StoreError) -> io::Error {
         self.platform.exit.fatal(&error);
         error.into()
@@ -189,7 +189,7 @@ impl<R: AsyncRuntime> RaftLogReader<TypeConfig<R>> for LogReader {
             let read = async {
                 reader.ensure_leader::<R>(&leader)?;
                 let entries = reader.read_some(next, end).await?;
-                // Again: the log may have been cut while it was read.
+                // Check again, because the log may have been truncated during the read.
                 reader.ensure_leader::<R>(&leader)?;
                 Ok::<_, LeaderBoundedStreamError<TypeConfig<R>>>(entries)
             };
@@ -222,8 +222,8 @@ impl<R: AsyncRuntime> RaftLogStorage<TypeConfig<R>> for LogStore {
         self.submit_and_wait(|done| Work::Vote { vote, done }).await
     }
 
-    /// In memory at once; on disk with a later job of the writer. openraft calls this before each apply, and a commit
-    /// that waited for two syncs of the metadata would be twice as slow for a hint.
+    /// Updates only memory; the writer persists it with a later job. openraft calls this before each apply, and waiting
+    /// for two metadata syncs would double the commit latency for a mere hint.
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
         self.reader.view().committed = committed;
         Ok(())
@@ -231,7 +231,7 @@ impl<R: AsyncRuntime> RaftLogStorage<TypeConfig<R>> for LogStore {
 
     async fn read_committed(&mut self) -> io::Result<Option<LogId>> {
         let view = self.reader.view();
-        // Never beyond the log: openraft would look for entries that a snapshot has replaced.
+        // Never return a position beyond the log, or openraft would read entries that a snapshot has replaced.
         Ok(view.committed.filter(|committed| view.last.is_some_and(|last| committed.index <= last.index)))
     }
 

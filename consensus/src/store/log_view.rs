@@ -1,4 +1,4 @@
-//! The log as readers see it: the newest entries in memory, the others by their place in the write-ahead log.
+//! The readers' view of the log: the newest entries in memory, and an index into the write-ahead log for the others.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use crate::store::wal::Follow;
 use crate::store::wal::index::{ReadPlan, WalIndex};
 use crate::types::{Entry, LogId, Payload, Vote};
 
-/// What an entry costs in memory beside its batches.
+/// The memory overhead of an entry in addition to its batches.
 const ENTRY_OVERHEAD_BYTES: usize = 128;
 
 pub struct LogView {
@@ -19,7 +19,7 @@ pub struct LogView {
     pub index: WalIndex,
     /// Index of the oldest entry; meaningful while there is one.
     first: u64,
-    /// The newest entries, contiguous up to `last`. All that is not durable yet is here.
+    /// The newest entries, contiguous up to `last`. Includes every entry that is not durable yet.
     cache: VecDeque<Entry>,
     cache_bytes: usize,
     cache_limit_bytes: usize,
@@ -60,12 +60,12 @@ impl LogView {
         self.cache.push_back(entry);
     }
 
-    /// Index that the next entry must have; any is fine for a log that never held one.
+    /// The index that the next entry must have. `None` for a log that never had an entry, which accepts any.
     pub fn next_index(&self) -> Option<u64> {
         self.last.map(|last| last.index + 1)
     }
 
-    /// The part of `start..end` that is there.
+    /// The part of `start..end` that is in the log.
     pub fn clamp(&self, start: u64, end: u64) -> (u64, u64) {
         match self.last {
             Some(last) if !self.is_empty() => (start.max(self.first), end.min(last.index + 1)),
@@ -100,7 +100,7 @@ impl LogView {
             return;
         }
         while self.cache.back().is_some_and(|entry| entry.log_id.index >= from) {
-            self.forget_newest();
+            self.evict_newest();
         }
         self.last = last.or(self.purged);
     }
@@ -111,7 +111,7 @@ impl LogView {
             return;
         }
         while self.cache.front().is_some_and(|entry| entry.log_id.index <= purged.index) {
-            self.forget_oldest();
+            self.evict_oldest();
         }
         self.purged = Some(purged);
         self.first = purged.index + 1;
@@ -120,13 +120,13 @@ impl LogView {
         }
     }
 
-    /// Entries below `end` are durable now: the oldest may leave memory.
+    /// Marks the entries below `end` as durable, which allows evicting them from the cache.
     pub fn durable_upto(&mut self, end: u64) {
         self.durable_end = end;
         while self.cache_bytes > self.cache_limit_bytes
             && self.cache.front().is_some_and(|entry| entry.log_id.index < end)
         {
-            self.forget_oldest();
+            self.evict_oldest();
         }
     }
 
@@ -143,13 +143,13 @@ impl LogView {
         self.last.is_none() || self.last == self.purged
     }
 
-    fn forget_oldest(&mut self) {
+    fn evict_oldest(&mut self) {
         if let Some(entry) = self.cache.pop_front() {
             self.cache_bytes -= entry_bytes(&entry);
         }
     }
 
-    fn forget_newest(&mut self) {
+    fn evict_newest(&mut self) {
         if let Some(entry) = self.cache.pop_back() {
             self.cache_bytes -= entry_bytes(&entry);
         }
@@ -199,7 +199,7 @@ impl Follow for Reopen<'_> {
     }
 }
 
-/// Notes in the index what the writer has made durable; the rest of the view is already ahead of it.
+/// Indexes what the writer has made durable. The rest of the view was already updated.
 pub struct Written<'a>(pub &'a std::sync::Mutex<LogView>);
 
 impl Written<'_> {

@@ -1,7 +1,7 @@
-//! The one writer: every change of vote, log and markers in the order in which it was asked for (openraft's rule that
-//! write I/O is serialized; a vote that overtakes an append can lose data).
+//! The single log writer. Applies all changes of the vote, the log and the markers in submission order, because
+//! openraft requires serialized write I/O: a vote that overtakes an append can lose data.
 //!
-//! Appends that wait together become one write group with one `fdatasync`.
+//! Queued appends are combined into one write group with one `fdatasync`.
 
 use std::io;
 use std::sync::{Arc, Mutex};
@@ -18,10 +18,10 @@ use crate::store::wal::Wal;
 use crate::tasks;
 use crate::types::{Entry, LogId, Vote};
 
-/// Jobs that may wait; openraft awaits beyond.
+/// The capacity of the job queue. openraft waits when it is full.
 pub const QUEUE_LEN: usize = 256;
 /// `committed` goes to disk at most once a second: it is a hint for the next start.
-const SAVE_COMMITTED_EVERY_NS: u64 = 1_000_000_000;
+const SAVE_COMMITTED_INTERVAL_NS: u64 = 1_000_000_000;
 
 type Done = Box<dyn FnOnce(io::Result<()>) + Send>;
 
@@ -43,7 +43,7 @@ pub enum Work {
         last: Option<LogId>,
         done: oneshot::Sender<io::Result<()>>,
     },
-    /// `reset`: nothing of the log is left, it continues after the purged id.
+    /// With `reset`, the log becomes empty and continues after the purged ID.
     Purge {
         purged: LogId,
         reset: bool,
@@ -60,14 +60,16 @@ pub struct Writer {
     pub group_bytes: usize,
     pub saved_committed: Option<LogId>,
     pub saved_committed_ns: u64,
-    /// Ends with the next segment that is being laid out beside the writer.
+    /// Completes when the background preallocation of the next segment has finished.
     pub spare: Option<oneshot::Receiver<()>>,
-    /// The data directory is in use. The last field, so that it is dropped last: redb writes once more when it closes.
+    /// The lock on the data directory. It is the last field so that it is dropped last, because redb writes when it
+    /// closes.
     pub lock: Box<dyn std::any::Any + Send + Sync>,
 }
 
 impl Writer {
-    /// Runs until every [`crate::store::log_store::LogStore`] is gone or the disk fails. The receiver turns true then.
+    /// Runs until every [`crate::store::log_store::LogStore`] is dropped or the disk fails. The returned receiver then
+    /// becomes true.
     pub fn spawn(mut self, mut jobs: mpsc::Receiver<Job>) -> watch::Receiver<bool> {
         let (ended, has_ended) = watch::channel(false);
         match self.platform.blocking {
@@ -84,9 +86,9 @@ impl Writer {
             })),
             Blocking::Inline => drop(tokio::spawn(async move {
                 while let Some(job) = jobs.recv().await {
-                    if let Some(goes_on) = self.platform.disk.hangs() {
+                    if let Some(resumed) = self.platform.disk.hangs() {
                         self.health.append_began(job.submitted_ns);
-                        goes_on.await;
+                        resumed.await;
                     }
                     if !self.round(job, &mut jobs) {
                         break;
@@ -99,7 +101,7 @@ impl Writer {
         has_ended
     }
 
-    /// Does one job and all that wait behind it. False when the disk failed.
+    /// Processes one job and all that are queued behind it. Returns false if the disk failed.
     fn round(&mut self, first: Job, jobs: &mut mpsc::Receiver<Job>) -> bool {
         self.health.append_began(first.submitted_ns);
         let mut waiting = vec![first];
@@ -162,11 +164,11 @@ impl Writer {
             return Ok(());
         }
         let Group { entries, done, .. } = std::mem::take(group);
-        let began_ns = self.platform.clock.boottime_ns();
+        let started_ns = self.platform.clock.boottime_ns();
         let written = self.wal.append(&entries, &mut Written(&self.view));
         match written {
             Ok(bytes) => {
-                let took_ns = self.platform.clock.boottime_ns().saturating_sub(began_ns);
+                let took_ns = self.platform.clock.boottime_ns().saturating_sub(started_ns);
                 self.health.synced(entries.len(), bytes, took_ns);
                 self.health.wal_size(self.wal.disk_bytes());
                 done.into_iter().for_each(|done| done(Ok(())));
@@ -180,7 +182,7 @@ impl Writer {
         }
     }
 
-    /// The marker becomes durable before any file goes, so a start never misses entries that it expects.
+    /// Persists the marker before removing any file, so that a restart never expects removed entries.
     fn purge(&mut self, purged: LogId, reset: bool) -> Result<(), StoreError> {
         if reset {
             self.wal.reset(purged, &mut Written(&self.view))?;
@@ -196,12 +198,12 @@ impl Writer {
         Ok(())
     }
 
-    fn save_committed(&mut self, at_once: bool) -> Result<(), StoreError> {
+    fn save_committed(&mut self, force: bool) -> Result<(), StoreError> {
         let now_ns = self.platform.clock.boottime_ns();
-        let due = at_once || now_ns.saturating_sub(self.saved_committed_ns) >= SAVE_COMMITTED_EVERY_NS;
+        let due = force || now_ns.saturating_sub(self.saved_committed_ns) >= SAVE_COMMITTED_INTERVAL_NS;
         let committed = {
             let view = self.view();
-            // Never ahead of the log: a start that finds less than what was saved as committed takes it for lost.
+            // Never save a position beyond the durable log, or the next start would report lost entries.
             view.committed.filter(|committed| view.is_durable(committed.index)).or(self.saved_committed)
         };
         if !due || committed == self.saved_committed {
@@ -234,14 +236,14 @@ impl Writer {
         Ok(())
     }
 
-    /// When this returns, nothing of the data directory is open or written any more.
+    /// Nothing in the data directory is open or written after this returns.
     fn finish(mut self) {
         // A hint only: failing to write it loses nothing.
         if let Err(error) = self.save_committed(true) {
-            tracing::warn!("the last committed position was not saved: {error}");
+            tracing::warn!("cannot save the last committed position: {error}");
         }
         if let Some(spare) = self.spare.take() {
-            // Its sender is dropped, never used.
+            // The sender signals completion by being dropped.
             let _ = spare.blocking_recv();
         }
     }
@@ -266,13 +268,13 @@ impl Group {
     }
 }
 
-/// Answers the caller, and stops the writer on an error.
+/// Sends the result to the caller, and returns an error to stop the writer.
 fn report(result: Result<(), StoreError>, done: oneshot::Sender<io::Result<()>>) -> Result<(), StoreError> {
-    let answer = match &result {
+    let response = match &result {
         Ok(()) => Ok(()),
         Err(error) => Err(io::Error::other(error.to_string())),
     };
-    // A caller that is gone has no use for the answer.
-    let _ = done.send(answer);
+    // The caller may be gone.
+    let _ = done.send(response);
     result
 }

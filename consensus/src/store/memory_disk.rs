@@ -1,8 +1,9 @@
-//! A disk in memory that loses power on demand: what was not synced is gone, or half there.
+//! An in-memory disk that simulates power loss: unsynced data is lost entirely or in part.
 //!
-//! The model: a write reaches the platter in sectors of 512 bytes, in any order, until `sync_data` returns; a name
-//! (created, renamed, removed) is volatile until `sync_dir` returns. At a power cut each unsynced sector is kept or
-//! lost by a coin of the seed, and unsynced names are undone. Handles from before the cut are dead, as their process is.
+//! The model: until `sync_data` returns, a write reaches the medium in sectors of 512 bytes, in any order. A created,
+//! renamed or removed name is volatile until `sync_dir` returns. At a power cut, a seeded coin flip keeps or loses each
+//! unsynced sector, and unsynced name changes are undone. Handles from before the cut become invalid, like their
+//! process.
 
 use std::any::Any;
 use std::collections::BTreeMap;
@@ -18,7 +19,7 @@ use crate::store::disk::{Disk, DiskError, DiskFile};
 
 const SECTOR_BYTES: usize = 512;
 
-/// Copies share the same platter.
+/// Clones share the same storage.
 #[derive(Clone, Default)]
 pub struct MemoryDisk {
     platter: Arc<Mutex<Platter>>,
@@ -33,11 +34,11 @@ struct Platter {
     synced_names: BTreeMap<PathBuf, u64>,
     /// Paths of the files that are held open, as they were named when they were opened.
     open: Vec<PathBuf>,
-    /// Rises at each power cut.
+    /// Incremented at each power cut.
     incarnation: u64,
-    /// Changes that still succeed; then the power is gone.
+    /// How many more changes succeed before the power fails.
     changes_left: Option<u64>,
-    /// The first that did not.
+    /// The first change that failed.
     failed: Option<(&'static str, PathBuf)>,
     changes: u64,
 }
@@ -111,12 +112,12 @@ impl MemoryDisk {
         self.platter.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The process that used it is gone; what it wrote is not.
+    /// Simulates a process kill: invalidates the open handles, but keeps all written data.
     pub fn kill(&self) {
         self.platter().incarnation += 1;
     }
 
-    /// Cuts the power and turns it on again. The same seed loses the same sectors. Says how many changes were not synced.
+    /// Cuts and restores the power. The same seed loses the same sectors. Returns the number of unsynced changes.
     pub fn power_cut(&self, seed: u64) -> u64 {
         let mut state = seed;
         let mut coin = move || {
@@ -164,32 +165,32 @@ impl MemoryDisk {
         self.platter().changes_left = Some(changes);
     }
 
-    /// From now on nothing that is asked of it ends, until it goes on.
+    /// Makes all I/O hang until this is called with `false`.
     pub fn hang(&self, hangs: bool) {
         self.hangs.send_replace(hangs);
     }
 
-    /// Takes a coming failure back.
+    /// Cancels a scheduled failure.
     pub fn mend(&self) {
         self.platter().changes_left = None;
     }
 
-    /// Changes that were made so far, to place a failure at each of them.
+    /// The number of changes so far, for injecting a failure at each.
     pub fn changes(&self) -> u64 {
         self.platter().changes
     }
 
-    /// The change that met the failure first: what it was, and of which file.
+    /// The operation and the path of the first change that failed.
     pub fn failed_at(&self) -> Option<(&'static str, PathBuf)> {
         self.platter().failed.clone()
     }
 
-    /// What is held open: nothing of a store that was closed.
+    /// The open files. A closed store must have none.
     pub fn open_files(&self) -> Vec<PathBuf> {
         self.platter().open.clone()
     }
 
-    /// Damages one bit of a file, below all caches.
+    /// Flips one bit of a file, in both the cached and the synced content.
     pub fn flip_bit(&self, path: &Path, bit: u64) -> bool {
         let mut platter = self.platter();
         let Some(file) = platter.names.get(path).copied() else { return false };
@@ -280,7 +281,7 @@ impl Disk for MemoryDisk {
     }
 
     fn exists(&self, path: &Path) -> Result<bool, DiskError> {
-        // A folder is there when something is in it.
+        // A directory exists if it contains a file.
         Ok(self.platter().names.keys().any(|name| name.starts_with(path)))
     }
 
@@ -303,14 +304,14 @@ impl Disk for MemoryDisk {
     }
 
     fn remove_dir_all(&self, dir: &Path) -> Result<(), DiskError> {
-        self.change("remove folder", dir, |platter| {
+        self.change("remove directory", dir, |platter| {
             platter.names.retain(|path, _| !path.starts_with(dir));
             Ok(())
         })
     }
 
     fn sync_dir(&self, dir: &Path) -> Result<(), DiskError> {
-        self.change("sync folder", dir, |platter| {
+        self.change("sync directory", dir, |platter| {
             platter.synced_names.retain(|path, _| path.parent() != Some(dir));
             let now = platter.names.iter().filter(|(path, _)| path.parent() == Some(dir));
             let now: Vec<(PathBuf, u64)> = now.map(|(path, file)| (path.clone(), *file)).collect();
@@ -328,7 +329,7 @@ impl Disk for MemoryDisk {
         if !*hangs.borrow_and_update() {
             return None;
         }
-        // An error means that the disk is gone, and with it whoever waits.
+        // An error means that the disk was dropped, which also ends the wait.
         Some(async move { drop(hangs.wait_for(|hangs| !hangs).await) }.boxed())
     }
 

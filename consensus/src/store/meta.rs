@@ -1,8 +1,7 @@
-//! Vote, last committed id and purge marker, in `redb` with two-phase commit.
+//! Stores the vote, the last committed ID and the purge marker in `redb`, with two-phase commit.
 //!
-//! Two-phase, because redb's default commit opened with an acknowledged commit missing after single bit flips
-//! (ADR 4). Each value is a record of ours with its own checksum, since redb checks nothing while it reads; and a whole
-//! check is made at each start.
+//! With redb's default commit, a single bit flip could silently drop an acknowledged commit (ADR 4). Each value is also
+//! a record with its own checksum, because redb verifies nothing on reads. The whole file is checked at each start.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
@@ -19,7 +18,7 @@ use crate::store::disk::{Disk, DiskError, DiskFile};
 use crate::types::{LogId, Vote};
 
 const TABLE: TableDefinition<&str, &[u8]> = TableDefinition::new("meta");
-/// Three small values: redb's default cache of 1 GiB would be absurd.
+/// The file has three small values, so redb's default cache of 1 GiB is far too large.
 const CACHE_BYTES: usize = 256 << 10;
 const MAX_VALUE_LEN: usize = 4096;
 
@@ -35,16 +34,16 @@ pub enum MetaError {
     #[error(transparent)]
     Disk(#[from] DiskError),
     #[error(
-        "{path} (vote and log markers) is damaged: {why}. This host may have forgotten a vote: \
-         remove it from the cluster and join it again with an empty data directory",
+        "{path} (vote and log markers) is damaged: {why}. This host may have lost a vote: remove it from the cluster \
+         and join it again with an empty data directory",
         path = path.display()
     )]
     Damaged { path: PathBuf, why: String },
     #[error("{path} has layout version {format}, unknown to this build; upgrade this host", path = path.display())]
     Format { path: PathBuf, format: u16 },
     #[error(
-        "{path} is missing while the write-ahead log beside it is not: this host has forgotten its votes. \
-         Remove it from the cluster and join it again with an empty data directory",
+        "{path} is missing, but the write-ahead log exists: this host has lost its votes. Remove it from the cluster \
+         and join it again with an empty data directory",
         path = path.display()
     )]
     Missing { path: PathBuf },
@@ -71,7 +70,8 @@ impl Meta {
         if disk.exists(path)? {
             return Self::open_guarded(disk.open(path)?, path);
         }
-        // Made under another name: a power cut while redb lays out a new file leaves one that it cannot open.
+        // Create it under a temporary name, because a power cut during redb's initialization leaves a file that redb
+        // cannot open.
         let staged = path.with_extension("new");
         let (meta, values) = Self::open_guarded(disk.create(&staged)?, path)?;
         meta.save(FORMAT, &META_FORMAT)?;
@@ -82,10 +82,10 @@ impl Meta {
         Ok((meta, values))
     }
 
-    /// A damaged file makes redb panic in places (measured): that is damage too, not a crash.
+    /// redb panics on some damaged files (observed), so report a panic as damage.
     fn open_guarded(file: Arc<dyn DiskFile>, path: &Path) -> Result<(Meta, MetaValues), MetaError> {
         let opened = catch_unwind(AssertUnwindSafe(|| Self::open_checked(file, path)));
-        opened.unwrap_or_else(|_| Err(damaged(path, "redb could not make sense of it")))
+        opened.unwrap_or_else(|_| Err(damaged(path, "redb panicked while opening it")))
     }
 
     fn open_checked(file: Arc<dyn DiskFile>, path: &Path) -> Result<(Meta, MetaValues), MetaError> {
@@ -113,7 +113,7 @@ impl Meta {
         self.save(VOTE, vote)
     }
 
-    /// Durable on return. Called lazily: the truth about what is committed is with the quorum.
+    /// Durable on return. Called lazily, because the quorum is the authority on what is committed.
     pub fn save_committed(&self, committed: &LogId) -> Result<(), MetaError> {
         self.save(COMMITTED, committed)
     }

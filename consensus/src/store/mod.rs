@@ -1,18 +1,21 @@
-//! What a host keeps on its disk, and what survives what (the table is in README.md).
+//! A host's durable state: the Raft log, the event segments and the snapshots. README.md has the table of what survives
+//! which failure.
 //!
 //! ```text
-//! append -> log_store -> log_writer -> wal (one fdatasync a group) -> durable -> openraft commits
-//! commit -> state_machine -> fold + segments (tail in memory) -> published -> answered
+//! append -> log_store -> log_writer -> wal (one fdatasync per group) -> durable -> openraft commits
+//! commit -> state_machine -> fold + segments (tail in memory) -> published -> response
 //! snapshot = seal the tail + state file + manifest -> the log may be purged up to it
 //! ```
 //!
-//! Files of the data directory: `meta.redb`, `wal/`, `segments/`, `snapshots/`, `incoming/` (a snapshot on its way in),
-//! `index/` (sled; may be deleted at any time while the host is down), `lock`.
+//! The data directory contains `meta.redb`, `wal/`, `segments/`, `snapshots/`, `incoming/` (a snapshot being received),
+//! `index/` (sled; may be deleted whenever hostd is stopped) and `lock`.
 //!
-//! - [`disk`]: file operations, each with its durability; [`memory_disk`]: one that loses power on demand.
+//! - [`disk`]: file operations and their durability. [`memory_disk`]: an implementation that simulates power loss.
 //! - [`wal`], [`meta`], [`log_view`], [`log_writer`], [`log_store`]: the Raft log.
-//! - [`segments`], [`index`], [`event_store`]: events. [`snapshot`], [`snapshot_service`], [`state_machine`]: the fold; [`history`]: as it was.
-//! - [`entry_codec`]: a log entry as bytes; [`health`]: numbers; [`check`]: is a directory sound? [`alone`]: a host without the others.
+//! - [`segments`], [`index`], [`event_store`]: events. [`snapshot`], [`snapshot_service`], [`state_machine`]: the fold.
+//!   [`history`]: past states.
+//! - [`entry_codec`]: the encoding of log entries. [`health`]: metrics. [`check`]: offline verification. [`alone`]:
+//!   recovery with one host.
 //!
 //! Start reading at [`Store::open`].
 
@@ -75,7 +78,7 @@ pub enum StoreError {
     Apply(#[from] ApplyError),
     #[error("{path} is in use by another process: stop the hostd that runs with this data directory first", path = path.display())]
     InUse { path: PathBuf },
-    #[error("{path} holds no store of hostd; is `data_dir` another?", path = path.display())]
+    #[error("{path} contains no hostd store; check `data_dir`", path = path.display())]
     NoStore { path: PathBuf },
     #[error("{why}. Remove this host from the cluster and join it again with an empty data directory")]
     CannotRebuild { why: String },
@@ -89,11 +92,11 @@ pub enum StoreError {
     )]
     CommittedLost { last: u64, committed: u64 },
     #[error(
-        "the write-ahead log was purged up to entry {purged}, and no snapshot covers it: what it held is lost here. Remove \
-         this host from the cluster and join it again with an empty data directory"
+        "the write-ahead log was purged up to entry {purged}, but no snapshot covers it: those entries are lost on \
+         this host. Remove this host from the cluster and join it again with an empty data directory"
     )]
     SnapshotLost { purged: u64 },
-    #[error("the raft log cannot be read or changed")]
+    #[error("cannot read or write the Raft log")]
     Log(#[source] io::Error),
     #[error("the log writer has stopped")]
     WriterStopped,
@@ -107,16 +110,16 @@ impl From<StoreError> for io::Error {
     }
 }
 
-/// Sizes; the defaults are the product's.
+/// File and buffer sizes. The defaults are for production.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoreConfig {
     /// Preallocated size of a write-ahead log segment.
     pub wal_segment_bytes: u64,
-    /// Appends that wait are written together up to this size.
+    /// Queued appends are written as one group up to this size.
     pub wal_group_bytes: usize,
     /// Newest entries kept in memory for followers and apply.
     pub log_cache_bytes: usize,
-    /// An event segment is sealed at this size; as much of the stream's end stays in memory.
+    /// An event segment is sealed at this size. The same amount of the newest events stays in memory.
     pub event_segment_bytes: usize,
 }
 
@@ -131,20 +134,20 @@ impl Default for StoreConfig {
     }
 }
 
-/// An open data directory. `log` and `state_machine` go to openraft, the rest is shared.
+/// An open data directory. `log` and `state_machine` are passed to openraft; the other fields are shared.
 pub struct Store {
     pub log: LogStore,
     pub state_machine: StateMachine,
     pub events: Arc<EventStore>,
     pub fold: watch::Receiver<Arc<Fold>>,
     pub snapshots: Arc<Snapshots>,
-    /// The same, as the transport serves and pulls them.
+    /// The snapshots, as the transport serves and pulls them.
     pub snapshot_files: Arc<SnapshotService>,
     pub health: Arc<Health>,
     pub closing: Closing,
 }
 
-/// Tells when the data directory is no longer in use.
+/// Signals when the data directory is no longer in use.
 #[derive(Clone)]
 pub struct Closing {
     ended: watch::Receiver<bool>,
@@ -154,13 +157,13 @@ pub struct Closing {
 impl Closing {
     /// Waits until openraft has dropped the log store and the writer has ended; the directory may be opened again.
     pub async fn closed(mut self) {
-        // An error means that the writer is gone, which is what is waited for.
+        // An error means that the writer is gone, which also ends the wait.
         let _ = self.ended.wait_for(|ended| *ended).await;
         self.segments.close_index();
     }
 }
 
-/// What opening reads, before anything runs.
+/// The state that is loaded before any task starts.
 struct OpenParts {
     writer: Writer,
     segments: Arc<Segments>,
@@ -169,13 +172,13 @@ struct OpenParts {
 }
 
 impl Store {
-    /// Opens a data directory, or begins one: checks everything that it will rely on, cuts a torn tail, and refuses,
-    /// in words, to go on without something that was acknowledged.
+    /// Opens or creates a data directory. Verifies everything that the store relies on, truncates a torn tail, and
+    /// fails if anything acknowledged is missing.
     pub async fn open(platform: Platform, dir: &Path) -> Result<Store, StoreError> {
         Self::open_with(platform, dir, StoreConfig::default()).await
     }
 
-    /// The same with other sizes.
+    /// Like [`Store::open`], with other sizes.
     pub async fn open_with(platform: Platform, dir: &Path, config: StoreConfig) -> Result<Store, StoreError> {
         let health = Arc::new(Health::default());
         let parts = {
@@ -240,9 +243,9 @@ impl Store {
         view.vote = values.vote;
         view.committed = values.committed;
         if opened.torn_tail_cut {
-            tracing::info!(last = ?view.last, "the write-ahead log ended in a write that never completed; cut");
+            tracing::info!(last = ?view.last, "truncated an incomplete write at the end of the write-ahead log");
         }
-        nothing_acknowledged_is_missing(&values, view.last, applied.last_applied)?;
+        check_no_acknowledged_loss(&values, view.last, applied.last_applied)?;
         health.wal_size(wal.disk_bytes());
         let writer = Writer {
             platform: platform.clone(),
@@ -260,8 +263,9 @@ impl Store {
     }
 }
 
-/// Votes, log and snapshot fit together: what was known as committed is in the log or in the snapshot, and so is what was purged.
-fn nothing_acknowledged_is_missing(
+/// Checks that the markers, the log and the snapshot are consistent: committed entries are in the log or the snapshot,
+/// and purged entries are in the snapshot.
+fn check_no_acknowledged_loss(
     values: &MetaValues,
     last: Option<LogId>,
     last_applied: Option<LogId>,
@@ -277,7 +281,7 @@ fn nothing_acknowledged_is_missing(
     Ok(())
 }
 
-/// One process uses a data directory.
+/// Takes the exclusive lock on the data directory.
 fn lock(disk: &dyn disk::Disk, dir: &Path) -> Result<Box<dyn std::any::Any + Send + Sync>, StoreError> {
     disk.lock(&dir.join("lock")).map_err(|error| match error.source.kind() {
         io::ErrorKind::WouldBlock => StoreError::InUse { path: dir.to_owned() },
@@ -285,7 +289,7 @@ fn lock(disk: &dyn disk::Disk, dir: &Path) -> Result<Box<dyn std::any::Any + Sen
     })
 }
 
-/// sled where there is a real folder for it; it may fail, since it is an index and no more (ADR 0002).
+/// Opens the sled index on a real disk. A failure is not fatal, because the index can be rebuilt (ADR 0002).
 fn open_index(platform: &Platform, dir: &Path) -> Arc<dyn EventIndex> {
     if !platform.disk.is_real() {
         return Arc::new(MemoryIndex::default());
@@ -293,7 +297,7 @@ fn open_index(platform: &Platform, dir: &Path) -> Arc<dyn EventIndex> {
     match SledIndex::open(platform.disk.as_ref(), dir) {
         Ok(index) => Arc::new(index),
         Err(error) => {
-            tracing::warn!("the event index does not open ({error}); it is kept in memory this time");
+            tracing::warn!("cannot open the event index ({error}); using an in-memory index until the next start");
             Arc::new(MemoryIndex::default())
         }
     }

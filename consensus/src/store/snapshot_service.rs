@@ -1,4 +1,4 @@
-//! Snapshots between hosts: serves pieces of the parts that this host holds, pulls those that it lacks.
+//! Transfers snapshots between hosts: serves chunks of local parts, and pulls missing ones.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use crate::network::serve::{ChunkSource, SnapshotFiles};
 use crate::platform::Platform;
 use crate::store::snapshot::{Part, SnapshotError, SnapshotHandle, Snapshots};
 
-/// A part that arrived damaged is fetched again this often before the transfer gives up.
+/// How many damaged parts are fetched again before the transfer fails.
 const DAMAGED_PARTS_MAX: u32 = 3;
 
 pub struct SnapshotService {
@@ -41,12 +41,12 @@ impl SnapshotService {
         loop {
             let wants = receiving.clone();
             let Some((part, offset)) = self.run(move || wants.wants()).await? else { break };
-            let piece = from.chunk(&part.name(), offset).await.map_err(PullError::Other)?;
-            if piece.is_empty() {
+            let chunk = from.chunk(&part.name(), offset).await.map_err(PullError::Other)?;
+            if chunk.is_empty() {
                 return Err(PullError::Other(format!("the other host no longer has {part}")));
             }
             let takes = receiving.clone();
-            match self.run(move || takes.write(&part, offset, &piece)).await {
+            match self.run(move || takes.write(&part, offset, &chunk)).await {
                 Err(PullError::PartDamaged(_)) if damaged_parts < DAMAGED_PARTS_MAX => damaged_parts += 1,
                 written => written?,
             }
@@ -73,11 +73,12 @@ impl SnapshotFiles for SnapshotService {
     fn read(&self, file: String, offset: u64, len: u32) -> BoxFuture<'static, Result<Bytes, String>> {
         let (platform, snapshots) = (self.platform.clone(), self.snapshots.clone());
         Box::pin(async move {
-            let part = Part::from_name(&file).ok_or_else(|| format!("{file} is not the name of a snapshot's part"))?;
+            let part = Part::from_name(&file).ok_or_else(|| format!("{file} is not a valid snapshot part name"))?;
             let read = platform.on_disk(move || snapshots.chunk(&part, offset, u64::from(len))).await;
             match read.ok_or("this host is shutting down")? {
-                // A part that is gone is an empty piece: the transfer ends, and the next one offers a newer snapshot.
-                Ok(piece) => Ok(Bytes::from(piece.unwrap_or_default())),
+                // An empty chunk means that the part is gone. The transfer ends, and the next offer has a newer
+                // snapshot.
+                Ok(chunk) => Ok(Bytes::from(chunk.unwrap_or_default())),
                 Err(error) => Err(error.to_string()),
             }
         })

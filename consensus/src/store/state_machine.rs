@@ -1,5 +1,5 @@
-//! openraft's state machine: batches that come out of the log are appended to the fold, kept in event segments, and
-//! published, in this order; only then are their proposers answered.
+//! openraft's state machine. Each committed batch is appended to the fold, stored in the event segments and published,
+//! in this order. Only then does its proposer get a response.
 
 use std::io;
 use std::sync::Arc;
@@ -20,18 +20,18 @@ use crate::store::snapshot::{AppliedState, Since, SnapshotError, SnapshotHandle,
 use crate::tasks;
 use crate::types::{Entry, LogId, Payload, ProposalResult, Snapshot, SnapshotMeta, StoredMembership, TypeConfig};
 
-/// During a long apply readers see progress, and proposers get answers, after this many entries.
-const PUBLISH_EVERY_ENTRIES: usize = 64;
+/// During a long apply, results are published to readers and proposers after this many entries.
+const PUBLISH_INTERVAL_ENTRIES: usize = 64;
 
 pub struct StateMachine {
     pub(super) platform: Platform,
     pub(super) applied: AppliedState,
-    /// What was pulled comes out of the log again when openraft begins to feed this host; that is no proposal that lost.
+    /// Pulled batches are applied again from the log when this host becomes a member. They do not count as superseded.
     pub(super) pulled_upto: Seq,
     pub(super) segments: Arc<Segments>,
     pub(super) snapshots: Arc<Snapshots>,
     pub(super) health: Arc<Health>,
-    /// Held while a host that pulls writes a snapshot.
+    /// Held while a puller writes a snapshot.
     pub(super) building: Arc<tokio::sync::Mutex<()>>,
     pub(super) fold: watch::Sender<Arc<Fold>>,
     pub(super) head: watch::Sender<Seq>,
@@ -40,15 +40,16 @@ pub struct StateMachine {
 /// How an append of pulled batches ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PulledEnd {
-    /// The head after it.
+    /// All batches were appended, up to this head.
     At(Seq),
-    /// A batch does not follow `after`, this host's head: another chain, or the fold grew meanwhile.
+    /// A batch does not follow `after`, this host's head: it is from another chain, or the fold has grown since the
+    /// request.
     Misfit { after: Seq },
-    /// A batch that follows the head does not decode. What one member sent is no reason to end this host: it asks another.
+    /// A batch that follows the head does not decode. That is not fatal, because the host can pull from another member.
     Unsound { why: String },
 }
 
-/// Writes one snapshot, of the moment at which it was made.
+/// Writes a snapshot of the state as of the builder's creation.
 pub struct SnapshotBuilder {
     platform: Platform,
     snapshots: Arc<Snapshots>,
@@ -60,18 +61,18 @@ pub struct SnapshotBuilder {
 impl SnapshotBuilder {
     async fn build(&self) -> Result<SnapshotHandle, StoreError> {
         let (snapshots, applied) = (self.snapshots.clone(), self.applied.clone());
-        let began_ns = self.platform.clock.boottime_ns();
+        let started_ns = self.platform.clock.boottime_ns();
         let built = self.platform.on_disk(move || snapshots.build(&applied)).await;
         let handle = built.ok_or(StoreError::ShuttingDown)??;
         self.health.snapshot_holds(self.applied_bytes);
         let (seq, bytes) = (handle.manifest.head.seq, handle.manifest.state.bytes);
-        let took_ms = self.platform.clock.boottime_ns().saturating_sub(began_ns) / 1_000_000;
-        tracing::info!(%seq, bytes, took_ms, "a snapshot of the state was written");
+        let took_ms = self.platform.clock.boottime_ns().saturating_sub(started_ns) / 1_000_000;
+        tracing::info!(%seq, bytes, took_ms, "wrote a snapshot of the state");
         Ok(handle)
     }
 
-    /// The same; an error ends the host.
-    async fn build_or_end(&self) -> Result<SnapshotHandle, StoreError> {
+    /// Like `build`, but an error is fatal.
+    async fn build_or_exit(&self) -> Result<SnapshotHandle, StoreError> {
         let built = self.build().await;
         if let Err(error) = &built
             && !matches!(error, StoreError::ShuttingDown)
@@ -83,12 +84,12 @@ impl SnapshotBuilder {
 }
 
 impl StateMachine {
-    /// The fold of all that was applied here, each time that it grows.
+    /// Watches the applied fold.
     pub fn watch_fold(&self) -> watch::Receiver<Arc<Fold>> {
         self.fold.subscribe()
     }
 
-    /// Applies one entry. An error here ends the host: going on would leave a hole.
+    /// Applies one entry. An error is fatal, because continuing would leave a gap.
     pub(super) async fn apply_entry(&mut self, entry: &Entry) -> Result<ProposalResult, StoreError> {
         let mut result = ProposalResult::default();
         match &entry.payload {
@@ -100,8 +101,8 @@ impl StateMachine {
                 for sealed in proposal.batches.iter() {
                     self.health.applied(sealed.as_bytes().len());
                     let applied = self.append(sealed)?;
-                    let is_again = || sealed.previous().is_ok_and(|previous| previous.seq < self.pulled_upto);
-                    if applied == Applied::Superseded && !is_again() {
+                    let is_replay = || sealed.previous().is_ok_and(|previous| previous.seq < self.pulled_upto);
+                    if applied == Applied::Superseded && !is_replay() {
                         self.health.batch_superseded();
                     }
                     result.applied.push(applied);
@@ -133,8 +134,8 @@ impl StateMachine {
         Ok(sealed.ok_or(StoreError::ShuttingDown)??)
     }
 
-    /// Appends batches that a member has committed, on a host that openraft does not feed. Writes a snapshot when that is worth it
-    /// after `snapshot_every` batches: nothing else keeps them here.
+    /// Appends batches pulled from a member, on a host outside the Raft group. Writes a snapshot when one is due after
+    /// `snapshot_every` batches, because such a host has no log to keep them.
     pub async fn append_pulled(
         &mut self,
         batches: Vec<Arc<SealedBatch>>,
@@ -155,18 +156,18 @@ impl StateMachine {
         snapshot_every: u64,
     ) -> Result<PulledEnd, StoreError> {
         let before = self.applied.fold.head.seq;
-        let mut broken_off = None;
+        let mut stopped = None;
         for sealed in batches {
             self.health.applied(sealed.as_bytes().len());
             match self.append(sealed) {
                 Ok(Applied::Applied(_)) => {}
-                Ok(Applied::Superseded) => broken_off = Some(PulledEnd::Misfit { after: self.applied.fold.head.seq }),
+                Ok(Applied::Superseded) => stopped = Some(PulledEnd::Misfit { after: self.applied.fold.head.seq }),
                 Err(StoreError::Apply(error @ ApplyError::Undecodable { .. })) => {
-                    broken_off = Some(PulledEnd::Unsound { why: error.to_string() });
+                    stopped = Some(PulledEnd::Unsound { why: error.to_string() });
                 }
                 Err(error) => return Err(error),
             }
-            if broken_off.is_some() {
+            if stopped.is_some() {
                 break;
             }
         }
@@ -174,14 +175,14 @@ impl StateMachine {
         let head = self.applied.fold.head.seq;
         self.health.pulled((head.0 - before.0) as usize);
         self.pulled_upto = head;
-        self.show();
-        if let Some(broken_off) = broken_off {
-            return Ok(broken_off);
+        self.publish_fold();
+        if let Some(stopped) = stopped {
+            return Ok(stopped);
         }
         let kept = self.snapshots.current().map_or(Seq::ZERO, |snapshot| snapshot.manifest.head.seq);
         let since = Since { entries: head.0.saturating_sub(kept.0), bytes: self.health.bytes_since_snapshot() };
         if since.is_due(snapshot_every, self.applied.fold.state.bytes()) {
-            self.build_beside().await?;
+            self.build_in_background().await?;
         }
         Ok(PulledEnd::At(head))
     }
@@ -200,21 +201,21 @@ impl StateMachine {
         self.builder().build().await.map(drop)
     }
 
-    /// Writes a snapshot while this host goes on pulling: a large one takes seconds. One at a time.
-    async fn build_beside(&self) -> Result<(), StoreError> {
+    /// Writes a snapshot in the background, because a large one takes seconds. Only one runs at a time.
+    async fn build_in_background(&self) -> Result<(), StoreError> {
         if self.platform.blocking == Blocking::Inline {
             return self.build().await;
         }
-        let Ok(turn) = self.building.clone().try_lock_owned() else { return Ok(()) };
+        let Ok(guard) = self.building.clone().try_lock_owned() else { return Ok(()) };
         let builder = self.builder();
         tasks::spawn_job("raft-snapshot", async move {
-            let _ = builder.build_or_end().await;
-            drop(turn);
+            let _ = builder.build_or_exit().await;
+            drop(guard);
         });
         Ok(())
     }
 
-    /// Takes over a snapshot that was pulled from a member. The place in the log stays this host's own, if it has one.
+    /// Installs a snapshot pulled from a member. Keeps this host's own log position, if it has one.
     pub async fn install_pulled(&mut self, snapshot: SnapshotHandle) -> Result<(), StoreError> {
         if snapshot.manifest.head.seq <= self.applied.fold.head.seq {
             return Ok(());
@@ -228,10 +229,10 @@ impl StateMachine {
                 self.health.snapshot_holds(self.health.applied_bytes());
                 self.pulled_upto = self.applied.fold.head.seq;
                 self.health.snapshot_installed();
-                self.show();
+                self.publish_fold();
                 Ok(())
             }
-            // Nothing was taken over yet; another member's may be sound.
+            // Nothing was installed yet, and another member's snapshot may be valid.
             Err(error @ (SnapshotError::Unreadable { .. } | SnapshotError::Digest { .. })) => Err(error.into()),
             Err(error) => {
                 let error = error.into();
@@ -241,8 +242,8 @@ impl StateMachine {
         }
     }
 
-    /// openraft begins to feed a host that pulled: the leader's snapshot says where in the log, and the fold that is here already
-    /// goes on. Batches between the two come out of the log once more and change nothing.
+    /// For a puller that becomes a member: takes the log position from the leader's snapshot and keeps the newer local
+    /// fold. The batches in between are applied again from the log as no-ops.
     async fn adopt_log_position(&mut self, snapshot: &SnapshotHandle) -> Result<(), StoreError> {
         self.applied.last_applied = snapshot.manifest.last_applied;
         self.applied.membership = snapshot.manifest.membership.clone();
@@ -270,13 +271,13 @@ impl StateMachine {
         }
     }
 
-    /// Readers first, then proposers: who was answered finds what was answered.
-    fn publish<R: AsyncRuntime>(&self, answers: &mut Vec<(ApplyResponder<TypeConfig<R>>, ProposalResult)>) {
-        self.show();
-        answers.drain(..).for_each(|(responder, result)| responder.send(result));
+    /// Publishes to readers before responding to proposers, so that a proposer can read its own write.
+    fn publish<R: AsyncRuntime>(&self, responses: &mut Vec<(ApplyResponder<TypeConfig<R>>, ProposalResult)>) {
+        self.publish_fold();
+        responses.drain(..).for_each(|(responder, result)| responder.send(result));
     }
 
-    fn show(&self) {
+    fn publish_fold(&self) {
         if self.fold.borrow().head != self.applied.fold.head {
             self.fold.send_replace(Arc::new(self.applied.fold.clone()));
             self.head.send_replace(self.applied.fold.head.seq);
@@ -303,7 +304,7 @@ impl<R: AsyncRuntime> RaftStateMachine<TypeConfig<R>> for StateMachine {
         Strm: Stream<Item = io::Result<EntryResponder<TypeConfig<R>>>> + Unpin + OptionalSend,
     {
         self.health.apply_began(self.platform.clock.boottime_ns());
-        let mut answers = Vec::new();
+        let mut responses = Vec::new();
         let mut since_published = 0;
         while let Some(item) = entries.next().await {
             let (entry, responder) = item?;
@@ -312,15 +313,15 @@ impl<R: AsyncRuntime> RaftStateMachine<TypeConfig<R>> for StateMachine {
                 Err(error) => return Err(self.fatal(error)),
             };
             if let Some(responder) = responder {
-                answers.push((responder, result));
+                responses.push((responder, result));
             }
             since_published += 1;
-            if since_published == PUBLISH_EVERY_ENTRIES {
-                self.publish(&mut answers);
+            if since_published == PUBLISH_INTERVAL_ENTRIES {
+                self.publish(&mut responses);
                 since_published = 0;
             }
         }
-        self.publish(&mut answers);
+        self.publish(&mut responses);
         self.health.apply_ended();
         Ok(())
     }
@@ -354,7 +355,7 @@ impl<R: AsyncRuntime> RaftStateMachine<TypeConfig<R>> for StateMachine {
 
     async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
         let current = self.snapshots.current();
-        // One of a host that pulls says nothing about openraft's log.
+        // A puller's snapshot has no position in openraft's log.
         Ok(current.filter(|snapshot| snapshot.manifest.last_applied.is_some()).map(SnapshotHandle::snapshot))
     }
 }
@@ -363,6 +364,6 @@ impl<R: AsyncRuntime> RaftSnapshotBuilder<TypeConfig<R>> for SnapshotBuilder {
     type SnapshotData = SnapshotHandle;
 
     async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
-        Ok(self.build_or_end().await?.snapshot())
+        Ok(self.build_or_exit().await?.snapshot())
     }
 }

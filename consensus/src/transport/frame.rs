@@ -1,8 +1,9 @@
-//! Records on a byte stream: read whole, checked, bounded.
+//! Framing of bounded, checksummed records on a byte stream.
 //!
-//! A request is one `PeerRequest` record (`channel u16 LE | kind u16 LE | timeout_ms u32 LE | body`), its answer one
-//! `PeerResponse` (`status u8 | body`, status 0 = served, 1 = refused in words). A stream begins with a request whose
-//! body is empty and goes on with `RaftAppend` records one way and `RaftAppendAck` records the other.
+//! A request is one `PeerRequest` record (`channel u16 LE | kind u16 LE | timeout_ms u32 LE | body`), and its response
+//! one `PeerResponse` (`status u8 | body`; status 0 = served, 1 = rejected with a message). A stream starts with a
+//! request whose body is empty, followed by `RaftAppend` records in one direction and `RaftAppendAck` records in the
+//! other.
 
 use bytes::Bytes;
 use statemachine::HostId;
@@ -12,11 +13,11 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use super::{Channel, Refusal, TransportError};
 use crate::causes::in_full;
 
-/// Longest body of a message: the largest record less the request's own head.
+/// The largest message body: the largest record minus the request header.
 pub const MAX_BODY: usize = codec::MAX_PAYLOAD - REQUEST_HEAD;
 const REQUEST_HEAD: usize = 8;
 const SERVED: u8 = 0;
-const REFUSED: u8 = 1;
+const REJECTED: u8 = 1;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RequestFrame {
@@ -52,7 +53,7 @@ impl RequestFrame {
 pub fn encode_response(response: &Result<Bytes, Refusal>) -> Vec<u8> {
     let (status, body) = match response {
         Ok(body) => (SERVED, body.as_ref()),
-        Err(refusal) => (REFUSED, refusal.why.as_bytes()),
+        Err(refusal) => (REJECTED, refusal.why.as_bytes()),
     };
     let mut payload = Vec::with_capacity(1 + body.len());
     payload.push(status);
@@ -63,7 +64,7 @@ pub fn encode_response(response: &Result<Bytes, Refusal>) -> Vec<u8> {
 pub fn decode_response(host: HostId, payload: Bytes) -> Result<Bytes, TransportError> {
     match payload.first() {
         Some(&SERVED) => Ok(payload.slice(1..)),
-        Some(&REFUSED) => {
+        Some(&REJECTED) => {
             Err(TransportError::Refused { host, why: String::from_utf8_lossy(&payload[1..]).into_owned() })
         }
         Some(status) => {
@@ -88,7 +89,7 @@ pub async fn write_record<W: AsyncWrite + Unpin>(
     stream.write_all(&record).await.map_err(|error| TransportError::Closed { host, why: in_full(&error) })
 }
 
-/// Reads one record's payload; `None` at the orderly end, between records.
+/// Reads one record's payload. `None` at a clean end between records.
 pub async fn read_record<R: AsyncRead + Unpin>(
     host: HostId,
     stream: &mut R,
@@ -103,7 +104,7 @@ pub async fn read_record<R: AsyncRead + Unpin>(
     }
     stream.read_exact(&mut header[first..]).await.map_err(closed)?;
     let len = u32::from_le_bytes([header[4], header[5], header[6], header[7]]) as usize;
-    // Checked before a byte is reserved: the length is the peer's word.
+    // Check the untrusted length before allocating.
     if len > codec::MAX_PAYLOAD {
         return Err(bad(CodecError::TooLong { len, limit: codec::MAX_PAYLOAD }));
     }
@@ -138,7 +139,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_damaged_or_oversized_record_is_refused_before_it_is_believed() {
+    async fn a_corrupt_or_oversized_record_is_rejected() {
         let mut damaged = codec::seal(RecordKind::RaftAppend, b"payload");
         damaged[HEADER_LEN] ^= 1;
         let error = read_record(HOST, &mut damaged.as_slice(), RecordKind::RaftAppend).await.unwrap_err();
@@ -151,15 +152,15 @@ mod tests {
     }
 
     #[test]
-    fn a_request_and_both_answers_survive_the_wire() {
+    fn a_request_and_both_responses_round_trip() {
         let request = RequestFrame { channel: Channel::Propose, timeout_ms: 900, body: Bytes::from_static(b"x") };
         assert_eq!(RequestFrame::decode(request.encode().into()).unwrap(), request);
         assert!(RequestFrame::decode(Bytes::from_static(b"short")).is_err());
 
         let served = encode_response(&Ok(Bytes::from_static(b"yes")));
         assert_eq!(decode_response(HOST, served.into()).unwrap(), "yes");
-        let refused = encode_response(&Err(Refusal::new("removed")));
-        let error = decode_response(HOST, refused.into()).unwrap_err();
+        let rejected = encode_response(&Err(Refusal::new("removed")));
+        let error = decode_response(HOST, rejected.into()).unwrap_err();
         assert_eq!(error, TransportError::Refused { host: HOST, why: "removed".into() });
         assert!(decode_response(HOST, Bytes::new()).is_err());
     }

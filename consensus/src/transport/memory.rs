@@ -1,7 +1,7 @@
-//! Hosts of one process, joined by channels: for tests and simulation.
+//! An in-process transport over channels, for tests and simulation.
 //!
-//! [`Switchboard`] is the network. It cuts links one way or both, and delays them; it knows no randomness, so under a
-//! paused clock a run repeats exactly.
+//! [`Switchboard`] is the network. It can delay links and cut them in one or both directions. It uses no randomness, so
+//! a run with a paused clock is deterministic.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -15,7 +15,7 @@ use tokio::sync::mpsc;
 
 use super::{Channel, Handler, Peer, PeerStream, RecordSink, RecordSource, Transport, TransportError};
 
-/// Records on their way in one direction of a stream.
+/// The records in flight in one direction of a stream.
 const STREAM_RECORDS: usize = 64;
 
 #[derive(Clone, Default)]
@@ -40,12 +40,12 @@ impl Switchboard {
         Arc::new(MemoryTransport { host, switchboard: self.clone() })
     }
 
-    /// Nothing that `from` sends reaches `to` any more; streams over it break.
+    /// Drops everything that `from` sends to `to`, and breaks the streams on that link.
     pub fn cut(&self, from: HostId, to: HostId) {
         self.wires().cut.insert((from, to));
     }
 
-    /// Cuts `host` off from everybody, both ways.
+    /// Cuts all links of `host` in both directions.
     pub fn isolate(&self, host: HostId) {
         let others: Vec<HostId> = self.wires().handlers.keys().copied().filter(|other| *other != host).collect();
         for other in others {
@@ -87,7 +87,7 @@ impl Switchboard {
         }
     }
 
-    /// The way there: a lost message is silence, an absent or refusing host an error.
+    /// Delivers a request. A cut link hangs forever; a stopped or rejecting host returns an error.
     async fn arrive(&self, from: HostId, to: HostId) -> Result<Arc<dyn Handler>, TransportError> {
         self.travel().await;
         if self.is_cut(from, to) {
@@ -104,7 +104,7 @@ impl Switchboard {
 
     async fn request(self, from: HostId, to: HostId, channel: Channel, body: Bytes) -> Result<Bytes, TransportError> {
         let handler = self.arrive(from, to).await?;
-        // As over a real network, a caller that gives up does not stop the work that it asked for.
+        // As on a real network, the handler keeps running if the caller times out.
         let served = tokio::spawn(handler.call(from, channel, body));
         let response = served.await.map_err(|error| TransportError::Closed { host: to, why: error.to_string() })?;
         self.travel().await;

@@ -1,11 +1,12 @@
-//! How hosts talk: requests with answers, and long ordered streams of appends and heartbeats.
+//! RPC between hosts: requests with responses, and long-lived ordered streams of appends and heartbeats.
 //!
-//! [`Transport`] is the door. [`quic`] is the product: mutual TLS, one connection a direction between two hosts.
-//! [`memory`] joins hosts of one process and can cut and delay their links, for tests and simulation. Whoever is called
-//! is a [`Handler`]. Everything that travels is a bounded, checksummed record of [`statemachine::codec`] ([`frame`]).
+//! [`Transport`] is the interface. [`quic`] is the production implementation, with mutual TLS and one connection per
+//! direction between two hosts. [`memory`] connects hosts in one process and can cut and delay their links, for tests
+//! and simulation. A [`Handler`] serves the requests. Every message is a bounded, checksummed record of
+//! [`statemachine::codec`] ([`frame`]).
 //!
-//! A host that is *known removed* is refused; an unknown newer host with a certificate of this site is served, because
-//! a host that was away through a change of all voters must not lock itself out.
+//! A host that is *known to be removed* is rejected. An unknown newer host with a certificate of this site is served,
+//! so that a host that was down while all voters changed does not lock itself out.
 
 pub mod frame;
 pub mod memory;
@@ -21,7 +22,7 @@ use statemachine::HostId;
 use statemachine::codec::CodecError;
 use thiserror::Error;
 
-/// Number of a request of the layer above (hostd): heartbeats, joins, consoles.
+/// The type number of one of hostd's own requests: heartbeats, joins, consoles.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct PeerKind(pub u16);
 
@@ -31,17 +32,17 @@ pub enum Channel {
     Vote,
     PreVote,
     TransferLeader,
-    /// Stream: log entries in order, answered in order.
+    /// A stream of log entries and their responses, in order.
     Appends,
-    /// Stream of its own, so that no append delays it.
+    /// A separate stream, so that appends do not delay heartbeats.
     Heartbeats,
-    /// A snapshot is offered: its manifest. The receiver pulls what it lacks by `SnapshotChunk`.
+    /// Offers a snapshot's manifest. The receiver pulls what it lacks with `SnapshotChunk`.
     SnapshotOffer,
-    /// Bulk: travels on a socket of its own.
+    /// Bulk data, on a separate socket.
     SnapshotChunk,
     Propose,
     ReadIndex,
-    /// Answers at once: is the host there?
+    /// A reachability check with an immediate response.
     Ping,
     /// Committed batches after a seq, for followers that pull.
     Pull,
@@ -87,12 +88,12 @@ impl Channel {
         })
     }
 
-    /// A stream of records rather than one request with one answer.
+    /// Whether the channel is a stream of records rather than one request and response.
     pub fn is_stream(self) -> bool {
         matches!(self, Channel::Appends | Channel::Heartbeats)
     }
 
-    /// Elections and leases wait for these: they overtake everything else on the connection.
+    /// Whether the channel has priority on the connection, because elections and leases depend on it.
     pub fn is_urgent(self) -> bool {
         matches!(self, Channel::Vote | Channel::PreVote | Channel::TransferLeader | Channel::Heartbeats | Channel::Ping)
     }
@@ -115,13 +116,13 @@ pub struct Peer {
 pub enum TransportError {
     #[error("host {host} cannot be reached: {why}")]
     Unreachable { host: HostId, why: String },
-    #[error("host {host} did not answer within {after_ms} ms")]
+    #[error("host {host} did not respond within {after_ms} ms")]
     Timeout { host: HostId, after_ms: u64 },
-    #[error("host {host} refuses: {why}")]
+    #[error("host {host} rejected the request: {why}")]
     Refused { host: HostId, why: String },
     #[error("the stream with host {host} ended: {why}")]
     Closed { host: HostId, why: String },
-    #[error("host {host} sent a damaged record: {source}")]
+    #[error("host {host} sent a corrupt record: {source}")]
     BadRecord { host: HostId, source: CodecError },
     #[error("a message of {len} bytes exceeds the limit of {limit} bytes")]
     TooLong { len: usize, limit: usize },
@@ -133,7 +134,7 @@ impl TransportError {
     }
 }
 
-/// Why a handler does not serve a request; the caller sees it as [`TransportError::Refused`].
+/// Why a handler rejects a request. The caller sees it as [`TransportError::Refused`].
 #[derive(Debug, Error, Clone, PartialEq, Eq)]
 #[error("{why}")]
 pub struct Refusal {
@@ -146,11 +147,11 @@ impl Refusal {
     }
 }
 
-/// Sends hosts' messages. Nothing is retried here: the caller knows what may be sent twice.
+/// Sends messages to other hosts. Never retries, because only the caller knows what is idempotent.
 pub trait Transport: Send + Sync + 'static {
     fn local(&self) -> HostId;
 
-    /// One request, one answer, within `timeout` in all, connecting included.
+    /// Sends one request and waits for its response. `timeout` includes connecting.
     fn call(
         &self,
         to: Peer,
@@ -167,7 +168,7 @@ pub trait Transport: Send + Sync + 'static {
         timeout: Duration,
     ) -> BoxFuture<'static, Result<PeerStream, TransportError>>;
 
-    /// Who answers others. Until this is called, everybody is refused.
+    /// Sets the handler for incoming requests. Until then, all are rejected.
     fn serve(&self, handler: Arc<dyn Handler>);
 
     /// Smoothed round trip of the connection to `host`, if there is one.
@@ -177,9 +178,9 @@ pub trait Transport: Send + Sync + 'static {
     fn shutdown(&self) -> BoxFuture<'static, ()>;
 }
 
-/// Answers other hosts.
+/// Serves the requests of other hosts.
 pub trait Handler: Send + Sync + 'static {
-    /// Whether `host`, proven by its certificate, is still served. Asked for each request and each record.
+    /// Whether the authenticated `host` is still served. Checked for each request and each record.
     fn admits(&self, host: HostId) -> bool;
 
     fn call(&self, from: HostId, channel: Channel, body: Bytes) -> BoxFuture<'static, Result<Bytes, Refusal>>;
@@ -195,12 +196,12 @@ pub struct PeerStream {
 }
 
 pub trait RecordSink: Send + Sync + 'static {
-    /// Waits while the receiver is behind: the bound on what is in flight is the connection's window.
+    /// Waits while the receiver is behind. The connection's window bounds the data in flight.
     fn send(&mut self, payload: Bytes) -> BoxFuture<'_, Result<(), TransportError>>;
 }
 
 pub trait RecordSource: Send + Sync + 'static {
-    /// The next record, `None` at the orderly end. Not cancel-safe: a caller that drops it drops the stream.
+    /// The next record, or `None` at a clean end. Not cancel-safe: after dropping the future, drop the stream.
     fn next(&mut self) -> BoxFuture<'_, Result<Option<Bytes>, TransportError>>;
 }
 

@@ -1,4 +1,4 @@
-//! The replicated log from outside: one store, and clusters of nodes.
+//! Integration tests of the replicated log: a single store, and clusters of nodes.
 
 mod cluster;
 mod store;

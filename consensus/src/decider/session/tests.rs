@@ -1,4 +1,4 @@
-//! The rules of a session, told without a runtime.
+//! Tests of the session rules, without a runtime.
 
 use statemachine::command::{Actor, Command, HostCandidate, HostFacts, IdempotencyKey};
 use statemachine::decide::FEATURE_LEVEL;
@@ -58,13 +58,13 @@ fn released(session: &mut Session<&'static str>) -> Vec<&'static str> {
 }
 
 #[test]
-fn an_answer_waits_until_its_own_batch_is_applied() {
+fn a_response_waits_until_its_own_batch_is_applied() {
     let mut session = Session::begin(&site());
     session.decide(&define("web1"), NOW_MS, "first");
     assert_eq!(session.take_entry().unwrap().len(), 1);
     session.decide(&define("web2"), NOW_MS, "second");
     assert_eq!(session.take_entry().unwrap().len(), 1);
-    assert!(released(&mut session).is_empty(), "no seq leaves before it is applied");
+    assert!(released(&mut session).is_empty(), "no seq is returned before it is applied");
     session.entry_applied(&seqs(2..=2)).unwrap();
     assert_eq!(released(&mut session), ["first"]);
     session.entry_applied(&seqs(3..=3)).unwrap();
@@ -72,7 +72,7 @@ fn an_answer_waits_until_its_own_batch_is_applied() {
 }
 
 #[test]
-fn a_rejection_and_a_duplicate_wait_for_the_batch_that_they_rest_on() {
+fn a_rejection_and_a_duplicate_wait_for_the_batch_that_they_depend_on() {
     let mut keyed = define("web1");
     keyed.idempotency = Some(IdempotencyKey { key: "k".to_owned(), body_hash: [1; 32] });
     let mut session = Session::begin(&site());
@@ -82,23 +82,23 @@ fn a_rejection_and_a_duplicate_wait_for_the_batch_that_they_rest_on() {
     assert_eq!(session.take_entry().unwrap().len(), 1);
     assert!(released(&mut session).is_empty(), "web1 may yet be lost with its leader");
     session.entry_applied(&seqs(2..=2)).unwrap();
-    let answers: Vec<_> = std::iter::from_fn(|| session.release()).collect();
-    assert_eq!(answers.iter().map(|(waiter, _)| *waiter).collect::<Vec<_>>(), ["creates", "name taken", "retry"]);
-    assert_eq!(answers[0].1, answers[2].1, "the retry is answered as the first time");
-    assert!(matches!(answers[1].1, Err(Rejection::NameTaken { .. })));
+    let outcomes: Vec<_> = std::iter::from_fn(|| session.release()).collect();
+    assert_eq!(outcomes.iter().map(|(waiter, _)| *waiter).collect::<Vec<_>>(), ["creates", "name taken", "retry"]);
+    assert_eq!(outcomes[0].1, outcomes[2].1, "the retry gets the same result");
+    assert!(matches!(outcomes[1].1, Err(Rejection::NameTaken { .. })));
 }
 
 #[test]
-fn what_changes_nothing_waits_for_an_empty_entry_that_proves_the_lead() {
+fn a_no_op_waits_for_an_empty_entry_that_confirms_the_leadership() {
     let mut session = Session::begin(&site());
-    assert_eq!(session.take_entry(), None, "nobody asked");
+    assert_eq!(session.take_entry(), None, "no command was decided");
     session.decide(&define("web1"), NOW_MS, "creates");
     assert_eq!(session.take_entry().unwrap().len(), 1);
     session.decide(&root(Command::HostActivate { host: HostId(1) }), NOW_MS, "nothing to change");
     session.decide(&root(Command::HostActivate { host: HostId(9) }), NOW_MS, "no such host");
     assert_eq!(session.take_entry(), Some(Vec::new()), "nothing for the log");
     session.entry_applied(&seqs(2..=2)).unwrap();
-    assert_eq!(released(&mut session), ["creates"], "an entry from before the question proves nothing");
+    assert_eq!(released(&mut session), ["creates"], "an entry from before the request does not confirm the leadership");
     session.entry_applied(&[]).unwrap();
     assert_eq!(released(&mut session), ["nothing to change", "no such host"]);
 }

@@ -22,12 +22,12 @@ pub const SEGMENT_FORMAT: u16 = 1;
 pub const SUFFIX: &str = ".seg";
 /// Longest header or seal payload.
 const MAX_RECORD_LEN: usize = 1024;
-/// One mark for the index each so many bytes.
-const MARK_EVERY_BYTES: u64 = 16 << 10;
-/// How much is read at once while batches are looked for.
+/// The distance between index marks.
+const MARK_INTERVAL_BYTES: u64 = 16 << 10;
+/// The read size while scanning for batches.
 const READ_BYTES: u64 = 64 << 10;
 
-/// A sealed segment, by content: the same on every host that holds it.
+/// Identifies a sealed segment by its content, so it is the same on every host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SegmentId {
     pub first: Seq,
@@ -65,13 +65,13 @@ pub struct SegmentFile {
     /// Head of the chain after its last batch.
     pub head: Head,
     pub path: PathBuf,
-    /// Opened for each read: months of events are more files than a process may hold open.
+    /// The file is opened for each read, because months of events would exceed the open file limit.
     disk: Arc<dyn Disk>,
     /// First byte after the batches.
     end: u64,
 }
 
-/// Where batches begin: (seq, offset), for the index.
+/// Index marks: (seq, offset) of batch starts.
 pub type Marks = Vec<(Seq, u64)>;
 
 /// Writes batches as one sealed segment; durable on return, name included.
@@ -104,7 +104,7 @@ pub fn write(
 }
 
 fn mark(marks: &mut Marks, seq: Seq, offset: u64) {
-    if marks.last().is_none_or(|(_, marked)| offset - marked >= MARK_EVERY_BYTES) {
+    if marks.last().is_none_or(|(_, marked)| offset - marked >= MARK_INTERVAL_BYTES) {
         marks.push((seq, offset));
     }
 }
@@ -132,7 +132,7 @@ pub fn open(disk: &Arc<dyn Disk>, path: &Path) -> Result<SegmentFile, SegmentErr
     Ok(SegmentFile { id, head: seal.head, path: path.to_owned(), disk: disk.clone(), end })
 }
 
-/// Checks that bytes are the segment that `id` names, all of them.
+/// Whether `bytes` are exactly the segment that `id` identifies.
 pub fn verify(bytes: &[u8], id: &SegmentId) -> bool {
     let Some((rest, seal_len)) = bytes.split_last_chunk::<4>() else { return false };
     let seal_len = u32::from_le_bytes(*seal_len) as usize;
@@ -168,7 +168,7 @@ impl SegmentFile {
         }
     }
 
-    /// Reads all batches once and says where they begin.
+    /// Scans all batches and returns the index marks.
     pub fn marks(&self) -> Result<Marks, SegmentError> {
         let mut marks = Marks::new();
         let mut seq = self.id.first;
@@ -181,11 +181,15 @@ impl SegmentFile {
         })?;
         match seq == self.id.last.next() {
             true => Ok(marks),
-            false => Err(self.damaged(format!("it holds batches up to {}, sealed up to {}", seq.0 - 1, self.id.last))),
+            false => Err(self.damaged(format!(
+                "it contains batches up to {}, but its seal lists up to {}",
+                seq.0 - 1,
+                self.id.last
+            ))),
         }
     }
 
-    /// Reads batches after `after`, beginning the walk at a mark. `None` when the mark does not lead to the batch.
+    /// Reads the batches after `after`, starting the scan at a mark. `None` if the mark does not lead to the batch.
     pub fn read(
         &self,
         mark: Option<(Seq, u64)>,
@@ -208,7 +212,7 @@ impl SegmentFile {
                     return false;
                 }
                 let sealed = SealedBatch::from_bytes(record.to_vec());
-                // The first one proves that the mark was right; the chain of records carries the rest.
+                // Verifying the first batch verifies the mark; the following records are consecutive.
                 if batches.is_empty() && sealed.previous().map(|head| head.seq.next()) != Ok(seq) {
                     fits = false;
                     return false;
@@ -221,7 +225,7 @@ impl SegmentFile {
         Ok((fits && !batches.is_empty()).then_some(batches))
     }
 
-    /// Visits batch records from an offset on, while `visit` says so.
+    /// Visits batch records from an offset until `visit` returns false.
     fn walk(
         &self,
         file: &dyn DiskFile,

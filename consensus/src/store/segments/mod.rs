@@ -1,8 +1,8 @@
-//! Event segments: the truth about what happened (docs/design/log.md).
+//! Event segments: the authoritative record of all events (docs/design/log.md).
 //!
-//! Batches that were applied gather in memory (the *tail*), and are sealed into immutable files. Until then the Raft
-//! log holds them too: it is purged only up to a snapshot, and a snapshot seals first. So a crash loses nothing, and
-//! the tail is rebuilt when the log is applied again.
+//! Applied batches accumulate in memory (the *tail*) and are then sealed into immutable files. Until then the Raft log
+//! has them too, because it is purged only up to a snapshot, and a snapshot seals first. So a crash loses nothing:
+//! replaying the log rebuilds the tail.
 
 pub mod file;
 
@@ -29,15 +29,17 @@ pub enum SegmentError {
         path = path.display()
     )]
     Damaged { path: PathBuf, why: String },
-    #[error("event segment {first} to {last} is named by the snapshot and missing. Remove this host and join it again")]
+    #[error(
+        "event segment {first} to {last} is listed in the snapshot but missing. Remove this host and join it again"
+    )]
     Missing { first: Seq, last: Seq },
-    #[error("batch {seq} came out of the log with hash {found}, a sealed segment has {stored}")]
+    #[error("batch {seq} has hash {found} in the log, but {stored} in a sealed segment")]
     Diverged { seq: Seq, found: ChainHash, stored: ChainHash },
-    #[error("an event segment holds at least one batch")]
+    #[error("an event segment must contain at least one batch")]
     Empty,
 }
 
-/// A batch and its place in the stream.
+/// A batch and its seq.
 #[derive(Debug, Clone, PartialEq)]
 pub struct StoredBatch {
     pub seq: Seq,
@@ -56,13 +58,13 @@ pub struct Segments {
 
 #[derive(Default)]
 struct State {
-    /// Rising by first and by last seq.
+    /// Ascending by both first and last seq.
     sealed: Vec<SegmentFile>,
-    /// The newest batches, contiguous: all that is not sealed, and some that are.
+    /// The newest batches, contiguous: all unsealed ones, and some sealed ones.
     tail: VecDeque<StoredBatch>,
     tail_bytes: usize,
     unsealed_bytes: usize,
-    seal_asked: bool,
+    seal_requested: bool,
 }
 
 impl State {
@@ -78,8 +80,8 @@ impl State {
 }
 
 impl Segments {
-    /// Opens the folder. `named` are the segments that the current snapshot rests on: each must be there. Others are
-    /// kept when they continue the chain, and are leftovers of an interrupted install when they do not.
+    /// Opens the directory. `named` are the segments of the current snapshot, which must all exist. Other segments are
+    /// kept if they continue the chain, and otherwise removed as leftovers of an interrupted install.
     pub fn open(
         disk: Arc<dyn Disk>,
         dir: &Path,
@@ -103,7 +105,7 @@ impl Segments {
         }
         let (sealed, leftovers) = select(found, named);
         for leftover in leftovers {
-            tracing::info!(segment = %leftover.path.display(), "an interrupted snapshot left this segment; removed");
+            tracing::info!(segment = %leftover.path.display(), "removing a segment left by an interrupted snapshot");
             disk.remove(&leftover.path)?;
         }
         let state = State { sealed, ..State::default() };
@@ -115,7 +117,7 @@ impl Segments {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Takes a batch that was applied. True when it is time to call [`Self::seal_up_to`] (once, until it is done).
+    /// Adds an applied batch. Returns true, once, when [`Self::seal_up_to`] should be called.
     pub fn push(&self, head: Head, sealed: &SealedBatch) -> Result<bool, SegmentError> {
         let mut state = self.state();
         let on_disk = state.sealed_head();
@@ -130,31 +132,31 @@ impl Segments {
         state.tail.push_back(StoredBatch { seq: head.seq, sealed: Arc::new(sealed.clone()) });
         state.tail_bytes += len;
         state.unsealed_bytes += len;
-        let full = state.unsealed_bytes >= self.seal_at_bytes && !state.seal_asked;
-        state.seal_asked |= full;
+        let full = state.unsealed_bytes >= self.seal_at_bytes && !state.seal_requested;
+        state.seal_requested |= full;
         Ok(full)
     }
 
-    /// Batches wait in memory far beyond the size of a segment: whoever applies has to seal by itself.
+    /// Whether the unsealed batches far exceed one segment, so that the caller must seal synchronously.
     pub fn is_overfull(&self) -> bool {
         self.state().unsealed_bytes >= self.seal_at_bytes.saturating_mul(4)
     }
 
     /// Makes all batches up to `upto` durable in sealed segments. Blocks.
     pub fn seal_up_to(&self, upto: Seq) -> Result<(), SegmentError> {
-        let _one_at_a_time = self.sealing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _guard = self.sealing.lock().unwrap_or_else(PoisonError::into_inner);
         loop {
             let (previous, batches) = {
                 let mut state = self.state();
-                state.seal_asked = false;
+                state.seal_requested = false;
                 let previous = state.sealed_head();
                 let wanted = state.tail.iter().filter(|batch| batch.seq > previous.seq && batch.seq <= upto);
                 let mut bytes = 0;
                 let batches: Vec<StoredBatch> = wanted
                     .take_while(|batch| {
-                        let room = bytes < self.seal_at_bytes;
+                        let fits = bytes < self.seal_at_bytes;
                         bytes += batch.sealed.as_bytes().len();
-                        room
+                        fits
                     })
                     .cloned()
                     .collect();
@@ -168,12 +170,12 @@ impl Segments {
             let mut state = self.state();
             let bytes: usize = batches.iter().map(|batch| batch.sealed.as_bytes().len()).sum();
             state.unsealed_bytes = state.unsealed_bytes.saturating_sub(bytes);
-            keep(&mut state.sealed, segment);
+            insert_segment(&mut state.sealed, segment);
             self.trim_tail(&mut state);
         }
     }
 
-    /// Sealed batches stay in memory while there is room: subscribers live at the end of the stream.
+    /// Evicts sealed batches only above the size limit, because subscribers mostly read the end of the stream.
     fn trim_tail(&self, state: &mut State) {
         let sealed = state.sealed_head().seq;
         while state.tail_bytes > self.seal_at_bytes && state.tail.front().is_some_and(|batch| batch.seq <= sealed) {
@@ -201,7 +203,7 @@ impl Segments {
         state.sealed.iter().map(|segment| segment.id).filter(|id| id.first <= upto).collect()
     }
 
-    /// Batches after `after` from memory, when they are there.
+    /// The batches after `after`, if they are in memory.
     pub fn read_tail(
         &self,
         after: Seq,
@@ -242,7 +244,7 @@ impl Segments {
         {
             return Ok(batches);
         }
-        // The index does not know this segment, or is wrong about it: the segment is the truth.
+        // The index lacks this segment or is wrong, so rebuild its marks from the segment.
         self.index.add(&segment.id, &segment.marks()?);
         let batches = segment.read(None, after, limit_batches, limit_bytes)?;
         batches.ok_or_else(|| SegmentError::Damaged {
@@ -251,7 +253,7 @@ impl Segments {
         })
     }
 
-    /// A piece of a segment, for a peer that pulls it.
+    /// A chunk of a segment, for a peer that pulls it.
     pub fn chunk(&self, id: &SegmentId, offset: u64, max: u64) -> Result<Option<Vec<u8>>, SegmentError> {
         let segment = self.state().sealed.iter().find(|segment| segment.id == *id).cloned();
         segment.map(|segment| segment.chunk(offset, max)).transpose()
@@ -261,10 +263,10 @@ impl Segments {
         self.state().sealed.iter().any(|segment| segment.id == *id)
     }
 
-    /// Takes over segments whose verified, synced files were moved into the folder, and forgets the tail up to `head`. Returns
-    /// what lies before a gap now: for [`Self::discard`], once no manifest names it.
+    /// Adopts segments whose verified, synced files were moved into the directory, and drops the tail up to `head`.
+    /// Returns the segments that now lie before a gap, for [`Self::discard`] once no manifest lists them.
     pub fn install(&self, ids: &[SegmentId], head: Head) -> Result<Vec<SegmentFile>, SegmentError> {
-        let _one_at_a_time = self.sealing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _guard = self.sealing.lock().unwrap_or_else(PoisonError::into_inner);
         let mut added = Vec::new();
         for id in ids.iter().filter(|id| !self.holds(id)) {
             added.push(file::open(&self.disk, &self.dir.join(id.file_name()))?);
@@ -273,21 +275,21 @@ impl Segments {
         if mutant::is_on(Mutant::SegmentDroppedAtInstall) {
             added.pop();
         }
-        added.into_iter().for_each(|segment| keep(&mut state.sealed, segment));
-        let apart = cut_before_gap(&mut state.sealed);
+        added.into_iter().for_each(|segment| insert_segment(&mut state.sealed, segment));
+        let before_gap = cut_before_gap(&mut state.sealed);
         if state.sealed_head().seq >= head.seq {
             state.tail.clear();
             state.tail_bytes = 0;
             state.unsealed_bytes = 0;
         }
-        Ok(apart)
+        Ok(before_gap)
     }
 
-    /// Lets go of segments that hold nothing after this seq.
+    /// Removes the segments that have no batch after this seq.
     pub fn trim(&self, upto: Seq) -> Result<(), SegmentError> {
-        let _one_at_a_time = self.sealing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _guard = self.sealing.lock().unwrap_or_else(PoisonError::into_inner);
         let mut state = self.state();
-        // The last one stays: the next continues its chain.
+        // Keep the last segment, because the next one continues its chain.
         let gone = state.sealed.partition_point(|segment| segment.id.last <= upto).min(state.sealed.len().max(1) - 1);
         let gone: Vec<SegmentFile> = state.sealed.drain(..gone).collect();
         while state.tail.front().is_some_and(|batch| batch.seq <= upto) {
@@ -317,8 +319,8 @@ impl Segments {
     }
 }
 
-/// The segments that a start serves, and those that it removes: what neither is named nor continues the chain, and what lies
-/// before a gap.
+/// Splits segments into those to serve and those to remove at start: unlisted ones that do not continue the chain, and
+/// those before a gap.
 pub fn select(mut found: Vec<SegmentFile>, named: &[SegmentId]) -> (Vec<SegmentFile>, Vec<SegmentFile>) {
     found.sort_by_key(|segment| (segment.id.last, segment.id.first));
     let mut sealed: Vec<SegmentFile> = Vec::new();
@@ -326,7 +328,7 @@ pub fn select(mut found: Vec<SegmentFile>, named: &[SegmentId]) -> (Vec<SegmentF
         let next = sealed.last().map_or(Seq(1), |last| last.id.last.next());
         let fits = segment.id.first <= next && segment.id.last >= next;
         if fits || named.contains(&segment.id) {
-            keep(&mut sealed, segment.clone());
+            insert_segment(&mut sealed, segment.clone());
         }
     }
     cut_before_gap(&mut sealed);
@@ -334,14 +336,15 @@ pub fn select(mut found: Vec<SegmentFile>, named: &[SegmentId]) -> (Vec<SegmentF
     (sealed, leftovers)
 }
 
-/// Adds a segment and drops those that it contains, so that first and last seqs both rise.
-fn keep(sealed: &mut Vec<SegmentFile>, segment: SegmentFile) {
+/// Inserts a segment and drops those that it contains, so that both first and last seqs ascend.
+fn insert_segment(sealed: &mut Vec<SegmentFile>, segment: SegmentFile) {
     sealed.retain(|other| other.id.first < segment.id.first || other.id.last > segment.id.last);
     let at = sealed.partition_point(|other| other.id.last < segment.id.last);
     sealed.insert(at, segment);
 }
 
-/// Takes out what lies before the last gap: a snapshot that begins later than this host's events end has been trimmed between.
+/// Removes and returns the segments before the last gap. A gap arises if an installed snapshot was trimmed beyond the
+/// end of this host's events.
 fn cut_before_gap(sealed: &mut Vec<SegmentFile>) -> Vec<SegmentFile> {
     let gap = sealed.windows(2).rposition(|pair| pair[1].id.first > pair[0].id.last.next());
     gap.map_or_else(Vec::new, |gap| sealed.drain(..=gap).collect())

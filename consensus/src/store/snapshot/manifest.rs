@@ -1,4 +1,4 @@
-//! What a snapshot consists of, in words that mean the same on every host.
+//! The manifest of a snapshot: its parts, identified by content and so the same on every host.
 
 use std::fmt;
 use std::path::Path;
@@ -15,13 +15,13 @@ use crate::store::segments::file as segment_file;
 use crate::store::segments::file::SegmentId;
 use crate::types::{LogId, SnapshotMeta, StoredMembership};
 
-/// Layout of manifests whose state is one record. Hosts of releases before feature level 4 know no other.
+/// The manifest format whose state is one record. Releases before feature level 4 support no other.
 pub const MANIFEST_FORMAT: u16 = 4;
-/// The state is a record for each of its entries.
+/// The manifest format whose state has one record per entry.
 pub const MANIFEST_FORMAT_ENTRIES: u16 = 5;
-/// A segment of four megabytes may grow to four times that while sealing lags; nothing sound is near this.
+/// A segment of 4 MiB may grow fourfold while sealing lags, so no valid segment is near this limit.
 const MAX_SEGMENT_BYTES: u64 = 64 << 20;
-/// Rules keep every state far below.
+/// The command limits keep every state far below this.
 const MAX_STATE_BYTES: u64 = 64 << 30;
 
 /// One file of a snapshot.
@@ -31,7 +31,7 @@ pub enum Part {
     Segment(SegmentId),
 }
 
-/// A state file, by content.
+/// Identifies a state file by its content.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StateId {
     pub bytes: u64,
@@ -53,7 +53,7 @@ impl Part {
         }
     }
 
-    /// Whether a file holds this part. One with the state is read in pieces; that of a segment is small.
+    /// Whether a file contains this part. A state file is hashed in chunks; a segment is small enough to read at once.
     pub(super) fn is_in(&self, file: &dyn DiskFile) -> Result<bool, DiskError> {
         if file.len()? != self.bytes() {
             return Ok(false);
@@ -70,7 +70,7 @@ impl Part {
 }
 
 impl Part {
-    /// A name for requests to other hosts: all that identifies the part, and nothing that could be a path.
+    /// The part's name in requests to other hosts. It identifies the part fully and can never be a path.
     pub fn name(&self) -> String {
         match self {
             Part::State(id) => format!("state-{}-{}", id.bytes, hex(&id.hash)),
@@ -78,7 +78,7 @@ impl Part {
         }
     }
 
-    /// The part that a name from another host means.
+    /// Parses a part name from another host.
     pub fn from_name(name: &str) -> Option<Part> {
         let fields: Vec<&str> = name.split('-').collect();
         match fields.as_slice() {
@@ -118,7 +118,7 @@ fn unhex(text: &str) -> Option<[u8; 32]> {
     Some(hash)
 }
 
-/// What a snapshot consists of. No local name is in it: the same bytes mean the same on every host.
+/// The parts of a snapshot. It contains no local names, so it means the same on every host.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Manifest {
     pub format: u16,
@@ -145,24 +145,23 @@ impl Manifest {
         }
     }
 
-    /// Whether a manifest of another host may be acted on: nothing that it names is larger or elsewhere than a host could have
-    /// written it.
+    /// Validates a manifest from another host: every part must have a size and a range that a host could have written.
     pub(super) fn check(&self) -> Result<(), SnapshotError> {
-        let refused = |why: String| Err(SnapshotError::Implausible { why });
+        let reject = |why: String| Err(SnapshotError::Implausible { why });
         let largest = match self.format {
             MANIFEST_FORMAT => (MAX_PAYLOAD + HEADER_LEN) as u64,
             _ => MAX_STATE_BYTES,
         };
         if self.state.bytes > largest {
-            return refused(format!("a state of {} bytes", self.state.bytes));
+            return reject(format!("a state of {} bytes", self.state.bytes));
         }
         let mut before = Seq::ZERO;
         for id in &self.segments {
             if id.bytes > MAX_SEGMENT_BYTES {
-                return refused(format!("{} bytes of events {} to {}", id.bytes, id.first, id.last));
+                return reject(format!("{} bytes of events {} to {}", id.bytes, id.first, id.last));
             }
             if id.first > id.last || id.last <= before || id.last > self.head.seq {
-                return refused(format!("events {} to {} after {before}, of {}", id.first, id.last, self.head.seq));
+                return reject(format!("events {} to {} after {before}, of {}", id.first, id.last, self.head.seq));
             }
             before = id.last;
         }

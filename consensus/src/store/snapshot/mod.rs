@@ -1,12 +1,12 @@
-//! A snapshot is a manifest: one state file and the event segments that lead to it.
+//! Snapshots. A snapshot is a manifest that lists one state file and the event segments that lead to it.
 //!
-//! Building one copies no event: it seals the tail, writes the state, and names what is there. A receiver asks for the
-//! parts that it lacks, piece by piece, and goes on where it stopped. Installing is: everything synced, then the
-//! manifest renamed and its folder synced, then the swap in memory.
+//! Building one copies no events: it seals the tail, writes the state and lists the existing segments. A receiver
+//! requests the parts that it lacks in chunks, and can resume. An install syncs all parts, renames the manifest and
+//! syncs its directory, and then swaps the state in memory.
 //!
-//! - [`Snapshots`]: the folder; [`SnapshotHandle`]: what openraft passes around.
-//! - [`manifest`]: what a snapshot consists of; [`state_file`]: the state as bytes; [`receiving`]: a snapshot on its way in;
-//!   [`due`]: when to write the next; [`past`]: states that stay.
+//! - [`Snapshots`]: the directory. [`SnapshotHandle`]: openraft's snapshot data.
+//! - [`manifest`]: the parts of a snapshot. [`state_file`]: the encoding of the state. [`receiving`]: an incoming
+//!   snapshot. [`due`]: when to write the next one. [`past`]: retained past states.
 
 mod due;
 mod manifest;
@@ -37,7 +37,7 @@ use crate::types::{LogId, Snapshot, StoredMembership};
 
 const CURRENT: &str = "current";
 const STATE_SUFFIX: &str = ".state";
-/// A piece that a peer may ask for at once.
+/// The largest chunk that a peer may request.
 pub const MAX_CHUNK_BYTES: u64 = 1 << 20;
 
 #[derive(Debug, Error)]
@@ -48,25 +48,27 @@ pub enum SnapshotError {
     Segment(#[from] SegmentError),
     #[error("snapshot {path} is unreadable: {source}", path = path.display())]
     Unreadable { path: PathBuf, source: CodecError },
-    #[error("the manifest of a snapshot says what cannot be: {why}")]
+    #[error("the snapshot manifest is invalid: {why}")]
     Implausible { why: String },
     #[error("snapshot layout version {0} is unknown to this build; upgrade this host")]
     Format(u16),
-    #[error("the site is at feature level {level}, and this build knows {FEATURE_LEVEL}; upgrade quorate on this host")]
+    #[error(
+        "the site is at feature level {level}, but this build supports {FEATURE_LEVEL}; upgrade quorate on this host"
+    )]
     LevelTooHigh { level: u32 },
-    #[error("the state folds to digest {found}, the log says {expected}: memory or code of this host lies")]
+    #[error("the state has digest {found}, but the log has {expected}: this host has faulty memory or a software bug")]
     Digest { expected: Digest, found: Digest },
-    #[error("an entry of the state takes {bytes} bytes, a snapshot holds at most {limit} of one")]
+    #[error("an entry of the state takes {bytes} bytes, but the limit in a snapshot is {limit}")]
     StateTooLarge { bytes: usize, limit: usize },
     #[error("a received part of the snapshot ({part}) does not match its hash; it is fetched again")]
     PartDamaged { part: String },
-    #[error("the piece for offset {offset} of {part} does not continue the {have} bytes that are there")]
+    #[error("the chunk at offset {offset} of {part} does not continue the {have} bytes received so far")]
     PieceMisplaced { part: String, offset: u64, have: u64 },
     #[error("{0} parts of the snapshot have not been received")]
     Incomplete(usize),
 }
 
-/// What the state machine has applied, ready to be written down. Cheap to copy.
+/// The applied state, ready to be written as a snapshot. Cheap to clone.
 #[derive(Debug, Clone, Default)]
 pub struct AppliedState {
     pub fold: Fold,
@@ -80,7 +82,7 @@ impl AppliedState {
     }
 }
 
-/// What openraft passes around as "the snapshot": a manifest, and the folder in which its parts are.
+/// openraft's snapshot data: a manifest and the directory with its parts.
 #[derive(Clone)]
 pub struct SnapshotHandle {
     pub manifest: Arc<Manifest>,
@@ -98,19 +100,19 @@ impl SnapshotHandle {
         Snapshot { meta: self.manifest.meta(), snapshot: self }
     }
 
-    /// The same state and events, at another place in the log: that of the host that pulled it, or none.
+    /// The same state and events at another log position: that of the host that pulled it, or none.
     pub fn at(self, last_applied: Option<LogId>, membership: StoredMembership) -> SnapshotHandle {
         let manifest = Manifest { last_applied, membership, ..(*self.manifest).clone() };
         SnapshotHandle { manifest: Arc::new(manifest), home: self.home }
     }
 
-    /// A piece of a part, for a peer that pulls it; at most [`MAX_CHUNK_BYTES`].
+    /// A chunk of a part, at most [`MAX_CHUNK_BYTES`], for a peer that pulls it.
     pub fn chunk(&self, part: &Part, offset: u64) -> Result<Option<Vec<u8>>, SnapshotError> {
         self.home.chunk(part, offset, MAX_CHUNK_BYTES)
     }
 }
 
-/// The folder of snapshots.
+/// The snapshot directory.
 pub struct Snapshots {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
@@ -132,7 +134,7 @@ impl Snapshots {
         Ok(Some(Manifest::decode(&disk.read(&path)?, &path)?))
     }
 
-    /// Writes the state of a manifest again, which must come out as the very bytes that the manifest names.
+    /// Rewrites the state file of a manifest. The result must match the manifest's hash exactly.
     pub fn rewrite_state(disk: &dyn Disk, dir: &Path, manifest: &Manifest, fold: &Fold) -> Result<(), SnapshotError> {
         let staged = Staged::write_as(disk, dir, fold, manifest.format)?;
         if staged.id != manifest.state {
@@ -141,7 +143,7 @@ impl Snapshots {
         Ok(staged.publish(disk, dir)?)
     }
 
-    /// Reads the current snapshot of a folder, whole: its manifest and its state.
+    /// Loads the manifest and the state of a directory's current snapshot.
     pub fn load(disk: &dyn Disk, dir: &Path) -> Result<Option<(Manifest, AppliedState)>, SnapshotError> {
         disk.create_dir_all(dir)?;
         let Some(manifest) = Self::read_manifest(disk, dir)? else { return Ok(None) };
@@ -170,16 +172,16 @@ impl Snapshots {
         Some(SnapshotHandle { manifest, home: self.clone() })
     }
 
-    /// The newest state up to `seq` that is kept. Blocks.
+    /// The newest retained state at or before `seq`. Blocks.
     pub fn state_before(&self, seq: Seq) -> Result<Option<Fold>, SnapshotError> {
-        // Until it is read, nobody takes the file away.
-        let _one_at_a_time = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
+        // The lock prevents the file from being removed during the read.
+        let _guard = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
         let current = self.lock_current().clone().filter(|manifest| manifest.head.seq <= seq);
         let nearest = current.or_else(|| self.lock_past().nearest(seq).cloned());
         nearest.map(|manifest| state_file::read(self.disk.as_ref(), &self.dir, &manifest)).transpose()
     }
 
-    /// The first seq whose state can be told here.
+    /// The first seq whose state this host can reconstruct.
     pub fn first_state(&self) -> Seq {
         let current = || self.lock_current().as_ref().map(|manifest| manifest.head.seq);
         self.lock_past().first(self.segments.oldest()).or_else(current).unwrap_or(Seq(1))
@@ -195,14 +197,14 @@ impl Snapshots {
 
     /// Writes a snapshot of what was applied; durable on return. Blocks.
     pub fn build(self: &Arc<Self>, applied: &AppliedState) -> Result<SnapshotHandle, SnapshotError> {
-        let _one_at_a_time = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _guard = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
         let fold = &applied.fold;
         if let Some(current) = self.current() {
-            // Another may have been installed since this one was begun.
+            // A newer snapshot may have been installed since this build was requested.
             let kept = (current.manifest.last_applied, current.manifest.head.seq);
-            let asked = (applied.last_applied, fold.head.seq);
-            let covers = kept.0 >= asked.0 && kept.1 >= asked.1;
-            if covers && (kept != asked || current.manifest.membership == applied.membership) {
+            let requested = (applied.last_applied, fold.head.seq);
+            let covers = kept.0 >= requested.0 && kept.1 >= requested.1;
+            if covers && (kept != requested || current.manifest.membership == applied.membership) {
                 return Ok(current);
             }
         }
@@ -227,19 +229,19 @@ impl Snapshots {
             state,
             segments: self.segments.ids_up_to(fold.head.seq).into_iter().filter(kept).collect(),
         })?;
-        // No manifest of this host names them any more.
+        // No local manifest lists these segments any more.
         self.segments.trim(gone_upto)?;
         Ok(handle)
     }
 
-    /// The moment at which a snapshot counts.
+    /// Makes a snapshot the current one. This is its commit point.
     fn publish(self: &Arc<Self>, manifest: Manifest) -> Result<SnapshotHandle, SnapshotError> {
         write_atomically(self.disk.as_ref(), &self.dir.join(CURRENT), &manifest.encode())?;
         let manifest = Arc::new(manifest);
         let before = self.lock_current().replace(manifest.clone());
         let mut past = self.lock_past();
         past.consider(self.disk.as_ref(), &self.dir, &manifest, self.segments.oldest())?;
-        // The one before stays: a peer may be pulling it.
+        // Keep the previous snapshot, because a peer may be pulling it.
         let kept = [&manifest].into_iter().chain(&before).chain(past.manifests());
         let kept: Vec<PathBuf> = kept.map(|kept| state_path(&self.dir, &kept.state)).collect();
         for name in self.disk.list(&self.dir)? {
@@ -251,7 +253,7 @@ impl Snapshots {
         Ok(SnapshotHandle { manifest, home: self.clone() })
     }
 
-    /// A piece of a part; `None` when this host no longer has it. Blocks.
+    /// A chunk of a part; `None` if this host no longer has it. Blocks.
     pub fn chunk(&self, part: &Part, offset: u64, max: u64) -> Result<Option<Vec<u8>>, SnapshotError> {
         match part {
             Part::Segment(id) => Ok(self.segments.chunk(id, offset, max)?),
@@ -267,7 +269,7 @@ impl Snapshots {
         }
     }
 
-    /// Begins, or goes on with, receiving the snapshot of a peer.
+    /// Starts or resumes receiving a peer's snapshot.
     pub fn receive(self: &Arc<Self>, manifest: &[u8]) -> Result<Receiving, SnapshotError> {
         let manifest = Manifest::decode(manifest, &self.incoming.join("manifest"))?;
         manifest.check()?;
@@ -283,7 +285,7 @@ impl Snapshots {
             true => handle,
             false => self.copy_from(handle)?,
         };
-        let _one_at_a_time = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _guard = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
         let manifest = handle.manifest;
         let staged = self.done_path(&Part::State(manifest.state));
         if self.disk.exists(&staged)? {
@@ -298,18 +300,18 @@ impl Snapshots {
                 arrived.push(*id);
             }
         }
-        // Names before the manifest that counts on them.
+        // The file names must be durable before the manifest that refers to them.
         self.disk.sync_dir(self.segments.dir())?;
         self.disk.sync_dir(&self.dir)?;
-        let apart = self.segments.install(&arrived, manifest.head)?;
+        let before_gap = self.segments.install(&arrived, manifest.head)?;
         let own = Manifest { segments: self.segments.ids_up_to(manifest.head.seq), ..Manifest::clone(&manifest) };
         self.publish(own)?;
-        self.segments.discard(&apart)?;
+        self.segments.discard(&before_gap)?;
         self.forget_received()?;
         Ok(AppliedState::of(&manifest, fold))
     }
 
-    /// Lets go of what was received and is not needed. Blocks.
+    /// Removes received files that are no longer needed. Blocks.
     pub fn forget_received(&self) -> Result<(), SnapshotError> {
         for name in self.disk.list(&self.incoming)? {
             self.disk.remove(&self.incoming.join(name))?;
@@ -320,8 +322,8 @@ impl Snapshots {
     fn copy_from(self: &Arc<Self>, handle: SnapshotHandle) -> Result<SnapshotHandle, SnapshotError> {
         let receiving = self.receive(&handle.manifest.encode())?;
         while let Some((part, offset)) = receiving.wants()? {
-            let piece = handle.chunk(&part, offset)?;
-            receiving.write(&part, offset, &piece.ok_or(SnapshotError::Incomplete(1))?)?;
+            let chunk = handle.chunk(&part, offset)?;
+            receiving.write(&part, offset, &chunk.ok_or(SnapshotError::Incomplete(1))?)?;
         }
         receiving.finish()
     }

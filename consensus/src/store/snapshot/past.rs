@@ -1,5 +1,5 @@
-//! States of former times: those of some snapshots stay when their snapshots go. The state at any seq is folded from the nearest before it, so
-//! events stay back to one of them.
+//! Retained past states. The state files of some snapshots are kept after those are replaced. The state at any seq is
+//! folded from the nearest earlier one, so events are kept back to a retained state.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use super::state_file::state_path;
 use crate::store::disk::{Disk, DiskError, write_atomically};
 
 const SUFFIX: &str = ".past";
-/// Into about so many parts they divide what is kept of the log.
+/// The retained states divide the retained log into about this many parts.
 const PARTS: u64 = 8;
 
 /// Oldest first.
@@ -19,7 +19,7 @@ const PARTS: u64 = 8;
 pub struct Past(Vec<Arc<Manifest>>);
 
 impl Past {
-    /// What is in the folder. One that cannot be read is worth nothing any more.
+    /// Loads the retained states in the directory, and removes unreadable ones.
     pub fn open(disk: &dyn Disk, dir: &Path) -> Result<Past, DiskError> {
         let mut kept = Vec::new();
         for name in disk.list(dir)?.into_iter().filter(|name| name.ends_with(SUFFIX)) {
@@ -33,11 +33,11 @@ impl Past {
         Ok(Past(kept))
     }
 
-    /// Up to where events may go that are no longer wanted up to `unwanted`.
+    /// The seq up to which events may be removed, given that they are not needed up to `unwanted`.
     pub fn may_go(&self, unwanted: Seq, oldest: Seq) -> Seq {
         match self.nearest(unwanted) {
             Some(manifest) => manifest.head.seq,
-            // The empty state is where everything begins.
+            // Folding can still start from the empty state, which needs all events.
             None if oldest <= Seq(1) => Seq::ZERO,
             None => unwanted,
         }
@@ -47,7 +47,7 @@ impl Past {
         self.0.iter().rfind(|manifest| manifest.head.seq <= seq)
     }
 
-    /// The first seq whose state can be told, where events are kept from `oldest` on.
+    /// The first seq whose state can be reconstructed, if events are kept from `oldest`.
     pub fn first(&self, oldest: Seq) -> Option<Seq> {
         match oldest <= Seq(1) {
             true => Some(Seq(1)),
@@ -55,7 +55,8 @@ impl Past {
         }
     }
 
-    /// Keeps the state of a new snapshot where the one before lies far enough back, and forgets those whose next events are gone.
+    /// Retains the state of a new snapshot if the previous one is far enough back, and drops states whose following
+    /// events are gone.
     pub fn consider(&mut self, disk: &dyn Disk, dir: &Path, new: &Manifest, oldest: Seq) -> Result<(), DiskError> {
         let gone = self.0.partition_point(|manifest| manifest.head.seq.next() < oldest);
         self.0.drain(..gone).try_for_each(|manifest| disk.remove(&path(dir, &manifest)))?;

@@ -1,16 +1,16 @@
-//! A snapshot on its way in.
+//! Receives the parts of a snapshot from a peer.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use super::{Manifest, Part, SnapshotError, SnapshotHandle, Snapshots};
 
-/// What has arrived stays when the transfer breaks off.
+/// An incoming snapshot. Received data is kept if the transfer is interrupted.
 pub struct Receiving {
     home: Arc<Snapshots>,
     manifest: Arc<Manifest>,
     parts: Vec<Part>,
-    /// Those before this one are here: a long history has thousands, and each piece asks anew.
+    /// The parts before this index are complete. Avoids rechecking thousands of parts for each chunk.
     complete: AtomicUsize,
 }
 
@@ -19,7 +19,7 @@ impl Receiving {
         Receiving { home, manifest: Arc::new(manifest), parts, complete: AtomicUsize::new(0) }
     }
 
-    /// The next piece to ask for: a part, and from where. `None` when all is here. Blocks.
+    /// The part and offset of the next chunk to request. `None` if all parts are complete. Blocks.
     pub fn wants(&self) -> Result<Option<(Part, u64)>, SnapshotError> {
         for (index, part) in self.parts.iter().enumerate().skip(self.complete.load(Ordering::Relaxed)) {
             self.complete.store(index, Ordering::Relaxed);
@@ -32,7 +32,7 @@ impl Receiving {
                 false => 0,
             };
             if have >= part.bytes() {
-                // It was complete but not yet checked when the transfer broke off.
+                // The part was complete but not yet verified when the transfer was interrupted.
                 self.check(part)?;
                 continue;
             }
@@ -41,7 +41,7 @@ impl Receiving {
         Ok(None)
     }
 
-    /// Adds a piece; the last one of a part has it checked and synced. Blocks.
+    /// Writes a chunk. After the last chunk of a part, verifies and syncs the part. Blocks.
     pub fn write(&self, part: &Part, offset: u64, bytes: &[u8]) -> Result<(), SnapshotError> {
         let path = self.home.part_path(part);
         let file = match self.home.disk.exists(&path)? {
@@ -72,7 +72,7 @@ impl Receiving {
         Ok(disk.sync_dir(&self.home.incoming)?)
     }
 
-    /// Everything is here, checked and synced: what to hand to openraft. Blocks.
+    /// Returns the handle for openraft, if all parts are verified and synced. Blocks.
     pub fn finish(&self) -> Result<SnapshotHandle, SnapshotError> {
         let mut lacking = 0;
         for part in &self.parts {

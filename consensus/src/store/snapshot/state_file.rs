@@ -24,10 +24,10 @@ use crate::store::disk::{Disk, DiskError, DiskFile};
 
 /// Every host of a site at this level reads entries.
 const ENTRIES_FROM_LEVEL: u32 = 4;
-/// Read and written at once.
-const PIECE_BYTES: usize = 256 << 10;
-/// A large state goes to the device in portions: the log's next sync waits for one of them, not for all of it.
-const SYNC_EVERY_BYTES: u64 = 8 << 20;
+/// The size of one read or write.
+const CHUNK_BYTES: usize = 256 << 10;
+/// A large state is synced in portions, so that the log's next sync waits for one portion at most.
+const SYNC_INTERVAL_BYTES: u64 = 8 << 20;
 const STAGED: &str = "state.tmp";
 
 /// The state as one value.
@@ -44,16 +44,16 @@ struct StateHead {
     stamp: Stamp,
 }
 
-/// A state file that is durable and has no name yet.
+/// A durable state file that still has its temporary name.
 pub struct Staged {
     pub id: StateId,
-    /// What a manifest that names it says of its layout.
+    /// The manifest format that corresponds to its layout.
     pub format: u16,
     path: PathBuf,
 }
 
 impl Staged {
-    /// Writes the state in the form that every host of its site reads.
+    /// Writes the state in a format that every host of the site can read.
     pub fn write(disk: &dyn Disk, dir: &Path, fold: &Fold) -> Result<Staged, SnapshotError> {
         let level = fold.state.site.as_ref().map_or(0, |site| site.feature_level);
         let may_fit = level < ENTRIES_FROM_LEVEL && fold.state.bytes() <= MAX_PAYLOAD as u64;
@@ -63,7 +63,7 @@ impl Staged {
         Staged::write_entries(disk, dir, fold)
     }
 
-    /// The same in the form that a manifest is about.
+    /// Writes the state in the given manifest format.
     pub fn write_as(disk: &dyn Disk, dir: &Path, fold: &Fold, format: u16) -> Result<Staged, SnapshotError> {
         match format {
             MANIFEST_FORMAT => Staged::write_whole(disk, dir, fold)?.ok_or(SnapshotError::Format(format)),
@@ -91,7 +91,7 @@ impl Staged {
         writer.finish(MANIFEST_FORMAT_ENTRIES)
     }
 
-    /// Gives it its name, that of its content; durable on return.
+    /// Renames the file to its content hash. Durable on return.
     pub fn publish(self, disk: &dyn Disk, dir: &Path) -> Result<(), DiskError> {
         disk.rename(&self.path, &state_path(dir, &self.id))?;
         disk.sync_dir(dir)
@@ -123,7 +123,7 @@ impl Writer {
             return Err(SnapshotError::StateTooLarge { bytes: payload.len(), limit: MAX_PAYLOAD });
         }
         self.waiting.extend_from_slice(&codec::seal(kind, payload));
-        if self.waiting.len() >= PIECE_BYTES {
+        if self.waiting.len() >= CHUNK_BYTES {
             self.write_out()?;
         }
         Ok(())
@@ -134,7 +134,7 @@ impl Writer {
         self.file.write_at(self.written, &self.waiting)?;
         self.written += self.waiting.len() as u64;
         self.waiting.clear();
-        if self.written - self.synced >= SYNC_EVERY_BYTES {
+        if self.written - self.synced >= SYNC_INTERVAL_BYTES {
             self.file.sync_data()?;
             self.synced = self.written;
         }
@@ -163,14 +163,14 @@ pub fn read(disk: &dyn Disk, dir: &Path, manifest: &Manifest) -> Result<Fold, Sn
             let mut state = State::default();
             while !reader.is_at_end() {
                 state.restore(reader.next_value(RecordKind::StateEntry)?);
-                known_level(&state)?;
+                check_feature_level(&state)?;
             }
             Fold { state, head, stamp }
         }
     };
-    known_level(&fold.state)?;
+    check_feature_level(&fold.state)?;
     reader.finish()?;
-    // Each entry was hashed as it was put back.
+    // Each entry was hashed when it was restored.
     let found = fold.state.digest();
     match found == manifest.digest && fold.head == manifest.head {
         true => Ok(fold),
@@ -178,8 +178,8 @@ pub fn read(disk: &dyn Disk, dir: &Path, manifest: &Manifest) -> Result<Fold, Sn
     }
 }
 
-/// The site is the first entry, so a build is told what it lacks before it meets an entry that it does not know.
-fn known_level(state: &State) -> Result<(), SnapshotError> {
+/// The site is the first entry, so an old build reports the feature level before it reaches an unknown entry.
+fn check_feature_level(state: &State) -> Result<(), SnapshotError> {
     match state.site.as_ref().map_or(0, |site| site.feature_level) {
         level if level > FEATURE_LEVEL => Err(SnapshotError::LevelTooHigh { level }),
         _ => Ok(()),
@@ -189,23 +189,23 @@ fn known_level(state: &State) -> Result<(), SnapshotError> {
 /// blake3 of a whole file, read in pieces.
 pub fn hash_file(file: &dyn DiskFile) -> Result<[u8; 32], DiskError> {
     let (len, mut offset, mut hasher) = (file.len()?, 0, blake3::Hasher::new());
-    let mut piece = vec![0; PIECE_BYTES];
+    let mut chunk = vec![0; CHUNK_BYTES];
     while offset < len {
-        let take = (len - offset).min(PIECE_BYTES as u64) as usize;
-        file.read_at(offset, &mut piece[..take])?;
-        hasher.update(&piece[..take]);
+        let take = (len - offset).min(CHUNK_BYTES as u64) as usize;
+        file.read_at(offset, &mut chunk[..take])?;
+        hasher.update(&chunk[..take]);
         offset += take as u64;
     }
     Ok(*hasher.finalize().as_bytes())
 }
 
-/// Takes record after record, holding no more than a piece of the file or one record.
+/// Reads records one by one, buffering at most one chunk or one record.
 struct Reader {
     file: Arc<dyn DiskFile>,
     path: PathBuf,
     id: StateId,
     hasher: blake3::Hasher,
-    /// What was read and not yet taken begins at `taken`.
+    /// The read buffer. Its unconsumed part starts at `taken`.
     window: Vec<u8>,
     taken: usize,
     read: u64,
@@ -232,17 +232,19 @@ impl Reader {
                     self.taken += used;
                     return Ok(value);
                 }
-                Err(CodecError::Truncated { have, need }) if self.read < self.id.bytes => self.read_on(need - have)?,
+                Err(CodecError::Truncated { have, need }) if self.read < self.id.bytes => {
+                    self.fill_buffer(need - have)?
+                }
                 Err(source) => return Err(self.unreadable(source)),
             }
         }
     }
 
-    fn read_on(&mut self, at_least: usize) -> Result<(), DiskError> {
+    fn fill_buffer(&mut self, at_least: usize) -> Result<(), DiskError> {
         self.window.drain(..self.taken);
         self.taken = 0;
         let have = self.window.len();
-        let len = (at_least.max(PIECE_BYTES) as u64).min(self.id.bytes - self.read) as usize;
+        let len = (at_least.max(CHUNK_BYTES) as u64).min(self.id.bytes - self.read) as usize;
         self.window.resize(have + len, 0);
         self.file.read_at(self.read, &mut self.window[have..])?;
         self.hasher.update(&self.window[have..]);
@@ -250,7 +252,7 @@ impl Reader {
         Ok(())
     }
 
-    /// Everything was taken, and it was what the manifest names.
+    /// Checks that the whole file was consumed and matches the manifest's hash.
     fn finish(self) -> Result<(), SnapshotError> {
         let left = self.window.len() - self.taken + (self.id.bytes - self.read) as usize;
         match *self.hasher.finalize().as_bytes() == self.id.hash && left == 0 {

@@ -1,7 +1,7 @@
-//! Where each entry of the write-ahead log lies, in little memory: a mark every 64 KiB, and a scan between marks.
+//! A compact index of the write-ahead log: one mark every 64 KiB, with a scan between marks.
 //!
-//! A *run* is a stretch of one segment whose entries have rising indexes. A truncation cuts runs from the end; entries
-//! written later begin a new run, so a reader never meets an entry that was overruled.
+//! A *run* is a range of one segment whose entries have ascending indexes. A truncation shortens the last runs, and
+//! later entries start a new run, so a reader never sees a truncated entry.
 
 use std::sync::Arc;
 
@@ -10,8 +10,8 @@ use super::record::{self, WalRecord};
 use crate::store::disk::DiskFile;
 use crate::types::Entry;
 
-/// Distance of marks.
-const MARK_EVERY_BYTES: u64 = 64 << 10;
+/// The distance between marks.
+const MARK_INTERVAL_BYTES: u64 = 64 << 10;
 
 struct Run {
     segment: u64,
@@ -21,7 +21,7 @@ struct Run {
     last: u64,
     /// End of the last entry that was written into this run.
     end: u64,
-    /// (index, offset), rising; the first is the run's first entry.
+    /// (index, offset), ascending. The first is the run's first entry.
     marks: Vec<(u64, u64)>,
 }
 
@@ -29,11 +29,11 @@ struct Run {
 #[derive(Default)]
 pub struct WalIndex {
     runs: Vec<Run>,
-    /// The next entry begins a run of its own.
+    /// The next entry starts a new run.
     cut: bool,
 }
 
-/// What to read for a range of entries: made under a lock, used outside of it.
+/// The byte range to read for a range of entries. Created under the lock, and executed outside it.
 #[derive(Clone)]
 pub struct ReadPlan {
     segment: u64,
@@ -45,13 +45,13 @@ pub struct ReadPlan {
 }
 
 impl WalIndex {
-    /// Notes an entry. The caller has checked that its index follows.
+    /// Indexes an entry. The caller has checked that its index is consecutive.
     pub fn add(&mut self, segment: u64, file: &Arc<dyn DiskFile>, index: u64, offset: u64, len: u64) {
         match self.runs.last_mut() {
             Some(run) if run.segment == segment && !self.cut => {
                 run.last = index;
                 run.end = offset + len;
-                if run.marks.last().is_none_or(|(_, marked)| offset - marked >= MARK_EVERY_BYTES) {
+                if run.marks.last().is_none_or(|(_, marked)| offset - marked >= MARK_INTERVAL_BYTES) {
                     run.marks.push((index, offset));
                 }
             }
@@ -64,7 +64,7 @@ impl WalIndex {
         }
     }
 
-    /// Forgets entries from `index` on.
+    /// Removes the entries from `index` on.
     pub fn truncate_from(&mut self, index: u64) {
         while self.runs.last().is_some_and(|run| run.first >= index) {
             self.runs.pop();
@@ -76,7 +76,7 @@ impl WalIndex {
         self.cut = true;
     }
 
-    /// Forgets runs that end before `index`.
+    /// Removes the runs that end before `index`.
     pub fn purge_before(&mut self, index: u64) {
         self.runs.retain(|run| run.last >= index);
     }
@@ -86,7 +86,7 @@ impl WalIndex {
         self.runs.iter().map(|run| run.segment).min()
     }
 
-    /// The piece of one run that holds the first entries of `from..=upto`, not much longer than the limit.
+    /// The part of one run that contains the first entries of `from..=upto`, not much longer than the limit.
     pub fn plan(&self, from: u64, upto: u64, limit_bytes: usize) -> Option<ReadPlan> {
         let at = self.runs.partition_point(|run| run.last < from);
         let run = self.runs.get(at).filter(|run| run.first <= from)?;

@@ -1,9 +1,9 @@
-//! The write-ahead log: entries in preallocated segment files, one `fdatasync` a write group.
+//! The write-ahead log: entries in preallocated segment files, with one `fdatasync` per write group.
 //!
-//! Nothing is ever overwritten: a truncation is a record of its own, so a power cut between truncation and the entries
-//! that replace the old ones cannot bring the old ones back. One writer owns [`Wal`]; readers share [`WalIndex`].
+//! Nothing is ever overwritten. A truncation is a separate record, so a power cut between it and the replacing entries
+//! cannot restore the old ones. One writer owns [`Wal`]; readers share [`WalIndex`].
 //!
-//! - [`record`]: the bytes; [`scan`]: reading them at start; [`index`]: finding them later.
+//! - [`record`]: the format. [`scan`]: reads it at start. [`index`]: locates entries later.
 
 pub mod index;
 pub mod record;
@@ -36,9 +36,9 @@ pub enum WalError {
     Damaged { segment: u64, why: String },
 }
 
-/// Told about the log's content, in order, while it is opened and written.
+/// Observes the log's records, in order, while the log is opened and written.
 pub trait Follow {
-    /// Refuses, in words, an entry that cannot follow the one before it.
+    /// Returns an error message for an entry that does not follow the previous one.
     fn entry(
         &mut self,
         segment: u64,
@@ -51,7 +51,7 @@ pub trait Follow {
     fn reset(&mut self, purged: LogId);
 }
 
-/// The next segment's file, made ready while the present one fills.
+/// The next segment's file, preallocated while the current one fills.
 #[derive(Clone, Default)]
 struct Spare(Arc<std::sync::Mutex<SpareState>>);
 
@@ -85,7 +85,7 @@ pub struct Wal {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
     segment_bytes: u64,
-    /// Segments on disk, rising; the last is the one that is written.
+    /// The segment numbers on disk, ascending. The last is being written.
     segments: Vec<u64>,
     file: Arc<dyn DiskFile>,
     file_len: u64,
@@ -105,13 +105,13 @@ fn segment_path(dir: &Path, number: u64) -> PathBuf {
 }
 
 impl Wal {
-    /// Whether a folder holds a log.
+    /// Whether a directory contains a log.
     pub fn exists(disk: &dyn Disk, dir: &Path) -> Result<bool, DiskError> {
         disk.create_dir_all(dir)?;
         Ok(disk.list(dir)?.iter().any(|name| name.ends_with(SUFFIX)))
     }
 
-    /// Opens the log of a folder, or begins one, and tells `follow` all that it holds.
+    /// Opens or creates the log in a directory, and replays its records to `follow`.
     pub fn open(
         disk: Arc<dyn Disk>,
         dir: &Path,
@@ -149,7 +149,8 @@ impl Wal {
             if let Some((before, end)) = previous
                 && header.previous_end != end
             {
-                let why = format!("it ends at byte {end}, it ended at byte {} when it was closed", header.previous_end);
+                let why =
+                    format!("it ends at byte {end}, but ended at byte {} when it was closed", header.previous_end);
                 return Err(WalError::Damaged { segment: before, why });
             }
             let scanned = scan::records(&bytes, start, |offset, len, record| {
@@ -167,7 +168,7 @@ impl Wal {
                 if number != last {
                     return Err(damaged(format!("the record at byte {} is unreadable", scanned.end)));
                 }
-                // Zeros up to the file's end: a later write must never be followed by bytes of this one.
+                // Zero the rest of the file, so that no bytes of the torn write follow a later one.
                 file.write_at(scanned.end as u64, &vec![0; bytes.len() - scanned.end])?;
                 file.sync_data()?;
                 opened.torn_tail_cut = true;
@@ -190,15 +191,15 @@ impl Wal {
             let mut record = record::encode(self.end as u32, RecordRef::Entry(entry));
             if !self.fits(group.len() + record.len()) {
                 written += self.write_group(&mut group)?;
-                self.tell(&mut placed, entries, follow)?;
-                self.make_room(record.len())?;
+                self.notify(&mut placed, entries, follow)?;
+                self.roll_over(record.len())?;
                 record = record::encode(self.end as u32, RecordRef::Entry(entry));
             }
             placed.push((position, self.end + group.len() as u64, record.len() as u64));
             group.extend_from_slice(&record);
         }
         written += self.write_group(&mut group)?;
-        self.tell(&mut placed, entries, follow)?;
+        self.notify(&mut placed, entries, follow)?;
         Ok(written)
     }
 
@@ -238,7 +239,7 @@ impl Wal {
         self.segments.len() as u64 * self.segment_bytes
     }
 
-    /// Work that makes the next segment ready, when half of this one is full and none is ready yet.
+    /// A closure that preallocates the next segment, if this one is half full and no spare exists.
     pub fn spare_work(&self) -> Option<impl FnOnce() -> Result<(), DiskError> + Send + 'static> {
         if self.end * 2 < self.file_len {
             return None;
@@ -275,7 +276,7 @@ impl Wal {
         Ok(written)
     }
 
-    fn tell(
+    fn notify(
         &self,
         placed: &mut Vec<(usize, u64, u64)>,
         entries: &[Entry],
@@ -292,14 +293,14 @@ impl Wal {
     fn control(&mut self, record: RecordRef<'_>) -> Result<(), WalError> {
         let len = record::encode(self.end as u32, record).len();
         if !self.fits(len) {
-            self.make_room(len)?;
+            self.roll_over(len)?;
         }
         self.write_group(&mut record::encode(self.end as u32, record))?;
         Ok(())
     }
 
-    /// Goes on in a new segment that holds at least `len` bytes of records.
-    fn make_room(&mut self, len: usize) -> Result<(), WalError> {
+    /// Rolls over to a new segment with space for at least `len` bytes of records.
+    fn roll_over(&mut self, len: usize) -> Result<(), WalError> {
         let number = self.number() + 1;
         let need = len as u64 + 128;
         let spare = if need <= self.segment_bytes { self.spare.take() } else { None };

@@ -1,8 +1,8 @@
-//! What the write-ahead log writes, byte for byte.
+//! The on-disk format of the write-ahead log.
 //!
-//! A segment file is a header record, then log records, then zeros. A log record's payload begins with the offset at
-//! which its *write group* began: the writer syncs a group before it writes the next, so a valid record of a later
-//! group proves that everything before that group was once durable. That tells a torn tail from damage.
+//! A segment file is a header record, then log records, then zeros. A log record's payload starts with the offset of
+//! its *write group*. The writer syncs each group before it writes the next, so a valid record of a later group proves
+//! that everything before that group was durable. That distinguishes a torn tail from corruption.
 
 use serde::{Deserialize, Serialize};
 use statemachine::codec::{self, CodecError, MAX_PAYLOAD, RecordKind};
@@ -19,15 +19,15 @@ pub struct SegmentHeader {
     pub format: u16,
     /// Segments are numbered from 1 without gaps.
     pub number: u64,
-    /// Where the records of the segment before ended: its tail cannot get lost unseen.
+    /// Where the previous segment's records ended, so that a lost tail is detected.
     pub previous_end: u64,
 }
 
-/// A record's meaning.
+/// A decoded log record.
 #[derive(Debug, Clone, PartialEq)]
 pub enum WalRecord {
     Entry(Entry),
-    /// Entries after this one are no longer part of the log (a new leader overruled them).
+    /// The entries after this one were truncated by a new leader.
     Truncate(Option<LogId>),
     /// The log is empty and continues after this id (a snapshot was installed beyond its end).
     Reset(LogId),
@@ -74,7 +74,7 @@ pub enum RecordRef<'a> {
     Reset(LogId),
 }
 
-/// Takes the record at the start of `bytes`: its group's start, its meaning and its length.
+/// Decodes the record at the start of `bytes`. Returns its group's start, the record and its length.
 pub fn decode_prefix(bytes: &[u8]) -> Result<(u32, WalRecord, usize), CodecError> {
     let (payload, used) = codec::open_prefix(RecordKind::RaftEntry, bytes, MAX_PAYLOAD)?;
     let Some((prefix, body)) = payload.split_first_chunk::<PREFIX_LEN>() else {
@@ -92,7 +92,7 @@ pub fn decode_prefix(bytes: &[u8]) -> Result<(u32, WalRecord, usize), CodecError
     Ok((group_start, record, used))
 }
 
-/// The group start of a record, if `bytes` begin with a valid one of any meaning.
+/// The group start, if `bytes` start with an intact record of any type.
 pub fn group_start_of(bytes: &[u8]) -> Option<u32> {
     let (payload, _) = codec::open_prefix(RecordKind::RaftEntry, bytes, MAX_PAYLOAD).ok()?;
     let prefix = payload.first_chunk::<4>()?;

@@ -1,11 +1,11 @@
-//! Reading a segment at start, and telling a torn tail from damage. Pure: bytes in, records out.
+//! Scans a segment at start, and distinguishes a torn tail from corruption. Pure: bytes in, records out.
 
 use memchr::memmem;
 use statemachine::codec::{self, CodecError, HEADER_LEN, MAGIC, RecordKind};
 
 use super::record::{self, SegmentHeader, WAL_FORMAT, WalRecord};
 
-/// Longest header record that is looked for.
+/// The maximum length of a header record.
 const MAX_SEGMENT_HEADER_LEN: usize = 64;
 
 /// Why a segment cannot be trusted.
@@ -17,7 +17,7 @@ pub enum Damage {
     Format(u16),
     #[error("the record at byte {offset} is unreadable ({why}) and acknowledged records follow it")]
     Middle { offset: usize, why: CodecError },
-    #[error("the record at byte {offset} is intact and cannot be understood ({why}); upgrade this host")]
+    #[error("the record at byte {offset} is intact but cannot be decoded ({why}); upgrade this host")]
     Meaning { offset: usize, why: CodecError },
 }
 
@@ -26,11 +26,11 @@ pub enum Damage {
 pub struct ScanEnd {
     /// First byte after the last good record.
     pub end: usize,
-    /// Something was there that never became durable as a whole: to be zeroed.
+    /// An incomplete write follows, which must be zeroed.
     pub torn: bool,
 }
 
-/// Reads the header record: it and its length.
+/// Reads the header record, and returns it with its length.
 pub fn header(bytes: &[u8]) -> Result<(SegmentHeader, usize), Damage> {
     let (payload, used) =
         codec::open_prefix(RecordKind::WalHeader, bytes, MAX_SEGMENT_HEADER_LEN).map_err(Damage::Header)?;
@@ -43,8 +43,8 @@ pub fn header(bytes: &[u8]) -> Result<(SegmentHeader, usize), Damage> {
 
 /// Visits every record after the header with its offset and length.
 ///
-/// A record that does not check out ends the log, unless a valid record follows whose group began after it: that group
-/// was written only once everything before it was durable, so what is missing was acknowledged and is lost.
+/// An invalid record ends the log, unless a valid record of a later group follows. That group was written only after
+/// everything before it was durable, so acknowledged data is lost.
 pub fn records<E>(
     bytes: &[u8],
     start: usize,
@@ -61,16 +61,16 @@ pub fn records<E>(
                 if record::group_start_of(&bytes[offset..]).is_some() {
                     return Ok(Err(Damage::Meaning { offset, why }));
                 }
-                return Ok(judge_tail(bytes, offset, why));
+                return Ok(classify_tail(bytes, offset, why));
             }
         }
     }
     Ok(Ok(ScanEnd { end: offset, torn: !is_zero(&bytes[offset..]) }))
 }
 
-fn judge_tail(bytes: &[u8], offset: usize, why: CodecError) -> Result<ScanEnd, Damage> {
+fn classify_tail(bytes: &[u8], offset: usize, why: CodecError) -> Result<ScanEnd, Damage> {
     let tail = &bytes[offset..];
-    // What every start finds behind the last record: preallocated space, megabytes of it.
+    // The normal case: megabytes of preallocated zeros follow the last record.
     if is_zero(tail) {
         return Ok(ScanEnd { end: offset, torn: false });
     }

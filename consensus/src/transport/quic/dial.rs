@@ -1,4 +1,4 @@
-//! Our connections to peers: dialled when first needed, kept, replaced when dead.
+//! Outgoing connections to peers: opened on first use, reused, and replaced when closed.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -16,8 +16,8 @@ use super::frame::{self, RequestFrame};
 use super::{Channel, Peer, PeerStream, QuicSink, QuicSource, TransportError, URGENT};
 use crate::pki;
 
-/// One connection a peer. A handshake runs to its own end, however little time its callers have: a caller that gives up after
-/// a heartbeat's time must not end the handshake with it, or a peer whose handshake takes longer than that is never reached.
+/// One connection per peer. A handshake runs in its own task, independent of its callers' timeouts. Otherwise a peer
+/// whose handshake takes longer than a heartbeat timeout would never be reached.
 pub(super) struct Dialer {
     caller: Caller,
     links: Mutex<BTreeMap<HostId, Arc<Link>>>,
@@ -27,19 +27,19 @@ pub(super) struct Dialer {
 #[derive(Clone)]
 struct Caller {
     site: SiteId,
-    ways: Ways,
+    endpoints: Endpoints,
     config: quinn::ClientConfig,
 }
 
-/// Where connections begin: the socket that listens, and one of the other family.
+/// The endpoints for outgoing connections: the listening socket, and one for the other address family.
 #[derive(Clone)]
-pub(super) struct Ways(pub Endpoint, pub Option<Endpoint>);
+pub(super) struct Endpoints(pub Endpoint, pub Option<Endpoint>);
 
-impl Ways {
+impl Endpoints {
     fn to(&self, address: SocketAddr) -> Result<&Endpoint, String> {
-        let is_near = self.0.local_addr().is_ok_and(|own| own.is_ipv4() == address.is_ipv4());
-        let way = if is_near { Some(&self.0) } else { self.1.as_ref() };
-        way.ok_or_else(|| format!("this host has no IPv{}", if address.is_ipv4() { 4 } else { 6 }))
+        let is_same_family = self.0.local_addr().is_ok_and(|own| own.is_ipv4() == address.is_ipv4());
+        let endpoint = if is_same_family { Some(&self.0) } else { self.1.as_ref() };
+        endpoint.ok_or_else(|| format!("this host has no IPv{}", if address.is_ipv4() { 4 } else { 6 }))
     }
 }
 
@@ -64,7 +64,7 @@ impl Link {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The handshake that is under way or was finished for this address, else a new one.
+    /// The connection or the handshake in progress for this address, or else a new handshake.
     fn dial(self: &Arc<Self>, to: &Peer, caller: &Caller) -> Dialling {
         let mut state = self.state();
         match &*state {
@@ -93,7 +93,7 @@ impl Link {
 
     fn end_dialling(&self, address: &str, connection: Option<&Connection>) {
         let mut state = self.state();
-        // Another address may be dialled by now; its handshake is the one that counts.
+        // A handshake to a newer address may have started, and takes precedence.
         if matches!(&*state, LinkState::Dialling(dialled, _) if dialled == address) {
             *state =
                 connection.map_or(LinkState::Down, |connection| LinkState::Up(address.to_owned(), connection.clone()));
@@ -109,8 +109,8 @@ impl Link {
 }
 
 impl Dialer {
-    pub(super) fn new(site: SiteId, ways: Ways, config: quinn::ClientConfig) -> Dialer {
-        Dialer { caller: Caller { site, ways, config }, links: Mutex::default() }
+    pub(super) fn new(site: SiteId, endpoints: Endpoints, config: quinn::ClientConfig) -> Dialer {
+        Dialer { caller: Caller { site, endpoints, config }, links: Mutex::default() }
     }
 
     fn link(&self, host: HostId) -> Arc<Link> {
@@ -131,11 +131,13 @@ impl Dialer {
         let timeout_ms = u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX);
         let host = to.host;
         let (mut send, mut receive) = self.request(&to, RequestFrame { channel, timeout_ms, body }).await?;
-        // A refused stream shows up here; the answer below says why.
+        // If the stream was rejected, the response below has the reason.
         let _ = send.finish();
         let response = frame::read_record(host, &mut receive, RecordKind::PeerResponse).await?;
-        let response = response
-            .ok_or_else(|| TransportError::Closed { host, why: "it ended the request without an answer".to_owned() })?;
+        let response = response.ok_or_else(|| TransportError::Closed {
+            host,
+            why: "it closed the request without a response".to_owned(),
+        })?;
         frame::decode_response(host, response)
     }
 
@@ -171,11 +173,11 @@ impl Dialer {
 impl Caller {
     async fn dial(&self, to: &Peer) -> Result<Connection, String> {
         let address = self.resolve(to).await?;
-        // TLS checks this name against the certificate: it is that host of this site, or nobody.
+        // TLS verifies this name against the certificate, so only that host of this site is accepted.
         let name = pki::server_name(self.site, to.host);
         let failed = |error: &dyn std::error::Error| format!("{address}: {error}");
-        let way = self.ways.to(address)?;
-        let connecting = way.connect_with(self.config.clone(), address, &name).map_err(|error| failed(&error))?;
+        let endpoint = self.endpoints.to(address)?;
+        let connecting = endpoint.connect_with(self.config.clone(), address, &name).map_err(|error| failed(&error))?;
         connecting.await.map_err(|error| failed(&error))
     }
 
@@ -187,7 +189,7 @@ impl Caller {
             .await
             .map_err(|error| format!("{} does not resolve: {error}", to.address))?;
         found
-            .find(|address| self.ways.to(*address).is_ok())
+            .find(|address| self.endpoints.to(*address).is_ok())
             .ok_or_else(|| format!("{} has no address that this host can use", to.address))
     }
 }

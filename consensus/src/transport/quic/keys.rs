@@ -1,9 +1,9 @@
-//! The two keys that make a restarted host reachable at once.
+//! The two persistent keys that make a restarted host reachable immediately.
 //!
-//! A peer that still holds a connection to our former life sends packets that we cannot decrypt. We answer with a
-//! stateless reset only if the reset key is the old one, and we get as far as answering only if the connection id
-//! validates under the old connection-id key. With both persisted the old connection dies in one round trip; with
-//! either missing it lives until its idle timeout (measured: 30 s at quinn's defaults).
+//! A peer that still has a connection from before the restart sends packets that we cannot decrypt. Our stateless reset
+//! is valid only with the old reset key, and is sent only if the connection ID validates under the old connection ID
+//! key. With both keys, the old connection ends in one round trip. Without either, it lasts until its idle timeout
+//! (measured: 30 s at quinn's defaults).
 
 use std::path::Path;
 use std::sync::Arc;
@@ -32,15 +32,19 @@ impl TransportKeys {
         TransportKeys::from_bytes(&bytes)
     }
 
-    /// Reads the keys, or makes them at the first start. A file of the wrong length is replaced: the keys protect
-    /// nothing but the speed of reconnection.
+    /// Reads the keys, or generates them at the first start. A file of the wrong length is replaced, because the keys
+    /// only speed up reconnection.
     pub fn load_or_create(path: &Path, entropy: &dyn Entropy) -> Result<TransportKeys, PkiError> {
         match std::fs::read(path) {
             Ok(bytes) => {
                 if let Ok(bytes) = <&[u8; FILE_LEN]>::try_from(bytes.as_slice()) {
                     return Ok(TransportKeys::from_bytes(bytes));
                 }
-                tracing::warn!("{} has {} bytes instead of {FILE_LEN}; making new keys", path.display(), bytes.len());
+                tracing::warn!(
+                    "{} has {} bytes instead of {FILE_LEN}; generating new keys",
+                    path.display(),
+                    bytes.len()
+                );
             }
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
             Err(source) => return Err(PkiError::File { operation: "read", path: path.to_owned(), source }),

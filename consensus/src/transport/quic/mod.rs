@@ -1,9 +1,9 @@
-//! The transport of the product: QUIC with mutual TLS 1.3.
+//! The production transport: QUIC with mutual TLS 1.3.
 //!
-//! Each host dials its own connection to each peer and serves on the connections that others dial, over one UDP socket.
-//! Bulk (snapshot chunks) is dialled from a second socket: what a host pulls arrives there, so it cannot push heartbeats
-//! out of the receive buffer of the first. [`dial`] keeps the connections, [`serve`] answers, [`keys`]
-//! holds the two keys without which a restarted host stays unreachable for half a minute.
+//! Each host opens its own connection to each peer and serves the connections that peers open, over one UDP socket.
+//! Bulk data (snapshot chunks) is pulled over a second socket, so that it cannot displace heartbeats from the first
+//! one's receive buffer. [`dial`] manages outgoing connections and [`serve`] incoming ones. [`keys`] persists the two
+//! keys without which a restarted host stays unreachable for half a minute.
 
 mod dial;
 pub mod keys;
@@ -23,7 +23,7 @@ use statemachine::HostId;
 use statemachine::codec::RecordKind;
 use thiserror::Error;
 
-use self::dial::{Dialer, Ways};
+use self::dial::{Dialer, Endpoints};
 use self::keys::TransportKeys;
 use super::{Channel, Handler, Peer, PeerStream, RecordSink, RecordSource, Transport, TransportError, frame};
 use crate::pki::{Clients, Identity, PkiError};
@@ -35,22 +35,22 @@ const IDLE_TIMEOUT_MS: u32 = 1500;
 const INITIAL_RTT: Duration = Duration::from_millis(5);
 /// Requests that one peer may have open with us.
 const MAX_STREAMS: u32 = 256;
-/// Asked of the kernel, which grants up to its `rmem_max`.
+/// The requested size. The kernel caps it at `rmem_max`.
 const SOCKET_BUFFER_BYTES: usize = 4 << 20;
-/// Streams of elections and heartbeats overtake the rest of a connection.
+/// The stream priority of elections and heartbeats.
 const URGENT: i32 = 10;
 
 #[derive(Debug, Error)]
 pub enum QuicError {
     #[error("cannot listen on {address}/udp; another process may hold the port (`ss -ulpn`)")]
     Bind { address: SocketAddr, source: std::io::Error },
-    #[error("the host's identity does not make a TLS configuration")]
+    #[error("cannot build a TLS configuration from the host's identity")]
     Identity(#[from] PkiError),
     #[error("the TLS configuration has no cipher suite for QUIC")]
     NoInitialCipher(#[from] quinn::crypto::rustls::NoInitialCipherSuite),
 }
 
-/// See the module.
+/// The QUIC implementation of [`Transport`].
 pub struct QuicTransport {
     identity: Identity,
     endpoint: Endpoint,
@@ -77,18 +77,19 @@ impl QuicTransport {
 
         let endpoint = bind(address, keys, Some(server))?;
         let bulk_endpoint = bind(SocketAddr::new(address.ip(), 0), keys, None)?;
-        // Hosts of the other family are dialled from a socket of theirs, where this machine has any.
-        let across = match address {
+        // Connect to hosts of the other address family from a separate socket, if this machine supports that family.
+        let other_family = match address {
             SocketAddr::V4(_) => SocketAddr::from((Ipv6Addr::UNSPECIFIED, 0)),
             SocketAddr::V6(_) => SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)),
         };
-        let across = || bind(across, keys, None).ok();
-        let (ways, bulk_ways) = (Ways(endpoint.clone(), across()), Ways(bulk_endpoint.clone(), across()));
+        let other_family = || bind(other_family, keys, None).ok();
+        let (endpoints_by_family, bulk_endpoints) =
+            (Endpoints(endpoint.clone(), other_family()), Endpoints(bulk_endpoint.clone(), other_family()));
         let handler = Arc::new(OnceLock::new());
         tasks::spawn_job("quic-listener", serve::accept(endpoint.clone(), identity.site(), handler.clone()));
         Ok(Arc::new(QuicTransport {
-            peers: Arc::new(Dialer::new(identity.site(), ways, client.clone())),
-            bulk_peers: Arc::new(Dialer::new(identity.site(), bulk_ways, client)),
+            peers: Arc::new(Dialer::new(identity.site(), endpoints_by_family, client.clone())),
+            bulk_peers: Arc::new(Dialer::new(identity.site(), bulk_endpoints, client)),
             identity,
             endpoint,
             bulk_endpoint,
@@ -96,7 +97,7 @@ impl QuicTransport {
         }))
     }
 
-    /// Where it listens; of use when port 0 was asked for.
+    /// The bound address, which is useful after binding port 0.
     pub fn local_address(&self) -> std::io::Result<SocketAddr> {
         self.endpoint.local_addr()
     }
@@ -143,7 +144,7 @@ impl Transport for QuicTransport {
 
     fn serve(&self, handler: Arc<dyn Handler>) {
         if self.handler.set(handler).is_err() {
-            tracing::warn!("the transport is served already; the second handler is ignored");
+            tracing::warn!("the transport already has a handler; ignoring the second");
         }
     }
 

@@ -1,4 +1,4 @@
-//! Answers the connections that peers dial.
+//! Serves incoming connections from peers.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -13,14 +13,14 @@ use super::{Handler, PeerStream, QuicSink, QuicSource, TransportError, URGENT};
 use crate::pki::PeerName;
 use crate::transport::Refusal;
 
-/// Longest handshake: a peer that stalls costs no more than this.
-const HANDSHAKE: Duration = Duration::from_secs(5);
-/// A request that opens and then says nothing.
-const FIRST_RECORD: Duration = Duration::from_secs(10);
-/// From here on, unproven source addresses must prove themselves first (QUIC Retry).
+/// Bounds the cost of a peer that stalls its handshake.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The timeout for a stream that opens and sends nothing.
+const FIRST_RECORD_TIMEOUT: Duration = Duration::from_secs(10);
+/// Above this number, unvalidated source addresses get a QUIC Retry.
 const BUSY_CONNECTIONS: usize = 256;
 const REMOVED: VarInt = VarInt::from_u32(1);
-const NOBODY: VarInt = VarInt::from_u32(2);
+const UNAUTHENTICATED: VarInt = VarInt::from_u32(2);
 const NOT_READY: VarInt = VarInt::from_u32(3);
 
 type SharedHandler = Arc<OnceLock<Arc<dyn Handler>>>;
@@ -37,7 +37,7 @@ pub(super) async fn accept(endpoint: Endpoint, site: SiteId, handler: SharedHand
 
 async fn connection(incoming: Incoming, site: SiteId, handler: SharedHandler) {
     let address = incoming.remote_address();
-    let connection = match tokio::time::timeout(HANDSHAKE, incoming).await {
+    let connection = match tokio::time::timeout(HANDSHAKE_TIMEOUT, incoming).await {
         Ok(Ok(connection)) => connection,
         Ok(Err(error)) => return tracing::debug!(%address, "a handshake failed: {error}"),
         Err(_) => return tracing::debug!(%address, "a handshake did not finish in time"),
@@ -45,15 +45,15 @@ async fn connection(incoming: Incoming, site: SiteId, handler: SharedHandler) {
     let from = match peer_of(&connection, site) {
         Ok(host) => host,
         Err(why) => {
-            tracing::warn!(%address, "refused a connection: {why}");
-            return connection.close(NOBODY, why.as_bytes());
+            tracing::warn!(%address, "rejected a connection: {why}");
+            return connection.close(UNAUTHENTICATED, why.as_bytes());
         }
     };
     let Some(handler) = handler.get().cloned() else {
         return connection.close(NOT_READY, b"this host is starting");
     };
     if !handler.admits(from) {
-        tracing::warn!(%address, host = %from, "refused a connection: the host was removed from this site");
+        tracing::warn!(%address, host = %from, "rejected a connection: the host was removed from this site");
         return connection.close(REMOVED, b"this host was removed from the site");
     }
     while let Ok((send, receive)) = connection.accept_bi().await {
@@ -69,14 +69,14 @@ async fn connection(incoming: Incoming, site: SiteId, handler: SharedHandler) {
     }
 }
 
-/// The chain was verified by TLS; what is left is whom it names.
+/// Reads the peer's identity from the chain that TLS has verified.
 fn peer_of(connection: &Connection, site: SiteId) -> Result<HostId, String> {
-    let identity = connection.peer_identity().ok_or("it showed no certificate")?;
-    let chain = identity.downcast::<Vec<CertificateDer<'static>>>().map_err(|_| "it showed no certificate")?;
-    let certificate = chain.first().ok_or("it showed no certificate")?;
+    let identity = connection.peer_identity().ok_or("it presented no certificate")?;
+    let chain = identity.downcast::<Vec<CertificateDer<'static>>>().map_err(|_| "it presented no certificate")?;
+    let certificate = chain.first().ok_or("it presented no certificate")?;
     let name = PeerName::of_certificate(certificate).map_err(|error| error.to_string())?;
     if name.site != site {
-        return Err(format!("its certificate is of site {}", name.site));
+        return Err(format!("its certificate is for site {}", name.site));
     }
     Ok(name.host)
 }
@@ -88,13 +88,13 @@ async fn stream(
     mut receive: RecvStream,
 ) -> Result<(), TransportError> {
     let first = frame::read_record(from, &mut receive, RecordKind::PeerRequest);
-    let first = tokio::time::timeout(FIRST_RECORD, first).await;
-    let Some(first) = first.unwrap_or(Err(TransportError::timeout(from, FIRST_RECORD)))? else {
+    let first = tokio::time::timeout(FIRST_RECORD_TIMEOUT, first).await;
+    let Some(first) = first.unwrap_or(Err(TransportError::timeout(from, FIRST_RECORD_TIMEOUT)))? else {
         return Ok(());
     };
     let request = match RequestFrame::decode(first) {
         Ok(request) => request,
-        // A newer peer may ask for what this build does not know: it gets an answer, not silence.
+        // A newer peer may send a request that this build does not know, so respond with an error.
         Err(error) => return respond(from, &mut send, Err(Refusal::new(error))).await,
     };
     if request.channel.is_urgent() {
@@ -108,12 +108,16 @@ async fn stream(
         handler.stream(from, request.channel, stream).await;
         return Ok(());
     }
-    // After its own timeout the caller is gone, and so is the reason to work.
+    // Cancel the work at the caller's timeout, when the response is no longer needed.
     let limit = Duration::from_millis(request.timeout_ms.into());
     let call = handler.call(from, request.channel, request.body);
     let response = tokio::time::timeout(limit, call).await;
-    respond(from, &mut send, response.unwrap_or_else(|_| Err(Refusal::new("not done within the caller's timeout"))))
-        .await
+    respond(
+        from,
+        &mut send,
+        response.unwrap_or_else(|_| Err(Refusal::new("the request exceeded the caller's timeout"))),
+    )
+    .await
 }
 
 async fn respond(
@@ -122,7 +126,7 @@ async fn respond(
     response: Result<bytes::Bytes, Refusal>,
 ) -> Result<(), TransportError> {
     let too_long = matches!(&response, Ok(body) if body.len() > frame::MAX_BODY);
-    let response = if too_long { Err(Refusal::new("the answer exceeds the limit of a message")) } else { response };
+    let response = if too_long { Err(Refusal::new("the response exceeds the message size limit")) } else { response };
     frame::write_record(from, send, RecordKind::PeerResponse, &frame::encode_response(&response)).await?;
     send.finish().map_err(|error| TransportError::Closed { host: from, why: error.to_string() })
 }

@@ -1,4 +1,4 @@
-//! Lost leaders, lost links, and what must not happen then.
+//! Safety under leader failures and network partitions.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use statemachine::state::Created;
 use crate::cluster::world::{Site, keyed, root};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn when_the_leader_is_lost_another_goes_on_and_the_old_one_comes_back_as_a_follower() {
+async fn a_failed_leader_is_replaced_and_returns_as_a_follower() {
     let mut site = Site::over_memory().await.of_three().await;
     let before = site.accept(keyed("before")).await.seq;
     let old = site.leader().await;
@@ -26,15 +26,15 @@ async fn when_the_leader_is_lost_another_goes_on_and_the_old_one_comes_back_as_a
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_isolated_host_raises_no_term_and_disturbs_nobody_when_it_returns() {
+async fn an_isolated_host_raises_no_term_and_causes_no_election() {
     let site = Site::over_memory().await.of_three().await;
     let leader = site.leader().await;
     let lonely = site.hosts().into_iter().find(|host| *host != leader).unwrap();
     let term = site.node(leader).metrics().term;
     site.switchboard().isolate(lonely);
     site.until("the lonely host knows no leader", async || site.node(lonely).status().leader.is_none()).await;
-    assert!(matches!(site.node(lonely).propose(keyed("nobody")).await, Err(ProposeError::NoLeader)));
-    // Several more of its election timeouts, in which the others go on.
+    assert!(matches!(site.node(lonely).propose(keyed("isolated")).await, Err(ProposeError::NoLeader)));
+    // Wait several more election timeouts while the others keep committing.
     for index in 0..10 {
         site.accept(keyed(&format!("vm{index}"))).await;
         tokio::time::sleep(Duration::from_millis(300)).await;
@@ -47,10 +47,10 @@ async fn an_isolated_host_raises_no_term_and_disturbs_nobody_when_it_returns() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_cut_off_answers_nothing_and_loses_nothing_that_it_answered() {
+async fn an_isolated_leader_loses_no_acknowledged_command() {
     let site = Site::over_memory().await.of_three().await;
     let old = site.leader().await;
-    let mut answered: BTreeMap<String, Seq> = BTreeMap::new();
+    let mut acknowledged: BTreeMap<String, Seq> = BTreeMap::new();
     for round in 0..4 {
         // Commands in flight on every host while the leader's links go down.
         let mut waiting = Vec::new();
@@ -64,33 +64,33 @@ async fn a_leader_cut_off_answers_nothing_and_loses_nothing_that_it_answered() {
         }
         for outcome in futures::future::join_all(waiting).await {
             match outcome.unwrap() {
-                (name, Ok(answer)) => drop(answered.insert(name, answer.seq)),
+                (name, Ok(answer)) => drop(acknowledged.insert(name, answer.seq)),
                 (_, Err(ProposeError::Rejected(why))) => panic!("nothing here may be rejected: {why}"),
                 (_, Err(_)) => {}
             }
         }
         site.switchboard().heal();
         site.accept(keyed(&format!("healed{round}"))).await;
-        // What was not answered is asked again with its key: done once, whatever happened before.
+        // Retry each command with its key. It takes effect once, whatever happened before.
         for index in 0..60 {
             let name = format!("vm{round}-{index}");
             let seq = site.accept(keyed(&name)).await.seq;
-            assert_eq!(*answered.entry(name).or_insert(seq), seq, "an answer never changes");
+            assert_eq!(*acknowledged.entry(name).or_insert(seq), seq, "a result never changes");
         }
     }
     site.agree().await;
     let state = &site.node(old).fold().state;
     assert_eq!(state.vms.len(), 60 * 4 + 4);
-    let mut seqs: Vec<Seq> = answered.values().copied().collect();
+    let mut seqs: Vec<Seq> = acknowledged.values().copied().collect();
     seqs.sort();
     seqs.dedup();
     assert_eq!(seqs.len(), 60 * 4, "no seq was given to two commands");
 }
 
-/// A refusal, or a yes that changes nothing, needs no entry of its own; and so a leader that was deposed without knowing it
-/// could give one from the past.
+/// A rejection or a no-op success needs no log entry, so a leader that is unaware of being deposed could return a stale
+/// one.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_deposed_leader_tells_nobody_what_was_so_before() {
+async fn a_deposed_leader_returns_no_stale_result() {
     let site = Site::over_memory().await.of_three().await;
     let deposed = site.leader().await;
     let old = site.node(deposed);
@@ -106,7 +106,7 @@ async fn a_deposed_leader_tells_nobody_what_was_so_before() {
     })
     .await;
     assert!(old.status().leader == Some(deposed), "it believes that it leads");
-    // Before the others committed this was so. Now it is not.
+    // The old leader's state has no such VM, so a rejection would be stale.
     let Some(Created::Vm(vm)) = made else { panic!("a VM was defined, not {made:?}") };
     let outcome = old.propose(root(Command::VmDelete { vm })).await;
     assert!(matches!(outcome, Err(ProposeError::Retry { .. } | ProposeError::NoLeader)), "{outcome:?}");
@@ -117,7 +117,7 @@ async fn without_a_majority_nothing_is_accepted_and_no_read_is_called_current() 
     let site = Site::over_memory().await.of_three().await;
     let leader = site.leader().await;
     site.switchboard().isolate(leader);
-    site.until("the cut-off leader stops to answer", async || {
+    site.until("the isolated leader stops accepting commands", async || {
         matches!(
             site.node(leader).propose(keyed("lonely")).await,
             Err(ProposeError::Retry { .. } | ProposeError::NoLeader)
@@ -159,10 +159,9 @@ async fn a_host_that_was_away_through_a_purge_gets_a_snapshot_and_the_whole_stre
     }
 }
 
-/// Answers that come later than a lease lasts take it from every leader; when the network is quick again,
-/// so is the site.
+/// Responses that take longer than the leader lease depose every leader. The site recovers when the network does.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn late_answers_stop_commits_and_wedge_nobody() {
+async fn late_responses_stop_commits_only_temporarily() {
     let site = Site::over_memory().await.of_three().await;
     site.accept(keyed("before")).await;
     site.switchboard().set_delay(Duration::from_millis(600));

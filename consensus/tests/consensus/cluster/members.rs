@@ -1,4 +1,4 @@
-//! Joining, leaving, moving the lead.
+//! Tests of joins, removals and leadership transfer.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -36,13 +36,13 @@ async fn one_host_votes_alone_two_still_do_and_the_third_makes_three_voters() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_lead_moves_on_request() {
+async fn the_leadership_is_transferred_on_request() {
     let site = Site::over_memory().await.of_three().await;
     let old = site.leader().await;
-    let heir = site.hosts().into_iter().find(|host| *host != old).unwrap();
-    site.until("the heir leads", async || {
-        let _ = site.node(site.leader().await).transfer_leader(heir).await;
-        site.node(heir).status().role == Role::Leader
+    let successor = site.hosts().into_iter().find(|host| *host != old).unwrap();
+    site.until("the successor is the leader", async || {
+        let _ = site.node(site.leader().await).transfer_leader(successor).await;
+        site.node(successor).status().role == Role::Leader
     })
     .await;
     site.accept(keyed("after")).await;
@@ -50,7 +50,7 @@ async fn the_lead_moves_on_request() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_removed_host_is_refused_by_everybody() {
+async fn a_removed_host_is_rejected_by_all_hosts() {
     let site = Site::over_memory().await.of_three().await;
     let leader = site.leader().await;
     let gone = site.hosts().into_iter().find(|host| *host != leader && *host != FIRST).unwrap();
@@ -77,17 +77,17 @@ struct Echo(HostId);
 
 impl PeerHandler for Echo {
     fn call(&self, from: HostId, kind: PeerKind, body: Bytes) -> BoxFuture<'static, Result<Bytes, Refusal>> {
-        let answer = format!("{} to {} on {}: {}", from, self.0, kind.0, String::from_utf8_lossy(&body));
-        async move { if kind.0 == 13 { Err(Refusal::new("not 13")) } else { Ok(answer.into()) } }.boxed()
+        let response = format!("{} to {} on {}: {}", from, self.0, kind.0, String::from_utf8_lossy(&body));
+        async move { if kind.0 == 13 { Err(Refusal::new("not 13")) } else { Ok(response.into()) } }.boxed()
     }
 }
 
-/// Found by the simulation, seed 197: of two voters one was removed and switched off, and the change that would have left it out
-/// needed its vote for ever.
+/// Found by the simulation, seed 197: one of two voters was removed and powered off, and the membership change to
+/// demote it waited for its vote forever.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_voter_that_is_removed_may_be_switched_off_at_once() {
+async fn a_removed_voter_may_be_powered_off_immediately() {
     let mut site = Site::over_memory().await.of_three().await;
-    // A fourth that nobody hears, so that nobody takes a voter's place.
+    // A fourth host that is unreachable, so that no host can replace a voter.
     let silent = site.join().await;
     site.stop(silent).await;
     let leader = site.leader().await;
@@ -98,12 +98,12 @@ async fn a_voter_that_is_removed_may_be_switched_off_at_once() {
         site.accept(root(Command::HostMaintenance { host: gone })).await;
         site.accept(root(Command::HostRemove { host: gone })).await;
         site.stop(gone).await;
-        assert_eq!(site.node(leader).status().voters.len(), voters, "whoever is removed votes no more");
+        assert_eq!(site.node(leader).status().voters.len(), voters, "a removed host is no longer a voter");
         site.accept(keyed(&format!("with{voters}"))).await;
     }
 }
 
-/// Two hosts have one voter, the leader. Removing it must not take the site with it.
+/// Two hosts have one voter, the leader. Removing it must not end the site.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_only_voter_is_removed_after_it_has_made_another() {
     let mut site = Site::over_memory().await;
@@ -117,7 +117,7 @@ async fn the_only_voter_is_removed_after_it_has_made_another() {
     assert_eq!(site.node(other).status().voters, [other]);
 }
 
-/// The log calls a host alive for ten seconds after it died. As the second of two voters it would take the majority with it.
+/// A failed host stays alive in the log for ten seconds. As the second of two voters it would block the quorum.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_host_that_died_a_moment_ago_is_not_made_the_other_voter() {
     let mut site = Site::over_memory().await;
@@ -127,7 +127,7 @@ async fn a_host_that_died_a_moment_ago_is_not_made_the_other_voter() {
     site.accept(root(Command::HostMaintenance { host: leader })).await;
     site.stop(other).await;
     let removal = site.node(leader).propose(root(Command::HostRemove { host: leader })).await;
-    assert!(removal.is_err(), "nobody could go on: {removal:?}");
+    assert!(removal.is_err(), "no host could take over: {removal:?}");
     assert_eq!(site.node(leader).status().voters, [leader]);
     site.accept(keyed("after")).await;
 }
@@ -141,11 +141,11 @@ async fn the_layer_above_calls_its_peers_and_itself() {
     }
     let limit = Duration::from_secs(10);
     for to in &hosts {
-        let answer = site.node(FIRST).peer_call(*to, PeerKind(7), "hello".into(), limit).await.unwrap();
-        assert_eq!(answer, format!("1 to {to} on 7: hello"));
-        let refused = site.node(FIRST).peer_call(*to, PeerKind(13), Bytes::new(), limit).await.unwrap_err();
-        assert_eq!(refused, TransportError::Refused { host: *to, why: "not 13".to_owned() });
+        let response = site.node(FIRST).peer_call(*to, PeerKind(7), "hello".into(), limit).await.unwrap();
+        assert_eq!(response, format!("1 to {to} on 7: hello"));
+        let rejected = site.node(FIRST).peer_call(*to, PeerKind(13), Bytes::new(), limit).await.unwrap_err();
+        assert_eq!(rejected, TransportError::Refused { host: *to, why: "not 13".to_owned() });
     }
-    let nobody = site.node(FIRST).peer_call(HostId(999), PeerKind(7), Bytes::new(), limit).await.unwrap_err();
-    assert!(matches!(nobody, TransportError::Unreachable { .. }));
+    let unknown = site.node(FIRST).peer_call(HostId(999), PeerKind(7), Bytes::new(), limit).await.unwrap_err();
+    assert!(matches!(unknown, TransportError::Unreachable { .. }));
 }

@@ -1,4 +1,5 @@
-//! Whole members in one process, told as stories: over memory, where links are cut, and over real QUIC on loopback.
+//! Scenarios with several nodes in one process: over the memory transport, whose links can be cut, and over QUIC on
+//! loopback.
 
 mod faults;
 mod members;

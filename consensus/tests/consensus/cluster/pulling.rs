@@ -1,4 +1,4 @@
-//! Hosts that openraft does not carry: they pull what was committed (ADR 13).
+//! Tests of hosts outside the Raft group, which pull committed batches (ADR 13).
 
 use consensus::node::{NodeConfig, Role};
 use statemachine::batch::SealedBatch;
@@ -61,12 +61,12 @@ async fn a_host_outside_the_raft_group_reads_writes_and_streams_like_any_other()
     let expected = stream(&site, leader).await;
     for host in outside {
         assert_eq!(stream(&site, host).await, expected, "host {host}");
-        assert!(!site.node(leader).status().learners.contains(&host), "openraft does not carry it");
+        assert!(!site.node(leader).status().learners.contains(&host), "it is not in the Raft group");
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_puller_goes_on_where_it_was_and_takes_a_snapshot_when_that_is_far() {
+async fn a_puller_resumes_and_installs_a_snapshot_when_far_behind() {
     let mut site = Site::over_memory_with(short_log).await.of_three().await;
     let outside = site.join().await;
     until_it_pulls(&site, outside).await;
@@ -75,7 +75,7 @@ async fn a_puller_goes_on_where_it_was_and_takes_a_snapshot_when_that_is_far() {
     site.stop(outside).await;
     site.start(outside).await;
     let kept = site.node(outside).fold().head.seq;
-    assert!(kept > Seq::ZERO, "what it pulled, it keeps");
+    assert!(kept > Seq::ZERO, "pulled batches survive a restart");
     accept_many(&site, "little", 3).await;
     site.agree().await;
     assert_eq!(site.node(outside).metrics().disk.snapshots_installed, 0);
@@ -109,13 +109,13 @@ async fn a_puller_becomes_a_voter_and_loses_nothing() {
     site.forget(gone);
     site.until("the host that pulled votes", async || {
         let _ = site.node(leader).reconcile_membership().await;
-        assert!(site.node(outside).fold().head.seq >= pulled.seq, "a host never forgets what it has shown");
+        assert!(site.node(outside).fold().head.seq >= pulled.seq, "the applied seq never decreases");
         site.node(outside).status().voters.contains(&outside)
     })
     .await;
     let metrics = site.node(outside).metrics();
     assert!(metrics.snapshot_index > 0, "the leader's log does not go back far enough, so it sent a snapshot");
-    assert_eq!(metrics.disk.snapshots_installed, installed, "of which only the place in the log was new");
+    assert_eq!(metrics.disk.snapshots_installed, installed, "only the snapshot's log position was new");
     accept_many(&site, "late", 30).await;
     site.agree().await;
     site.stop(outside).await;
@@ -125,7 +125,7 @@ async fn a_puller_becomes_a_voter_and_loses_nothing() {
     assert_eq!(stream(&site, outside).await, stream(&site, leader).await);
 }
 
-/// Its log calls it a member for ever: nobody appends to it to say otherwise (found by the simulation, seed 260).
+/// The host gets no more appends, so its own log would list it as a member forever (found by the simulation, seed 260).
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_learner_that_lost_its_slot_while_it_was_away_pulls_and_gets_another() {
     let mut site = Site::over_memory_with(|config| config.replace_voter_after_ms = 100).await.of_three().await;
@@ -187,7 +187,7 @@ async fn a_puller_follows_the_next_leader() {
     until_it_pulls(&site, outside).await;
     let first = site.leader().await;
     site.stop(first).await;
-    site.until("it knows the new leader and its word is heard", async || {
+    site.until("it knows the new leader and can forward commands", async || {
         let known = site.node(outside).status().leader.is_some_and(|leader| leader != first);
         known && site.node(outside).propose(Request { origin: outside, ..keyed("heard") }).await.is_ok()
     })

@@ -1,4 +1,4 @@
-//! The same over real QUIC on loopback: certificates, restarts, removals.
+//! Tests over real QUIC on loopback: certificates, restarts and removals.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -40,7 +40,7 @@ async fn three_hosts_commit_over_quic_through_the_loss_and_return_of_each() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_host_of_another_site_is_nobody_here() {
+async fn a_host_of_another_site_is_rejected() {
     let site = Site::over_quic().await;
     let target =
         Peer { host: FIRST, address: site.node(FIRST).fold().state.hosts.get(&FIRST).unwrap().address.clone() };
@@ -49,7 +49,7 @@ async fn a_host_of_another_site_is_nobody_here() {
     let call = stranger.call(target.clone(), Channel::Ping, Bytes::new(), Duration::from_secs(5)).await;
     assert!(matches!(call, Err(TransportError::Unreachable { .. })), "{call:?}");
 
-    // Its own authority, another site in the name: the chain verifies, the name does not.
+    // The same CA with another site in the name: the chain verifies, but the name does not.
     let ca = site.ca();
     let twin =
         ClusterCa::from_pem(SiteId(Uuid::from_u128(8)), ca.certificate_pem().to_owned(), ca.key_pem().to_owned())
@@ -60,7 +60,7 @@ async fn a_host_of_another_site_is_nobody_here() {
     // An unknown newer host of this site is served: it may have joined while we were away.
     let newer = listen(ca, HostId(77));
     newer.call(target.clone(), Channel::Ping, Bytes::new(), Duration::from_secs(5)).await.unwrap();
-    // And a dialler that expects another host at this address does not get this one.
+    // A client that expects another host at this address must not connect.
     let elsewhere = Peer { host: HostId(5), ..target };
     let call = newer.call(elsewhere, Channel::Ping, Bytes::new(), Duration::from_secs(5)).await;
     assert!(matches!(call, Err(TransportError::Unreachable { .. })), "{call:?}");
@@ -76,16 +76,16 @@ async fn a_removed_host_is_cut_off_while_it_is_connected() {
     assert_eq!(served, TransportError::Refused { host: leader, why: "this host is starting".to_owned() });
     site.accept(root(Command::HostMaintenance { host: gone })).await;
     site.accept(root(Command::HostRemove { host: gone })).await;
-    site.until("the leader has closed the door", async || {
+    site.until("the leader has closed the connection", async || {
         let call = site.node(gone).peer_call(leader, PeerKind(1), Bytes::new(), limit).await;
         matches!(call, Err(TransportError::Closed { .. } | TransportError::Unreachable { .. }))
     })
     .await;
 }
 
-/// A site that was off for years, or whose hosts lost the time: without a leader nobody renews anything.
+/// A site may be off for years, or its clocks may be wrong, and certificates cannot be renewed without a leader.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn hosts_hear_each_other_when_no_certificate_is_good_now() {
+async fn hosts_connect_when_no_certificate_is_currently_valid() {
     const YEAR_MS: u64 = consensus::pki::HOST_LIFETIME_MS;
     for made_ms in [now_ms() - 30 * YEAR_MS, now_ms() + 30 * YEAR_MS] {
         let ca = ClusterCa::create(SiteId(Uuid::from_u128(7)), made_ms).unwrap();
@@ -108,7 +108,7 @@ fn listen_as(identity: Identity) -> Arc<QuicTransport> {
     QuicTransport::listen(identity, "127.0.0.1:0".parse().unwrap(), &keys).unwrap()
 }
 
-/// Some sites have hosts of both families.
+/// Some sites have hosts of both address families.
 #[tokio::test]
 async fn hosts_of_ipv4_and_ipv6_reach_each_other_with_ipv6() {
     let ca = ClusterCa::create(SiteId(Uuid::from_u128(7)), now_ms()).unwrap();
@@ -120,8 +120,8 @@ async fn hosts_of_ipv4_and_ipv6_reach_each_other_with_ipv6() {
     }
 }
 
-/// Both keys persisted: a killed and restarted host answers the dead connection's first packet with a reset, instead of
-/// leaving its peer to wait for the idle timeout.
+/// With both keys persisted, a killed and restarted host responds to the dead connection's first packet with a reset,
+/// so its peer does not wait for the idle timeout.
 #[test]
 fn a_killed_host_that_returns_is_reachable_at_once() {
     let ca = ClusterCa::create(SiteId(Uuid::from_u128(7)), now_ms()).unwrap();
@@ -137,7 +137,7 @@ fn a_killed_host_that_returns_is_reachable_at_once() {
     let ping = || caller.call(Peer { host: HostId(2), address: address.clone() }, Channel::Ping, Bytes::new(), limit);
     caller_runtime.block_on(ping()).unwrap();
 
-    // Its runtime goes first, and nobody is left to send a farewell: as after a SIGKILL.
+    // Stop the runtime first, so that no close frame is sent, as after a SIGKILL.
     life.shutdown_timeout(limit);
     drop(first);
     let life = runtime();
@@ -150,8 +150,9 @@ fn a_killed_host_that_returns_is_reachable_at_once() {
     caller_runtime.block_on(ping()).unwrap();
 }
 
-/// A heartbeat waits a fraction of an election. Where the handshake takes longer (a far site, a host that has just started
-/// and is busy), callers that give up must leave it running: in the lab a restarted host was not heard of for nine seconds.
+/// A heartbeat's timeout is a fraction of the election timeout. If the handshake takes longer (a distant site, or a
+/// busy host that has just started), it must outlive its callers. Otherwise a restarted host was unreachable for nine
+/// seconds.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_handshake_outlives_the_callers_that_gave_up_on_it() {
     let ca = ClusterCa::create(SiteId(Uuid::from_u128(7)), now_ms()).unwrap();
@@ -169,7 +170,7 @@ async fn a_handshake_outlives_the_callers_that_gave_up_on_it() {
     }
 }
 
-/// A way to `server` on which packets of handshakes (QUIC's long header) take longer, each way; all others pass at once.
+/// A UDP proxy to `server` that delays handshake packets (QUIC's long header) in both directions.
 async fn slow_handshakes(server: SocketAddr, delay: Duration) -> SocketAddr {
     let outside = Arc::new(UdpSocket::bind("127.0.0.1:0").await.unwrap());
     let inside = Arc::new(UdpSocket::bind("127.0.0.1:0").await.unwrap());

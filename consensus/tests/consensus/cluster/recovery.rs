@@ -1,4 +1,4 @@
-//! One host goes on when the majority is lost for good (`quorate recover`).
+//! Tests of `quorate recover`, which continues with one host after the quorum is permanently lost.
 
 use std::sync::Arc;
 
@@ -28,7 +28,7 @@ fn recovered(host: HostId) -> Request {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_voter_goes_on_alone_with_all_that_it_has() {
+async fn a_voter_recovers_alone_with_all_its_state() {
     let mut site = Site::over_memory().await.of_three().await;
     for name in ["one", "two", "three"] {
         site.accept(keyed(name)).await;
@@ -46,7 +46,7 @@ async fn a_voter_goes_on_alone_with_all_that_it_has() {
     }
     alone(&mut site, survivor).await;
     let by_another = Request { actor: Actor::Duty(FIRST), origin: FIRST, ..recovered(survivor) };
-    assert!(!by_another.may_come_from(FIRST), "nobody takes the others out of a site from outside");
+    assert!(!by_another.may_come_from(FIRST), "a recovery cannot be forwarded by another host");
     site.accept(recovered(survivor)).await;
     let node = site.node(survivor);
     assert_eq!(node.status().voters, [survivor]);
@@ -54,15 +54,15 @@ async fn a_voter_goes_on_alone_with_all_that_it_has() {
     assert_eq!(state.hosts.iter().map(|(id, _)| *id).collect::<Vec<_>>(), [survivor]);
     assert_eq!(state.vms.iter().count(), before.state.vms.iter().count());
     assert_eq!(state.removed_hosts.iter().count(), 2);
-    // And it is a site like any other: restarts, and grows.
+    // The recovered site restarts and accepts commands like any other.
     site.stop(survivor).await;
     site.start(survivor).await;
     site.accept(Request { origin: survivor, ..keyed("after") }).await;
 }
 
-/// What a puller has durably is its sealed segments, also those behind its last snapshot; it begins a log of its own there.
+/// A puller's durable state is its sealed segments, including those after its last snapshot. Its new log starts there.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_host_that_pulled_goes_on_alone_too() {
+async fn a_puller_can_recover_alone() {
     let small = |config: &mut NodeConfig| {
         config.snapshot_every = 9;
         config.store.event_segment_bytes = 600;
@@ -106,7 +106,7 @@ async fn a_host_that_pulled_goes_on_alone_too() {
     assert_eq!(site.node(outside).status().voters, [outside]);
 }
 
-/// The files of a host of a real site, through a recovery that loses power in the middle.
+/// Recovers the files of a real host, with power losses between the steps.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_recovery_of_a_data_directory_may_be_repeated() {
     let root = tempfile::tempdir().unwrap();
@@ -126,10 +126,10 @@ async fn the_recovery_of_a_data_directory_may_be_repeated() {
     let seen = recover::look(root.path()).await.unwrap();
     assert_eq!((seen.generation, seen.host.as_str(), seen.leave.len()), (1, "host1", 0));
     let done = recover::carry_out(root.path(), now_ms()).await.unwrap();
-    assert_eq!(done, seen, "it does what it showed");
+    assert_eq!(done, seen, "the recovery matches its preview");
     let now = Identity::load(&root.path().join("identity")).unwrap();
     assert_eq!(now.host(), FIRST);
-    assert_ne!(now.ca_pem(), own.ca_pem(), "under an authority that no host of the old site has");
+    assert_ne!(now.ca_pem(), own.ca_pem(), "the CA is new, so no host of the old site has it");
     assert!(root.path().join("identity.generation-0/host.pem").exists());
     let begun = recover::begun(&root.path().join("identity")).unwrap().unwrap();
     assert_eq!(begun.generation, 1);
@@ -139,22 +139,22 @@ async fn the_recovery_of_a_data_directory_may_be_repeated() {
     std::fs::rename(root.path().join("identity.generation-0"), root.path().join("identity")).unwrap();
     recover::carry_out(root.path(), now_ms()).await.unwrap();
     let again = Identity::load(&root.path().join("identity")).unwrap();
-    assert_eq!(again.ca_pem(), now.ca_pem(), "the authority that was made already");
+    assert_eq!(again.ca_pem(), now.ca_pem(), "the new CA is reused");
 
-    // Power was lost between the two names.
+    // Power was lost between the two renames.
     std::fs::rename(root.path().join("identity"), root.path().join("identity.next")).unwrap();
     recover::carry_out(root.path(), now_ms()).await.unwrap();
     assert_eq!(Identity::load(&root.path().join("identity")).unwrap().ca_pem(), now.ca_pem());
 
-    // The log was not told before the host was lost too, and somebody recovers it once more.
+    // The host failed before the recovery reached the log, and is recovered again.
     let once_more = recover::carry_out(root.path(), now_ms()).await.unwrap();
-    assert_eq!(once_more.generation, 1, "the log knows of none yet");
+    assert_eq!(once_more.generation, 1, "the log has no recovery yet");
     let again = Identity::load(&root.path().join("identity")).unwrap();
     let begun = recover::begun(&root.path().join("identity")).unwrap().unwrap();
 
     let node = Node::start(config(), again).await.unwrap();
-    let told = node.initialise(genesis(socket.to_string())).await;
-    assert!(matches!(told, Err(NodeError::AlreadyInitialised)), "{told:?}");
+    let result = node.initialise(genesis(socket.to_string())).await;
+    assert!(matches!(result, Err(NodeError::AlreadyInitialised)), "{result:?}");
     let command = Command::SiteRecover { generation: begun.generation, ca: begun.ca };
     let request = Request { actor: Actor::Duty(FIRST), origin: FIRST, idempotency: None, command };
     let mut leads = node.leadership();

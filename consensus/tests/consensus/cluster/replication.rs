@@ -1,4 +1,4 @@
-//! What three healthy hosts do, and what they keep through restarts.
+//! Replication among three healthy hosts, and durability across restarts.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use statemachine::{Rejection, Seq};
 use crate::cluster::world::{FIRST, Site, define_vm, keyed, root};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn any_host_takes_a_command_and_all_hosts_agree() {
+async fn any_host_accepts_a_command_and_all_hosts_agree() {
     let site = Site::over_memory().await.of_three().await;
     for (index, host) in site.hosts().into_iter().enumerate() {
         let answer = site.node(host).propose(root(define_vm(&format!("vm{index}")))).await.unwrap();
@@ -46,7 +46,7 @@ async fn many_commands_at_once_get_gapless_seqs_and_the_stream_has_each_batch_on
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_retry_with_its_key_is_answered_as_the_first_time_and_another_body_is_refused() {
+async fn a_retry_gets_the_same_result_and_another_body_is_rejected() {
     let site = Site::over_memory().await.of_three().await;
     let first = site.node(site.hosts()[0]).propose(keyed("web1")).await.unwrap();
     let again = site.node(site.hosts()[1]).propose(keyed("web1")).await.unwrap();
@@ -54,18 +54,18 @@ async fn a_retry_with_its_key_is_answered_as_the_first_time_and_another_body_is_
 
     let mut other_body = keyed("web1");
     other_body.idempotency.as_mut().unwrap().body_hash = [2; 32];
-    let refused = site.node(site.hosts()[2]).propose(other_body).await.unwrap_err();
-    assert_eq!(refused, ProposeError::from(Rejection::IdempotencyConflict { seq: first.seq }));
+    let rejected = site.node(site.hosts()[2]).propose(other_body).await.unwrap_err();
+    assert_eq!(rejected, ProposeError::from(Rejection::IdempotencyConflict { seq: first.seq }));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_read_index_on_any_host_covers_what_was_answered_before() {
+async fn a_read_index_on_any_host_covers_acknowledged_commands() {
     let site = Site::over_memory().await.of_three().await;
     for round in 0..5 {
         let answer = site.accept(keyed(&format!("vm{round}"))).await;
         for node in site.nodes() {
             let seq = node.read_index().await.unwrap();
-            assert!(seq >= answer.seq, "a read on host {} after an answer sees it", node.host());
+            assert!(seq >= answer.seq, "a read on host {} sees every acknowledged command", node.host());
             assert!(node.fold().head.seq >= seq);
         }
     }

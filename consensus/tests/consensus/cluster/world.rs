@@ -1,4 +1,4 @@
-//! A site of a few hosts in one process, whose links and disks obey the test.
+//! A test site of a few hosts in one process, whose links and disks the test controls.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -23,10 +23,10 @@ use statemachine::{BootId, HostId, Seq, SiteId, TokenId};
 use uuid::Uuid;
 
 pub const FIRST: HostId = HostId(1);
-/// Nothing on a loaded machine takes longer than this; a test that waits so long has failed.
-const PATIENCE: Duration = Duration::from_secs(40);
+/// Long enough for a loaded machine. A test that waits longer has failed.
+const TIMEOUT: Duration = Duration::from_secs(40);
 
-/// Remembers why a host had to stop, instead of ending the test process.
+/// Records fatal errors instead of exiting the test process.
 #[derive(Clone, Default)]
 pub struct Exits(Arc<Mutex<Vec<String>>>);
 
@@ -42,10 +42,10 @@ impl Exits {
     }
 }
 
-/// The token that every site of these tests makes first.
+/// The first token of every test site.
 const ADMIN: TokenId = TokenId(2);
 
-/// One machine: what outlives its member.
+/// The state of a machine that survives restarts of its node.
 struct Machine {
     address: String,
     disk: MemoryDisk,
@@ -95,7 +95,7 @@ impl Site {
         site.add_machine(FIRST, address.clone());
         site.start(FIRST).await;
         site.node(FIRST).initialise(genesis(address)).await.unwrap();
-        // Whoever bears it is the same actor on every host, as a client that retries elsewhere is.
+        // A token is the same actor on every host, as for a client that retries on another host.
         let secret_hash = [255; 32];
         let admin =
             Command::TokenCreate { purpose: TokenPurpose::Admin, secret_hash, ttl_ms: 3_600_000, note: String::new() };
@@ -130,7 +130,7 @@ impl Site {
         host
     }
 
-    /// Runs the membership duty, as a leader's hostd does, until so many hosts vote everywhere.
+    /// Reconciles the membership, as the leader's hostd does, until every host sees this many voters.
     pub async fn settle(&self, voters: usize) {
         self.until("the membership settles", async || {
             for node in self.nodes() {
@@ -165,12 +165,12 @@ impl Site {
         self.machines.insert(host, machine);
     }
 
-    /// Starts the member of a machine on what its disk holds.
+    /// Starts a machine's node from its disk.
     pub async fn start(&mut self, host: HostId) {
         let machine = &self.machines[&host];
         let mut platform = Platform { exit: Arc::new(self.exits.clone()), ..Platform::real() };
         let mut config = NodeConfig::new("/data", "0.0.0.0:0".parse().unwrap(), machine.address.clone());
-        // Two shared cores: slower than the product's timers, so that no election is the scheduler's.
+        // Slower than the production timers, so that scheduling delays on two shared cores cause no elections.
         config.timers = Timers { heartbeat_ms: 150, election_min_ms: 450, election_max_ms: 900 };
         config.propose_timeout_ms = 4_000;
         let others = self.machines.iter().filter(|(other, _)| **other != host);
@@ -193,19 +193,19 @@ impl Site {
         self.machines.get_mut(&host).unwrap().node = Some(node);
     }
 
-    /// What its machine holds, in a site over memory.
+    /// The host's disk, in a site with the memory transport.
     pub fn disk(&self, host: HostId) -> MemoryDisk {
         self.machines[&host].disk.clone()
     }
 
-    /// Its machine is gone for good.
+    /// Removes the host's machine permanently.
     pub fn forget(&mut self, host: HostId) {
         self.machines.remove(&host);
     }
 
     pub async fn stop(&mut self, host: HostId) {
         let node = self.machines.get_mut(&host).unwrap().node.take().unwrap();
-        tokio::time::timeout(PATIENCE, node.close()).await.unwrap();
+        tokio::time::timeout(TIMEOUT, node.close()).await.unwrap();
     }
 
     pub fn node(&self, host: HostId) -> Node {
@@ -234,10 +234,10 @@ impl Site {
         }
     }
 
-    /// The host that leads and decides, once there is one.
+    /// Waits for a ready leader.
     pub async fn leader(&self) -> HostId {
         let mut found = None;
-        self.until("somebody leads", async || {
+        self.until("a leader is elected", async || {
             let ready = |node: &Node| node.leadership().borrow().ready_session().is_some();
             found = self.nodes().find(ready).map(|node| node.host());
             found.is_some()
@@ -264,7 +264,7 @@ impl Site {
         answer.unwrap()
     }
 
-    /// Has a command decided by way of one host, which asks again like any client while nobody leads.
+    /// Proposes through one host, and retries like a client while there is no leader.
     pub async fn accept_at(&self, host: HostId, request: Request) -> Answer {
         let mut answer = None;
         self.until("a command is accepted by way of one host", async || {
@@ -279,10 +279,10 @@ impl Site {
         answer.unwrap()
     }
 
-    /// A linearizable read of one host, which asks again while nobody leads.
+    /// A linearizable read on one host, retried while there is no leader.
     pub async fn read_at(&self, host: HostId) -> Seq {
         let mut seq = None;
-        self.until("a read is answered", async || {
+        self.until("a read succeeds", async || {
             seq = self.node(host).read_index().await.ok();
             seq.is_some()
         })
@@ -290,7 +290,7 @@ impl Site {
         seq.unwrap()
     }
 
-    /// Every running member has applied the same, and it is what the furthest of them had when this was called.
+    /// Waits until all running nodes have the same head, at least the highest at the time of the call.
     pub async fn agree(&self) {
         let furthest = self.nodes().map(|node| node.fold().head.seq).max().unwrap();
         self.until("all hosts agree", async || {
@@ -299,19 +299,22 @@ impl Site {
         })
         .await;
         // A batch reaches the stream a moment after the fold.
-        self.until("all streams are as far", async || self.nodes().all(|node| node.events().head() >= furthest)).await;
+        self.until("all event streams have caught up", async || {
+            self.nodes().all(|node| node.events().head() >= furthest)
+        })
+        .await;
         let digests: Vec<_> = self.nodes().map(|node| node.fold().state.recompute_digest()).collect();
         assert!(digests.windows(2).all(|pair| pair[0] == pair[1]), "equal seq, equal digest (E2)");
         assert_eq!(self.exits.seen(), Vec::<String>::new(), "no host had to stop");
     }
 
-    /// Polls until it holds; fails in words when it does not.
+    /// Polls until the condition holds, and panics with the nodes' statuses on timeout.
     pub async fn until(&self, what: &str, mut holds: impl AsyncFnMut() -> bool) {
-        let deadline = tokio::time::Instant::now() + PATIENCE;
+        let deadline = tokio::time::Instant::now() + TIMEOUT;
         while !holds().await {
             if tokio::time::Instant::now() > deadline {
                 let statuses: Vec<_> = self.nodes().map(|node| node.status()).collect();
-                panic!("in vain: {what}; {statuses:#?} {:?}", self.exits.seen());
+                panic!("timed out waiting until {what}; {statuses:#?} {:?}", self.exits.seen());
             }
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
@@ -322,7 +325,7 @@ pub fn identity(ca: &ClusterCa, host: HostId) -> Identity {
     identity_of(ca, host, now_ms())
 }
 
-/// As a clock that said `made_ms` made it.
+/// An identity that was issued at `made_ms`.
 pub fn identity_of(ca: &ClusterCa, host: HostId, made_ms: u64) -> Identity {
     let key = HostKey::generate().unwrap();
     let issued =
@@ -334,8 +337,7 @@ pub fn now_ms() -> u64 {
     Platform::real().clock.wall_ms()
 }
 
-/// An administrator's command; the leader takes the host that forwards it as its origin.
-/// The first word of a site.
+/// The first command of a site.
 pub fn genesis(address: String) -> Request {
     by_root(Command::SiteInit {
         site: SiteId(Uuid::from_u128(7)),
@@ -358,7 +360,7 @@ pub fn define_vm(name: &str) -> Command {
     Command::VmDefine { name: name.to_owned(), cluster: None, spec, run_strategy: RunStrategy::Halted }
 }
 
-/// A VM to define, under a key: a retry of it is harmless.
+/// A VM definition with an idempotency key, so that retries are safe.
 pub fn keyed(name: &str) -> Request {
     let idempotency = Some(IdempotencyKey { key: name.to_owned(), body_hash: [1; 32] });
     Request { idempotency, ..root(define_vm(name)) }

@@ -1,4 +1,5 @@
-//! `quorate store check` and `rebuild`: damage is named, a check changes nothing, and a state comes back from its events.
+//! `quorate store check` and `rebuild`: damage is reported, a check is read-only, and a state is rebuilt from its
+//! events.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -8,11 +9,11 @@ use consensus::store::check::{Finding, Inspection, Part};
 use consensus::store::memory_disk::MemoryDisk;
 use consensus::store::{Store, StoreError};
 
-use crate::store::flips::a_life;
+use crate::store::flips::populate;
 use crate::store::world::*;
 
 fn inspect(disk: &MemoryDisk) -> Inspection {
-    Inspection::begin_on(Arc::new(disk.clone()), Path::new("/data")).expect("nobody else uses it")
+    Inspection::begin_on(Arc::new(disk.clone()), Path::new("/data")).expect("the directory is not locked")
 }
 
 fn check(disk: &MemoryDisk) -> Vec<Finding> {
@@ -33,26 +34,26 @@ fn state_files(disk: &MemoryDisk) -> Vec<PathBuf> {
     files.filter(|path| path.extension().is_some_and(|it| it == "state")).collect()
 }
 
-async fn lived() -> World {
+async fn populated_world() -> World {
     let world = World::new();
-    a_life(&world).await;
+    populate(&world).await;
     world
 }
 
 #[tokio::test]
-async fn a_whole_directory_is_sound_and_a_check_changes_none_of_it() {
-    let world = lived().await;
+async fn an_intact_directory_passes_and_is_not_modified() {
+    let world = populated_world().await;
     let before = contents(&world.disk);
     let found = check(&world.disk);
     assert_eq!(damaged(&found), [], "{found:#?}");
-    let events = found.iter().find(|finding| finding.part == Part::Events).expect("events are judged");
+    let events = found.iter().find(|finding| finding.part == Part::Events).expect("the events are checked");
     assert_eq!(events.holds, "batches 1 to 58");
     assert_eq!(contents(&world.disk), before);
 }
 
 #[tokio::test]
-async fn a_directory_in_use_and_one_that_is_not_there_are_refused_in_words() {
-    let dir = tempfile::tempdir().expect("a folder");
+async fn a_locked_or_missing_directory_is_an_error() {
+    let dir = tempfile::tempdir().expect("a directory");
     let data = dir.path().join("data");
     let begin = |dir: &Path| Inspection::begin(dir).map(|_| ());
     assert!(matches!(begin(&data), Err(StoreError::NoStore { .. })));
@@ -62,10 +63,10 @@ async fn a_directory_in_use_and_one_that_is_not_there_are_refused_in_words() {
     assert!(begin(&data).is_ok());
 }
 
-/// Every byte of the events and of the snapshot that counts.
+/// Flips a bit in every byte of the events and of the current snapshot.
 #[tokio::test]
-async fn any_flipped_bit_of_a_segment_or_of_the_snapshot_is_named() {
-    let world = lived().await;
+async fn any_flipped_bit_of_a_segment_or_of_the_snapshot_is_reported() {
+    let world = populated_world().await;
     let kept = world.disk.files();
     let mut flips = 0;
     for (path, len) in kept {
@@ -74,7 +75,7 @@ async fn any_flipped_bit_of_a_segment_or_of_the_snapshot_is_named() {
             Some("snapshots") => Part::State,
             _ => continue,
         };
-        // The state before the current one stays for peers that are pulling it; no manifest of ours names it.
+        // The previous state is kept for peers that are pulling it, but no local manifest lists it.
         let is_named = part == Part::Events || names_current(&world, &path);
         for byte in 0..len {
             let disk = world.disk.copy();
@@ -87,21 +88,21 @@ async fn any_flipped_bit_of_a_segment_or_of_the_snapshot_is_named() {
     assert!(flips > 1000, "{flips} flips");
 }
 
-/// Damage to it is damage to the snapshot.
+/// Whether the file belongs to the current snapshot.
 fn names_current(world: &World, path: &Path) -> bool {
     let disk = world.disk.copy();
     disk.remove(path).expect("removed");
-    // Without a manifest nothing tells what is missing but the log, which was purged behind it.
+    // A missing manifest shows only as damage to the log, which was purged up to it.
     let found = damaged(&check(&disk));
     found.contains(&Part::State) || found.contains(&Part::Log)
 }
 
 #[tokio::test]
-async fn a_lost_or_damaged_state_is_made_again_bit_for_bit_from_the_events() {
-    let world = lived().await;
+async fn a_lost_or_damaged_state_is_rebuilt_bit_for_bit() {
+    let world = populated_world().await;
     let before = contents(&world.disk);
     let current = state_files(&world.disk).into_iter().find(|path| names_current(&world, path)).expect("a state");
-    // A manifest that nobody can read cannot be made up.
+    // An unreadable manifest cannot be rebuilt.
     let disk = world.disk.copy();
     assert!(disk.flip_bit(Path::new("/data/snapshots/current"), 999));
     assert!(matches!(inspect(&disk).rebuild(&mut |_, _| {}), Err(StoreError::CannotRebuild { .. })));
@@ -122,10 +123,10 @@ async fn a_lost_or_damaged_state_is_made_again_bit_for_bit_from_the_events() {
     }
 }
 
-/// What a check calls sound must start, and what it calls damaged must not be taken for whole.
+/// The check and the next start must agree on whether a directory is intact.
 #[tokio::test]
-async fn a_part_that_is_gone_is_missed_by_the_check_as_by_the_next_start() {
-    let world = lived().await;
+async fn a_missing_part_fails_both_the_check_and_the_next_start() {
+    let world = populated_world().await;
     for gone in ["/data/wal", "/data/snapshots"] {
         let disk = world.disk.copy();
         disk.remove_dir_all(Path::new(gone)).expect("removed");
@@ -137,14 +138,14 @@ async fn a_part_that_is_gone_is_missed_by_the_check_as_by_the_next_start() {
 }
 
 #[tokio::test]
-async fn votes_and_log_are_never_made_up() {
-    let world = lived().await;
+async fn votes_and_log_are_never_rebuilt() {
+    let world = populated_world().await;
     let disk = world.disk.copy();
     disk.remove(Path::new("/data/meta.redb")).expect("removed");
     let found = check(&disk);
     assert_eq!(damaged(&found), [Part::Votes]);
     assert!(found.iter().all(|it| it.damage.is_none() || !it.can_be_rebuilt));
-    // A damaged segment is no ground to build on.
+    // Nothing can be rebuilt from a damaged segment.
     let disk = world.disk.copy();
     let segment =
         disk.files().into_iter().map(|(path, _)| path).find(|path| path.extension().is_some_and(|it| it == "seg"));

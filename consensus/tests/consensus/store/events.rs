@@ -23,7 +23,7 @@ async fn events_are_served_from_memory_and_from_sealed_segments_alike() {
 }
 
 #[tokio::test]
-async fn a_cursor_from_the_future_is_told_so() {
+async fn a_cursor_beyond_the_head_is_an_error() {
     let world = World::new();
     let mut store = world.open().await.expect("opens");
     apply(&mut store, Chain::default().entries(1, 1..3)).await.expect("applied");
@@ -38,7 +38,7 @@ async fn a_batch_that_does_not_follow_the_head_changes_nothing() {
     let mut chain = Chain::default();
     let (first, lost, orphan) = (chain.next(), chain.next(), chain.next());
     let entry = |index, batch| Entry { log_id: log_id(1, index), payload: Payload::Normal(Proposal::new(vec![batch])) };
-    // The proposal between them was refused.
+    // The proposal between them was rejected.
     apply(&mut store, vec![entry(1, first), entry(2, orphan)]).await.expect("a no-op is no error");
     assert_eq!(store.events.head(), Seq(1));
     assert_eq!(store.fold.borrow().head.seq, Seq(1));
@@ -82,7 +82,7 @@ async fn readers_are_woken_when_the_head_moves() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lost_or_stale_index_is_rebuilt_from_the_segments() {
-    let dir = tempfile::tempdir().expect("a test folder");
+    let dir = tempfile::tempdir().expect("a test directory");
     let config = StoreConfig { event_segment_bytes: 64 << 10, ..StoreConfig::default() };
     let open = || Store::open_with(Platform::real(), dir.path(), config.clone());
     let mut store = open().await.expect("opens");
@@ -92,13 +92,13 @@ async fn a_lost_or_stale_index_is_rebuilt_from_the_segments() {
     build_snapshot(&mut store).await.expect("built");
     close(store).await;
 
-    std::fs::remove_dir_all(dir.path().join("index")).expect("the index is a folder of its own");
+    std::fs::remove_dir_all(dir.path().join("index")).expect("the index is a separate directory");
     let store = open().await.expect("an index may be lost");
     assert_eq!(all_seqs(&store).await, (1..=2998).collect::<Vec<_>>());
     close(store).await;
 
     std::fs::remove_dir_all(dir.path().join("index")).expect("again");
-    std::fs::create_dir(dir.path().join("index")).expect("a folder");
+    std::fs::create_dir(dir.path().join("index")).expect("a directory");
     std::fs::write(dir.path().join("index/db"), vec![0xa5; 100_000]).expect("rubbish in its place");
     let store = open().await.expect("rubbish in the index is no reason to stop");
     assert_eq!(all_seqs(&store).await, (1..=2998).collect::<Vec<_>>());

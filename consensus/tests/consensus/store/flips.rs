@@ -1,5 +1,5 @@
-//! One bit of one byte of every file of a data directory is flipped while the host is down: the next start says so, or
-//! everything that was acknowledged is there. Never a third thing.
+//! Flips single bits in every file of a stopped host's data directory. The next start must either report an error or
+//! have everything that was acknowledged.
 
 use std::path::PathBuf;
 
@@ -9,23 +9,23 @@ use statemachine::Fold;
 
 use crate::store::world::*;
 
-/// Every so manieth byte; `QUORATE_FLIP_EVERY=1` takes all of them.
-const FLIP_EVERY: usize = 5;
+/// The stride in bytes. `QUORATE_FLIP_EVERY=1` tests every byte.
+const FLIP_STRIDE: usize = 5;
 
-/// All that a host says of itself after a start.
+/// Everything that a store returns after a start.
 #[derive(Debug, PartialEq)]
-struct Told {
+struct Contents {
     entries: Vec<Entry>,
     vote: Option<consensus::types::Vote>,
     fold: Fold,
     seqs: Vec<u64>,
 }
 
-async fn told(store: &mut Store) -> Result<Told, String> {
+async fn contents(store: &mut Store) -> Result<Contents, String> {
     let mut reader = store.log.reader();
     let read = openraft::storage::RaftLogReader::<C>::try_get_log_entries(&mut reader, ..).await;
     let vote = openraft::storage::RaftLogReader::<C>::read_vote(&mut reader).await;
-    Ok(Told {
+    Ok(Contents {
         entries: read.map_err(|error| error.to_string())?,
         vote: vote.map_err(|error| error.to_string())?,
         fold: Fold::clone(&store.fold.borrow()),
@@ -44,8 +44,8 @@ async fn served(store: &Store) -> Result<Vec<u64>, String> {
     }
 }
 
-/// A directory with everything in it: votes, many log segments, a truncation, a purge, two snapshots, event segments.
-pub async fn a_life(world: &World) {
+/// Populates a directory with votes, many log segments, a truncation, a purge, two snapshots and event segments.
+pub async fn populate(world: &World) {
     let mut store = world.open().await.expect("opens");
     let mut chain = Chain::default();
     save_vote(&mut store, 1).await.expect("durable");
@@ -64,37 +64,37 @@ pub async fn a_life(world: &World) {
     build_snapshot(&mut store).await.expect("a snapshot");
     let entries = chain.entries(2, 30..34);
     append(&mut store, entries).await.expect("durable");
-    // A clean stop remembers what is committed: a cut of the log's end is told from a torn write by it.
+    // A clean stop saves the committed position, which distinguishes a lost log end from a torn write.
     let last = Some(log_id(2, 33));
     openraft::storage::RaftLogStorage::<C>::save_committed(&mut store.log, last).await.expect("taken");
     close(store).await;
 }
 
 #[test]
-fn no_flipped_bit_of_any_file_is_taken_for_true() {
-    let every = std::env::var("QUORATE_FLIP_EVERY").ok().and_then(|it| it.parse().ok()).unwrap_or(FLIP_EVERY);
+fn no_flipped_bit_of_any_file_corrupts_silently() {
+    let stride = std::env::var("QUORATE_FLIP_EVERY").ok().and_then(|it| it.parse().ok()).unwrap_or(FLIP_STRIDE);
     let world = World::new();
-    runtime().block_on(a_life(&world));
-    let truth = runtime().block_on(async {
+    runtime().block_on(populate(&world));
+    let expected = runtime().block_on(async {
         let copy = World { disk: world.disk.copy(), ..world.clone() }.on_its_disk();
         let mut store = copy.open().await.expect("opens");
-        told(&mut store).await.expect("is whole")
+        contents(&mut store).await.expect("is whole")
     });
     let mut tallies = Tallies::default();
     let mut wrong: Vec<(PathBuf, u64)> = Vec::new();
     for (path, len) in world.disk.files() {
-        for byte in (0..len).step_by(every) {
+        for byte in (0..len).step_by(stride) {
             let bit = byte as u64 * 8 + (byte as u64 * 5 + 3) % 8;
             let copy = World { disk: world.disk.copy(), ..world.clone() }.on_its_disk();
             assert!(copy.disk.flip_bit(&path, bit));
             let after = runtime().block_on(async {
                 let mut store = copy.open().await.map_err(|error| error.to_string())?;
-                told(&mut store).await
+                contents(&mut store).await
             });
             let tally = tallies.of(&path);
             match after {
                 Err(_) => tally.detected += 1,
-                Ok(after) if after == truth => tally.harmless += 1,
+                Ok(after) if after == expected => tally.harmless += 1,
                 Ok(_) => {
                     tally.wrong += 1;
                     wrong.push((path.clone(), bit));
@@ -103,5 +103,5 @@ fn no_flipped_bit_of_any_file_is_taken_for_true() {
         }
     }
     tallies.print("flips in");
-    assert_eq!(wrong, [], "flips that nobody noticed");
+    assert_eq!(wrong, [], "undetected flips");
 }

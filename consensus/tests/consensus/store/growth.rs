@@ -1,4 +1,5 @@
-//! States of any size: written, read again, sent; and in the form that hosts of the first releases read, as long as they may be there.
+//! States of any size are written, read and sent, in the format of the first releases while such hosts may be in the
+//! site.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -16,20 +17,20 @@ use uuid::Uuid;
 
 use crate::store::world::*;
 
-/// The last feature level at which hosts may be there that read the state as one value.
+/// The last feature level with hosts that read the state only as one value.
 const LEVEL_OF_ONE_VALUE: u32 = 3;
-/// With 16 KiB of user data each, more than one record holds.
+/// With 16 KiB of user data each, this many VMs exceed one record.
 const TOO_MANY: u64 = 1100;
 
-/// Sizes as a host has them: a story of many megabytes.
+/// Production sizes, because these tests write many megabytes.
 fn world() -> World {
     World { config: StoreConfig::default(), ..World::new() }
 }
 
-/// A site with so many VMs, one a log entry.
+/// The entries of a site with this many VMs, one VM per entry.
 fn site(level: u32, vms: u64) -> Vec<Entry> {
     let mut chain = Chain::default();
-    let born = chain.born_at(level);
+    let born = chain.site_init_at(level);
     let defined = (1..=vms).map(|number| chain.seal(vec![defined(number).into()]));
     [born].into_iter().chain(defined).zip(1..).map(|(sealed, index)| entry(1, index, vec![sealed])).collect()
 }
@@ -59,14 +60,14 @@ fn current(store: &Store) -> Arc<Manifest> {
     store.snapshots.current().expect("a snapshot").manifest
 }
 
-/// What the first releases wrote.
+/// The state encoding of the first releases.
 fn as_one_value(fold: &Fold) -> Vec<u8> {
     let file: (Head, Stamp, StateImage) = (fold.head, fold.stamp, StateImage::from(&fold.state));
     codec::encode(&file)
 }
 
 #[tokio::test]
-async fn while_hosts_of_the_first_releases_may_be_there_they_are_offered_what_they_read() {
+async fn low_feature_levels_use_the_single_record_format() {
     let world = world();
     let mut store = host_with(&world, site(LEVEL_OF_ONE_VALUE, 20)).await;
     build_snapshot(&mut store).await.expect("built");
@@ -82,7 +83,7 @@ async fn while_hosts_of_the_first_releases_may_be_there_they_are_offered_what_th
 async fn a_state_beyond_one_record_is_written_read_again_and_sent() {
     let (world, newcomer) = (world(), self::world());
     let mut store = host_with(&world, site(LEVEL_OF_ONE_VALUE, TOO_MANY)).await;
-    assert!(as_one_value(&store.fold.borrow()).len() > MAX_PAYLOAD, "the story is about more than a record");
+    assert!(as_one_value(&store.fold.borrow()).len() > MAX_PAYLOAD, "the state must exceed one record");
     build_snapshot(&mut store).await.expect("built");
     assert_eq!(current(&store).format, MANIFEST_FORMAT_ENTRIES);
     let fold = store.fold.borrow().clone();
@@ -103,7 +104,7 @@ async fn a_state_beyond_one_record_is_written_read_again_and_sent() {
     }
 }
 
-/// The first releases ended at such a snapshot, at each start again: what they left is an older snapshot and the whole log after it.
+/// The first releases exited at such a snapshot, on every start, leaving an older snapshot and the whole log after it.
 #[tokio::test]
 async fn a_site_that_had_outgrown_its_snapshots_comes_back() {
     let world = world();
@@ -141,8 +142,8 @@ async fn a_large_state_with_one_changed_byte_is_not_read() {
         let mut byte = [0];
         file.read_at(at, &mut byte).expect("readable");
         file.write_at(at, &[byte[0] ^ 1]).expect("written");
-        let refused = world.open().await.err().expect("refused").to_string();
-        assert!(refused.contains("unreadable"), "byte {at}: {refused}");
+        let error = world.open().await.err().expect("rejected").to_string();
+        assert!(error.contains("unreadable"), "byte {at}: {error}");
         file.write_at(at, &byte).expect("written");
     }
     world.open().await.expect("as it was");

@@ -1,4 +1,4 @@
-//! The state as it was, of any seq, while the log is trimmed and hosts restart and join.
+//! Past states at any seq, while the log is trimmed and hosts restart and join.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,13 +14,13 @@ fn history(world: &World, store: &Store) -> History {
     History::new(world.platform.clone(), store.snapshots.clone(), store.events.clone())
 }
 
-/// Every state that the host says it can tell is the one that was; what lies before is refused with the first that is not.
-async fn tells_all(world: &World, store: &Store, states: &BTreeMap<Seq, Fold>) -> Seq {
+/// Checks that every available past state is exact, and that earlier seqs fail with the first available seq.
+async fn check_all_states(world: &World, store: &Store, states: &BTreeMap<Seq, Fold>) -> Seq {
     let history = history(world, store);
     let first = store.snapshots.first_state();
     for (seq, state) in states {
         match history.at(*seq).await {
-            Ok(told) => assert!(*told == *state && *seq >= first, "the state of seq {seq}"),
+            Ok(found) => assert!(*found == *state && *seq >= first, "the state of seq {seq}"),
             Err(HistoryError::TooOld { first: named }) => assert!(named == first && *seq < first, "{seq} of {first}"),
             Err(other) => panic!("the state of seq {seq}: {other}"),
         }
@@ -29,7 +29,7 @@ async fn tells_all(world: &World, store: &Store, states: &BTreeMap<Seq, Fold>) -
 }
 
 #[tokio::test]
-async fn any_state_since_the_oldest_event_can_be_told() {
+async fn any_state_since_the_oldest_event_is_available() {
     let world = World::new();
     let mut store = world.open().await.expect("opens");
     let mut chain = Chain::default();
@@ -38,7 +38,7 @@ async fn any_state_since_the_oldest_event_can_be_told() {
         // A site that keeps about the last 200 batches.
         let head = store.fold.borrow().head.seq;
         let mut entries = match round {
-            0 => vec![entry(1, 1, vec![chain.born()])],
+            0 => vec![entry(1, 1, vec![chain.site_init()])],
             _ => {
                 let upto = Seq(head.0.saturating_sub(200));
                 vec![entry(1, index + 1, vec![chain.seal(vec![statemachine::event::EventsTrimmed { upto }.into()])])]
@@ -55,32 +55,32 @@ async fn any_state_since_the_oldest_event_can_be_told() {
         build_snapshot(&mut store).await.expect("built");
     }
     let head = *states.keys().next_back().expect("a state");
-    let first = tells_all(&world, &store, &states).await;
+    let first = check_all_states(&world, &store, &states).await;
     let unwanted = states[&head].state.site.as_ref().expect("a site").trimmed_upto;
-    assert!(first > Seq(1) && first <= unwanted, "all that is wanted can be told: since {first}, not {unwanted}");
+    assert!(first > Seq(1) && first <= unwanted, "all wanted states are available: since {first}, not {unwanted}");
     assert!(first.0 > head.0 - 300, "and no more than a snapshot before it is kept: {first} of {head}");
-    let kept = world.platform.disk.list(&world.dir.join("snapshots")).expect("a folder");
+    let kept = world.platform.disk.list(&world.dir.join("snapshots")).expect("a directory");
     assert!((4..=30).contains(&kept.len()), "{kept:?}");
 
-    // What both states have is there once; and a seq that is yet to come is refused.
+    // Two states can be read together, and a future seq is rejected.
     let history = history(&world, &store);
-    let (before, after) = history.both(first, head).await.expect("told");
+    let (before, after) = history.both(first, head).await.expect("available");
     assert!(*before == states[&first] && *after == states[&head]);
     assert!(matches!(history.at(head.next()).await, Err(HistoryError::Ahead { .. })));
     drop((before, after));
 
-    // A newcomer has the events, and states since its own snapshot.
+    // A new host has the events, but states only since its own snapshot.
     let offered = store.snapshots.current().expect("a snapshot").snapshot();
     let newcomer = World::new();
     let mut other = newcomer.open().await.expect("opens");
     RaftStateMachine::<C>::install_snapshot(&mut other.state_machine, &offered.meta, offered.snapshot)
         .await
         .expect("installed");
-    assert_eq!(tells_all(&newcomer, &other, &states).await, head);
+    assert_eq!(check_all_states(&newcomer, &other, &states).await, head);
 
     close(store).await;
     let store = world.open().await.expect("opens");
-    assert_eq!(tells_all(&world, &store, &states).await, first, "a restart forgets nothing");
+    assert_eq!(check_all_states(&world, &store, &states).await, first, "a restart forgets nothing");
 }
 
 #[tokio::test]
@@ -93,9 +93,9 @@ async fn four_former_states_are_open_at_a_time() {
     let history = history(&world, &store);
     let mut open = Vec::new();
     for seq in 1..=4 {
-        open.push(history.at(Seq(seq)).await.expect("told"));
+        open.push(history.at(Seq(seq)).await.expect("available"));
     }
     assert!(matches!(history.at(Seq(5)).await, Err(HistoryError::Busy)));
     open.pop();
-    history.at(Seq(5)).await.expect("one was put down");
+    history.at(Seq(5)).await.expect("one state was released");
 }

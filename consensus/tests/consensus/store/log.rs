@@ -1,4 +1,4 @@
-//! The log across restarts: what was acknowledged is there, what was overruled is not.
+//! The log across restarts: acknowledged entries survive, and truncated ones do not return.
 
 use consensus::store::StoreError;
 use consensus::store::wal::WalError;
@@ -22,11 +22,11 @@ async fn a_restart_keeps_vote_and_entries_over_many_segments() {
     let store = restart(&world, store).await;
     assert_eq!(all_entries(&store).await, entries);
     assert_eq!(store.log.reader().vote(), Some(vote(3)));
-    assert!(store.health.counters().wal_disk_bytes > 4 * world.config.wal_segment_bytes, "the story crossed segments");
+    assert!(store.health.counters().wal_disk_bytes > 4 * world.config.wal_segment_bytes, "the test crossed segments");
 }
 
 #[tokio::test]
-async fn overruled_entries_do_not_come_back() {
+async fn truncated_entries_do_not_come_back() {
     let world = World::new();
     let mut store = world.open().await.expect("opens");
     let mut chain = Chain::default();
@@ -57,7 +57,7 @@ async fn purged_entries_free_their_segments_and_stay_away() {
     assert!(store.health.counters().wal_disk_bytes < before / 2, "most segments are unlinked");
     let mut store = restart(&world, store).await;
     assert_eq!(all_entries(&store).await, entries[50..]);
-    // A snapshot far beyond the end: the log goes on after it, and is nothing without it.
+    // A purge far beyond the end: the log continues after it, and cannot be opened without the snapshot.
     purge(&mut store, log_id(4, 500)).await.expect("purged");
     append(&mut store, vec![blank(4, 501)]).await.expect("durable");
     assert_eq!(all_entries(&store).await, [blank(4, 501)]);
@@ -68,7 +68,7 @@ async fn purged_entries_free_their_segments_and_stay_away() {
 }
 
 #[tokio::test]
-async fn a_hole_in_the_log_is_refused() {
+async fn a_gap_in_the_log_is_rejected() {
     let world = World::new();
     let mut store = world.open().await.expect("opens");
     append(&mut store, vec![blank(1, 1)]).await.expect("durable");
@@ -77,7 +77,7 @@ async fn a_hole_in_the_log_is_refused() {
 }
 
 #[tokio::test]
-async fn a_torn_tail_is_cut_and_the_log_goes_on() {
+async fn a_torn_tail_is_truncated_and_the_log_continues() {
     let world = World::new();
     let mut store = world.open().await.expect("opens");
     let mut chain = Chain::default();
@@ -109,7 +109,7 @@ fn record_end(world: &World, path: &std::path::Path) -> u64 {
 
 #[tokio::test]
 async fn no_flipped_bit_hides_an_entry_that_later_ones_prove() {
-    let mut refused = 0;
+    let mut rejected = 0;
     for bit in (0..2048 * 8).step_by(97) {
         let world = World::new();
         let mut store = world.open().await.expect("opens");
@@ -120,17 +120,17 @@ async fn no_flipped_bit_hides_an_entry_that_later_ones_prove() {
         close(store).await;
         assert!(world.disk.flip_bit(&world.dir.join("wal/0000000000000001.wal"), bit));
         match world.open().await {
-            // In the free space, or in the last write, which looks like one that never completed.
+            // The flip hit free space, or the last write, which is indistinguishable from a torn one.
             Ok(store) => assert!(all_entries(&store).await.starts_with(&entries[..2]), "bit {bit} lost a proven entry"),
-            Err(StoreError::Wal(WalError::Damaged { .. })) => refused += 1,
+            Err(StoreError::Wal(WalError::Damaged { .. })) => rejected += 1,
             Err(other) => panic!("bit {bit}: {other}"),
         }
     }
-    assert!(refused > 20, "flips before the last write are refused, {refused} were");
+    assert!(rejected > 20, "flips before the last write are rejected, {rejected} were");
 }
 
 #[tokio::test]
-async fn a_flipped_bit_in_the_vote_file_is_refused_or_harmless() {
+async fn a_flipped_bit_in_the_vote_file_is_detected_or_harmless() {
     let probe = World::new();
     let mut store = probe.open().await.expect("opens");
     save_vote(&mut store, 1).await.expect("saved");
@@ -153,19 +153,19 @@ async fn a_flipped_bit_in_the_vote_file_is_refused_or_harmless() {
 }
 
 #[tokio::test]
-async fn a_log_without_its_votes_is_refused() {
+async fn a_log_without_its_votes_is_rejected() {
     let world = World::new();
     let mut store = world.open().await.expect("opens");
     save_vote(&mut store, 5).await.expect("saved");
     close(store).await;
     consensus::platform::Disk::remove(&world.disk, &world.dir.join("meta.redb")).expect("removed");
     let error = world.open().await.err().expect("it might vote twice in a term").to_string();
-    assert!(error.contains("forgotten its votes"), "{error}");
+    assert!(error.contains("lost its votes"), "{error}");
 }
 
 #[tokio::test]
-async fn a_second_hostd_on_the_same_directory_is_refused() {
-    let dir = tempfile::tempdir().expect("a test folder");
+async fn a_second_hostd_on_the_same_directory_is_rejected() {
+    let dir = tempfile::tempdir().expect("a test directory");
     let platform = consensus::platform::Platform::real();
     let first = consensus::store::Store::open(platform.clone(), dir.path()).await.expect("opens");
     let second = consensus::store::Store::open(platform.clone(), dir.path()).await;
@@ -193,7 +193,7 @@ async fn a_follower_that_lags_reads_old_entries_from_disk_in_pieces() {
 }
 
 #[tokio::test]
-async fn a_cut_tail_that_held_a_committed_entry_is_refused() {
+async fn a_truncated_tail_with_a_committed_entry_is_rejected() {
     let world = World::new();
     let mut store = world.open().await.expect("opens");
     let entries = Chain::default().entries(1, 1..4);
@@ -205,13 +205,13 @@ async fn a_cut_tail_that_held_a_committed_entry_is_refused() {
     let path = world.dir.join("wal/0000000000000001.wal");
     let last_byte = record_end(&world, &path) + end - 1;
     assert!(world.disk.flip_bit(&path, last_byte * 8));
-    let refused = world.open().await;
-    assert!(matches!(refused, Err(StoreError::CommittedLost { last: 2, committed: 3 })));
+    let rejected = world.open().await;
+    assert!(matches!(rejected, Err(StoreError::CommittedLost { last: 2, committed: 3 })));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn appends_that_wait_together_share_a_sync_and_survive_a_restart() {
-    let dir = tempfile::tempdir().expect("a test folder");
+    let dir = tempfile::tempdir().expect("a test directory");
     let config =
         consensus::store::StoreConfig { wal_segment_bytes: 64 << 10, log_cache_bytes: 8 << 10, ..Default::default() };
     let open = || consensus::store::Store::open_with(consensus::platform::Platform::real(), dir.path(), config.clone());
@@ -227,7 +227,7 @@ async fn appends_that_wait_together_share_a_sync_and_survive_a_restart() {
     let counters = store.health.counters();
     assert_eq!(counters.wal_entries, 2000);
     assert!(counters.wal_syncs < 1000, "{} syncs for 2000 appends", counters.wal_syncs);
-    assert!(counters.wal_disk_bytes > 4 * config.wal_segment_bytes, "the story crossed segments");
+    assert!(counters.wal_disk_bytes > 4 * config.wal_segment_bytes, "the test crossed segments");
     close(store).await;
     let store = open().await.expect("opens");
     assert_eq!(all_entries(&store).await, entries);

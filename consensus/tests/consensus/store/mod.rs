@@ -1,4 +1,4 @@
-//! The stores, told as stories: openraft's own suite, restarts, power cuts at every change, damage, snapshots.
+//! Store tests: openraft's own suite, restarts, power cuts at every change, corruption and snapshots.
 
 mod check;
 mod durability;

@@ -1,4 +1,5 @@
-//! Snapshots: built, restarted from, sent in pieces, broken off, damaged on the way, installed across power cuts.
+//! Snapshot tests: build, restart, chunked and interrupted transfers, corruption in transit, and power cuts during an
+//! install.
 
 use std::sync::Arc;
 
@@ -48,21 +49,21 @@ async fn batches_sealed_after_the_snapshot_are_applied_again_and_not_stored_twic
     apply(&mut store, more.clone()).await.expect("applied");
     close(store).await;
     let mut store = world.open().await.expect("opens");
-    assert_eq!(store.events.head(), Seq(78), "applied is what the snapshot says until the log is applied again");
+    assert_eq!(store.events.head(), Seq(78), "the head is the snapshot's until the log is replayed");
     apply(&mut store, more).await.expect("applied");
     assert_eq!(all_seqs(&store).await, (1..=158).collect::<Vec<_>>());
     assert_eq!(world.fatal.reasons(), Vec::<String>::new());
 }
 
 #[tokio::test]
-async fn a_newcomer_pulls_the_snapshot_in_pieces_and_goes_on_after_a_break() {
+async fn a_new_host_pulls_the_snapshot_in_chunks_and_resumes() {
     let (leader_world, newcomer_world) = (World::new(), World::new());
     let from = leader(&leader_world).await;
     let mut to = newcomer_world.open().await.expect("opens");
     let offered = from.snapshots.current().expect("a snapshot");
     let manifest = offered.manifest.encode();
     let mut pieces = 0;
-    // The transfer breaks off after each piece and begins again.
+    // The transfer is interrupted and resumed after each chunk.
     let handle = loop {
         let receiving = to.snapshots.receive(&manifest).expect("a valid manifest");
         let Some((part, offset)) = receiving.wants().expect("readable") else {
@@ -92,7 +93,7 @@ async fn a_follower_pulls_only_the_segments_that_it_lacks() {
     let receiving = to.snapshots.receive(&offered.manifest.encode()).expect("a valid manifest");
     let (first, _) = receiving.wants().expect("readable").expect("something is lacking");
     let consensus::store::snapshot::Part::Segment(id) = first else { panic!("events come before the state") };
-    assert!(id.last > Seq(40), "what the follower has sealed is not asked for again, {first} was");
+    assert!(id.last > Seq(40), "the follower's sealed segments are not requested again, but {first} was");
     install(&mut to, offered.snapshot()).await.expect("installed");
     assert_eq!(all_seqs(&to).await, (1..=78).collect::<Vec<_>>());
 }
@@ -107,18 +108,18 @@ async fn a_part_that_was_damaged_on_the_way_is_fetched_again() {
     let (part, offset) = receiving.wants().expect("readable").expect("something is lacking");
     let mut piece = from.snapshots.chunk(&part, offset, 1 << 20).expect("readable").expect("held");
     piece[40] ^= 1;
-    let refused = receiving.write(&part, offset, &piece);
-    assert!(matches!(refused, Err(SnapshotError::PartDamaged { .. })));
+    let rejected = receiving.write(&part, offset, &piece);
+    assert!(matches!(rejected, Err(SnapshotError::PartDamaged { .. })));
     assert_eq!(receiving.wants().expect("readable"), Some((part, 0)), "it begins again");
     assert!(matches!(receiving.finish(), Err(SnapshotError::Incomplete(_))));
 }
 
 #[tokio::test]
-async fn a_manifest_that_names_what_no_host_writes_is_refused() {
+async fn an_implausible_manifest_is_rejected() {
     let world = World::new();
     let store = leader(&world).await;
-    let sound = (*store.snapshots.current().expect("a snapshot").manifest).clone();
-    assert!(store.snapshots.receive(&sound.encode()).is_ok());
+    let valid = (*store.snapshots.current().expect("a snapshot").manifest).clone();
+    assert!(store.snapshots.receive(&valid.encode()).is_ok());
     type Change = fn(&mut Manifest);
     let changes: [(&str, Change); 5] = [
         ("a state that fills the disk", |manifest| manifest.state.bytes = 1 << 40),
@@ -128,27 +129,27 @@ async fn a_manifest_that_names_what_no_host_writes_is_refused() {
         ("events after its head", |manifest| manifest.segments.last_mut().expect("some").last = Seq(1 << 40)),
     ];
     for (what, change) in changes {
-        let mut manifest = sound.clone();
+        let mut manifest = valid.clone();
         change(&mut manifest);
-        let refused = store.snapshots.receive(&manifest.encode()).map(|_| ());
-        assert!(matches!(refused, Err(SnapshotError::Implausible { .. })), "{what}: {refused:?}");
+        let rejected = store.snapshots.receive(&manifest.encode()).map(|_| ());
+        assert!(matches!(rejected, Err(SnapshotError::Implausible { .. })), "{what}: {rejected:?}");
     }
 }
 
 #[tokio::test]
-async fn a_member_that_sends_rubbish_does_not_end_a_host_that_pulls() {
+async fn an_invalid_batch_from_a_member_does_not_stop_a_puller() {
     let world = World::new();
     let mut store = world.open().await.expect("opens");
     let mut chain = Chain::default();
     let first = Arc::new(chain.next());
-    let sound = chain.next();
-    let mut rubbish = sound.as_bytes().to_vec();
+    let valid = chain.next();
+    let mut rubbish = valid.as_bytes().to_vec();
     *rubbish.last_mut().expect("bytes") ^= 1;
     let batches = vec![first, Arc::new(SealedBatch::from_bytes(rubbish))];
     let ended = store.state_machine.append_pulled(batches, 1000).await;
     assert!(matches!(ended, Ok(PulledEnd::Unsound { .. })), "{ended:?}");
     assert_eq!(store.fold.borrow().head.seq, Seq(1), "what came before it counts");
-    let ended = store.state_machine.append_pulled(vec![Arc::new(sound)], 1000).await;
+    let ended = store.state_machine.append_pulled(vec![Arc::new(valid)], 1000).await;
     assert_eq!(ended.expect("another member's"), PulledEnd::At(Seq(2)));
     assert_eq!(world.fatal.reasons(), Vec::<String>::new());
 }
@@ -193,18 +194,18 @@ fn a_power_cut_at_any_change_of_an_install_leaves_the_old_state_or_the_new() {
     assert!(interrupted > 20, "the install was interrupted at {interrupted} places");
 }
 
-/// A site that is born, and then trims its stream.
+/// A batch that trims the event stream up to `upto`.
 fn trimming(chain: &mut Chain, upto: u64) -> statemachine::batch::SealedBatch {
     let events = vec![statemachine::event::EventsTrimmed { upto: Seq(upto) }.into()];
     chain.seal(events)
 }
 
 #[tokio::test]
-async fn a_trim_takes_effect_with_the_next_snapshot_and_whoever_reads_behind_it_is_told() {
+async fn a_trim_takes_effect_with_the_next_snapshot_and_older_reads_fail() {
     let world = World::new();
     let mut store = world.open().await.expect("opens");
     let mut chain = Chain::default();
-    let born = chain.born();
+    let born = chain.site_init();
     let mut entries = vec![entry(1, 1, vec![born])];
     entries.extend(chain.entries(1, 2..20));
     for entries in [entries, chain.entries(1, 20..40)] {
@@ -217,7 +218,7 @@ async fn a_trim_takes_effect_with_the_next_snapshot_and_whoever_reads_behind_it_
     let trim = vec![entry(1, 40, vec![trimming(&mut chain, 50)])];
     append(&mut store, trim.clone()).await.expect("durable");
     apply(&mut store, trim).await.expect("applied");
-    assert_eq!(store.events.oldest(), Seq(1), "nothing goes before a snapshot says so");
+    assert_eq!(store.events.oldest(), Seq(1), "nothing is trimmed before the next snapshot");
     build_snapshot(&mut store).await.expect("built");
     let oldest = store.events.oldest();
     assert!(oldest > Seq(1) && oldest <= Seq(51), "oldest is {oldest}");
@@ -225,7 +226,7 @@ async fn a_trim_takes_effect_with_the_next_snapshot_and_whoever_reads_behind_it_
     let seqs = all_seqs(&store).await;
     assert_eq!(seqs, (oldest.0..=78).collect::<Vec<_>>());
 
-    // A host that starts, and one that comes new, begin there too.
+    // A restarted host and a new host start at the same seq.
     let offered = store.snapshots.current().expect("a snapshot");
     let newcomer = World::new();
     let mut other = newcomer.open().await.expect("opens");

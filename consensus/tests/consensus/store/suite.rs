@@ -14,8 +14,8 @@ struct RealStores;
 
 impl StoreBuilder<C, LogStore, StateMachine, tempfile::TempDir> for RealStores {
     async fn build(&self) -> Result<(tempfile::TempDir, LogStore, StateMachine), StorageError<C>> {
-        let dir = tempfile::tempdir().expect("a test folder");
-        let store = Store::open(Platform::real(), dir.path()).await.expect("an empty folder opens");
+        let dir = tempfile::tempdir().expect("a test directory");
+        let store = Store::open(Platform::real(), dir.path()).await.expect("an empty directory opens");
         Ok((dir, store.log, store.state_machine))
     }
 }
@@ -30,7 +30,7 @@ impl StoreBuilder<C, LogStore, StateMachine, World> for SimulatedStores {
     }
 }
 
-/// Unoptimised, the suite's futures overflow the 2 MiB stack of a test thread.
+/// In unoptimized builds, the suite's futures overflow the 2 MiB stack of a test thread.
 fn run_on_a_large_stack(
     mut runtime: Builder,
     suite: impl AsyncFnOnce() -> Result<(), StorageError<C>> + Send + 'static,

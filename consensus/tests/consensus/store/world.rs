@@ -1,4 +1,4 @@
-//! A host's stores on a disk of the test's choice, and batches to feed them.
+//! Test fixtures: a host's stores on a chosen disk, and batches for them.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -19,7 +19,7 @@ use statemachine::{Batch, HostId, Stamp};
 
 pub type C = TypeConfig<TokioRuntime>;
 
-/// Remembers why the host would have ended.
+/// Records fatal errors instead of exiting.
 #[derive(Default)]
 pub struct Fatal(Mutex<Vec<String>>);
 
@@ -35,7 +35,7 @@ impl Exit for Fatal {
     }
 }
 
-/// One host's disk and what runs on it.
+/// One host's disk and platform.
 #[derive(Clone)]
 pub struct World {
     pub platform: Platform,
@@ -46,7 +46,7 @@ pub struct World {
 }
 
 impl World {
-    /// Small segments, so that a short story crosses many of them.
+    /// Uses small segments, so that a short test crosses many of them.
     pub fn new() -> World {
         let disk = MemoryDisk::new();
         let fatal = Arc::new(Fatal::default());
@@ -65,7 +65,7 @@ impl World {
         World { platform, disk, fatal, dir: PathBuf::from("/data"), config }
     }
 
-    /// After its disk was replaced by another: opens that one.
+    /// Points the platform at `self.disk`, after that was replaced.
     pub fn on_its_disk(mut self) -> World {
         self.platform.disk = Arc::new(self.disk.clone());
         self
@@ -76,7 +76,7 @@ impl World {
     }
 }
 
-/// What became of so many damages or power cuts.
+/// The outcomes of injected faults.
 #[derive(Debug, Default, Clone, Copy)]
 pub struct Tally {
     pub detected: usize,
@@ -84,7 +84,7 @@ pub struct Tally {
     pub wrong: usize,
 }
 
-/// By the part of the directory that they hit.
+/// The outcomes by the affected part of the directory.
 #[derive(Default)]
 pub struct Tallies(BTreeMap<String, Tally>);
 
@@ -101,7 +101,7 @@ impl Tallies {
     }
 }
 
-/// The folder below the data directory, or the file in it.
+/// The top-level entry of the data directory that contains `path`.
 fn part(path: &Path) -> String {
     let below = path.strip_prefix("/data").unwrap_or(path);
     below.components().next().map_or("data".into(), |part| part.as_os_str().to_string_lossy().into_owned())
@@ -138,16 +138,16 @@ impl Chain {
         self.seal(Vec::new())
     }
 
-    /// The batch with which a site begins.
-    pub fn born(&mut self) -> SealedBatch {
-        self.born_at(FEATURE_LEVEL)
+    /// The first batch of a site.
+    pub fn site_init(&mut self) -> SealedBatch {
+        self.site_init_at(FEATURE_LEVEL)
     }
 
-    /// The same, of an earlier release.
-    pub fn born_at(&mut self, feature_level: u32) -> SealedBatch {
+    /// The first batch of a site at a given feature level.
+    pub fn site_init_at(&mut self, feature_level: u32) -> SealedBatch {
         let (site, ca) = (statemachine::SiteId(Default::default()), statemachine::state::Fingerprint([1; 32]));
-        let born = statemachine::event::SiteInitialised { site, name: "site".to_owned(), ca, feature_level };
-        self.seal(vec![born.into()])
+        let event = statemachine::event::SiteInitialised { site, name: "site".to_owned(), ca, feature_level };
+        self.seal(vec![event.into()])
     }
 
     pub fn seal(&mut self, events: Vec<statemachine::Event>) -> SealedBatch {
@@ -177,7 +177,7 @@ impl Chain {
     }
 }
 
-/// Hands entries to the log; the future that is returned ends when they are durable.
+/// Submits entries to the log. The returned future completes when they are durable.
 pub async fn begin_append(
     store: &mut Store,
     entries: Vec<Entry>,
@@ -230,13 +230,13 @@ pub async fn all_seqs(store: &Store) -> Vec<u64> {
         let Some(last) = batches.last() else { return seqs };
         after = last.seq;
         for batch in batches {
-            assert_eq!(batch.sealed.previous().map(|head| head.seq.next()), Ok(batch.seq), "a batch is its seq");
+            assert_eq!(batch.sealed.previous().map(|head| head.seq.next()), Ok(batch.seq), "the batch matches its seq");
             seqs.push(batch.seq.0);
         }
     }
 }
 
-/// Closes the stores as a host does that stops.
+/// Closes the stores, as in a clean shutdown.
 pub async fn close(store: Store) {
     let closing = store.closing.clone();
     drop(store);
