@@ -1,19 +1,20 @@
-//! Hours and days from finer statistics: as SQL, once for all kinds. What is made is made whole, and may be made again.
+//! Aggregates minutes into hours and hours into days, with the same SQL for all entity kinds. Each aggregation
+//! recomputes its whole period, so it is idempotent.
 
 use sqlx::{Any, AssertSqlSafe, Transaction};
 
 use crate::tally::{DAY_MS, HOUR_MS, MINUTE_MS};
 
-/// What there are statistics of.
+/// A kind of entity that has statistics.
 struct Kind {
-    /// Of its tables, and of the column that says what a row is about.
+    /// The prefix of its tables, and the name of their entity column.
     name: &'static str,
-    /// A row for each status: the log says how long, samples say what was done.
+    /// Whether there is a row per status, with the duration from the log and the usage from the samples.
     by_status: bool,
-    /// Means over what was measured.
+    /// Columns that are averaged over the measured time.
     means: &'static [&'static str],
-    /// The greatest value: also of what only grows, where that is the last.
-    greatest: &'static [&'static str],
+    /// Columns that take the maximum. For a counter, that is its last value.
+    maxima: &'static [&'static str],
 }
 
 const KINDS: [Kind; 5] = [
@@ -21,19 +22,14 @@ const KINDS: [Kind; 5] = [
         name: "host",
         by_status: true,
         means: &["cpu", "cpu_user", "cpu_system", "load_1min", "memory", "swap_mib"],
-        greatest: &["cpu_max", "load_1min_max", "memory_max", "swap_mib_max"],
+        maxima: &["cpu_max", "load_1min_max", "memory_max", "swap_mib_max"],
     },
-    Kind {
-        name: "vm",
-        by_status: true,
-        means: &["cpu", "cpu_devices", "memory"],
-        greatest: &["cpu_max", "memory_max"],
-    },
+    Kind { name: "vm", by_status: true, means: &["cpu", "cpu_devices", "memory"], maxima: &["cpu_max", "memory_max"] },
     Kind {
         name: "disk",
         by_status: false,
         means: &["read_bytes", "written_bytes", "read_seconds", "write_seconds", "flush_seconds"],
-        greatest: &[
+        maxima: &[
             "read_bytes_max",
             "written_bytes_max",
             "read_seconds_max",
@@ -49,7 +45,7 @@ const KINDS: [Kind; 5] = [
         name: "nic",
         by_status: false,
         means: &["received_bytes", "sent_bytes"],
-        greatest: &[
+        maxima: &[
             "received_bytes_max",
             "sent_bytes_max",
             "received_total",
@@ -59,10 +55,10 @@ const KINDS: [Kind; 5] = [
             "speed_mbps",
         ],
     },
-    Kind { name: "storage", by_status: false, means: &[], greatest: &["used_mib", "available_mib"] },
+    Kind { name: "storage", by_status: false, means: &[], maxima: &["used_mib", "available_mib"] },
 ];
 
-/// How long statistics are kept.
+/// The retention of statistics.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Keep {
     pub minutes_ms: i64,
@@ -72,65 +68,70 @@ pub struct Keep {
 
 impl Kind {
     fn values(&self) -> Vec<&'static str> {
-        ["ms"].into_iter().chain(self.means.iter().copied()).chain(self.greatest.iter().copied()).collect()
+        ["ms"].into_iter().chain(self.means.iter().copied()).chain(self.maxima.iter().copied()).collect()
     }
 
-    /// What is selected for each of [`Kind::values`].
-    fn sums(&self) -> String {
+    /// The aggregate expression for each of [`Kind::values`].
+    fn aggregates(&self) -> String {
         let mean = |value: &&str| {
             format!("SUM({value} * ms) / SUM(CASE WHEN {value} IS NULL THEN NULL ELSE ms END) AS {value}")
         };
-        let greatest = |value: &&str| format!("MAX({value}) AS {value}");
-        let sums = ["SUM(ms) AS ms".to_owned()].into_iter();
-        sums.chain(self.means.iter().map(mean)).chain(self.greatest.iter().map(greatest)).collect::<Vec<_>>().join(", ")
+        let maxima = |value: &&str| format!("MAX({value}) AS {value}");
+        let aggregates = ["SUM(ms) AS ms".to_owned()].into_iter();
+        aggregates
+            .chain(self.means.iter().map(mean))
+            .chain(self.maxima.iter().map(maxima))
+            .collect::<Vec<_>>()
+            .join(", ")
     }
 
-    fn taken(&self, from: &str) -> String {
+    fn assignments(&self, from: &str) -> String {
         self.values().iter().map(|value| format!("{value} = {from}.{value}")).collect::<Vec<_>>().join(", ")
     }
 
-    /// The hour that begins at `$1`, from the minutes that end up to `$2`.
+    /// SQL for the hour that starts at `$1`, from the minutes that end by `$2`.
     fn hour(&self) -> String {
         let Kind { name, by_status, .. } = self;
-        let (sums, values) = (self.sums(), self.values().join(", "));
+        let (aggregates, values) = (self.aggregates(), self.values().join(", "));
         let minutes = format!("FROM {name}_minute WHERE at_ms > $1 AND at_ms <= $2 AND ms > 0 GROUP BY {name}");
         if *by_status {
-            let taken = self.taken("of_minutes");
-            // While it is down nothing runs that could be measured.
+            let assignments = self.assignments("of_minutes");
+            // Status 0 is down, which has no usage.
             return format!(
-                "UPDATE {name}_hour SET {taken} FROM (SELECT {name} AS entity, {sums} {minutes}) AS of_minutes \
+                "UPDATE {name}_hour SET {assignments} FROM (SELECT {name} AS entity, {aggregates} {minutes}) AS of_minutes \
                  WHERE {name}_hour.at_ms = $1 AND {name}_hour.{name} = of_minutes.entity AND {name}_hour.status <> 0"
             );
         }
-        let taken = self.taken("excluded");
+        let assignments = self.assignments("excluded");
         format!(
-            "INSERT INTO {name}_hour (at_ms, {name}, {values}) SELECT $1, {name}, {sums} {minutes} \
-             ON CONFLICT (at_ms, {name}) DO UPDATE SET {taken}"
+            "INSERT INTO {name}_hour (at_ms, {name}, {values}) SELECT $1, {name}, {aggregates} {minutes} \
+             ON CONFLICT (at_ms, {name}) DO UPDATE SET {assignments}"
         )
     }
 
-    /// The day that begins at `$1`, from the hours that begin before `$2`.
+    /// SQL for the day that starts at `$1`, from the hours that start before `$2`.
     fn day(&self) -> String {
         let Kind { name, by_status, .. } = self;
-        let (sums, values, taken) = (self.sums(), self.values().join(", "), self.taken("excluded"));
+        let (aggregates, values, assignments) =
+            (self.aggregates(), self.values().join(", "), self.assignments("excluded"));
         let hours = format!("FROM {name}_hour WHERE at_ms >= $1 AND at_ms < $2 GROUP BY {name}");
         if *by_status {
             // The condition keeps a day's usage when a rebuild has recreated its expired hours, which have none.
             return format!(
                 "INSERT INTO {name}_day (at_ms, {name}, status, status_ms, version, {values}) \
-                 SELECT $1, {name}, status, SUM(status_ms), MAX(version), {sums} {hours}, status \
-                 ON CONFLICT (at_ms, {name}, status) DO UPDATE SET status_ms = excluded.status_ms, version = excluded.version, {taken} \
+                 SELECT $1, {name}, status, SUM(status_ms), MAX(version), {aggregates} {hours}, status \
+                 ON CONFLICT (at_ms, {name}, status) DO UPDATE SET status_ms = excluded.status_ms, version = excluded.version, {assignments} \
                  WHERE COALESCE({name}_day.ms, 0) <= COALESCE(excluded.ms, 0)"
             );
         }
         format!(
-            "INSERT INTO {name}_day (at_ms, {name}, {values}) SELECT $1, {name}, {sums} {hours} \
-             ON CONFLICT (at_ms, {name}) DO UPDATE SET {taken}"
+            "INSERT INTO {name}_day (at_ms, {name}, {values}) SELECT $1, {name}, {aggregates} {hours} \
+             ON CONFLICT (at_ms, {name}) DO UPDATE SET {assignments}"
         )
     }
 }
 
-/// How many guests a host had: counted each minute, whether or not it was measured. Unknown minutes are left out of the
+/// The guest counts of a host, taken each minute whether or not it was sampled. Unknown minutes are left out of the
 /// means, because the log's count is stale then.
 const GUESTS_OF_HOURS: &str = "UPDATE host_hour SET vms = counted.vms, vms_max = counted.vms_max, vcpus = counted.vcpus, vcpus_max = counted.vcpus_max \
     FROM (SELECT host AS entity, AVG(CASE WHEN status <> -1 THEN vms END) AS vms, MAX(vms) AS vms_max, \
@@ -142,33 +143,33 @@ const GUESTS_OF_DAYS: &str = "UPDATE host_day SET vms = counted.vms, vms_max = c
           FROM host_hour WHERE at_ms >= $1 AND at_ms < $2 GROUP BY host) AS counted \
     WHERE host_day.at_ms = $1 AND host_day.host = counted.entity AND counted.vms IS NOT NULL";
 
-/// Makes an hour from its minutes.
-pub async fn hour(change: &mut Transaction<'_, Any>, at_ms: i64) -> sqlx::Result<()> {
+/// Aggregates an hour from its minutes.
+pub async fn hour(transaction: &mut Transaction<'_, Any>, at_ms: i64) -> sqlx::Result<()> {
     let hours = KINDS.iter().map(Kind::hour).chain([GUESTS_OF_HOURS.to_owned()]);
-    make(change, hours, at_ms, at_ms + HOUR_MS).await
+    execute_all(transaction, hours, at_ms, at_ms + HOUR_MS).await
 }
 
-/// Makes a day from its hours.
-pub async fn day(change: &mut Transaction<'_, Any>, at_ms: i64) -> sqlx::Result<()> {
+/// Aggregates a day from its hours.
+pub async fn day(transaction: &mut Transaction<'_, Any>, at_ms: i64) -> sqlx::Result<()> {
     let days = KINDS.iter().map(Kind::day).chain([GUESTS_OF_DAYS.to_owned()]);
-    make(change, days, at_ms, at_ms + DAY_MS).await
+    execute_all(transaction, days, at_ms, at_ms + DAY_MS).await
 }
 
-async fn make(
-    change: &mut Transaction<'_, Any>,
+async fn execute_all(
+    transaction: &mut Transaction<'_, Any>,
     statements: impl Iterator<Item = String>,
     from_ms: i64,
     to_ms: i64,
 ) -> sqlx::Result<()> {
     for statement in statements {
-        sqlx::query(AssertSqlSafe(statement)).bind(from_ms).bind(to_ms).execute(&mut **change).await?;
+        sqlx::query(AssertSqlSafe(statement)).bind(from_ms).bind(to_ms).execute(&mut **transaction).await?;
     }
     Ok(())
 }
 
-/// Lets go what is older than it is kept.
-pub async fn trim(change: &mut Transaction<'_, Any>, now_ms: i64, keep: Keep) -> sqlx::Result<()> {
-    // Whole days of hours, or a day would be told by both.
+/// Deletes the statistics that are older than their retention.
+pub async fn trim(transaction: &mut Transaction<'_, Any>, now_ms: i64, keep: Keep) -> sqlx::Result<()> {
+    // Delete hours in whole days, or a day would be covered by both tables.
     let hours_before = (now_ms - keep.hours_ms) / DAY_MS * DAY_MS;
     // Whole hours of minutes, or an hour that is aggregated again would lose usage. A minute is stored under its end.
     let minutes_before = (now_ms - keep.minutes_ms) / HOUR_MS * HOUR_MS + MINUTE_MS;
@@ -176,7 +177,7 @@ pub async fn trim(change: &mut Transaction<'_, Any>, now_ms: i64, keep: Keep) ->
         let grains = [("minute", minutes_before), ("hour", hours_before), ("day", now_ms - keep.days_ms)];
         for (grain, before_ms) in grains {
             let statement = format!("DELETE FROM {}_{grain} WHERE at_ms < $1", kind.name);
-            sqlx::query(AssertSqlSafe(statement)).bind(before_ms).execute(&mut **change).await?;
+            sqlx::query(AssertSqlSafe(statement)).bind(before_ms).execute(&mut **transaction).await?;
         }
     }
     Ok(())

@@ -1,5 +1,5 @@
-//! Weeks and months of a VM or a host as a line to draw, for the portal. hostd asks on a Unix socket: a [`HistoryQuestion`] in JSON, up to the end of
-//! what it sends, and gets a [`Chart`].
+//! Serves long-term charts of a VM or host for the portal. hostd connects to a Unix socket, sends a [`HistoryQuestion`]
+//! as JSON, closes its write half, and receives a [`Chart`].
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -15,30 +15,30 @@ use crate::entity;
 use crate::follow::now_ms;
 use crate::tally::{DAY_MS, HOUR_MS, MINUTE_MS};
 
-/// Up to here hours are kept, unless somebody said otherwise.
-const BY_HOURS_MS: i64 = 60 * DAY_MS;
-const QUESTION_MAX_BYTES: u64 = 1024;
-const ANSWER_WITHIN: Duration = Duration::from_secs(10);
+/// The longest span that is drawn from hourly data: the default retention of hours.
+const HOURLY_SPAN_MAX_MS: i64 = 60 * DAY_MS;
+const REQUEST_MAX_BYTES: u64 = 1024;
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Two figures, each where it was measured.
+/// Two values, each `None` if it was not measured.
 type Pair = [Option<f64>; 2];
 
-/// Which rows make which points.
+/// How rows are grouped into points.
 struct Steps {
-    /// The end of the tables' names.
+    /// The suffix of the table names.
     grain: &'static str,
     step_ms: i64,
     from_ms: i64,
 }
 
 impl Database {
-    /// Of a host, processor and memory alone: what its guests' devices did is kept by guest.
-    pub async fn chart(&self, question: HistoryQuestion, now_ms: i64) -> anyhow::Result<Chart> {
-        let span_ms = i64::from(question.minutes) * MINUTE_MS;
-        let (grain, grain_ms) = if span_ms <= BY_HOURS_MS { ("hour", HOUR_MS) } else { ("day", DAY_MS) };
+    /// Builds a chart. A host has only CPU and memory, because device statistics are stored per guest.
+    pub async fn chart(&self, request: HistoryQuestion, now_ms: i64) -> anyhow::Result<Chart> {
+        let span_ms = i64::from(request.minutes) * MINUTE_MS;
+        let (grain, grain_ms) = if span_ms <= HOURLY_SPAN_MAX_MS { ("hour", HOUR_MS) } else { ("day", DAY_MS) };
         let step_ms = (span_ms / Chart::POINTS as i64 / grain_ms).max(1) * grain_ms;
         let steps = Steps { grain, step_ms, from_ms: now_ms - span_ms };
-        let (own, disks, nics) = match question.of {
+        let (own, disks, nics) = match request.of {
             ChartOf::Host(host) => {
                 let own = self.means(&steps, "host", ["cpu", "memory"], entity::host(host.0)).await?;
                 (own, BTreeMap::new(), BTreeMap::new())
@@ -65,7 +65,7 @@ impl Database {
         Ok(Chart { step_ms: step_ms as u64, points: points.collect() })
     }
 
-    /// By the number of the step: the means of two columns, of a thing itself or added up over its parts of this kind.
+    /// The means of two columns by step number, for the entity itself or summed over its devices of this kind.
     async fn means(
         &self,
         steps: &Steps,
@@ -86,28 +86,28 @@ impl Database {
     }
 }
 
-/// Answers one question after the other. It returns at once where another `dwhd` does that already.
+/// Serves requests one at a time. Returns immediately if another `dwhd` already listens on the socket.
 pub async fn serve(database: &Database, socket: &Path) -> std::io::Result<()> {
     if UnixStream::connect(socket).await.is_ok() {
         return Ok(());
     }
-    // Of a `dwhd` that has ended, if there is one.
+    // Remove the stale socket of a previous `dwhd`.
     let _ = std::fs::remove_file(socket);
     let listener = UnixListener::bind(socket)?;
     loop {
         let (hostd, _) = listener.accept().await?;
-        let answered = tokio::time::timeout(ANSWER_WITHIN, answer(database, hostd)).await;
-        if let Err(error) = answered.unwrap_or_else(|late| Err(late.into())) {
-            tracing::warn!("a chart was not told: {error:#}");
+        let result = tokio::time::timeout(REQUEST_TIMEOUT, handle_request(database, hostd)).await;
+        if let Err(error) = result.unwrap_or_else(|timeout| Err(timeout.into())) {
+            tracing::warn!("cannot serve a chart: {error:#}");
         }
     }
 }
 
-async fn answer(database: &Database, mut hostd: UnixStream) -> anyhow::Result<()> {
-    let mut question = Vec::new();
-    // Without one, another `dwhd` has looked whether this one is there.
-    if (&mut hostd).take(QUESTION_MAX_BYTES).read_to_end(&mut question).await? > 0 {
-        let chart = database.chart(serde_json::from_slice(&question)?, now_ms()).await?;
+async fn handle_request(database: &Database, mut hostd: UnixStream) -> anyhow::Result<()> {
+    let mut request = Vec::new();
+    // An empty request is another `dwhd` checking whether this one is listening.
+    if (&mut hostd).take(REQUEST_MAX_BYTES).read_to_end(&mut request).await? > 0 {
+        let chart = database.chart(serde_json::from_slice(&request)?, now_ms()).await?;
         hostd.write_all(&serde_json::to_vec(&chart)?).await?;
     }
     Ok(())

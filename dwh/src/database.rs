@@ -1,7 +1,7 @@
-//! The tables, in SQLite or PostgreSQL: one text of SQL for both.
+//! The warehouse database: SQLite or PostgreSQL, with the same SQL for both.
 //!
-//! What a batch adds is written whole or not at all, and a row that is there already is left alone. So a `dwhd` may die at any moment, and several may
-//! write at once.
+//! The rows of a batch are written in one transaction, and existing rows are left unchanged. So a `dwhd` may crash at
+//! any moment, and several may write at once.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -27,7 +27,7 @@ use crate::rows::*;
 use crate::table::{Known, Row, put};
 use crate::tally::{DAY_MS, HOUR_MS};
 
-/// How the tables came to be, step by step. A text that was released never changes: databases know it by its sum.
+/// The schema migrations. Never change a released one: databases store its checksum.
 const MIGRATIONS: [(i64, &str, &str); 5] = [
     (1, "history", include_str!("../migrations/0001_history.sql")),
     (2, "statistics", include_str!("../migrations/0002_statistics.sql")),
@@ -35,24 +35,24 @@ const MIGRATIONS: [(i64, &str, &str); 5] = [
     (4, "inventory", include_str!("../migrations/0004_inventory.sql")),
     (5, "unknown time", include_str!("../migrations/0005_unknown_time.sql")),
 ];
-/// Events that are read at once.
-const PAGE: i64 = 5_000;
-/// Of what follows from the events: another number than the database has, and all of it is made again.
-const DERIVED: i64 = 1;
-/// An hour is made when its last minute had time to arrive.
+/// The number of events read per query.
+const PAGE_SIZE: i64 = 5_000;
+/// The version of the derived tables. If the database has another version, they are rebuilt.
+const DERIVED_VERSION: i64 = 1;
+/// The delay before an hour is aggregated, so that its last minute can arrive.
 const SETTLED_MS: i64 = 90_000;
 /// Hosts keep samples for 27 hours by default, so older statuses get no new evidence.
 const RECHECKED_MS: i64 = 2 * DAY_MS;
 
 pub struct Database {
     pool: AnyPool,
-    /// SQLite.
+    /// True for SQLite.
     is_file: bool,
     /// Statuses that ended before this time have their final rows in `unknown_period`.
     checked_until_ms: AtomicI64,
 }
 
-/// What makes two warehouses equal.
+/// Counts and a digest, for comparing two warehouses.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize)]
 pub struct Sums {
     pub events: u64,
@@ -81,7 +81,8 @@ impl Sums {
 }
 
 impl Database {
-    /// `sqlite:/var/lib/quorate/dwh.db`, `postgres://user@host/database`. `is_new`: a file that is missing is made.
+    /// Opens `sqlite:/var/lib/quorate/dwh.db` or `postgres://user@host/database`. With `is_new`, a missing file is
+    /// created.
     pub async fn open(url: &str, is_new: bool) -> anyhow::Result<Database> {
         install_default_drivers();
         let file = url.strip_prefix("sqlite:");
@@ -91,34 +92,34 @@ impl Database {
         let options = AnyPoolOptions::new().max_connections(4).after_connect(move |connection, _| {
             Box::pin(async move {
                 if is_file {
-                    // Readers and the writer do not wait for each other, and writers wait for their turn.
+                    // With WAL, readers and the writer do not block each other. Writers wait for the lock.
                     sqlx::query("PRAGMA journal_mode = WAL").execute(&mut *connection).await?;
                     sqlx::query("PRAGMA busy_timeout = 60000").execute(&mut *connection).await?;
                     sqlx::query("PRAGMA synchronous = NORMAL").execute(&mut *connection).await?;
-                    // In KiB; and pages of the journal before they go into the file.
+                    // The cache size is in KiB, and the checkpoint threshold in WAL pages.
                     sqlx::query("PRAGMA cache_size = -65536").execute(&mut *connection).await?;
                     sqlx::query("PRAGMA wal_autocheckpoint = 10000").execute(&mut *connection).await?;
                 } else {
-                    // Reports compare days with moments.
+                    // Reports compare dates with timestamps.
                     sqlx::query("SET TIME ZONE 'UTC'").execute(&mut *connection).await?;
                 }
                 Ok(())
             })
         });
-        // An address may have a password in it.
+        // Keep the URL out of errors, because it may contain a password.
         let what = file.map_or("the PostgreSQL database".to_owned(), |file| {
             format!("{file}; dwhd creates it, see `systemctl status dwhd`")
         });
         let pool = options.connect(&address).await.with_context(|| format!("cannot open {what}"))?;
-        make_tables(&pool, is_file).await?;
+        migrate(&pool, is_file).await?;
         let database = Database { pool, is_file, checked_until_ms: AtomicI64::new(0) };
         if !is_file {
-            database.make_ovirt_views().await.context("the views with oVirt's names cannot be made")?;
+            database.create_ovirt_views().await.context("cannot create the oVirt-compatible views")?;
         }
         let derived: Option<(i64,)> =
             sqlx::query_as("SELECT derived FROM warehouse").fetch_optional(&database.pool).await?;
-        if derived.is_some_and(|(derived,)| derived != DERIVED) {
-            tracing::info!("this release has more to tell of the events: its tables are made from them again");
+        if derived.is_some_and(|(derived,)| derived != DERIVED_VERSION) {
+            tracing::info!("rebuilding the tables, because this release derives different data from the events");
             database.rebuild().await?;
         }
         database
@@ -148,43 +149,43 @@ impl Database {
     /// Call it before writing the events of the same batches: a restarted dwhd continues after the last stored event.
     pub(crate) async fn write_inventory(&self, inventory: &Inventory) -> anyhow::Result<()> {
         if !inventory.is_empty() {
-            let mut change = self.pool.begin().await?;
-            inventory.write(&mut change).await?;
-            change.commit().await?;
+            let mut transaction = self.pool.begin().await?;
+            inventory.write(&mut transaction).await?;
+            transaction.commit().await?;
         }
         Ok(())
     }
 
-    async fn make_ovirt_views(&self) -> sqlx::Result<()> {
+    async fn create_ovirt_views(&self) -> sqlx::Result<()> {
         let statements = ovirt::statements();
         let version = format!("{:?}", Digest::of("ovirt", &statements));
-        let made: (i64,) = sqlx::query_as("SELECT COUNT(*) FROM ovirt_views WHERE version = $1")
+        let count: (i64,) = sqlx::query_as("SELECT COUNT(*) FROM ovirt_views WHERE version = $1")
             .bind(&version)
             .fetch_one(&self.pool)
             .await?;
-        if made.0 > 0 {
+        if count.0 > 0 {
             return Ok(());
         }
-        let mut change = self.pool.begin().await?;
-        // One at a time, whoever else starts now.
-        sqlx::query("LOCK TABLE ovirt_views IN EXCLUSIVE MODE").execute(&mut *change).await?;
+        let mut transaction = self.pool.begin().await?;
+        // Serializes dwhd processes that start at the same time.
+        sqlx::query("LOCK TABLE ovirt_views IN EXCLUSIVE MODE").execute(&mut *transaction).await?;
         for statement in statements {
-            sqlx::query(AssertSqlSafe(statement)).persistent(false).execute(&mut *change).await?;
+            sqlx::query(AssertSqlSafe(statement)).persistent(false).execute(&mut *transaction).await?;
         }
-        sqlx::query("DELETE FROM ovirt_views").execute(&mut *change).await?;
-        sqlx::query("INSERT INTO ovirt_views (version) VALUES ($1)").bind(version).execute(&mut *change).await?;
-        change.commit().await
+        sqlx::query("DELETE FROM ovirt_views").execute(&mut *transaction).await?;
+        sqlx::query("INSERT INTO ovirt_views (version) VALUES ($1)").bind(version).execute(&mut *transaction).await?;
+        transaction.commit().await
     }
 
     pub(crate) fn pool(&self) -> &AnyPool {
         &self.pool
     }
 
-    /// Whose history this is; of a new warehouse, this site's from here on.
+    /// Checks that the warehouse belongs to `site`. A new warehouse is assigned to it.
     pub async fn is_of(&self, site: SiteId) -> anyhow::Result<()> {
         sqlx::query("INSERT INTO warehouse (site, derived) SELECT $1, $2 WHERE NOT EXISTS (SELECT 1 FROM warehouse)")
             .bind(site.to_string())
-            .bind(DERIVED)
+            .bind(DERIVED_VERSION)
             .execute(&self.pool)
             .await?;
         match self.site().await? {
@@ -192,7 +193,8 @@ impl Database {
             known => {
                 let known = known.map(|known| known.to_string()).unwrap_or_default();
                 bail!(
-                    "this is the warehouse of site {known}, and the host belongs to site {site}; name another database"
+                    "this is the warehouse of site {known}, but the host belongs to site {site}; specify another \
+                     database"
                 )
             }
         }
@@ -200,7 +202,9 @@ impl Database {
 
     pub async fn site(&self) -> anyhow::Result<Option<SiteId>> {
         let known: Option<(String,)> = sqlx::query_as("SELECT site FROM warehouse").fetch_optional(&self.pool).await?;
-        known.map(|(site,)| Ok(SiteId(site.parse().context("the table `warehouse` names no site")?))).transpose()
+        known
+            .map(|(site,)| Ok(SiteId(site.parse().context("the table `warehouse` has an invalid site ID")?)))
+            .transpose()
     }
 
     /// The events of a batch.
@@ -209,7 +213,7 @@ impl Database {
         Ok(rows.bind(seq.0 as i64).fetch_all(&self.pool).await?)
     }
 
-    /// The fold of all events that are here: the one that was kept, and what came since.
+    /// The fold of all stored events: the saved fold plus the events since.
     pub async fn history(&self) -> anyhow::Result<History> {
         let kept: Option<(String,)> = sqlx::query_as("SELECT saved FROM fold").fetch_optional(&self.pool).await?;
         let history = kept.and_then(|(saved,)| History::restored(&saved)).unwrap_or_default();
@@ -218,7 +222,7 @@ impl Database {
         Ok(replay.history)
     }
 
-    /// Keeps the fold, unless a later one is kept.
+    /// Saves the fold, unless a later one is already saved.
     pub async fn keep(&self, history: &History) -> anyhow::Result<()> {
         sqlx::query(
             "INSERT INTO fold (id, seq, saved) VALUES (1, $1, $2) \
@@ -231,59 +235,60 @@ impl Database {
         Ok(())
     }
 
-    /// Minutes of before `minutes_from` are not told again.
+    /// Replays the stored events. Minutes before `minutes_from` are not regenerated.
     fn replay(&self, mut history: History, minutes_from: i64) -> Replay<'_> {
         history.minutes_from = minutes_from;
         Replay { database: self, after: (history.head().0 as i64, i64::MAX), history, batch: Vec::new() }
     }
 
-    /// Writes what some batches add.
+    /// Writes the rows of one or more batches.
     pub async fn write(&self, rows: &Rows) -> anyhow::Result<()> {
-        let mut change = self.pool.begin().await?;
-        put(&mut change, &rows.events, Known::Stays).await?;
-        put_derived(&mut change, rows).await?;
-        Ok(change.commit().await?)
+        let mut transaction = self.pool.begin().await?;
+        put(&mut transaction, &rows.events, Known::Stays).await?;
+        put_derived(&mut transaction, rows).await?;
+        Ok(transaction.commit().await?)
     }
 
-    /// What a host did in a minute, and where its samples were read up to.
+    /// Writes a host's usage for one minute, and the position in its samples.
     pub async fn write_usage(&self, host: i64, metered: &Metered) -> anyhow::Result<()> {
         let Metered { ends_ms, usage, upto } = metered;
-        let mut change = self.pool.begin().await?;
-        put(&mut change, &usage.entities, Known::Stays).await?;
-        put(&mut change, usage.host.as_slice(), Known::Grows).await?;
-        put(&mut change, &usage.vms, Known::Grows).await?;
-        put(&mut change, &usage.disks, Known::Grows).await?;
-        put(&mut change, &usage.nics, Known::Grows).await?;
-        put(&mut change, &usage.storage, Known::Grows).await?;
-        inventory::write_domain_minute(&mut change, *ends_ms).await?;
-        mark_hours(&mut change, [(ends_ms - 1) / HOUR_MS * HOUR_MS].into()).await?;
-        put(&mut change, &[RingRow { host, sample: *upto as i64 }], Known::Changes).await?;
-        Ok(change.commit().await?)
+        let mut transaction = self.pool.begin().await?;
+        put(&mut transaction, &usage.entities, Known::Stays).await?;
+        put(&mut transaction, usage.host.as_slice(), Known::Grows).await?;
+        put(&mut transaction, &usage.vms, Known::Grows).await?;
+        put(&mut transaction, &usage.disks, Known::Grows).await?;
+        put(&mut transaction, &usage.nics, Known::Grows).await?;
+        put(&mut transaction, &usage.storage, Known::Grows).await?;
+        inventory::write_domain_minute(&mut transaction, *ends_ms).await?;
+        mark_hours(&mut transaction, [(ends_ms - 1) / HOUR_MS * HOUR_MS].into()).await?;
+        put(&mut transaction, &[RingRow { host, sample: *upto as i64 }], Known::Changes).await?;
+        Ok(transaction.commit().await?)
     }
 
-    /// Where a host's samples were read up to.
+    /// The position up to which a host's samples were read.
     pub async fn ring(&self, host: i64) -> anyhow::Result<Option<u64>> {
         let row: Option<RingRow> =
             sqlx::query_as("SELECT * FROM ring WHERE host = $1").bind(host).fetch_optional(&self.pool).await?;
         Ok(row.map(|row| row.sample.unsigned_abs()))
     }
 
-    /// Goes on from a state, where the site has let events go. False: another dwhd was first, and its word counts.
+    /// Records a gap of trimmed events and continues from a state snapshot. Returns false if another dwhd recorded the
+    /// gap first, with a different end.
     pub async fn jump(&self, gap: &GapRow, snapshot: &StateSnapshot, rows: &Rows) -> anyhow::Result<bool> {
-        let mut change = self.pool.begin().await?;
+        let mut transaction = self.pool.begin().await?;
         let base =
             BaseRow { seq: gap.upto_seq, at_ms: gap.upto_ms, entries: serde_json::to_string(&snapshot.entries)? };
-        put(&mut change, std::slice::from_ref(gap), Known::Stays).await?;
+        put(&mut transaction, std::slice::from_ref(gap), Known::Stays).await?;
         let held: (i64,) = sqlx::query_as("SELECT upto_seq FROM gap WHERE after_seq = $1")
             .bind(gap.after_seq)
-            .fetch_one(&mut *change)
+            .fetch_one(&mut *transaction)
             .await?;
         if held.0 != gap.upto_seq {
             return Ok(false);
         }
-        put(&mut change, &[base], Known::Stays).await?;
-        put_derived(&mut change, rows).await?;
-        change.commit().await?;
+        put(&mut transaction, &[base], Known::Stays).await?;
+        put_derived(&mut transaction, rows).await?;
+        transaction.commit().await?;
         // A gap can be older than any sample.
         self.checked_until_ms.store(0, Ordering::Relaxed);
         Ok(true)
@@ -296,44 +301,44 @@ impl Database {
             self.checked_until_ms.fetch_min(checked_until_ms, Ordering::Relaxed);
             return Err(error.context("cannot update the unknown periods of hosts and VMs"));
         }
-        let mut made = false;
-        // Days are made from hours.
+        let mut aggregated = false;
+        // Hours first, because days are aggregated from them.
         for hours in [1, 24] {
             let due = "SELECT * FROM dirty WHERE hours = $1 AND at_ms <= $2 ORDER BY at_ms";
             let until = now_ms - SETTLED_MS - hours * HOUR_MS;
             let due: Vec<DirtyRow> = sqlx::query_as(due).bind(hours).bind(until).fetch_all(&self.pool).await?;
             for DirtyRow { at_ms, .. } in due {
-                let mut change = self.pool.begin().await?;
-                // First: what is written from here on marks it again.
+                let mut transaction = self.pool.begin().await?;
+                // Clear the mark first, so that any later write sets it again.
                 let of = sqlx::query("DELETE FROM dirty WHERE hours = $1 AND at_ms = $2");
-                of.bind(hours).bind(at_ms).execute(&mut *change).await?;
+                of.bind(hours).bind(at_ms).execute(&mut *transaction).await?;
                 if hours == 1 {
-                    aggregate::hour(&mut change, at_ms).await?;
+                    aggregate::hour(&mut transaction, at_ms).await?;
                     let day = DirtyRow { hours: 24, at_ms: at_ms / DAY_MS * DAY_MS };
-                    put(&mut change, &[day], Known::Stays).await?;
+                    put(&mut transaction, &[day], Known::Stays).await?;
                 } else {
-                    aggregate::day(&mut change, at_ms).await?;
+                    aggregate::day(&mut transaction, at_ms).await?;
                 }
-                change.commit().await?;
-                made = true;
+                transaction.commit().await?;
+                aggregated = true;
             }
         }
-        if made {
-            let mut change = self.pool.begin().await?;
-            aggregate::trim(&mut change, now_ms, keep).await?;
-            change.commit().await?;
+        if aggregated {
+            let mut transaction = self.pool.begin().await?;
+            aggregate::trim(&mut transaction, now_ms, keep).await?;
+            transaction.commit().await?;
             self.analyze().await?;
         }
         Ok(())
     }
 
-    /// Has the database look at what it holds, so that it finds it quickly.
+    /// Updates the query planner's statistics.
     pub async fn analyze(&self) -> anyhow::Result<()> {
         sqlx::query("ANALYZE").execute(&self.pool).await?;
         Ok(())
     }
 
-    /// Whatever SQL says, as text: the names of the columns, then each row.
+    /// Runs any SQL query and returns text: the column names, then each row.
     pub async fn query(&self, sql: &str) -> anyhow::Result<Vec<Vec<String>>> {
         if self.is_file {
             let rows = sqlx::query(AssertSqlSafe(sql)).fetch_all(&self.pool).await?;
@@ -341,10 +346,10 @@ impl Database {
             let cells = rows.iter().map(|row| (0..row.columns().len()).map(|column| cell(row, column)).collect());
             return Ok(names.into_iter().chain(cells).collect());
         }
-        // It has more types than are known here, and can say all of them itself.
-        let asked = sql.trim().trim_end_matches(';');
+        // PostgreSQL has more types than the `Any` driver supports, so let it convert the values to text.
+        let user_sql = sql.trim().trim_end_matches(';');
         let sql = format!(
-            "SELECT (SELECT json_agg(json_build_array(key, value)) FROM json_each_text(row_to_json(asked)))::TEXT FROM ({asked}) AS asked"
+            "SELECT (SELECT json_agg(json_build_array(key, value)) FROM json_each_text(row_to_json(asked)))::TEXT FROM ({user_sql}) AS asked"
         );
         let rows: Vec<(String,)> = sqlx::query_as(AssertSqlSafe(sql)).fetch_all(&self.pool).await?;
         let pairs = rows.iter().map(|(row,)| serde_json::from_str::<Vec<(String, Option<String>)>>(row));
@@ -356,57 +361,57 @@ impl Database {
         Ok(names.into_iter().chain(cells).collect())
     }
 
-    /// Makes all tables from the events again.
+    /// Rebuilds all derived tables from the events.
     pub async fn rebuild(&self) -> anyhow::Result<History> {
         let (kept,): (Option<i64>,) = sqlx::query_as("SELECT MIN(at_ms) FROM vm_minute").fetch_one(&self.pool).await?;
         let mut replay = self.replay(History::default(), kept.unwrap_or(i64::MAX));
-        let mut change = self.pool.begin().await?;
-        let (head,): (Option<i64>,) = sqlx::query_as("SELECT MAX(seq) FROM event").fetch_one(&mut *change).await?;
+        let mut transaction = self.pool.begin().await?;
+        let (head,): (Option<i64>,) = sqlx::query_as("SELECT MAX(seq) FROM event").fetch_one(&mut *transaction).await?;
         let tables = ["data_center", "cluster", "host", "host_nic", "vm", "vm_disk", "vm_nic", "status", "leader"];
         for table in tables.into_iter().chain(inventory::TABLES) {
             let statement = format!("DELETE FROM {table} WHERE seq <= $1");
-            sqlx::query(AssertSqlSafe(statement)).bind(head).execute(&mut *change).await?;
+            sqlx::query(AssertSqlSafe(statement)).bind(head).execute(&mut *transaction).await?;
         }
         while let Some(rows) = replay.next().await? {
-            put_derived(&mut change, &rows).await?;
+            put_derived(&mut transaction, &rows).await?;
         }
-        replay.history.inventory.write(&mut change).await?;
-        sqlx::query("UPDATE warehouse SET derived = $1").bind(DERIVED).execute(&mut *change).await?;
-        change.commit().await?;
+        replay.history.inventory.write(&mut transaction).await?;
+        sqlx::query("UPDATE warehouse SET derived = $1").bind(DERIVED_VERSION).execute(&mut *transaction).await?;
+        transaction.commit().await?;
         self.keep(&replay.history).await?;
         Ok(replay.history)
     }
 
-    /// The sums of what the events say, and of what the tables hold.
+    /// Returns the expected digest, from the events, and the actual digest of the tables.
     pub async fn verify(&self) -> anyhow::Result<(Sums, Sums)> {
-        let (mut due, mut replay) = (Sums::default(), self.replay(History::default(), i64::MAX));
+        let (mut expected, mut replay) = (Sums::default(), self.replay(History::default(), i64::MAX));
         while let Some(rows) = replay.next().await? {
-            due.add_all(&rows);
+            expected.add_all(&rows);
         }
         let Inventory { domains, space, disks, users, .. } = &replay.history.inventory;
-        domains.iter().for_each(|row| due.add(row));
-        space.iter().for_each(|row| due.add(row));
-        disks.iter().for_each(|row| due.add(row));
-        users.iter().for_each(|row| due.add(row));
+        domains.iter().for_each(|row| expected.add(row));
+        space.iter().for_each(|row| expected.add(row));
+        disks.iter().for_each(|row| expected.add(row));
+        users.iter().for_each(|row| expected.add(row));
         let upto = replay.history.head().0 as i64;
-        let mut held = Sums { events: due.events, ..Sums::default() };
-        self.sum::<DataCenterRow>(&mut held, upto).await?;
-        self.sum::<ClusterRow>(&mut held, upto).await?;
-        self.sum::<HostRow>(&mut held, upto).await?;
-        self.sum::<HostNicRow>(&mut held, upto).await?;
-        self.sum::<VmRow>(&mut held, upto).await?;
-        self.sum::<VmDiskRow>(&mut held, upto).await?;
-        self.sum::<VmNicRow>(&mut held, upto).await?;
-        self.sum::<StatusRow>(&mut held, upto).await?;
-        self.sum::<LeaderRow>(&mut held, upto).await?;
-        self.sum::<inventory::DomainRow>(&mut held, upto).await?;
-        self.sum::<inventory::SpaceRow>(&mut held, upto).await?;
-        self.sum::<inventory::DiskRow>(&mut held, upto).await?;
-        self.sum::<inventory::UserRow>(&mut held, upto).await?;
-        Ok((due, held))
+        let mut actual = Sums { events: expected.events, ..Sums::default() };
+        self.digest_table::<DataCenterRow>(&mut actual, upto).await?;
+        self.digest_table::<ClusterRow>(&mut actual, upto).await?;
+        self.digest_table::<HostRow>(&mut actual, upto).await?;
+        self.digest_table::<HostNicRow>(&mut actual, upto).await?;
+        self.digest_table::<VmRow>(&mut actual, upto).await?;
+        self.digest_table::<VmDiskRow>(&mut actual, upto).await?;
+        self.digest_table::<VmNicRow>(&mut actual, upto).await?;
+        self.digest_table::<StatusRow>(&mut actual, upto).await?;
+        self.digest_table::<LeaderRow>(&mut actual, upto).await?;
+        self.digest_table::<inventory::DomainRow>(&mut actual, upto).await?;
+        self.digest_table::<inventory::SpaceRow>(&mut actual, upto).await?;
+        self.digest_table::<inventory::DiskRow>(&mut actual, upto).await?;
+        self.digest_table::<inventory::UserRow>(&mut actual, upto).await?;
+        Ok((expected, actual))
     }
 
-    async fn sum<R>(&self, sums: &mut Sums, upto: i64) -> anyhow::Result<()>
+    async fn digest_table<R>(&self, sums: &mut Sums, upto: i64) -> anyhow::Result<()>
     where
         R: Row + Serialize + for<'r> FromRow<'r, AnyRow> + Send + Unpin,
     {
@@ -419,8 +424,8 @@ impl Database {
     }
 }
 
-/// Brings the tables to this release.
-async fn make_tables(pool: &AnyPool, is_sqlite: bool) -> anyhow::Result<()> {
+/// Runs the schema migrations.
+async fn migrate(pool: &AnyPool, is_sqlite: bool) -> anyhow::Result<()> {
     let steps = MIGRATIONS.map(|(version, what, sql)| {
         let sql = match is_sqlite {
             true => sql.replace("-- SQLite only: ", "").replace("CREATE OR REPLACE VIEW", "CREATE VIEW"),
@@ -429,20 +434,20 @@ async fn make_tables(pool: &AnyPool, is_sqlite: bool) -> anyhow::Result<()> {
         Migration::new(version, what.into(), MigrationType::Simple, AssertSqlSafe(sql).into_sql_str(), false)
     });
     let migrator = Migrator::with_migrations(steps.into());
-    let mut made = migrator.run(pool).await;
+    let mut result = migrator.run(pool).await;
     for _ in 0..3 {
-        if made.is_ok() {
+        if result.is_ok() {
             break;
         }
-        // Another dwhd may be making them in the same file.
+        // Another dwhd may be migrating the same file.
         tokio::time::sleep(Duration::from_secs(1)).await;
-        made = migrator.run(pool).await;
+        result = migrator.run(pool).await;
     }
-    match made {
+    match result {
         Err(MigrateError::VersionMissing(_) | MigrateError::VersionTooNew(..)) => {
-            bail!("a newer dwhd made the tables of this database; upgrade quorate here")
+            bail!("a newer dwhd created the tables of this database; upgrade quorate here")
         }
-        made => made.context("the tables cannot be brought to this release"),
+        result => result.context("cannot migrate the database schema"),
     }
 }
 
@@ -451,23 +456,23 @@ struct Replay<'a> {
     database: &'a Database,
     history: History,
     after: (i64, i64),
-    /// Events of a batch that may go on in the next page.
+    /// The events of a batch that may continue in the next page.
     batch: Vec<EventView>,
 }
 
 impl Replay<'_> {
-    /// What the next page adds; `None` at the end.
+    /// The rows of the next page; `None` at the end.
     async fn next(&mut self) -> anyhow::Result<Option<Rows>> {
         let page: Vec<EventRow> =
             sqlx::query_as("SELECT * FROM event WHERE (seq, position) > ($1, $2) ORDER BY seq, position LIMIT $3")
                 .bind(self.after.0)
                 .bind(self.after.1)
-                .bind(PAGE)
+                .bind(PAGE_SIZE)
                 .fetch_all(&self.database.pool)
                 .await?;
         let mut rows = Rows::default();
         for row in &page {
-            let view = row.view().with_context(|| format!("event {} of seq {} is damaged", row.position, row.seq))?;
+            let view = row.view().with_context(|| format!("event {} of seq {} is corrupt", row.position, row.seq))?;
             if self.batch.last().is_some_and(|last| last.seq != view.seq) {
                 self.take(&mut rows).await?;
             }
@@ -477,11 +482,11 @@ impl Replay<'_> {
             self.after = (last.seq, last.position);
             return Ok(Some(rows));
         }
-        let rest = !self.batch.is_empty();
+        let has_pending = !self.batch.is_empty();
         self.take(&mut rows).await?;
-        // The site may have gone on from a state, and been quiet since.
+        // The history may end with a jump to a state snapshot, with no events since.
         let jumped = self.jump(i64::MAX, &mut rows).await?;
-        Ok((rest || jumped).then_some(rows))
+        Ok((has_pending || jumped).then_some(rows))
     }
 
     async fn take(&mut self, rows: &mut Rows) -> anyhow::Result<()> {
@@ -493,7 +498,7 @@ impl Replay<'_> {
         Ok(())
     }
 
-    /// To the state that history went on from before `seq`, if it did.
+    /// Jumps to the stored state snapshot before `seq`, if there is one.
     async fn jump(&mut self, seq: i64, rows: &mut Rows) -> anyhow::Result<bool> {
         let base: Option<BaseRow> =
             sqlx::query_as("SELECT * FROM base WHERE seq > $1 AND seq < $2 ORDER BY seq DESC LIMIT 1")
@@ -508,29 +513,29 @@ impl Replay<'_> {
     }
 }
 
-async fn put_derived(change: &mut Transaction<'_, Any>, rows: &Rows) -> sqlx::Result<()> {
-    put(change, &rows.entities, Known::Stays).await?;
-    put(change, &rows.data_centers, Known::Stays).await?;
-    put(change, &rows.clusters, Known::Stays).await?;
-    put(change, &rows.hosts, Known::Stays).await?;
-    put(change, &rows.host_nics, Known::Stays).await?;
-    put(change, &rows.vms, Known::Stays).await?;
-    put(change, &rows.vm_disks, Known::Stays).await?;
-    put(change, &rows.vm_nics, Known::Stays).await?;
-    put(change, &rows.statuses, Known::Stays).await?;
-    put(change, &rows.leaders, Known::Stays).await?;
+async fn put_derived(transaction: &mut Transaction<'_, Any>, rows: &Rows) -> sqlx::Result<()> {
+    put(transaction, &rows.entities, Known::Stays).await?;
+    put(transaction, &rows.data_centers, Known::Stays).await?;
+    put(transaction, &rows.clusters, Known::Stays).await?;
+    put(transaction, &rows.hosts, Known::Stays).await?;
+    put(transaction, &rows.host_nics, Known::Stays).await?;
+    put(transaction, &rows.vms, Known::Stays).await?;
+    put(transaction, &rows.vm_disks, Known::Stays).await?;
+    put(transaction, &rows.vm_nics, Known::Stays).await?;
+    put(transaction, &rows.statuses, Known::Stays).await?;
+    put(transaction, &rows.leaders, Known::Stays).await?;
     let Passed { host_minutes, vm_minutes, host_hours, vm_hours } = &rows.passed;
-    put(change, host_minutes, Known::Changes).await?;
-    put(change, vm_minutes, Known::Changes).await?;
-    put(change, host_hours, Known::Changes).await?;
-    put(change, vm_hours, Known::Changes).await?;
-    mark_hours(change, host_hours.iter().map(|row| row.at_ms).collect()).await
+    put(transaction, host_minutes, Known::Changes).await?;
+    put(transaction, vm_minutes, Known::Changes).await?;
+    put(transaction, host_hours, Known::Changes).await?;
+    put(transaction, vm_hours, Known::Changes).await?;
+    mark_hours(transaction, host_hours.iter().map(|row| row.at_ms).collect()).await
 }
 
-/// What was made of these hours is to be made again.
-async fn mark_hours(change: &mut Transaction<'_, Any>, hours: BTreeSet<i64>) -> sqlx::Result<()> {
+/// Marks these hours to be aggregated again.
+async fn mark_hours(transaction: &mut Transaction<'_, Any>, hours: BTreeSet<i64>) -> sqlx::Result<()> {
     let dirty: Vec<DirtyRow> = hours.into_iter().map(|at_ms| DirtyRow { hours: 1, at_ms }).collect();
-    put(change, &dirty, Known::Stays).await
+    put(transaction, &dirty, Known::Stays).await
 }
 
 fn cell(row: &AnyRow, column: usize) -> String {

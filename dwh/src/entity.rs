@@ -1,4 +1,5 @@
-//! Numbers and UUIDs of what the warehouse is about. They follow from its names, so that every `dwhd` comes to the same.
+//! Numeric IDs and UUIDs of warehouse entities. They are derived from the entity names, so every `dwhd` computes the
+//! same.
 
 use hostd_api::uuids::{self, Seqed};
 use statemachine::SiteId;
@@ -6,7 +7,7 @@ use uuid::Uuid;
 
 use crate::rows::EntityRow;
 
-/// The number of a thing: 63 bits of the hash of its name.
+/// An entity's numeric ID: 63 bits of the hash of its name.
 fn number(name: &str) -> i64 {
     let hash = blake3::hash(name.as_bytes());
     let mut first = [0; 8];
@@ -38,7 +39,7 @@ pub fn vm_row(id: Uuid) -> EntityRow {
     row(format!("vm/{id}"), id, None)
 }
 
-/// A disk or a card of a VM or a host, or a directory of one: `vm/<id>/disk/<disk>`.
+/// A disk, NIC or directory of a VM or host, such as `vm/<id>/disk/<disk>`.
 pub fn part_row(owner: &str, kind: &str, id: &str) -> EntityRow {
     let name = format!("{owner}/{kind}/{id}");
     let uuid = uuids::of_name(&name);

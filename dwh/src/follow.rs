@@ -1,4 +1,4 @@
-//! From a host's event stream to the database.
+//! Copies a host's event stream into the database.
 
 use anyhow::{Context, ensure};
 use hostd_api::event::{EventView, EventsQuery, StartFrom};
@@ -17,78 +17,80 @@ use crate::inventory::Inventory;
 use crate::rows::{EventRow, GapRow, Rows};
 use crate::tally::HOUR_MS;
 
-/// Written together when much comes at once.
-const TOGETHER: usize = 5_000;
-/// An event may come this long after its moment. What was told of a minute before is told again when one does.
+/// The number of rows that triggers a write while catching up.
+const WRITE_BATCH_ROWS: usize = 5_000;
+/// How late an event may arrive. A later one rewrites the minutes that were already written.
 const LATE_MS: i64 = 10_000;
 
-/// Writes what the site has had since the last event that is in the database; for good, or up to the head. Returns how far it came. `known` is what
-/// an earlier call folded, as far as that is in the database; `minutes_ms` is how long minutes are kept.
+/// Writes the events after the last stored one, forever or up to the head, and returns the seq reached. `known` caches
+/// the fold of an earlier call, if all of it is stored. `minutes_ms` is the retention of minutes.
 pub async fn follow(
     database: &Database,
     client: &Client,
-    for_good: bool,
+    forever: bool,
     known: &mut Option<History>,
     minutes_ms: i64,
 ) -> anyhow::Result<Seq> {
     let member =
-        client.status().await?.member.context("this host belongs to no site; `quorate init` or `quorate join`")?;
+        client.status().await?.member.context("this host is not in a site; run `quorate init` or `quorate join`")?;
     database.is_of(member.site).await?;
     let mut history = match known.take() {
         Some(history) => history,
         None => database.history().await.context("cannot read the events that are in the database")?,
     };
     history.minutes_from = now_ms() - minutes_ms;
-    tracing::info!(site = member.site_name, after = %history.head(), "the history is written on");
-    let mut writer = Writer { database, client, site: member.site, history, ready: Rows::default(), kept_ms: now_ms() };
-    let followed = writer.follow(for_good).await;
-    if writer.ready.weight() == 0 {
-        // All of it is in the database.
+    tracing::info!(site = member.site_name, after = %history.head(), "following the event stream");
+    let mut writer =
+        Writer { database, client, site: member.site, history, pending: Rows::default(), saved_ms: now_ms() };
+    let followed = writer.follow(forever).await;
+    if writer.pending.weight() == 0 {
+        // Everything that was folded is stored.
         database.keep(&writer.history).await?;
         *known = Some(writer.history.clone());
     }
     followed.map(|()| writer.history.head())
 }
 
-const RECOVERED: &str = "the site went on from an older state than this warehouse has (`quorate recover`); name a new database, and keep this one";
+const RECOVERED: &str = "the site was recovered (`quorate recover`) from an older state than this warehouse has; specify a new database, \
+     and keep this one";
 
 struct Writer<'a> {
     database: &'a Database,
     client: &'a Client,
     site: SiteId,
     history: History,
-    /// What the history tells and the database does not have yet.
-    ready: Rows,
-    kept_ms: i64,
+    /// Rows that are not written yet.
+    pending: Rows,
+    saved_ms: i64,
 }
 
 impl<'a> Writer<'a> {
-    async fn follow(&mut self, for_good: bool) -> anyhow::Result<()> {
-        let mut stream = self.open(for_good).await?;
-        // The last batch once more: a site that was recovered from an older state has another there.
+    async fn follow(&mut self, forever: bool) -> anyhow::Result<()> {
+        let mut stream = self.open(forever).await?;
+        // Read the last batch again: it differs if the site was recovered from an older state.
         let last = self.database.batch(self.history.head()).await?;
         let mut batch: Vec<EventView> = Vec::new();
         while let Some(item) = stream.next().await? {
-            // A batch is whole when another begins, or when the stream says that nothing is left out up to here.
-            let (next, is_quiet) = match item {
+            // A batch is complete when the next one starts, or when the stream reports that it has caught up.
+            let (next, is_caught_up) = match item {
                 StreamItem::Event(event) => (Some(*event), false),
                 StreamItem::State(_) => continue,
                 StreamItem::Synced(_) | StreamItem::Bookmark(_) | StreamItem::End(_) => (None, true),
             };
-            let is_whole = batch.last().is_some_and(|last| next.as_ref().is_none_or(|next| next.seq != last.seq));
-            if is_whole && batch[0].seq > self.history.head().next() {
+            let is_complete = batch.last().is_some_and(|last| next.as_ref().is_none_or(|next| next.seq != last.seq));
+            if is_complete && batch[0].seq > self.history.head().next() {
                 self.jump(Seq(batch[0].seq.0 - 1)).await?;
             }
             // A jump may lead past this batch, and the batch that it ends at is not stored.
-            if is_whole && batch[0].seq <= self.history.head() {
+            if is_complete && batch[0].seq <= self.history.head() {
                 let is_stored = last.first().is_some_and(|event| event.seq.unsigned_abs() == batch[0].seq.0);
                 let is_same =
                     batch.iter().map(|view| EventRow::of(view).identity()).eq(last.iter().map(EventRow::identity));
                 ensure!(!is_stored || is_same, RECOVERED);
                 batch.clear();
-            } else if is_whole {
+            } else if is_complete {
                 match self.history.take(&batch) {
-                    Ok(rows) => self.ready.append(rows),
+                    Ok(rows) => self.pending.append(rows),
                     Err(error) => {
                         self.write().await?;
                         return Err(error.into());
@@ -97,19 +99,19 @@ impl<'a> Writer<'a> {
                 batch.clear();
             }
             batch.extend(next);
-            if is_quiet || self.ready.weight() >= TOGETHER {
+            if is_caught_up || self.pending.weight() >= WRITE_BATCH_ROWS {
                 self.write().await?;
             }
-            if is_quiet && for_good {
-                self.tell_the_present().await?;
+            if is_caught_up && forever {
+                self.write_idle_minutes().await?;
             }
         }
         self.write().await
     }
 
-    /// The stream from where the database is; where the site has let that go, from the oldest that there is.
-    async fn open(&mut self, for_good: bool) -> anyhow::Result<EventStream<'a>> {
-        let follow = Some(for_good);
+    /// Opens the stream at the last stored batch, or at the oldest event if that batch was trimmed.
+    async fn open(&mut self, forever: bool) -> anyhow::Result<EventStream<'a>> {
+        let follow = Some(forever);
         let head = self.history.head();
         let after = head.0.checked_sub(1).map(|seq| Cursor::after_batch(self.site, Seq(seq)).to_string());
         let from = after.is_none().then_some(StartFrom::Oldest);
@@ -130,8 +132,8 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// Goes on from the state after `upto`: the events before it are gone. A host that joined after the log was
-    /// trimmed has no state that old, so its history continues from the current state.
+    /// Continues from the state after `upto`, because the events before it were trimmed. A host that joined after the
+    /// log was trimmed has no state that old, so its history continues from the current state.
     async fn jump(&mut self, upto: Seq) -> anyhow::Result<()> {
         self.write().await?;
         let after = self.history.head();
@@ -141,7 +143,10 @@ impl<'a> Writer<'a> {
             snapshot = self.client.get(&["v1", "state"], &ReadQuery::default()).await;
         }
         let snapshot = snapshot.with_context(|| {
-            format!("the events up to seq {upto} are gone, and this host cannot tell the state that they led to; name another with --server")
+            format!(
+                "the events up to seq {upto} were trimmed, and this host cannot return the resulting state; specify \
+                 another host with --server"
+            )
         })?;
         let upto = snapshot.applied_seq;
         let after_ms = self.database.batch(after).await?.first().map_or(0, |event| event.at_ms);
@@ -152,8 +157,8 @@ impl<'a> Writer<'a> {
             upto_ms: snapshot.at.as_millisecond(),
         };
         tracing::warn!(
-            "the site has let the events between seq {after} and {upto} go before they were read ({} to {}): the history goes on \
-             from the state after them, and has a gap (v1_gaps)",
+            "the events between seq {after} and {upto} were trimmed before they were read ({} to {}); the history \
+             continues from the state after them and has a gap (v1_gaps)",
             time::of_ms(after_ms.unsigned_abs()),
             snapshot.at
         );
@@ -162,7 +167,7 @@ impl<'a> Writer<'a> {
         self.database.write_inventory(&history.inventory).await?;
         ensure!(
             self.database.jump(&gap, &snapshot, &rows).await?,
-            "another dwhd found the gap first, and its word counts; the history is read again"
+            "another dwhd recorded the gap first; reloading the history"
         );
         self.history = history;
         Ok(())
@@ -171,19 +176,19 @@ impl<'a> Writer<'a> {
     async fn write(&mut self) -> anyhow::Result<()> {
         self.database.write_inventory(&self.history.inventory).await.context("cannot write to the database")?;
         self.history.inventory = Inventory::default();
-        if self.ready.weight() > 0 {
-            self.database.write(&self.ready).await.context("cannot write to the database")?;
-            self.ready = Rows::default();
+        if self.pending.weight() > 0 {
+            self.database.write(&self.pending).await.context("cannot write to the database")?;
+            self.pending = Rows::default();
         }
-        if now_ms() - self.kept_ms > HOUR_MS {
-            self.kept_ms = now_ms();
+        if now_ms() - self.saved_ms > HOUR_MS {
+            self.saved_ms = now_ms();
             self.database.keep(&self.history).await?;
         }
         Ok(())
     }
 
-    /// Where nothing happens, minutes end all the same. The next event tells them again, exactly.
-    async fn tell_the_present(&self) -> anyhow::Result<()> {
+    /// Writes the minutes that have ended while the log was idle. The next event rewrites them exactly.
+    async fn write_idle_minutes(&self) -> anyhow::Result<()> {
         let passed = self.history.clone().pass(now_ms() - LATE_MS);
         self.database.write(&Rows { passed, ..Rows::default() }).await
     }

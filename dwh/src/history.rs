@@ -1,4 +1,4 @@
-//! What each batch of the log changed, for the tables. Pure: equal logs give equal rows, whoever asks and however often.
+//! Derives table rows from the changes of each log batch. Pure: equal logs always give equal rows.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,31 +23,31 @@ const REMOVED: &str = "Removed";
 
 #[derive(Debug, Error)]
 pub enum HistoryError {
-    #[error("event {kind} of seq {seq} is of a later release than this dwhd ({source}); upgrade quorate here")]
+    #[error("event {kind} of seq {seq} is from a newer release than this dwhd ({source}); upgrade quorate here")]
     Unknown {
         kind: String,
         seq: Seq,
         #[source]
         source: serde_json::Error,
     },
-    #[error("seq {got} follows seq {head}: something between them is missing")]
+    #[error("seq {got} follows seq {head}: the batches between them are missing")]
     Gap { head: Seq, got: Seq },
 }
 
-/// The site as it was after the last batch.
+/// The site's state after the last batch.
 #[derive(Debug, Clone, Default)]
 pub struct History {
     state: State,
     head: Seq,
     leader: Option<HostId>,
     tally: Tally,
-    /// What minutes of before are not told.
+    /// No rows are produced for minutes before this time.
     pub minutes_from: i64,
     /// The changes since the writer last cleared this.
     pub(crate) inventory: Inventory,
 }
 
-/// A history as it is kept between two runs.
+/// The serialized form of a history, saved between runs.
 #[derive(Serialize, Deserialize)]
 struct Saved {
     head: Seq,
@@ -65,7 +65,7 @@ impl History {
         &self.state
     }
 
-    /// Takes a whole batch.
+    /// Applies a complete batch and returns its rows.
     pub fn take(&mut self, batch: &[EventView]) -> Result<Rows, HistoryError> {
         let Some(first) = batch.first() else { return Ok(Rows::default()) };
         if first.seq != self.head.next() {
@@ -81,7 +81,7 @@ impl History {
         }
         let events = batch.iter().map(EventRow::of).collect();
         let mut rows = Rows { events, passed, ..self.changes(&before, first.seq, at_ms) };
-        let leader = batch.iter().find_map(leads);
+        let leader = batch.iter().find_map(leader_of);
         if let Some(host) = leader.filter(|leader| Some(*leader) != self.leader) {
             self.leader = Some(host);
             rows.leaders.push(LeaderRow { seq: signed(first.seq.0), at_ms, host: signed(host.0) });
@@ -89,19 +89,19 @@ impl History {
         Ok(rows)
     }
 
-    /// Goes on from a later state: what was between is not known, but what came of it.
+    /// Skips to a later state. The events in between are unknown, so only their net changes are returned.
     pub fn jump(&mut self, state: State, seq: Seq, at_ms: i64) -> Rows {
         let passed = self.pass(at_ms);
         let before = std::mem::replace(&mut self.state, state);
         Rows { passed, ..self.changes(&before, seq, at_ms) }
     }
 
-    /// Nothing happened until then: the minutes and hours that are over.
+    /// Advances the time without events, and returns the minutes and hours that ended.
     pub fn pass(&mut self, until_ms: i64) -> Passed {
         self.tally.pass(until_ms, self.minutes_from, &self.state)
     }
 
-    /// What differs from `before`, as of this batch.
+    /// The rows for the differences from `before`, as of this batch.
     fn changes(&mut self, before: &State, seq: Seq, at_ms: i64) -> Rows {
         self.head = seq;
         self.inventory.record(before, &self.state, signed(seq.0), at_ms);
@@ -121,13 +121,13 @@ impl History {
         changes.rows
     }
 
-    /// As text, for [`History::restored`].
+    /// Serializes the history for [`History::restored`].
     pub fn saved(&self) -> serde_json::Result<String> {
         let entries = Entries::of(&self.state);
         serde_json::to_string(&Saved { head: self.head, leader: self.leader, tally: self.tally.clone(), entries })
     }
 
-    /// `None`: another release wrote it, and it is to be made from the events again.
+    /// `None` if another release saved it; the caller then replays the events.
     pub fn restored(saved: &str) -> Option<History> {
         let Saved { head, leader, tally, entries } = serde_json::from_str(saved).ok()?;
         Some(History {
@@ -145,9 +145,9 @@ pub(crate) fn signed(number: u64) -> i64 {
     i64::try_from(number).unwrap_or(i64::MAX)
 }
 
-/// The host whose word this is, where only a leader can have said it.
-fn leads(view: &EventView) -> Option<HostId> {
-    const OF_LEADERS: [&str; 11] = [
+/// The host that issued the event, if only a leader can issue it.
+fn leader_of(view: &EventView) -> Option<HostId> {
+    const LEADER_EVENTS: [&str; 11] = [
         "EventsTrimmed",
         "FeatureLevelActivated",
         "HostFenced",
@@ -156,13 +156,13 @@ fn leads(view: &EventView) -> Option<HostId> {
         "HostSuspected",
         "HostUnreachable",
         "HostUpgradeBegan",
-        // Since feature level 7; before, a host is seen to lead by its first duty.
+        // Since feature level 7. Before that, a leader is detected by its first leader task.
         "LeaderChanged",
         "SpmGranted",
         "VmPermitGranted",
     ];
     let host = view.actor.strip_prefix("duty@host/")?.parse().ok()?;
-    OF_LEADERS.contains(&view.kind.as_str()).then_some(HostId(host))
+    LEADER_EVENTS.contains(&view.kind.as_str()).then_some(HostId(host))
 }
 
 /// Compares two states as of a batch.
@@ -176,9 +176,10 @@ struct Changes<'a> {
     rows: Rows,
 }
 
-/// A row for what is new or different, and a last one for what is gone. Both sides are as of the same batch. True: there was one.
+/// Adds a row for a new or changed entity, or a final row for a removed one. Both sides must be built for the same
+/// batch. Returns whether a row was added.
 pub(crate) fn differ<R: PartialEq>(rows: &mut Vec<R>, before: Option<R>, after: Option<R>, end: fn(&mut R)) -> bool {
-    let told = rows.len();
+    let len_before = rows.len();
     match (before, after) {
         (old, Some(new)) if old.as_ref() != Some(&new) => rows.push(new),
         (Some(mut old), None) => {
@@ -187,10 +188,10 @@ pub(crate) fn differ<R: PartialEq>(rows: &mut Vec<R>, before: Option<R>, after: 
         }
         _ => {}
     }
-    rows.len() > told
+    rows.len() > len_before
 }
 
-/// The same for things that have a name within another.
+/// Like [`differ`], for the named parts of an entity.
 fn differ_all<R: PartialEq>(rows: &mut Vec<R>, before: Vec<(String, R)>, after: Vec<(String, R)>, end: fn(&mut R)) {
     let (mut before, mut after): (BTreeMap<_, _>, BTreeMap<_, _>) =
         (before.into_iter().collect(), after.into_iter().collect());
@@ -211,7 +212,7 @@ impl Changes<'_> {
             self.rows.entities.push(entity::data_center_row(self.site, id.0));
         }
         let own = self.before.clusters.changed(&self.after.clusters).copied();
-        // A cluster's processor is that of its hosts.
+        // A cluster's CPU model depends on its hosts.
         let of_host = |host: &HostId| self.after.hosts.get(host).map(|host| host.cluster);
         let by_hosts = self.before.processors.changed(&self.after.processors).filter_map(of_host);
         for id in own.chain(by_hosts).collect::<BTreeSet<ClusterId>>() {
@@ -224,15 +225,15 @@ impl Changes<'_> {
     fn cluster(&self, state: &State, id: ClusterId) -> Option<ClusterRow> {
         let cluster = state.clusters.get(&id)?;
         let members = state.hosts.iter().filter(|(_, host)| host.cluster == id);
-        let processors: Vec<_> = members.filter_map(|(host, _)| state.processors.get(host)).collect();
-        let model = common_model(processors.iter().copied());
+        let cpus: Vec<_> = members.filter_map(|(host, _)| state.processors.get(host)).collect();
+        let model = common_model(cpus.iter().copied());
         Some(ClusterRow {
             cluster: signed(id.0),
             seq: self.seq,
             at_ms: self.at_ms,
             name: cluster.name.clone(),
             data_center: signed(cluster.data_center.0),
-            cpu_model: model.map(word).unwrap_or_default(),
+            cpu_model: model.map(api_name).unwrap_or_default(),
             removed: 0,
         })
     }
@@ -264,16 +265,16 @@ impl Changes<'_> {
     }
 
     fn vms(&mut self) {
-        // What a host's silence says of its guests.
+        // A change in a host's liveness changes the status of its guests.
         let liveness = |state: &State, host: &HostId| state.hosts.get(host).map(|host| host.liveness);
         let hosts = self.before.hosts.changed(&self.after.hosts);
         let hosts = hosts.filter(|host| liveness(self.before, host) != liveness(self.after, host));
-        let there = hosts.flat_map(|host| self.after.permits_on(*host)).map(|(vm, ..)| vm);
+        let on_hosts = hosts.flat_map(|host| self.after.permits_on(*host)).map(|(vm, ..)| vm);
         let own =
             self.before.vms.changed(&self.after.vms).chain(self.before.migrations.changed(&self.after.migrations));
         let own = own.chain(self.before.suspensions.changed(&self.after.suspensions));
         let own = own.chain(self.before.guests.changed(&self.after.guests)).copied();
-        for id in own.chain(there).collect::<BTreeSet<VmId>>() {
+        for id in own.chain(on_hosts).collect::<BTreeSet<VmId>>() {
             let row = |state: &State| state.vms.get(&id).map(|vm| self.vm(state, id, vm));
             let (before, after) = (row(self.before), row(self.after));
             let status = |state: &State| {
@@ -317,7 +318,7 @@ impl Changes<'_> {
 
     fn host(&self, state: &State, id: HostId, host: &Host) -> HostRow {
         let machine = state.machines.get(&id).cloned().unwrap_or_default();
-        let processor = state.processors.get(&id);
+        let cpu = state.processors.get(&id);
         HostRow {
             host: signed(id.0),
             seq: self.seq,
@@ -329,8 +330,8 @@ impl Changes<'_> {
             memory_mib: signed(host.facts.capacity.memory_mib),
             version: host.facts.version.clone(),
             removed: 0,
-            cpu_model: processor.map(|processor| processor.model_name.clone()).unwrap_or_default(),
-            cpu_mhz: processor.map_or(0, |processor| i64::from(processor.tsc_khz / 1000)),
+            cpu_model: cpu.map(|cpu| cpu.model_name.clone()).unwrap_or_default(),
+            cpu_mhz: cpu.map_or(0, |cpu| i64::from(cpu.tsc_khz / 1000)),
             sockets: i64::from(machine.sockets),
             cores: i64::from(machine.cores),
             total_memory_mib: signed(machine.memory_mib),
@@ -354,7 +355,7 @@ impl Changes<'_> {
             mac: nic.mac.map(|mac| mac.to_string()).unwrap_or_default(),
             speed_mbps: nic.speed_mbps.map(i64::from),
             master: nic.master.clone().unwrap_or_default(),
-            addresses: words(nic.addresses.iter()),
+            addresses: space_separated(nic.addresses.iter()),
             removed: 0,
         };
         nics.map(|nic| (nic.name.clone(), row(nic))).collect()
@@ -383,7 +384,7 @@ impl Changes<'_> {
             removed: 0,
             sockets: vm.spec.cpu.topology.map_or(1, |topology| i64::from(topology.sockets)),
             os: os.unwrap_or_default(),
-            addresses: words(addresses.map(|address| address.addr())),
+            addresses: space_separated(addresses.map(|address| address.addr())),
         }
     }
 
@@ -395,7 +396,7 @@ impl Changes<'_> {
                 seq: self.seq,
                 at_ms: self.at_ms,
                 path: disk.path.clone(),
-                format: word(disk.format),
+                format: api_name(disk.format),
                 read_only: i64::from(disk.read_only),
                 shareable: i64::from(disk.shareable),
                 removed: 0,
@@ -422,14 +423,14 @@ impl Changes<'_> {
     }
 }
 
-/// As the API writes it.
-pub(crate) fn word(of: impl Serialize) -> String {
+/// The name of an enum value as the API serializes it.
+pub(crate) fn api_name(of: impl Serialize) -> String {
     serde_json::to_value(of).ok().and_then(|value| value.as_str().map(str::to_owned)).unwrap_or_default()
 }
 
-/// With spaces between them.
-fn words(of: impl Iterator<Item = impl ToString>) -> String {
-    of.map(|word| word.to_string()).collect::<Vec<_>>().join(" ")
+/// Joins the items with spaces.
+fn space_separated(of: impl Iterator<Item = impl ToString>) -> String {
+    of.map(|item| item.to_string()).collect::<Vec<_>>().join(" ")
 }
 
 impl EventRow {
@@ -448,12 +449,12 @@ impl EventRow {
         }
     }
 
-    /// What tells it from another in its place, in words that no release changes.
+    /// The fields that identify the event at its position. No release changes their representation.
     pub fn identity(&self) -> (i64, i64, i64, String, String, i64) {
         (self.seq, self.position, self.at_ms, self.kind.clone(), self.actor.clone(), self.origin)
     }
 
-    /// The event as the stream had it, to fold it again.
+    /// Converts the row back to a stream event, for replay.
     pub fn view(&self) -> Result<EventView, serde_json::Error> {
         let seq = Seq(self.seq.unsigned_abs());
         let position = u32::try_from(self.position).unwrap_or(u32::MAX);

@@ -11,7 +11,7 @@ use statemachine::state::Account;
 use statemachine::storage::{DiskId, DomainId, DomainPlace};
 
 use crate::entity;
-use crate::history::{differ, signed, word};
+use crate::history::{api_name, differ, signed};
 use crate::rows::EntityRow;
 use crate::table::{Known, put, rows};
 use crate::tally::MINUTE_MS;
@@ -105,17 +105,17 @@ impl Inventory {
         }
     }
 
-    pub(crate) async fn write(&self, change: &mut Transaction<'_, Any>) -> sqlx::Result<()> {
-        put(change, &self.entities, Known::Stays).await?;
-        put(change, &self.domains, Known::Stays).await?;
-        put(change, &self.space, Known::Stays).await?;
-        put(change, &self.disks, Known::Stays).await?;
-        put(change, &self.users, Known::Stays).await
+    pub(crate) async fn write(&self, transaction: &mut Transaction<'_, Any>) -> sqlx::Result<()> {
+        put(transaction, &self.entities, Known::Stays).await?;
+        put(transaction, &self.domains, Known::Stays).await?;
+        put(transaction, &self.space, Known::Stays).await?;
+        put(transaction, &self.disks, Known::Stays).await?;
+        put(transaction, &self.users, Known::Stays).await
     }
 }
 
 /// Copies the space of each domain at the end of a minute into the statistics, where hours and days are aggregated.
-pub(crate) async fn write_domain_minute(change: &mut Transaction<'_, Any>, ends_ms: i64) -> sqlx::Result<()> {
+pub(crate) async fn write_domain_minute(transaction: &mut Transaction<'_, Any>, ends_ms: i64) -> sqlx::Result<()> {
     sqlx::query(
         "INSERT INTO storage_minute (at_ms, storage, ms, used_mib, available_mib) \
          SELECT $1, e.entity, $2, s.total_mib - s.available_mib, s.available_mib \
@@ -126,7 +126,7 @@ pub(crate) async fn write_domain_minute(change: &mut Transaction<'_, Any>, ends_
     )
     .bind(ends_ms)
     .bind(MINUTE_MS)
-    .execute(&mut **change)
+    .execute(&mut **transaction)
     .await?;
     Ok(())
 }
@@ -148,7 +148,7 @@ fn domain_row(state: &State, id: DomainId, seq: i64, at_ms: i64) -> Option<Domai
         data_center: signed(domain.data_center.0),
         storage_type: storage_type.to_owned(),
         location,
-        phase: word(domain.phase),
+        phase: api_name(domain.phase),
         removed: 0,
     })
 }
@@ -168,8 +168,8 @@ fn disk_row(state: &State, id: DiskId, seq: i64, at_ms: i64) -> Option<DiskRow> 
         at_ms,
         name: disk.name.clone(),
         domain: disk.domain.to_string(),
-        content: word(disk.content),
-        format: top.map(|volume| word(volume.allocation.format())),
+        content: api_name(disk.content),
+        format: top.map(|volume| api_name(volume.allocation.format())),
         size_mib: top.map(|volume| signed(volume.bytes.div_ceil(1 << 20))),
         shareable: i64::from(disk.shareable),
         removed: 0,

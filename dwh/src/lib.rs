@@ -1,22 +1,25 @@
-//! The history warehouse: what was in a site and when, as tables in a database that people query with SQL.
+//! The data warehouse: a site's configuration, status and usage history, as SQL tables for users to query.
 //!
 //! ```text
-//! a site's event stream -> history (what each batch changed) \
+//! a site's event stream -> history (changes of each batch)   \
 //!                                                              database (tables, and the views v1_* over them) -> aggregate (hours, days)
 //! samples of its hosts  -> meter   (minutes)                  /
 //! ```
 //!
-//! - [`history`]: pure. It folds the events with the state machine's own rules, and tells what each batch changed; [`tally`] how long things were so.
+//! - [`history`]: pure. Folds the events with the state machine's own rules and returns the changes of each batch.
+//!   [`tally`]: the time in each status.
 //! - `inventory`: storage domains, disks and users. `unobserved`: periods in which the samples do not confirm the log;
 //!   `unknown_periods` stores them by status, for the views.
-//! - [`meter`]: pure. Samples put together to minutes.
-//! - [`rows`]: what these tell, as the tables have it; [`table`]: how it gets there; [`entity`]: numbers and UUIDs.
-//! - [`database`]: SQLite or PostgreSQL. The events themselves are kept there too, so that what follows from them can be made again.
-//!   [`aggregate`]: hours and days. [`ovirt`]: names that reports for oVirt know.
-//! - [`follow`], [`pull`]: from the hosts to the database, for good. [`report`], [`chart`]: for people.
+//! - [`meter`]: pure. Aggregates samples into minutes.
+//! - [`rows`]: the row types. [`table`]: the SQL that writes them. [`entity`]: numeric IDs and UUIDs.
+//! - [`database`]: SQLite or PostgreSQL. Also stores the events, so that the derived tables can be rebuilt.
+//!   [`aggregate`]: hours and days. [`ovirt`]: oVirt-compatible views.
+//! - [`follow`], [`pull`]: continuously copy events and samples from the hosts. [`report`], [`chart`]: output for
+//!   users.
 //!
-//! Every row of the history follows from the log alone, and has its place in the log as its key (invariant W1). So it does not matter how often it is
-//! written, nor by how many `dwhd` at once. The same holds for minutes, of the samples.
+//! Every history row is derived from the log alone and keyed by its log position (invariant W1). So writes are
+//! idempotent, and several `dwhd` may write at once. The same holds for the minutes, which are derived from the
+//! samples.
 
 pub mod aggregate;
 pub mod chart;

@@ -22,12 +22,12 @@ use hostd_client::client::Client;
 use hostd_client::connection::Connection;
 use hostd_client::duration::{moment, parse_duration};
 
-/// A host that restarts, a database that is away: all is taken up again where it broke off.
-const AGAIN_AFTER: Duration = Duration::from_secs(5);
+/// The delay before retrying after a failure, such as a host restart or an unavailable database.
+const RETRY_DELAY: Duration = Duration::from_secs(5);
 /// The default database shares its file system with the Raft log, which statistics must not fill.
 const RESERVED_MIB: u64 = 512;
 
-/// Writes the history of a site into a database
+/// Write the history of a site to an SQL database
 #[derive(Parser)]
 #[command(name = "dwhd", version, max_term_width = 110)]
 struct Args {
@@ -50,15 +50,15 @@ struct Args {
 
 #[derive(Clone, Copy, clap::ValueEnum)]
 enum About {
-    /// How long each VM was up, and was not though it should have been
+    /// Uptime and outages of each VM
     Uptime,
-    /// The same of hosts
+    /// Uptime and outages of each host
     Hosts,
-    /// What hosts and their storage have, what is taken, and when it is full
+    /// Capacity and usage of hosts and storage, and when storage will be full
     Capacity,
-    /// VMs that use most
+    /// VMs with the highest usage
     Top,
-    /// What people had changed, and who
+    /// Changes made by users
     Changes,
 }
 
@@ -70,16 +70,16 @@ enum Format {
     Json,
 }
 
-/// How long statistics are kept
+/// Retention of statistics
 #[derive(clap::Args)]
 struct Kept {
-    /// Those of minutes
+    /// How long to keep per-minute statistics
     #[arg(long, global = true, env = "QUORATE_KEEP_MINUTES", value_name = "TIME", value_parser = parse_duration, default_value = "48h")]
     keep_minutes: Duration,
-    /// Those of hours
+    /// How long to keep hourly statistics
     #[arg(long, global = true, env = "QUORATE_KEEP_HOURS", value_name = "TIME", value_parser = parse_duration, default_value = "60d")]
     keep_hours: Duration,
-    /// Those of days
+    /// How long to keep daily statistics
     #[arg(long, global = true, env = "QUORATE_KEEP_DAYS", value_name = "TIME", value_parser = parse_duration, default_value = "1826d")]
     keep_days: Duration,
 }
@@ -93,39 +93,39 @@ impl Kept {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Follow the site for good; the same as no command
+    /// Follow the site continuously (the default)
     Run,
-    /// Write what there is up to now, and end
+    /// Write everything up to now, then exit
     Catchup,
-    /// Make all tables from the events again
+    /// Rebuild all tables from the stored events
     Rebuild,
-    /// Compare the tables with what the events say
+    /// Compare the tables with the stored events
     Verify,
-    /// What was, for people; also as `quorate report`
+    /// Print a report; also available as `quorate report`
     #[command(
         after_help = "Examples:\n  quorate report uptime --from 30d\n  quorate report changes --from 2026-12-01 --to 2026-12-08 -o csv"
     )]
     Report {
         #[arg(value_enum)]
         about: About,
-        /// A time like 2026-12-01 or "2026-12-01 08:30", or so long ago: 90m, 30d
+        /// Start of the period: a time such as 2026-12-01 or "2026-12-01 08:30", or an age such as 90m or 30d
         #[arg(long, value_name = "WHEN", default_value = "7d", value_parser = moment_ms)]
         from: i64,
-        /// Now, when left out
+        /// End of the period (default: now)
         #[arg(long, value_name = "WHEN", value_parser = moment_ms)]
         to: Option<i64>,
-        /// VMs in `top`
+        /// Number of VMs in `top`
         #[arg(long, default_value_t = 10)]
         count: u32,
         #[arg(long, short, value_enum, default_value_t)]
         output: Format,
     },
-    /// Ask the database
+    /// Run an SQL query
     #[command(
         after_help = "Example:\n  dwhd query \"SELECT name, status, host_name, (to_ms - from_ms) / 1000 AS seconds FROM v1_vm_statuses\""
     )]
     Query { sql: String },
-    /// Print the manual page, and end
+    /// Print the manual page and exit
     #[command(hide = true)]
     Manual,
 }
@@ -136,7 +136,7 @@ fn moment_ms(text: &str) -> Result<i64, String> {
 
 #[tokio::main]
 async fn main() -> ExitCode {
-    // The log has what people wrote into their VMs' user data.
+    // The stored events contain the VMs' cloud-init user data, which may hold secrets.
     rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o077));
     let log = tracing_subscriber::fmt().with_writer(std::io::stderr).with_ansi(std::io::stderr().is_terminal());
     log.with_env_filter("info,sqlx=warn").with_target(false).init();
@@ -184,29 +184,29 @@ fn ensure_free_space(sqlite_file: Option<&Path>) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn say(line: impl Display) -> io::Result<()> {
-    put(&format!("{line}\n"))
+fn print_line(line: impl Display) -> io::Result<()> {
+    write_stdout(&format!("{line}\n"))
 }
 
-/// Whoever reads it may have enough, as `dwhd query ... | head` has, which is no fault.
-fn put(text: &str) -> io::Result<()> {
+/// Writes to stdout. A closed pipe, as in `dwhd query ... | head`, is not an error.
+fn write_stdout(text: &str) -> io::Result<()> {
     match io::stdout().write_all(text.as_bytes()) {
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
         written => written,
     }
 }
 
-async fn follow_for_good(database: &Database, client: &Client, keep: Keep) {
+async fn follow_loop(database: &Database, client: &Client, keep: Keep) {
     let (mut known, mut last_error) = (None, String::new());
     loop {
         let followed = follow(database, client, true, &mut known, keep.minutes_ms).await;
-        log_once(&mut last_error, "the history waits", followed.map(drop));
-        tokio::time::sleep(AGAIN_AFTER).await;
+        log_once(&mut last_error, "cannot update the history", followed.map(drop));
+        tokio::time::sleep(RETRY_DELAY).await;
     }
 }
 
-/// Samples of the hosts, and what is made of them.
-async fn measure_for_good(database: &Database, client: &Client, keep: Keep, sqlite_file: Option<&Path>) {
+/// Pulls the hosts' samples and aggregates them, forever.
+async fn statistics_loop(database: &Database, client: &Client, keep: Keep, sqlite_file: Option<&Path>) {
     let (mut pull, mut last_error) = (Pull::default(), String::new());
     loop {
         let measured = async {
@@ -218,22 +218,22 @@ async fn measure_for_good(database: &Database, client: &Client, keep: Keep, sqli
             database.aggregate(now_ms(), keep).await.and(free_space)
         };
         let result = measured.await;
-        log_once(&mut last_error, "statistics wait", result);
+        log_once(&mut last_error, "cannot update the statistics", result);
         tokio::time::sleep(PULL_EVERY).await;
     }
 }
 
-/// Charts for the portal, where this machine is a host.
-async fn answer_for_good(database: &Database, connection: &Connection) {
+/// Serves charts to the portal, if this machine is a host.
+async fn serve_charts_loop(database: &Database, connection: &Connection) {
     let socket = connection.socket.with_file_name(HistoryQuestion::SOCKET);
     if !connection.server.is_empty() {
         return;
     }
     loop {
         if let Err(error) = chart::serve(database, &socket).await {
-            tracing::warn!("the portal gets no charts by {}: {error}", socket.display());
+            tracing::warn!("cannot serve charts for the portal on {}: {error}", socket.display());
         }
-        tokio::time::sleep(AGAIN_AFTER).await;
+        tokio::time::sleep(RETRY_DELAY).await;
     }
 }
 
@@ -250,9 +250,9 @@ async fn run(args: Args) -> anyhow::Result<bool> {
         Command::Run => {
             let (client, keep) = (client()?, args.keep.times());
             tokio::join!(
-                follow_for_good(&database, &client, keep),
-                measure_for_good(&database, &client, keep, args.database.strip_prefix("sqlite:").map(Path::new)),
-                answer_for_good(&database, &args.connection)
+                follow_loop(&database, &client, keep),
+                statistics_loop(&database, &client, keep, args.database.strip_prefix("sqlite:").map(Path::new)),
+                serve_charts_loop(&database, &args.connection)
             );
             Ok(true)
         }
@@ -261,34 +261,37 @@ async fn run(args: Args) -> anyhow::Result<bool> {
             let head = follow(&database, &client, false, &mut None, keep.minutes_ms).await?;
             Pull::default().once(&database, &client).await?;
             database.aggregate(now_ms(), keep).await?;
-            say(format_args!("all up to seq {head} is in the database"))?;
+            print_line(format_args!("the database is up to date at seq {head}"))?;
             Ok(true)
         }
         Command::Rebuild => {
             let history = database.rebuild().await?;
-            say(format_args!("all tables are made again from the events up to seq {}", history.head()))?;
+            print_line(format_args!("rebuilt all tables from the events up to seq {}", history.head()))?;
             Ok(true)
         }
         Command::Verify => {
-            let (due, held) = database.verify().await?;
-            say(format_args!("{} events say {} rows, digest {}", due.events, due.rows, due.digest))?;
-            say(format_args!("the tables hold {} rows, digest {}", held.rows, held.digest))?;
-            let is_so = due == held;
-            say(match is_so {
+            let (expected, actual) = database.verify().await?;
+            print_line(format_args!(
+                "{} events yield {} rows, digest {}",
+                expected.events, expected.rows, expected.digest
+            ))?;
+            print_line(format_args!("the tables hold {} rows, digest {}", actual.rows, actual.digest))?;
+            let is_consistent = expected == actual;
+            print_line(match is_consistent {
                 true => "verify: ok",
-                false => "verify: they differ; `dwhd rebuild` makes the tables again",
+                false => "verify: the tables differ from the events; run `dwhd rebuild`",
             })?;
-            Ok(is_so)
+            Ok(is_consistent)
         }
         Command::Query { sql } => {
             let mut table = comfy_table::Table::new();
             table.load_preset(comfy_table::presets::NOTHING).add_rows(database.query(&sql).await?);
-            say(table)?;
+            print_line(table)?;
             Ok(true)
         }
         Command::Report { about, from, to, count, output } => {
             let period = Period { from_ms: from, to_ms: to.unwrap_or_else(now_ms) };
-            anyhow::ensure!(period.from_ms < period.to_ms, "--from is not before --to");
+            anyhow::ensure!(period.from_ms < period.to_ms, "--from must be before --to");
             let report = match about {
                 About::Uptime => database.report_uptime(false, period).await?,
                 About::Hosts => database.report_uptime(true, period).await?,
@@ -297,14 +300,14 @@ async fn run(args: Args) -> anyhow::Result<bool> {
                 About::Changes => database.report_changes(period).await?,
             };
             match output {
-                Format::Csv => put(&report.csv())?,
-                Format::Json => say(format_args!("{:#}", report.json()))?,
+                Format::Csv => write_stdout(&report.csv())?,
+                Format::Json => print_line(format_args!("{:#}", report.json()))?,
                 Format::Table => {
                     let rows = report.rows.iter().map(|row| row.iter().map(report::text).collect::<Vec<_>>());
                     let mut table = comfy_table::Table::new();
                     let titles = report.titles.iter().map(|title| title.replace('_', " ").to_uppercase());
                     table.load_preset(comfy_table::presets::NOTHING).set_header(titles).add_rows(rows);
-                    say(table)?;
+                    print_line(table)?;
                 }
             }
             Ok(true)

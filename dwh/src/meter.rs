@@ -1,4 +1,4 @@
-//! Samples of one host, put together to minutes. Pure: equal samples give equal rows, however they are cut into pages.
+//! Aggregates the samples of one host into minutes. Pure: equal samples give equal rows, however they are paged.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,7 +10,7 @@ use crate::entity;
 use crate::rows::{DiskUsageRow, EntityRow, HostUsageRow, NicUsageRow, StorageUsageRow, Usage, VmUsageRow};
 use crate::tally::MINUTE_MS;
 
-/// A mean over time, and the greatest value.
+/// A time-weighted mean and the maximum.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 struct Mean {
     sum: f64,
@@ -40,7 +40,7 @@ impl Mean {
     }
 }
 
-/// One thing in one minute.
+/// The metrics of one entity in one minute.
 #[derive(Debug, Clone)]
 struct Means<const N: usize> {
     ms: u64,
@@ -60,20 +60,20 @@ impl<const N: usize> Means<N> {
     }
 }
 
-/// A guest, or a device of it, under one permit.
-type Under<K> = (K, u64);
+/// A guest or one of its devices, with the epoch of its permit.
+type WithEpoch<K> = (K, u64);
 
 #[derive(Debug, Default)]
 struct Minute {
     ends_ms: i64,
     host: Means<6>,
-    vms: BTreeMap<Under<VmId>, Means<3>>,
-    disks: BTreeMap<Under<(VmId, String)>, Means<5>>,
-    vm_nics: BTreeMap<Under<(VmId, String)>, Means<2>>,
+    vms: BTreeMap<WithEpoch<VmId>, Means<3>>,
+    disks: BTreeMap<WithEpoch<(VmId, String)>, Means<5>>,
+    vm_nics: BTreeMap<WithEpoch<(VmId, String)>, Means<2>>,
     host_nics: BTreeMap<String, Means<2>>,
 }
 
-/// Takes the samples of one host in order.
+/// Consumes the samples of one host in order.
 #[derive(Debug)]
 pub struct Meter {
     host: u64,
@@ -81,19 +81,19 @@ pub struct Meter {
     minute: Minute,
 }
 
-/// A minute that is over.
+/// A completed minute.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Metered {
     pub ends_ms: i64,
     pub usage: Usage,
-    /// The sample at its end: a reader that begins with it loses nothing behind it.
+    /// The ID of the minute's last sample. A reader that resumes with this sample loses no later data.
     pub upto: u64,
 }
 
-/// The end of the minute that a sample belongs to: hosts measure a moment after it was time.
+/// The end of the minute that a sample belongs to. Rounds, because hosts sample slightly after the scheduled time.
 fn minute_of(sample: &Sample) -> i64 {
-    let every = SAMPLE_EVERY_MS as i64;
-    let due = (sample.at.as_millisecond() + every / 2) / every * every;
+    let interval = SAMPLE_EVERY_MS as i64;
+    let due = (sample.at.as_millisecond() + interval / 2) / interval * interval;
     (due + MINUTE_MS - 1) / MINUTE_MS * MINUTE_MS
 }
 
@@ -106,7 +106,7 @@ impl Meter {
         Meter { host, before: None, minute: Minute::default() }
     }
 
-    /// The next sample ends a minute, or shows that another has begun.
+    /// Adds the next sample and returns the minutes that it completes.
     pub fn take(&mut self, sample: Sample) -> Vec<Metered> {
         let mut metered = Vec::new();
         let ends_ms = minute_of(&sample);
@@ -160,7 +160,7 @@ impl Minute {
         }
     }
 
-    /// `last` is the sample at its end.
+    /// `last` is the minute's last sample.
     fn usage(self, host: u64, last: &Sample) -> Usage {
         let at_ms = self.ends_ms;
         let mut entities: BTreeMap<i64, EntityRow> = BTreeMap::new();
@@ -186,7 +186,7 @@ impl Minute {
             swap_mib: swap.mean(),
             swap_mib_max: swap.max(),
         };
-        let running: BTreeSet<Under<VmId>> = last.vms.iter().map(|(vm, sample)| (*vm, sample.epoch.0)).collect();
+        let running: BTreeSet<WithEpoch<VmId>> = last.vms.iter().map(|(vm, sample)| (*vm, sample.epoch.0)).collect();
         let vms = self.vms.iter().map(|((vm, epoch), means)| {
             let [cpu, devices, memory] = means.of;
             VmUsageRow {

@@ -1,10 +1,10 @@
-//! Views with the names and columns of oVirt's data warehouse 4.5, so that dashboards and reports that were written for it go on.
+//! Views with the names and columns of oVirt Data Warehouse 4.5, so that existing dashboards and reports keep working.
 
 const TABLES: &str = include_str!("ovirt.sql");
 /// Both are in use, and have the same columns.
 const VERSIONS: [&str; 2] = ["v4_5", "v4_4"];
 
-/// What has a configuration: its part of a view's name, its table, and what tells one from another.
+/// Entities with a configuration history: the view name suffix, the table and the key columns.
 const CONFIGURED: [(&str, &str, &str); 9] = [
     ("datacenters", "datacenter_configuration", "datacenter_id"),
     ("storage_domains", "storage_domain_configuration", "storage_domain_id"),
@@ -17,7 +17,7 @@ const CONFIGURED: [(&str, &str, &str); 9] = [
     ("vms_devices", "vm_device_history", "vm_id, device_id"),
 ];
 
-/// What has statistics.
+/// Entities with statistics.
 const MEASURED: [(&str, &str); 6] = [
     ("storage_domains", "storage_domain"),
     ("hosts", "host"),
@@ -27,7 +27,7 @@ const MEASURED: [(&str, &str); 6] = [
     ("vms_disks", "vm_disk"),
 ];
 
-/// The rest, as it is.
+/// Views that only alias a table.
 const OTHERS: [(&str, &str); 10] = [
     ("map_history_datacenters_storage_domains", "datacenter_storage_domain_map"),
     ("latest_map_datacenters_storage_domains", "ovirt.latest_storage_domain_map"),
@@ -51,27 +51,27 @@ pub fn dropped() -> Vec<String> {
     named.collect()
 }
 
-/// All statements, in their order.
+/// All statements, in execution order.
 pub fn statements() -> Vec<String> {
-    let whole = |text: &str| {
+    let split = |text: &str| {
         text.split(";\n").map(str::trim).filter(|it| !it.is_empty()).map(str::to_owned).collect::<Vec<_>>()
     };
     let (before, rest) = TABLES.split_once("-- GRAINS").unwrap_or((TABLES, ""));
     let (grains, after) = rest.split_once("-- END OF GRAINS").unwrap_or((rest, ""));
     let grains = grains.split_once('\n').map_or("", |(_, grains)| grains);
-    let mut statements = whole(before);
+    let mut statements = split(before);
     for (ovirt, grain, moment, length) in [("hourly", "hour", "moment", "3600000"), ("daily", "day", "day", "86400000")]
     {
         let grains = grains.replace("{ovirt}", ovirt).replace("{grain}", grain);
-        statements.extend(whole(&grains.replace("{moment}", moment).replace("{length}", length)));
+        statements.extend(split(&grains.replace("{moment}", moment).replace("{length}", length)));
     }
-    statements.extend(whole(after));
+    statements.extend(split(after));
     for version in VERSIONS {
         for (name, table, id) in CONFIGURED {
             statements.push(format!(
                 "CREATE OR REPLACE VIEW {version}_configuration_history_{name} AS SELECT * FROM {table}"
             ));
-            // The newest row of each, unless it says that the thing is gone.
+            // The newest row of each entity, unless it marks a deletion.
             statements.push(format!(
                 "CREATE OR REPLACE VIEW {version}_latest_configuration_{name} AS SELECT * FROM \
                  (SELECT DISTINCT ON ({id}) * FROM {table} ORDER BY {id}, history_id DESC) AS newest WHERE delete_date IS NULL"

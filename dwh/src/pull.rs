@@ -1,4 +1,5 @@
-//! From the samples of all hosts to the database. A host that was away gives those of the last day when it is back.
+//! Copies the samples of all hosts into the database. A host that was unreachable supplies those of the last day when
+//! it returns.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,18 +15,18 @@ use crate::entity;
 use crate::meter::Meter;
 use crate::unobserved::{Detector, Finding};
 
-/// The last sample of a minute is there soon after its end.
+/// Short enough to fetch the last sample of a minute soon after the minute ends.
 pub const PULL_EVERY: Duration = Duration::from_secs(20);
-/// Hosts that are asked at a time.
-const ASKED_AT_ONCE: usize = 16;
+/// The number of hosts that are polled concurrently.
+const MAX_CONCURRENT_HOSTS: usize = 16;
 
-/// Where the reading of a host stands.
+/// The read position and state for one host.
 struct Reader {
     meter: Meter,
     detector: Detector,
     after: u64,
-    /// It was said that it does not answer.
-    is_silent: bool,
+    /// Whether the host's failure to respond was already logged.
+    is_unreachable: bool,
 }
 
 #[derive(Default)]
@@ -34,7 +35,7 @@ pub struct Pull {
 }
 
 impl Pull {
-    /// Writes the minutes that are new on any host.
+    /// Writes the new minutes of all hosts.
     pub async fn once(&mut self, database: &Database, client: &Client) -> anyhow::Result<()> {
         let hosts: List<HostView> = client.get(&["v1", "hosts"], &ReadQuery::default()).await?;
         let mut readers = std::mem::take(&mut self.readers);
@@ -43,15 +44,15 @@ impl Pull {
             let reader = match readers.remove(&host.id.0) {
                 Some(reader) => reader,
                 None => {
-                    // The sample that ended the last minute is where the next begins.
+                    // Resume with the last sample of the previous minute, which is the baseline for the next.
                     let known = database.ring(entity::host(host.id.0)).await?;
                     let after = known.map_or(0, |sample| sample.saturating_sub(1));
-                    Reader { meter: Meter::new(host.id.0), detector: Detector::default(), after, is_silent: false }
+                    Reader { meter: Meter::new(host.id.0), detector: Detector::default(), after, is_unreachable: false }
                 }
             };
             reading.push(read(database, client, host, reader));
         }
-        let mut read = futures::stream::iter(reading).buffer_unordered(ASKED_AT_ONCE);
+        let mut read = futures::stream::iter(reading).buffer_unordered(MAX_CONCURRENT_HOSTS);
         let mut failure = None;
         while let Some((host, reader)) = read.next().await {
             match reader {
@@ -63,7 +64,7 @@ impl Pull {
     }
 }
 
-/// All that a host has behind what was read. An error is the database's.
+/// Reads all new samples of a host. Only database errors are returned.
 async fn read(
     database: &Database,
     client: &Client,
@@ -78,14 +79,14 @@ async fn read(
         let samples = match page {
             Ok(page) => page.samples,
             Err(error) => {
-                if !std::mem::replace(&mut reader.is_silent, true) {
-                    tracing::warn!("host {name} does not give its samples now; they are read when it does: {error}");
+                if !std::mem::replace(&mut reader.is_unreachable, true) {
+                    tracing::warn!("cannot read the samples of host {name}; will retry: {error}");
                 }
                 return (id, Ok(reader));
             }
         };
-        if std::mem::take(&mut reader.is_silent) {
-            tracing::info!("host {name} gives its samples again");
+        if std::mem::take(&mut reader.is_unreachable) {
+            tracing::info!("the samples of host {name} are available again");
         }
         let Some(last) = samples.last() else { return (id, Ok(reader)) };
         reader.after = last.id;

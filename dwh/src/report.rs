@@ -1,4 +1,4 @@
-//! Reports for people: who was up, what there is room for, who uses most, who changed what. Each is a [`Report`], which knows no format.
+//! Reports on uptime, capacity, top consumers and user changes. Each is a [`Report`], independent of the output format.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -26,14 +26,14 @@ const START_GRACE_MS: i64 = 60_000;
 const AGGREGATED_UNTIL: &str = "(SELECT COALESCE(MAX(at_ms) + 3600000, 0) FROM host_hour WHERE ms > 0)";
 const BARS: [char; 9] = [' ', '▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
 
-/// From one moment to another.
+/// A time range.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Period {
     pub from_ms: i64,
     pub to_ms: i64,
 }
 
-/// Rows of cells under titles.
+/// A table with column titles.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Report {
     pub titles: Vec<&'static str>,
@@ -59,7 +59,7 @@ impl Report {
     }
 }
 
-/// A cell as people read it.
+/// Formats a cell for display.
 pub fn text(cell: &Value) -> String {
     match cell {
         Value::Null => String::new(),
@@ -72,22 +72,22 @@ pub fn text(cell: &Value) -> String {
     }
 }
 
-/// RFC 4180. What a spreadsheet would take for a formula begins with a quotation mark there.
+/// Quotes a CSV cell (RFC 4180). Prefixes an apostrophe to text that a spreadsheet would evaluate as a formula.
 fn quoted(cell: &str) -> String {
     let is_formula = cell.starts_with(['=', '+', '@', '\t']) || cell.starts_with('-') && cell.parse::<f64>().is_err();
     let cell = if is_formula { format!("'{cell}") } else { cell.to_owned() };
     if cell.contains(['"', ',', '\n', '\r']) { format!("\"{}\"", cell.replace('"', "\"\"")) } else { cell }
 }
 
-/// Parts of a whole, 0 to 1, as bars.
+/// Renders fractions from 0 to 1 as a sparkline.
 fn bars(parts: &[Option<f64>]) -> String {
     let bar = |part: &Option<f64>| part.map_or('·', |part| BARS[(part.clamp(0.0, 1.0) * 8.0).round() as usize]);
     parts.iter().map(bar).collect()
 }
 
-/// A status that something had for a while.
+/// A period in which an entity had one status.
 #[derive(Debug, Clone)]
-struct Held {
+struct StatusPeriod {
     name: String,
     status: String,
     from_ms: i64,
@@ -109,9 +109,13 @@ from_columns! {
 
 impl Logged {
     /// Splits a status that counts as uptime into its confirmed and unconfirmed parts, some of which may be empty.
-    fn split(&self, unobserved: &Unobserved) -> Vec<Held> {
-        let held =
-            |status: &str, from_ms, to_ms| Held { name: self.name.clone(), status: status.to_owned(), from_ms, to_ms };
+    fn split(&self, unobserved: &Unobserved) -> Vec<StatusPeriod> {
+        let held = |status: &str, from_ms, to_ms| StatusPeriod {
+            name: self.name.clone(),
+            status: status.to_owned(),
+            from_ms,
+            to_ms,
+        };
         let (mut parts, mut from_ms) = (Vec::new(), self.from_ms);
         if needs_confirmation(&self.status) {
             let whole = Period { from_ms, to_ms: self.to_ms.unwrap_or(i64::MAX) };
@@ -188,36 +192,36 @@ impl Domain {
     }
 }
 
-/// What a status says of availability.
+/// How a status counts towards availability.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Presence {
+enum Availability {
     Up,
-    /// It is not up because somebody wants that.
-    Resting,
+    /// Intentionally not up.
+    PlannedDown,
     Missing,
     Unknown,
 }
 
-fn presence(status: &str) -> Option<Presence> {
+fn presence(status: &str) -> Option<Availability> {
     match status {
         "Up" | "PoweringDown" | "MigratingFrom" | "MigratingTo" | "SavingState" | "PreparingForMaintenance" => {
-            Some(Presence::Up)
+            Some(Availability::Up)
         }
-        "Down" | "Suspended" | "Maintenance" | STARTING => Some(Presence::Resting),
+        "Down" | "Suspended" | "Maintenance" | STARTING => Some(Availability::PlannedDown),
         "Removed" => None,
-        UNOBSERVED => Some(Presence::Unknown),
-        _ => Some(Presence::Missing),
+        UNOBSERVED => Some(Availability::Unknown),
+        _ => Some(Availability::Missing),
     }
 }
 
 /// Whether a report or one of the views counts this status of the log as uptime.
 pub(crate) fn needs_confirmation(status: &str) -> bool {
-    presence(status) == Some(Presence::Up) || matches!(status, "PoweringUp" | "RestoringState" | "Initializing")
+    presence(status) == Some(Availability::Up) || matches!(status, "PoweringUp" | "RestoringState" | "Initializing")
 }
 
 /// Marks the start of a new host, or of a VM that was off, which is no outage. `held` is sorted by name and time.
-fn mark_requested_starts(held: Vec<Held>) -> Vec<Held> {
-    let mut marked: Vec<Held> = Vec::new();
+fn mark_requested_starts(held: Vec<StatusPeriod>) -> Vec<StatusPeriod> {
+    let mut marked: Vec<StatusPeriod> = Vec::new();
     let mut deadline_ms: Option<i64> = None;
     for mut row in held {
         let was_off = marked.last().is_none_or(|last| {
@@ -230,7 +234,7 @@ fn mark_requested_starts(held: Vec<Held>) -> Vec<Held> {
         }
         if let Some(deadline_ms) = deadline_ms.filter(|deadline_ms| row.from_ms < *deadline_ms) {
             let to_ms = row.to_ms.unwrap_or(i64::MAX).min(deadline_ms);
-            marked.push(Held { status: STARTING.to_owned(), to_ms: Some(to_ms), ..row.clone() });
+            marked.push(StatusPeriod { status: STARTING.to_owned(), to_ms: Some(to_ms), ..row.clone() });
             row.from_ms = to_ms;
         }
         marked.push(row);
@@ -238,7 +242,7 @@ fn mark_requested_starts(held: Vec<Held>) -> Vec<Held> {
     marked
 }
 
-/// What the kind and the entities of an event leave out. `names` has the templates and pools by their keys.
+/// Details that the kind and the entities of an event do not show. `names` has the templates and pools by their keys.
 fn change_detail(kind: &str, data: &str, names: &BTreeMap<String, String>) -> Option<String> {
     let data: Value = serde_json::from_str(data).ok()?;
     let definition = &data["definition"];
@@ -269,22 +273,22 @@ fn scope_name(kind: &str, data: &str) -> Option<(String, String)> {
     Some((key, name.to_owned()))
 }
 
-/// How long each was up, and how long it was not though it should have been.
-fn uptime(held: &[Held], period: Period) -> Report {
+/// Computes the uptime and the outages of each entity.
+fn uptime(held: &[StatusPeriod], period: Period) -> Report {
     #[derive(Default)]
-    struct Life {
+    struct Totals {
         up_ms: i64,
-        resting_ms: i64,
+        planned_down_ms: i64,
         missing_ms: i64,
         unknown_ms: i64,
         longest_ms: i64,
         outages: i64,
         /// The time up, and the time up, missing or unknown, in each bucket.
         buckets: [(i64, i64); BUCKETS],
-        /// The outage that goes on.
+        /// The length of the current outage.
         outage_ms: i64,
     }
-    let mut lives: BTreeMap<&str, Life> = BTreeMap::new();
+    let mut lives: BTreeMap<&str, Totals> = BTreeMap::new();
     let width = ((period.to_ms - period.from_ms) / BUCKETS as i64).max(1);
     for row in held {
         let (from_ms, to_ms) = (row.from_ms.max(period.from_ms), row.to_ms.unwrap_or(i64::MAX).min(period.to_ms));
@@ -292,20 +296,20 @@ fn uptime(held: &[Held], period: Period) -> Report {
         let life = lives.entry(&row.name).or_default();
         let ms = to_ms - from_ms;
         match presence {
-            Presence::Up => life.up_ms += ms,
-            Presence::Resting => life.resting_ms += ms,
-            Presence::Missing => life.missing_ms += ms,
-            Presence::Unknown => life.unknown_ms += ms,
+            Availability::Up => life.up_ms += ms,
+            Availability::PlannedDown => life.planned_down_ms += ms,
+            Availability::Missing => life.missing_ms += ms,
+            Availability::Unknown => life.unknown_ms += ms,
         }
-        // One status follows another in one outage.
-        life.outage_ms = if presence == Presence::Missing { life.outage_ms + ms } else { 0 };
-        life.outages += i64::from(presence == Presence::Missing && life.outage_ms == ms);
+        // Consecutive unavailable statuses are one outage.
+        life.outage_ms = if presence == Availability::Missing { life.outage_ms + ms } else { 0 };
+        life.outages += i64::from(presence == Availability::Missing && life.outage_ms == ms);
         life.longest_ms = life.longest_ms.max(life.outage_ms);
-        if presence != Presence::Resting {
+        if presence != Availability::PlannedDown {
             for (index, bucket) in life.buckets.iter_mut().enumerate() {
                 let begin = period.from_ms + index as i64 * width;
                 let part = (to_ms.min(begin + width) - from_ms.max(begin)).max(0);
-                bucket.0 += if presence == Presence::Up { part } else { 0 };
+                bucket.0 += if presence == Availability::Up { part } else { 0 };
                 bucket.1 += part;
             }
         }
@@ -321,7 +325,7 @@ fn uptime(held: &[Held], period: Period) -> Report {
             json!(life.missing_ms as f64 / 1000.0),
             json!(life.outages),
             json!(life.longest_ms as f64 / 1000.0),
-            json!(life.resting_ms / 1000),
+            json!(life.planned_down_ms / 1000),
             json!(bars(&timeline)),
             json!(life.unknown_ms as f64 / 1000.0),
         ]
@@ -347,11 +351,11 @@ impl Database {
         let logged: Vec<Logged> =
             query_as(statuses).bind(period.from_ms - START_GRACE_MS).bind(period.to_ms).fetch_all(self.pool()).await?;
         let unobserved = self.unobserved(period, now_ms()).await?;
-        let held: Vec<Held> = logged.iter().flat_map(|status| status.split(&unobserved)).collect();
+        let held: Vec<StatusPeriod> = logged.iter().flat_map(|status| status.split(&unobserved)).collect();
         Ok(uptime(&mark_requested_starts(held), period))
     }
 
-    /// What hosts have and what is taken of it, and when directories of disks are full if they go on as they do.
+    /// Reports the capacity and usage of hosts, and when disk directories will be full at the current growth rate.
     pub async fn report_capacity(&self, period: Period) -> anyhow::Result<Report> {
         from_columns! {
             struct Host {
@@ -404,13 +408,13 @@ impl Database {
         let mut rows: Vec<Vec<Value>> = hosts
             .into_iter()
             .map(|host| {
-                let room = format!("{} threads, {} MiB", host.cpu_threads, host.memory_mib);
+                let capacity = format!("{} threads, {} MiB", host.cpu_threads, host.memory_mib);
                 let guests = format!("{:.1} VMs, at most {} vCPUs", host.vms.unwrap_or(0.0), host.vcpus.unwrap_or(0.0));
                 let bar =
                     bars(&[host.cpu, host.cpu_max, host.memory, host.memory_max].map(|it| it.map(|it| it / 100.0)));
                 vec![
                     json!(host.name),
-                    json!(room),
+                    json!(capacity),
                     json!(guests),
                     json!(host.cpu),
                     json!(host.cpu_max),
@@ -470,7 +474,7 @@ impl Database {
         Ok(Report { titles, rows })
     }
 
-    /// VMs by what they use.
+    /// Reports the VMs with the highest usage.
     pub async fn report_top(&self, period: Period, count: u32) -> anyhow::Result<Report> {
         from_columns! {
             struct Row {
@@ -526,7 +530,7 @@ impl Database {
         Ok(Report { titles, rows: rows.collect() })
     }
 
-    /// What people had changed, newest last.
+    /// Reports the changes made by users, oldest first.
     pub async fn report_changes(&self, period: Period) -> anyhow::Result<Report> {
         from_columns! {
             struct Event {
@@ -576,8 +580,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_outage_is_what_somebody_missed() {
-        let held = |status: &str, from_ms, to_ms| Held { name: "web".into(), status: status.into(), from_ms, to_ms };
+    fn only_unplanned_downtime_is_an_outage() {
+        let held =
+            |status: &str, from_ms, to_ms| StatusPeriod { name: "web".into(), status: status.into(), from_ms, to_ms };
         let life = [
             held("Up", 0, Some(60_000)),
             held("Unknown", 60_000, Some(70_000)),
@@ -601,8 +606,12 @@ mod tests {
     #[test]
     fn a_requested_start_is_an_outage_only_after_a_minute() {
         let outages = |before: &str, up_ms: i64| {
-            let held =
-                |status: &str, from_ms, to_ms| Held { name: "web".into(), status: status.into(), from_ms, to_ms };
+            let held = |status: &str, from_ms, to_ms| StatusPeriod {
+                name: "web".into(),
+                status: status.into(),
+                from_ms,
+                to_ms,
+            };
             let life = vec![
                 held(before, 0, Some(10_000)),
                 held("WaitForLaunch", 10_000, Some(12_000)),
@@ -635,7 +644,7 @@ mod tests {
     }
 
     #[test]
-    fn a_table_is_a_table_in_a_spreadsheet_too() {
+    fn csv_is_quoted_and_escapes_formulas() {
         let report = Report {
             titles: vec!["a", "b"],
             rows: vec![vec![json!("x,\"y\""), json!("=SUM(A1)")], vec![json!(-1.5), Value::Null]],

@@ -1,9 +1,9 @@
-//! Rows of the warehouse. A change of any of these is a change of the tables: a new file in `migrations`.
+//! The row types of the warehouse. Changing one changes the schema, and needs a new file in `migrations`.
 
 use crate::table::rows;
 
 rows! {
-    /// One event, as the stream had it.
+    /// One event from the stream.
     EventRow in "event" by { seq: i64, position: i64, } with {
         at_ms: i64,
         kind: String,
@@ -14,36 +14,36 @@ rows! {
         entities: String,
         /// JSON.
         data: String,
-        /// Where the bearer of a token asked from.
+        /// The client address of a request with a token.
         address: Option<String>,
         /// The request's idempotency key.
         request: Option<String>,
     }
 
-    /// What a data center was from this batch on.
+    /// A data center's configuration as of this batch.
     DataCenterRow in "data_center" by { data_center: i64, seq: i64, } with { at_ms: i64, name: String, removed: i64, }
 
-    /// What a cluster was from this batch on.
+    /// A cluster's configuration as of this batch.
     ClusterRow in "cluster" by { cluster: i64, seq: i64, } with {
         at_ms: i64,
         name: String,
         data_center: i64,
-        /// The processor that all of its hosts can give to guests.
+        /// The CPU model that all its hosts can provide to guests.
         cpu_model: String,
         removed: i64,
     }
 
-    /// What a host was from this batch on.
+    /// A host's configuration as of this batch.
     HostRow in "host" by { host: i64, seq: i64, } with {
         at_ms: i64,
         name: String,
         address: String,
         cluster: i64,
         cpu_threads: i64,
-        /// For guests.
+        /// The memory available to guests.
         memory_mib: i64,
         version: String,
-        /// 1: it left the site.
+        /// 1 if the host left the site.
         removed: i64,
         cpu_model: String,
         cpu_mhz: i64,
@@ -59,19 +59,19 @@ rows! {
         serial: String,
     }
 
-    /// What a network card of a host was from this batch on.
+    /// A host NIC's configuration as of this batch.
     HostNicRow in "host_nic" by { host: i64, name: String, seq: i64, } with {
         at_ms: i64,
         mac: String,
         speed_mbps: Option<i64>,
-        /// A bond or a bridge that it is a part of.
+        /// The bond or bridge that the NIC belongs to.
         master: String,
-        /// With spaces between them.
+        /// Space-separated.
         addresses: String,
         removed: i64,
     }
 
-    /// What a VM was from this batch on.
+    /// A VM's configuration as of this batch.
     VmRow in "vm" by { vm: String, seq: i64, } with {
         at_ms: i64,
         name: String,
@@ -80,16 +80,16 @@ rows! {
         memory_mib: i64,
         run_strategy: String,
         highly_available: i64,
-        /// 1: it was deleted.
+        /// 1 if the VM was deleted.
         removed: i64,
         sockets: i64,
-        /// As its agent calls it.
+        /// As reported by the guest agent.
         os: String,
-        /// With spaces between them.
+        /// Space-separated.
         addresses: String,
     }
 
-    /// What a disk of a VM was from this batch on.
+    /// A VM disk's configuration as of this batch.
     VmDiskRow in "vm_disk" by { vm: String, disk: String, seq: i64, } with {
         at_ms: i64,
         path: String,
@@ -99,7 +99,7 @@ rows! {
         removed: i64,
     }
 
-    /// What a network card of a VM was from this batch on.
+    /// A VM NIC's configuration as of this batch.
     VmNicRow in "vm_nic" by { vm: String, nic: String, seq: i64, } with {
         at_ms: i64,
         mac: String,
@@ -114,22 +114,22 @@ rows! {
         seq: i64,
     } with {
         at_ms: i64,
-        /// As `quorate host list` and `quorate vm list` have it; `Removed` at the end.
+        /// As in `quorate host list` and `quorate vm list`, or `Removed` in the last row.
         status: String,
-        /// Of a VM: the host that has it.
+        /// For a VM, the host that has its permit.
         host: Option<i64>,
     }
 
-    /// The host that led, by its first duty.
+    /// A new leader, detected by its first leader task.
     LeaderRow in "leader" by { seq: i64, } with { at_ms: i64, host: i64, }
 
-    /// A name for what statistics are about, whose tables have its number alone.
+    /// Maps the numeric entity ID in the statistics tables to a name.
     EntityRow in "entity" by { entity: i64, } with {
         /// `host/<id>`, `vm/<id>`, `vm/<id>/disk/<disk>`, ...
         name: String,
-        /// As oVirt's tables have it.
+        /// The ID in the oVirt-compatible views.
         uuid: String,
-        /// Of a device: what it belongs to.
+        /// For a device, the host or VM that it belongs to.
         owner: Option<i64>,
     }
 
@@ -147,7 +147,7 @@ rows! {
     VmMinuteRow in "vm_minute" by {
         at_ms: i64,
         vm: i64,
-        /// 0: it had no permit.
+        /// 0 if the VM had no permit.
         epoch: i64,
     } with {
         status: i64,
@@ -157,7 +157,7 @@ rows! {
 
     /// How long a host had a status in an hour.
     HostHourRow in "host_hour" by {
-        /// Its beginning.
+        /// The start of the hour.
         at_ms: i64,
         host: i64,
         status: i64,
@@ -173,7 +173,7 @@ rows! {
         version: i64,
     }
 
-    /// What a host did in a minute: means over `ms`, and the greatest of each 15 seconds.
+    /// A host's usage in a minute: means over `ms`, and maxima of the 15-second samples.
     HostUsageRow in "host_minute" by { at_ms: i64, host: i64, } with {
         ms: i64,
         cpu: Option<f64>,
@@ -188,21 +188,21 @@ rows! {
         swap_mib_max: Option<f64>,
     }
 
-    /// What a VM did in a minute under one permit.
+    /// A VM's usage in a minute under one permit.
     VmUsageRow in "vm_minute" by { at_ms: i64, vm: i64, epoch: i64, } with {
         ms: i64,
         cpu: Option<f64>,
         cpu_max: Option<f64>,
-        /// The work of its devices.
+        /// The CPU time of device emulation.
         cpu_devices: Option<f64>,
         memory: Option<f64>,
         memory_max: Option<f64>,
     }
 
-    /// What a disk of a VM did in a minute. Totals are those since the VM started.
+    /// A VM disk's usage in a minute. Totals count from the start of the VM.
     DiskUsageRow in "disk_minute" by { at_ms: i64, disk: i64, epoch: i64, } with {
         ms: i64,
-        /// 1: the VM was still there when the minute ended.
+        /// 1 if the VM was still running at the end of the minute.
         at_end: i64,
         read_bytes: Option<f64>,
         read_bytes_max: Option<f64>,
@@ -220,7 +220,7 @@ rows! {
         size_mib: Option<i64>,
     }
 
-    /// What went through a network card in a minute, of a host or of a VM.
+    /// The traffic of a host or VM NIC in a minute.
     NicUsageRow in "nic_minute" by { at_ms: i64, nic: i64, epoch: i64, } with {
         ms: i64,
         at_end: i64,
@@ -235,35 +235,35 @@ rows! {
         speed_mbps: Option<i64>,
     }
 
-    /// A file system that disks of VMs may be on, at the end of a minute.
+    /// The usage of a file system that may hold VM disks, at the end of a minute.
     StorageUsageRow in "storage_minute" by { at_ms: i64, storage: i64, } with {
         ms: i64,
         used_mib: i64,
         available_mib: i64,
     }
 
-    /// Where a host's samples were read up to, whole minutes only.
+    /// The position up to which a host's samples were read, in complete minutes.
     RingRow in "ring" by { host: i64, } with { sample: i64, }
 
-    /// An hour or a day whose statistics are to be made from finer ones, again perhaps.
+    /// An hour or day that needs to be aggregated, possibly again.
     DirtyRow in "dirty" by {
         /// 1 hour, 24 hours.
         hours: i64,
         at_ms: i64,
     } with {}
 
-    /// A state that history goes on from.
+    /// A state snapshot from which the history continues after a gap.
     BaseRow in "base" by { seq: i64, } with {
         at_ms: i64,
         /// JSON.
         entries: String,
     }
 
-    /// Events that the site had let go before they were read.
+    /// A range of events that were trimmed before they were read.
     GapRow in "gap" by { after_seq: i64, } with { after_ms: i64, upto_seq: i64, upto_ms: i64, }
 }
 
-/// What one batch adds.
+/// The rows that one batch adds.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Rows {
     pub events: Vec<EventRow>,
@@ -278,11 +278,11 @@ pub struct Rows {
     pub vm_nics: Vec<VmNicRow>,
     pub statuses: Vec<StatusRow>,
     pub leaders: Vec<LeaderRow>,
-    /// What time alone has added before it.
+    /// The minutes and hours that ended before the batch.
     pub passed: Passed,
 }
 
-/// Minutes and hours that are over.
+/// Completed minutes and hours.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Passed {
     pub host_minutes: Vec<HostMinuteRow>,
@@ -291,7 +291,7 @@ pub struct Passed {
     pub vm_hours: Vec<VmHourRow>,
 }
 
-/// What a host measured in a minute.
+/// A host's measurements for one minute.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Usage {
     pub host: Option<HostUsageRow>,
@@ -299,12 +299,12 @@ pub struct Usage {
     pub disks: Vec<DiskUsageRow>,
     pub nics: Vec<NicUsageRow>,
     pub storage: Vec<StorageUsageRow>,
-    /// Names of all these.
+    /// The entities that these rows refer to.
     pub entities: Vec<EntityRow>,
 }
 
 impl Rows {
-    /// Takes in what a later batch adds.
+    /// Appends the rows of a later batch.
     pub fn append(&mut self, mut other: Rows) {
         self.events.append(&mut other.events);
         self.entities.append(&mut other.entities);
@@ -320,7 +320,7 @@ impl Rows {
         self.passed.append(other.passed);
     }
 
-    /// How much there is to write.
+    /// The number of event, minute and hour rows to write.
     pub fn weight(&self) -> usize {
         let Passed { host_minutes, vm_minutes, host_hours, vm_hours } = &self.passed;
         self.events.len() + host_minutes.len() + vm_minutes.len() + host_hours.len() + vm_hours.len()

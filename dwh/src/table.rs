@@ -1,4 +1,4 @@
-//! Rows as Rust has them, and the SQL that writes them: one text for SQLite and PostgreSQL.
+//! Maps row structs to tables, and generates the upsert SQL for SQLite and PostgreSQL.
 
 use sqlx::any::AnyArguments;
 use sqlx::query::Query;
@@ -6,31 +6,32 @@ use sqlx::{Any, AssertSqlSafe, Transaction};
 
 pub type Statement<'q> = Query<'q, Any, AnyArguments>;
 
-/// SQLite takes 32766 in a statement, PostgreSQL 65535.
+/// SQLite allows 32766 parameters in a statement, PostgreSQL 65535.
 const PARAMETERS_MAX: usize = 32_000;
 
-/// A row of a table, or the part of one that has a writer of its own.
+/// A table row, or the subset of its columns that one writer owns.
 pub trait Row: Send + Sync {
     const TABLE: &'static str;
-    /// What tells one row from another.
+    /// The primary key columns.
     const KEYS: &'static [&'static str];
     const VALUES: &'static [&'static str];
 
     fn bind<'q>(&self, statement: Statement<'q>) -> Statement<'q>;
 }
 
-/// What becomes of a row that is there already.
+/// What to do if a row with the same key exists.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Known {
-    /// It is the same.
+    /// Keep the existing row.
     Stays,
-    /// The values that are written are its values now; others of it stay.
+    /// Overwrite the columns of this row type, and keep the others.
     Changes,
-    /// The same, where this was measured for at least as long.
+    /// Like `Changes`, but only if the new row was measured for at least as long.
     Grows,
 }
 
-/// A struct whose fields are the columns of the same names. sqlx can derive this, by macros for which its code is built twice.
+/// Defines a struct whose fields map to the columns of the same names. sqlx can derive this, but its macros would
+/// compile sqlx twice.
 macro_rules! from_columns {
     ($(#[$doc:meta])* $seen:vis struct $name:ident { $($(#[$field_doc:meta])* $field_seen:vis $field:ident: $type:ty,)* }) => {
         $(#[$doc])*
@@ -70,24 +71,24 @@ macro_rules! rows {
 }
 pub(crate) use rows;
 
-/// Writes rows, no two of which have the same key.
-pub async fn put<R: Row>(change: &mut Transaction<'_, Any>, rows: &[R], known: Known) -> sqlx::Result<()> {
-    // SQLite searches all names of parameters for each of them, and PostgreSQL wants names.
-    let has_names = change.backend_name() != "SQLite";
-    let at_once = PARAMETERS_MAX / (R::KEYS.len() + R::VALUES.len());
-    for chunk in rows.chunks(at_once) {
-        let statement = sqlx::query(AssertSqlSafe(insert::<R>(chunk.len(), known, has_names)));
-        // Every other length is another statement, and few come again.
-        let statement = statement.persistent(chunk.len() == 1 || chunk.len() == at_once);
-        chunk.iter().fold(statement, |statement, row| row.bind(statement)).execute(&mut **change).await?;
+/// Upserts rows, whose keys must be unique.
+pub async fn put<R: Row>(transaction: &mut Transaction<'_, Any>, rows: &[R], known: Known) -> sqlx::Result<()> {
+    // SQLite searches all numbered parameters for each one, which is slow. PostgreSQL requires numbered parameters.
+    let is_numbered = transaction.backend_name() != "SQLite";
+    let rows_per_statement = PARAMETERS_MAX / (R::KEYS.len() + R::VALUES.len());
+    for chunk in rows.chunks(rows_per_statement) {
+        let statement = sqlx::query(AssertSqlSafe(insert::<R>(chunk.len(), known, is_numbered)));
+        // Each chunk length is a different statement, so cache only the two common lengths.
+        let statement = statement.persistent(chunk.len() == 1 || chunk.len() == rows_per_statement);
+        chunk.iter().fold(statement, |statement, row| row.bind(statement)).execute(&mut **transaction).await?;
     }
     Ok(())
 }
 
-fn insert<R: Row>(count: usize, known: Known, has_names: bool) -> String {
+fn insert<R: Row>(count: usize, known: Known, is_numbered: bool) -> String {
     let columns: Vec<&str> = R::KEYS.iter().chain(R::VALUES).copied().collect();
     let row = |index: usize| {
-        let place = |column| match has_names {
+        let place = |column| match is_numbered {
             true => format!("${}", index * columns.len() + column),
             false => "?".to_owned(),
         };
@@ -95,17 +96,17 @@ fn insert<R: Row>(count: usize, known: Known, has_names: bool) -> String {
         format!("({})", places.collect::<Vec<_>>().join(", "))
     };
     let rows: Vec<String> = (0..count).map(row).collect();
-    let taken: Vec<String> = R::VALUES.iter().map(|value| format!("{value} = excluded.{value}")).collect();
-    let becomes = match known {
+    let assignments: Vec<String> = R::VALUES.iter().map(|value| format!("{value} = excluded.{value}")).collect();
+    let on_conflict = match known {
         Known::Stays => "NOTHING".to_owned(),
-        Known::Changes => format!("UPDATE SET {}", taken.join(", ")),
+        Known::Changes => format!("UPDATE SET {}", assignments.join(", ")),
         Known::Grows => {
             let table = R::TABLE;
-            format!("UPDATE SET {} WHERE COALESCE({table}.ms, 0) <= excluded.ms", taken.join(", "))
+            format!("UPDATE SET {} WHERE COALESCE({table}.ms, 0) <= excluded.ms", assignments.join(", "))
         }
     };
     let (table, columns, rows, keys) = (R::TABLE, columns.join(", "), rows.join(", "), R::KEYS.join(", "));
-    format!("INSERT INTO {table} ({columns}) VALUES {rows} ON CONFLICT ({keys}) DO {becomes}")
+    format!("INSERT INTO {table} ({columns}) VALUES {rows} ON CONFLICT ({keys}) DO {on_conflict}")
 }
 
 #[cfg(test)]
@@ -117,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn a_row_is_one_line_of_sql() {
+    fn rows_are_upserted_in_one_statement() {
         assert_eq!(
             insert::<Seen>(2, Known::Stays, true),
             "INSERT INTO seen (host, at_ms, ms, cpu) VALUES ($1, $2, $3, $4), ($5, $6, $7, $8) ON CONFLICT (host, at_ms) DO NOTHING"

@@ -1,5 +1,5 @@
-//! How long each host and VM was in which status: a row for each at the end of a minute, and the exact time in each hour. Pure, and driven by the
-//! time of the log.
+//! Tracks the time that each host and VM spends in each status: one row at the end of each minute, and the exact
+//! durations per hour. Pure, and driven by the log's timestamps.
 
 use std::collections::BTreeMap;
 
@@ -14,10 +14,10 @@ pub const MINUTE_MS: i64 = 60_000;
 pub const HOUR_MS: i64 = 60 * MINUTE_MS;
 pub const DAY_MS: i64 = 24 * HOUR_MS;
 
-/// What statistics tell apart: the numbers of oVirt's data warehouse.
+/// The status classes in statistics, numbered as in oVirt's data warehouse.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Class {
-    /// Of VMs alone.
+    /// Only for VMs.
     Down = 0,
     Up = 1,
     /// A host in maintenance, a VM that is paused or suspended.
@@ -54,16 +54,16 @@ impl From<VmStatus> for Class {
 
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 pub struct Tally {
-    /// What is before is told.
+    /// Rows have been produced up to this time.
     now_ms: i64,
     hosts: BTreeMap<u64, Held>,
     vms: BTreeMap<uuid::Uuid, Held>,
 }
 
-/// What an entity is, and what it was in this hour.
+/// An entity's current status class, and its time in earlier classes during this hour.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 struct Held {
-    /// `None`: it is gone, and its hour is not over.
+    /// `None` if the entity was removed during the current hour.
     class: Option<Class>,
     since_ms: i64,
     /// Seq of its configuration.
@@ -72,7 +72,7 @@ struct Held {
 }
 
 impl Held {
-    /// Time in each status up to now, from the beginning of the hour.
+    /// The time in each status since the start of the hour.
     fn hour(&self, now_ms: i64) -> BTreeMap<Class, i64> {
         let mut times = self.before.clone();
         if let Some(class) = self.class {
@@ -111,7 +111,7 @@ impl Tally {
         all.entry(of).or_insert(new).change(class, now_ms);
     }
 
-    /// Nothing has happened until then. `state` is as it has been; minutes that ended before `minutes_from` are of no interest any more.
+    /// Advances to `until_ms`, during which `state` did not change. Skips the minutes that ended before `minutes_from`.
     pub fn pass(&mut self, until_ms: i64, minutes_from: i64, state: &State) -> Passed {
         let mut passed = Passed::default();
         if self.now_ms == 0 {
@@ -173,12 +173,12 @@ impl Tally {
                 passed.vm_hours.push(VmHourRow { at_ms, vm, status: class as i64, status_ms, host, version });
             }
         }
-        let begin_anew = |held: &mut Held| {
+        let start_next_hour = |held: &mut Held| {
             (held.since_ms, held.before) = (now_ms, BTreeMap::new());
             held.class.is_some()
         };
-        self.hosts.retain(|_, held| begin_anew(held));
-        self.vms.retain(|_, held| begin_anew(held));
+        self.hosts.retain(|_, held| start_next_hour(held));
+        self.vms.retain(|_, held| start_next_hour(held));
     }
 }
 
@@ -211,14 +211,14 @@ mod tests {
             tally.vm(vm, None, now);
             hours.extend(tally.pass(now + HOUR_MS, i64::MAX, &state).vm_hours);
             prop_assert!(tally.vms.is_empty());
-            let mut told: BTreeMap<i64, i64> = BTreeMap::new();
+            let mut actual: BTreeMap<i64, i64> = BTreeMap::new();
             let mut of_hour: BTreeMap<i64, i64> = BTreeMap::new();
             for row in &hours {
-                *told.entry(row.status).or_default() += row.status_ms;
+                *actual.entry(row.status).or_default() += row.status_ms;
                 *of_hour.entry(row.at_ms).or_default() += row.status_ms;
             }
             expected.retain(|_, ms| *ms > 0);
-            prop_assert_eq!(told, expected);
+            prop_assert_eq!(actual, expected);
             prop_assert!(of_hour.values().all(|ms| *ms <= HOUR_MS));
         }
     }

@@ -47,14 +47,14 @@ impl Database {
         if stored == current {
             return Ok(());
         }
-        let mut change = self.pool().begin().await?;
+        let mut transaction = self.pool().begin().await?;
         for &(entity, seq, from_ms, _) in stored.difference(&current) {
             let delete = query("DELETE FROM unknown_period WHERE entity = $1 AND seq = $2 AND from_ms = $3");
-            delete.bind(entity).bind(seq).bind(from_ms).execute(&mut *change).await?;
+            delete.bind(entity).bind(seq).bind(from_ms).execute(&mut *transaction).await?;
         }
         let new: Vec<UnknownRow> = computed.into_iter().filter(|row| !stored.contains(&values(row))).collect();
-        put(&mut change, &new, Known::Changes).await?;
-        Ok(change.commit().await?)
+        put(&mut transaction, &new, Known::Changes).await?;
+        Ok(transaction.commit().await?)
     }
 
     async fn compute_unknown_periods(&self, since_ms: i64, now_ms: i64) -> anyhow::Result<Vec<UnknownRow>> {

@@ -1,8 +1,8 @@
-//! Periods in which the log says `Up` and the hosts' samples do not confirm it.
+//! Finds periods in which the status in the log is `Up` but the hosts' samples do not confirm it.
 //!
-//! The log records nothing without a majority, and an idle site may also write nothing for days, so the log alone cannot
-//! show an outage. Every host takes samples with or without a majority. Each sample confirms half an interval before and
-//! after it, so a period is accurate to one sample.
+//! The log records nothing without a majority, and an idle site may also write nothing for days, so the log alone
+//! cannot show an outage. Every host takes samples with or without a majority. Each sample confirms half an interval
+//! before and after it, so a period is accurate to one sample.
 
 use std::collections::BTreeMap;
 
@@ -163,7 +163,7 @@ impl Unobserved {
 impl Database {
     /// Stores the findings in a page of samples that ends at `last_ms`. Writing a page again changes nothing.
     pub(crate) async fn write_findings(&self, host: i64, findings: &[Finding], last_ms: i64) -> anyhow::Result<()> {
-        let mut change = self.pool().begin().await?;
+        let mut transaction = self.pool().begin().await?;
         // First, so that this row's lock orders two writers of the same host.
         sqlx::query(
             "INSERT INTO last_sample (host, at_ms) VALUES ($1, $2) \
@@ -171,7 +171,7 @@ impl Database {
         )
         .bind(host)
         .bind(last_ms)
-        .execute(&mut *change)
+        .execute(&mut *transaction)
         .await?;
         for finding in findings {
             let (vm, from_ms, to_ms) = match *finding {
@@ -182,7 +182,7 @@ impl Database {
                     let spec =
                         "SELECT highly_available FROM vm WHERE vm = $1 AND at_ms <= $2 ORDER BY seq DESC LIMIT 1";
                     let spec = sqlx::query_as(spec).bind(vm.to_string()).bind(at_ms + INTERVAL_MS);
-                    let highly_available: Option<(i64,)> = spec.fetch_optional(&mut *change).await?;
+                    let highly_available: Option<(i64,)> = spec.fetch_optional(&mut *transaction).await?;
                     if highly_available == Some((0,)) {
                         continue;
                     }
@@ -190,14 +190,14 @@ impl Database {
                 }
                 Finding::GuestRunning { vm, at_ms } => {
                     let close = "UPDATE unobserved SET to_ms = $3 WHERE host = $1 AND vm = $2 AND to_ms IS NULL AND from_ms < $3";
-                    sqlx::query(close).bind(host).bind(vm.to_string()).bind(at_ms).execute(&mut *change).await?;
+                    sqlx::query(close).bind(host).bind(vm.to_string()).bind(at_ms).execute(&mut *transaction).await?;
                     continue;
                 }
             };
             let may_be_idle = i64::from(matches!(finding, Finding::GuestFrozen { was_busy: false, .. }));
-            put(&mut change, &[UnobservedRow { host, vm, from_ms, to_ms, may_be_idle }], Known::Stays).await?;
+            put(&mut transaction, &[UnobservedRow { host, vm, from_ms, to_ms, may_be_idle }], Known::Stays).await?;
         }
-        Ok(change.commit().await?)
+        Ok(transaction.commit().await?)
     }
 
     pub(crate) async fn unobserved(&self, period: Period, now_ms: i64) -> anyhow::Result<Unobserved> {

@@ -1,4 +1,4 @@
-//! A chain that nobody writes, as its guest would read it.
+//! Reads the guest-visible data of a backing chain that has no writer.
 
 use std::fs::File;
 use std::ops::Range;
@@ -10,10 +10,10 @@ use crate::qemu_img::{self, Node};
 use crate::volumes::Layer;
 use crate::{At, Result};
 
-/// Mapped at a time, which bounds the memory that the map of a fragmented disk takes.
+/// Size of one `qemu-img map` call. Bounds the memory used by the map of a fragmented disk.
 const WINDOW_BYTES: u64 = 16 << 30;
 const CHUNK_BYTES: u64 = 2 << 20;
-/// Decompressed at a time, and held in memory. A process for each extent would take longer than the work.
+/// Size of the decompressed window in memory. One process per extent would cost more than the decompression.
 const DECOMPRESSED_BYTES: u64 = 32 << 20;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -21,7 +21,7 @@ pub struct Extent {
     pub start: u64,
     pub length: u64,
     pub zero: bool,
-    /// One of the newer layers has it.
+    /// Allocated in one of the newer layers.
     pub dirty: bool,
 }
 
@@ -35,7 +35,7 @@ fn mapped(chain: &[Layer], range: Range<u64>, mut take: impl FnMut(qemu_img::Map
     Ok(())
 }
 
-/// All of the disk, in order. What was changed since a snapshot is what the `newer` layers above it hold.
+/// Returns the extents of the whole disk, in order. The top `newer` layers hold the changes since a snapshot.
 pub fn extents(chain: &[Layer], bytes: u64, newer: usize) -> Result<Vec<Extent>> {
     let mut extents: Vec<Extent> = Vec::new();
     mapped(chain, 0..bytes, |it| {
@@ -49,7 +49,7 @@ pub fn extents(chain: &[Layer], bytes: u64, newer: usize) -> Result<Vec<Extent>>
     Ok(extents)
 }
 
-/// Piece by piece, until `take` fails.
+/// Passes the range to `take` in chunks, and stops at the first error.
 pub fn read(chain: &[Layer], range: Range<u64>, take: &mut dyn FnMut(Vec<u8>) -> Result) -> Result {
     read_sparse(chain, range, CHUNK_BYTES, &mut |range, fill| match fill {
         Some(fill) => {
@@ -89,10 +89,10 @@ pub fn read_sparse(
     })
 }
 
-/// What has no place of its own in a file. An image that was adopted, or imported from oVirt, may have such clusters.
+/// Reads compressed clusters, which have no file offset. Adopted images and those imported from oVirt may contain them.
 struct Compressed {
     node: Node,
-    /// Of all that will be read.
+    /// The end of the whole range being read.
     end: u64,
     window: Option<(Range<u64>, File)>,
 }

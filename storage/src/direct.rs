@@ -1,4 +1,4 @@
-//! Reads and writes past this host's page cache, which knows nothing of what other hosts write.
+//! Direct I/O (`O_DIRECT`). The page cache of this host does not see writes by other hosts.
 
 use std::fs::File;
 use std::io::{Seek, SeekFrom};
@@ -14,7 +14,7 @@ pub const BLOCK: usize = 4096;
 pub struct Direct {
     file: File,
     path: PathBuf,
-    /// Not on every file system. Those without are of one host.
+    /// False if the file system does not support `O_DIRECT`. Such file systems are local to one host.
     pub is_direct: bool,
 }
 
@@ -28,11 +28,11 @@ impl Direct {
         (&self.file).seek(SeekFrom::End(0)).at("measure", &self.path)
     }
 
-    /// Zeros behind the end.
+    /// Bytes past the end of the file read as zeros.
     pub fn read(&self, offset: u64, len: usize) -> Result<Vec<u8>> {
         let skip = offset as usize % BLOCK;
-        let mut room = Vec::new();
-        let buffer = aligned(&mut room, skip + len);
+        let mut allocation = Vec::new();
+        let buffer = aligned(&mut allocation, skip + len);
         let mut done = 0;
         while done < buffer.len() && done % BLOCK == 0 {
             match self
@@ -60,10 +60,10 @@ impl Direct {
         self.file.write_all_at(data, offset).at("write", &self.path)
     }
 
-    /// Whole blocks, the last filled with zeros. They are on the disk when this returns.
+    /// Writes whole blocks, padding the last with zeros, and syncs them.
     pub fn write(&self, offset: u64, bytes: &[u8]) -> Result {
-        let mut room = Vec::new();
-        let buffer = aligned(&mut room, bytes.len());
+        let mut allocation = Vec::new();
+        let buffer = aligned(&mut allocation, bytes.len());
         buffer[..bytes.len()].copy_from_slice(bytes);
         self.file.write_all_at(buffer, offset).and_then(|()| self.file.sync_data()).at("write", &self.path)
     }
@@ -73,14 +73,14 @@ pub fn is_aligned(offset: u64, data: &[u8]) -> bool {
     (offset as usize | data.len() | data.as_ptr().addr()).is_multiple_of(BLOCK)
 }
 
-pub fn aligned(room: &mut Vec<u8>, len: usize) -> &mut [u8] {
+pub fn aligned(allocation: &mut Vec<u8>, len: usize) -> &mut [u8] {
     let len = len.next_multiple_of(BLOCK);
-    *room = vec![0; len + BLOCK];
-    let start = room.as_ptr().align_offset(BLOCK);
-    &mut room[start..start + len]
+    *allocation = vec![0; len + BLOCK];
+    let start = allocation.as_ptr().align_offset(BLOCK);
+    &mut allocation[start..start + len]
 }
 
-/// A file, device or directory is on its disk.
+/// Calls `fsync` on a file, device or directory.
 pub fn sync(path: &Path) -> Result {
     File::open(path).and_then(|file| file.sync_all()).at("sync", path)
 }

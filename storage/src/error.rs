@@ -1,4 +1,4 @@
-//! Why storage did not do something, in words for an administrator.
+//! Storage errors, with messages for the administrator.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -9,31 +9,31 @@ pub type Result<T = ()> = std::result::Result<T, Error>;
 pub enum Error {
     #[error("cannot {verb} {path}: {cause}{}", advice(cause))]
     Io { verb: &'static str, path: PathBuf, cause: io::Error },
-    #[error("this host has no {program}; install the package {package}")]
+    #[error("{program} is not installed on this host; install the package {package}")]
     NotInstalled { program: &'static str, package: &'static str },
     #[error("{program} failed: {words}")]
     Program { program: &'static str, words: String },
-    /// What is there is not what it should be. Nothing was changed.
+    /// The storage is not in the expected state. Nothing was changed.
     #[error("{0}")]
     Refused(String),
-    #[error("the domain has a keeper with a newer token")]
+    #[error("the domain has a metadata owner with a newer fencing token")]
     Stale,
-    /// The host may not go on.
-    #[error("the work was interrupted")]
+    /// This host is no longer permitted to continue the operation.
+    #[error("the operation was interrupted")]
     Interrupted,
 }
 
-/// Only a file server says no to root.
+/// hostd runs as root, so only a file server can deny it access.
 fn advice(cause: &io::Error) -> &'static str {
     match cause.kind() {
         io::ErrorKind::PermissionDenied => {
-            "; on the file server, give the directory to 36:36 and export it with anonuid=36,anongid=36"
+            "; on the file server, change the directory's owner to 36:36 and export it with anonuid=36,anongid=36"
         }
         _ => "",
     }
 }
 
-/// Says which file an error is of.
+/// Adds the operation and the path to an I/O error.
 pub trait At<T> {
     fn at(self, verb: &'static str, path: &Path) -> Result<T>;
 }
@@ -49,17 +49,17 @@ impl Error {
         matches!(self, Error::Io { cause, .. } if cause.kind() == kind)
     }
 
-    /// Somebody has removed it, on this host or another.
+    /// Whether the file was removed, by this host or another.
     pub(crate) fn is_gone(&self) -> bool {
         self.is(io::ErrorKind::NotFound) || self.is(io::ErrorKind::StaleNetworkFileHandle)
     }
 }
 
-pub(crate) fn refused<T>(words: impl Into<String>) -> Result<T> {
-    Err(Error::Refused(words.into()))
+pub(crate) fn reject<T>(message: impl Into<String>) -> Result<T> {
+    Err(Error::Refused(message.into()))
 }
 
-/// An error of this kind means that it was done before.
-pub(crate) fn unless(kind: io::ErrorKind, done: Result) -> Result {
+/// Ignores an error of `kind`, which means that the operation was already done.
+pub(crate) fn ignore_kind(kind: io::ErrorKind, done: Result) -> Result {
     done.or_else(|error| if error.is(kind) { Ok(()) } else { Err(error) })
 }

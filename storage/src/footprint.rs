@@ -1,4 +1,4 @@
-//! How much space a copy or a merge takes.
+//! Estimates the space that a copy or a merge needs.
 
 use std::os::unix::fs::MetadataExt;
 

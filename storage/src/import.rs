@@ -1,28 +1,28 @@
-//! What is on a medium that a site is to take over. Looking changes nothing.
+//! Scans a medium for an existing domain to import. Scanning is read-only.
 
 use statemachine::State;
 use statemachine::storage::{BlockLayout, Description, DomainId, Lun};
 
-use crate::error::refused;
+use crate::error::reject;
 use crate::medium::Medium;
 use crate::store::{self, Store};
 use crate::{Result, lvm, ovirt, records, volume_group};
 
 pub struct Found {
-    /// Its LUNs are in the order in which the description counts them.
+    /// Its LUNs are in the order of the description's layout.
     pub store: Store,
     pub description: Description,
-    /// Of its last record.
+    /// The generation of the newest metadata record.
     pub generation: u64,
-    /// Whoever had it has not let go of it.
+    /// The previous owner has not detached the domain.
     pub is_attached: bool,
-    /// What does not come along.
+    /// Warnings about what is not imported.
     pub notes: Vec<String>,
     pub ovirt: Option<ovirt::Domain>,
 }
 
-/// The directories of ours that have a record: one without was never made to its end.
-fn ours(medium: &Medium) -> Result<Vec<Store>> {
+/// The Quorate domains on the medium. A domain without a metadata record was not created completely, and is skipped.
+fn quorate_domains(medium: &Medium) -> Result<Vec<Store>> {
     let store = |id: DomainId, layout| Store { id, medium: medium.clone(), layout };
     let candidates: Vec<Store> = match medium {
         Medium::Directory(directory) => {
@@ -42,22 +42,22 @@ fn ours(medium: &Medium) -> Result<Vec<Store>> {
         .collect()
 }
 
-pub(crate) fn is_taken(medium: &Medium) -> Result<bool> {
-    Ok(!ours(medium)?.is_empty()
+pub(crate) fn has_domain(medium: &Medium) -> Result<bool> {
+    Ok(!quorate_domains(medium)?.is_empty()
         || matches!(medium, Medium::Directory(directory) if !ovirt::ids_in(directory)?.is_empty()))
 }
 
-/// For the site of this state.
+/// Scans `medium` for a domain to import into the site of `state`.
 pub fn look(medium: &Medium, state: &State) -> Result<Found> {
-    let mut store = match &ours(medium)?[..] {
-        [] => return ovirt::look(medium, state),
+    let mut store = match &quorate_domains(medium)?[..] {
+        [] => return ovirt::scan(medium, state),
         [one] => one.clone(),
         _ => {
-            return refused("there are several storage domains in this directory; move each to a directory of its own");
+            return reject("this directory contains several storage domains; move each to a separate directory");
         }
     };
     let Some((head, description)) = records::read(&store)? else {
-        return refused("all records of this domain are damaged");
+        return reject("all metadata records of this domain are corrupt");
     };
     if let Medium::Devices(devices) = &mut store.medium {
         // A LUN is grown before its new size is recorded.
@@ -65,7 +65,7 @@ pub fn look(medium: &Medium, state: &State) -> Result<Found> {
             |found: &Lun, lun: &Lun| (&found.id, found.start) == (&lun.id, lun.start) && found.extents >= lun.extents;
         let device = |lun| Some(devices[store.layout.luns.iter().position(|it| is_same(it, lun))?].clone());
         let Some(ordered) = description.layout.luns.iter().map(device).collect() else {
-            return refused("the LUNs are not those that the domain's records name");
+            return reject("the LUNs do not match those in the domain's metadata");
         };
         (*devices, store.layout) = (ordered, description.layout.clone());
     }

@@ -14,13 +14,13 @@ use std::time::{Duration, Instant};
 
 use statemachine::storage::Iscsi;
 
-use crate::error::refused;
+use crate::error::reject;
 use crate::program::Program;
 use crate::system::{BlockDevice, System, attribute, entries, file_name};
 use crate::{At, Error, Result};
 
 const ISCSIADM: Program = Program { name: "iscsiadm", package: "open-iscsi" };
-/// Between two logins at a portal that fails, while the target has another session.
+/// Delay between login attempts at a failing portal while the target has another session.
 const RETRY_DELAY: Duration = Duration::from_secs(20);
 /// How long the first session of a target waits for the others, so that a LUN usually starts with all its paths.
 const OTHER_PORTALS_TIMEOUT: Duration = Duration::from_secs(2);
@@ -97,7 +97,7 @@ pub(crate) fn log_in(system: &System, target: &Iscsi, password: &dyn Fn() -> Res
     // iscsiadm has no other message for a target that does not exist.
     let advice =
         if causes.contains("non-retryable") { "; `quorate storage discover PORTAL` lists the targets" } else { "" };
-    refused(format!("cannot log in to iSCSI target {} at {causes}{advice}", target.target))
+    reject(format!("cannot log in to iSCSI target {} at {causes}{advice}", target.target))
 }
 
 /// iscsid reconnects a broken session with the password of its first login, some versions forever. Only a new session
@@ -164,7 +164,7 @@ fn log_in_at(system: &System, target: &Iscsi, portal: SocketAddr, password: Opti
     };
     let mut settings = vec![
         ("node.startup", "manual"),
-        // By default a request waits for two minutes, and a guest whose lease is over has to drain.
+        // By default a request blocks for two minutes, but a guest whose lease has expired must drain its I/O.
         ("node.session.timeo.replacement_timeout", "20"),
         ("node.session.initial_login_retry_max", "2"),
     ];
@@ -186,12 +186,12 @@ fn log_in_at(system: &System, target: &Iscsi, portal: SocketAddr, password: Opti
 
 pub(crate) struct Session {
     system: System,
-    /// In /sys/class/iscsi_session.
+    /// The session's directory in /sys/class/iscsi_session.
     dir: PathBuf,
 }
 
 impl Session {
-    /// At any portal, also those that an administrator logged in to.
+    /// The target's sessions at any portal, including those that an administrator created.
     fn all(system: &System, target: &str) -> Vec<Session> {
         let dirs = entries(&system.path("sys/class/iscsi_session")).into_iter();
         let dirs = dirs.filter(|dir| attribute(&dir.join("targetname")) == target);
@@ -217,7 +217,7 @@ impl Session {
         self.attribute("state") == "LOGGED_IN"
     }
 
-    /// With their LUN numbers.
+    /// The session's disks with their LUN numbers.
     pub(crate) fn disks(&self) -> Vec<(u16, BlockDevice)> {
         let targets = entries(&self.dir.join("device"));
         let units = targets.iter().filter(|dir| file_name(dir).starts_with("target")).flat_map(|dir| entries(dir));

@@ -1,12 +1,13 @@
-//! The leases of guests on a shared domain: the epochs of all permits, as a part of its [records](crate::records) and so under their token. They
-//! reach a host that has lost the other hosts and still has the storage. They can end a guest, and are never evidence that one has ended.
+//! Guest leases on a shared domain: the epochs of all permits, stored in the domain's [metadata](crate::records) and
+//! protected by its fencing token. They reach a host that is partitioned from the other hosts but still has the
+//! storage. They can stop a guest, but never prove that one has stopped.
 
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 use statemachine::{Epoch, Fold, Seq};
 
-/// A place in a site's history. A recovery gives seqs a second time.
+/// A position in a site's log. Includes the recovery count, because a recovery reuses seqs.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Position {
     pub recovery: u32,
@@ -23,7 +24,7 @@ impl Position {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Leases {
     pub as_of: Position,
-    /// Also of guests on other domains: a reader may not know that its guest's disk has moved.
+    /// Includes guests on other domains: a reader may not know that its guest's disk has moved.
     pub epochs: BTreeSet<Epoch>,
 }
 
@@ -33,7 +34,8 @@ impl Leases {
         Leases { as_of: Position::of(fold), epochs }
     }
 
-    /// A permit that held at `known` is over. Whoever has missed a recovery was taken out of the site by it.
+    /// Whether a permit that was valid at `known` is revoked. A host that missed a recovery was removed from the site
+    /// by it.
     pub fn revoke(&self, epoch: Epoch, known: Position) -> bool {
         self.as_of > known && (self.as_of.recovery > known.recovery || !self.epochs.contains(&epoch))
     }
@@ -44,13 +46,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_later_knowledge_revokes_a_lease() {
+    fn only_a_newer_record_revokes_a_lease() {
         let at = |recovery, seq| Position { recovery, seq: Seq(seq) };
         let leases = Leases { as_of: at(1, 50), epochs: [Epoch(20)].into() };
         assert!(leases.revoke(Epoch(30), at(1, 40)));
         assert!(!leases.revoke(Epoch(20), at(1, 40)));
         assert!(!leases.revoke(Epoch(55), at(1, 60)), "the record is behind");
         assert!(!leases.revoke(Epoch(30), at(2, 40)), "the record is from before a recovery");
-        assert!(leases.revoke(Epoch(20), at(0, 90)), "that epoch may be another guest's now");
+        assert!(leases.revoke(Epoch(20), at(0, 90)), "the epoch may now belong to another guest");
     }
 }

@@ -1,16 +1,21 @@
-//! Storage domains as one host touches them (docs/design/storage.md). What is where, and who may do what, is the log's to say
-//! (`statemachine::storage`); hostd brings the two together. Every call here may block for as long as its storage does.
+//! Host-side access to storage domains (docs/design/storage.md). The log decides placement and permissions
+//! (`statemachine::storage`); hostd connects the two. Every call here may block for as long as the storage does.
 //!
-//! - [`medium`]: from a domain's place to a directory or devices, by [`nfs`], [`iscsi`] and [`lun`] (multipath).
-//! - [`store`]: a domain on its medium. [`volumes`]: those that this host has, and their volumes as files or devices ([`mapper`]).
-//! - [`work`]: the tasks of an attempt, mostly by [`qemu_img`]. [`content`]: a disk as its guest reads it, for downloads and backups.
-//! - [`merge`]: an overlay into its parent, which a guest may be reading.
-//! - [`records`]: what a domain says of itself, and the token that guards that. [`leases`]: the guests that may run. [`recorded`]: what may be written.
+//! - [`medium`]: resolves a domain's location to a directory or devices, using [`nfs`], [`iscsi`] and [`lun`]
+//!   (multipath).
+//! - [`store`]: a domain's on-disk layout. [`volumes`]: the connected domains, and their volumes as files or devices
+//!   ([`mapper`]).
+//! - [`work`]: the tasks of a job attempt, mostly run by [`qemu_img`]. [`content`]: the guest-visible data of a disk,
+//!   for downloads and backups.
+//! - [`merge`]: merges an overlay into its parent, which a guest may be reading.
+//! - [`records`]: the domain metadata and its fencing token. [`leases`]: the guests that may run. [`recorded`]: which
+//!   writes the metadata allows.
 //! - [`staged`]: the volume that receives an upload. [`plain_qcow2`]: whether an uploaded qcow2 needs no conversion.
 //! - [`reserve`]: the space that jobs leave to running guests. [`rollback`]: detects a log that is older than a domain.
 //! - [`mirror`]: copies the volumes of a running guest to another host.
 //! - [`thin`]: how far ahead of its guest a thin volume is extended.
-//! - [`import`]: domains that exist, ours and those of [`ovirt`]. [`lvm`] reads volume groups, [`volume_group`] makes them.
+//! - [`import`]: imports existing Quorate and [`ovirt`] domains. [`lvm`] reads volume groups, [`volume_group`] creates
+//!   them.
 
 pub mod content;
 mod direct;

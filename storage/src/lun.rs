@@ -1,4 +1,4 @@
-//! From the name of a LUN to the device that carries its I/O: its multipath map if it has one, else one working path.
+//! Resolves a LUN name to the device that carries its I/O: its multipath map if it has one, otherwise one working path.
 
 #[cfg(test)]
 mod tests;
@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use statemachine::storage::extents::EXTENT_BYTES;
 use statemachine::storage::{DomainPlace, LunName, size_in_words};
 
-use crate::error::refused;
+use crate::error::reject;
 use crate::iscsi::Session;
 use crate::medium::Medium;
 use crate::program::Program;
@@ -100,7 +100,7 @@ pub(crate) fn find(system: &System, sessions: &[Session], portals: usize, name: 
             scan_fibre_channel(system)?;
         }
     }
-    let began = Instant::now();
+    let started = Instant::now();
     loop {
         let paths = paths();
         let map = || paths.iter().find_map(BlockDevice::multipath_map);
@@ -124,10 +124,10 @@ pub(crate) fn find(system: &System, sessions: &[Session], portals: usize, name: 
         let is_down = !paths.is_empty() && !paths.iter().any(BlockDevice::is_online)
             || !sessions.is_empty() && !sessions.iter().any(Session::is_logged_in);
         if is_down {
-            return refused(format!("all paths to LUN {name} are down; check the array and the network to it"));
+            return reject(format!("all paths to LUN {name} are down; check the array and the network to it"));
         }
-        if began.elapsed() >= SCAN_TIMEOUT {
-            return refused(not_found(sessions, name));
+        if started.elapsed() >= SCAN_TIMEOUT {
+            return reject(not_found(sessions, name));
         }
         std::thread::sleep(POLL_INTERVAL);
     }
@@ -143,7 +143,7 @@ fn not_found(sessions: &[Session], name: &str) -> String {
     let mut luns: Vec<_> = sessions.iter().flat_map(Session::disks).map(describe).collect();
     luns.sort();
     luns.dedup();
-    format!("the target shows this host no LUN {name} that opens; its LUNs are [{}]", luns.join(", "))
+    format!("the target exposes no LUN {name} that this host can open; its LUNs are [{}]", luns.join(", "))
 }
 
 /// Finds LUNs that were mapped after the host booted.
@@ -166,14 +166,14 @@ fn create_map(system: &System, paths: &[&BlockDevice]) -> Result {
     let own = identity(first)?;
     let is_twin = |disk: &BlockDevice| disk.wwid().is_some() && disk.wwid() == first.wwid() && disk.is_online();
     if system.devices().iter().filter(|disk| is_twin(disk)).any(|disk| identity(disk).is_ok_and(|it| it != own)) {
-        return refused("another LUN has the same WWID");
+        return reject("another LUN has the same WWID");
     }
     system.run(MULTIPATH, &["-a", &first.node().display().to_string()])?;
     let added = paths.iter().try_for_each(|path| multipathd(system, &["add", "path", &path.name]));
     // The map of a new LUN can appear after that command has returned, and LVM rejects a path that is in a map.
     let is_first = AWAITED_MAPS.lock().unwrap_or_else(PoisonError::into_inner).insert((system.clone(), first.wwid()));
-    let began = Instant::now();
-    while is_first && paths.iter().all(|path| path.multipath_map().is_none()) && began.elapsed() < MAP_TIMEOUT {
+    let started = Instant::now();
+    while is_first && paths.iter().all(|path| path.multipath_map().is_none()) && started.elapsed() < MAP_TIMEOUT {
         std::thread::sleep(POLL_INTERVAL);
     }
     added
@@ -297,7 +297,7 @@ impl PathCheck {
                 Ok(()) => "was removed from that map".to_owned(),
                 Err(error) => format!("is still in that map ({error})"),
             };
-            return refused(format!(
+            return reject(format!(
                 "{} is another LUN with the same WWID as {}, and {outcome}; give each LUN its own WWID",
                 names[at],
                 node.display()
@@ -325,7 +325,7 @@ impl PathCount {
     }
 }
 
-/// Of the domain's LUN that lacks most paths. Reads only sysfs.
+/// The path count of the domain's most degraded LUN. Reads only sysfs.
 pub fn path_count(place: &DomainPlace, medium: &Medium) -> Option<PathCount> {
     let (DomainPlace::Block { iscsi, .. }, Medium::Devices(devices)) = (place, medium) else { return None };
     let portals = iscsi.as_ref().map(|iscsi| iscsi.portals().count());

@@ -8,13 +8,13 @@ use statemachine::storage::Lun;
 use statemachine::storage::extents::{EXTENT_BYTES, Extents};
 
 use crate::direct::Direct;
-use crate::error::refused;
+use crate::error::reject;
 use crate::{Error, Result};
 
 const SECTOR: u64 = 512;
 const AREA_MAGIC: &[u8] = b" LVM2 x[5A%r0N*>";
 const TEXT_MAX: u64 = 64 << 20;
-/// Sections lie four deep.
+/// Valid metadata nests four sections deep.
 const DEPTH_MAX: usize = 8;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -32,10 +32,10 @@ pub struct Logical {
     pub extents: Vec<Extents>,
 }
 
-/// What is at the start of a physical volume.
+/// The LVM label at the start of a physical volume.
 pub struct Label {
     pub id: String,
-    /// Where its copy of the group's metadata is.
+    /// The offset of its metadata area.
     metadata: Option<u64>,
 }
 
@@ -47,7 +47,7 @@ pub fn label(device: &Path) -> Result<Option<Label>> {
     let start = Direct::open(device, false)?.read(0, 4 * SECTOR as usize)?;
     let parse = |sector: &[u8]| {
         let header = sector.get(number(sector, 20)? as u32 as usize..)?;
-        // Two lists of offset and size, each ended by zeros: areas of data, areas of metadata.
+        // Two zero-terminated lists of (offset, size): data areas, then metadata areas.
         let areas = header.get(40..)?.chunks(16).map_while(|area| number(area, 0));
         let metadata = areas.skip_while(|offset| *offset != 0).nth(1).filter(|offset| *offset != 0);
         Some(Label { id: String::from_utf8(header.get(..32)?.to_vec()).ok()?, metadata })
@@ -55,7 +55,8 @@ pub fn label(device: &Path) -> Result<Option<Label>> {
     Ok(start.chunks(SECTOR as usize).find(|sector| sector.starts_with(b"LABELONE")).and_then(parse))
 }
 
-/// The newest text in a ring behind its header. oVirt keeps one on its first device alone.
+/// Reads the newest metadata text from the ring buffer after the area header. oVirt stores metadata only on its first
+/// device.
 fn text(device: &Path, area: u64) -> Result<Option<String>> {
     let device = Direct::open(device, false)?;
     let header = device.read(area, SECTOR as usize)?;
@@ -86,7 +87,7 @@ pub(crate) fn members(devices: &[PathBuf]) -> Result<(String, Vec<String>)> {
     Ok((name, physical.map(|it| it.list("id").concat().replace('-', "")).collect()))
 }
 
-/// Of all its devices, and no others.
+/// Reads a volume group. `devices` must be exactly its physical volumes.
 pub fn read(devices: &[PathBuf]) -> Result<Group> {
     let (name, section, ids) = newest_metadata(devices)?;
     group(name, &section, &ids)
@@ -96,8 +97,12 @@ pub fn read(devices: &[PathBuf]) -> Result<Group> {
 fn newest_metadata(devices: &[PathBuf]) -> Result<(String, Section, Vec<String>)> {
     let (mut ids, mut copies) = (Vec::new(), Vec::new());
     for device in devices {
-        let none =
-            || Error::Refused(format!("{} holds no storage domain; `quorate storage add` makes one", device.display()));
+        let none = || {
+            Error::Refused(format!(
+                "{} contains no storage domain; create one with `quorate storage create`",
+                device.display()
+            ))
+        };
         let label = label(device)?.ok_or_else(none)?;
         copies
             .extend(label.metadata.map(|area| text(device, area)).transpose()?.flatten().and_then(|text| parse(&text)));
@@ -105,14 +110,15 @@ fn newest_metadata(devices: &[PathBuf]) -> Result<(String, Section, Vec<String>)
     }
     match copies.into_iter().max_by_key(|(_, group)| group.number("seqno")) {
         Some((name, section)) => Ok((name, section, ids)),
-        None => refused("these LUNs hold no metadata of a volume group; name all LUNs of the domain"),
+        None => reject("these LUNs contain no volume group metadata; specify all LUNs of the domain"),
     }
 }
 
 fn group(name: String, section: &Section, ids: &[String]) -> Result<Group> {
     let foreign = || {
         Error::Refused(format!(
-            "volume group {name:?} is no storage domain: it is damaged, or is not linear in extents of 128 MiB"
+            "volume group {name:?} is not a storage domain: it is corrupt, or does not use linear volumes with 128 \
+             MiB extents"
         ))
     };
     let physical = &section.sections.get("physical_volumes").ok_or_else(foreign)?.sections;
@@ -122,8 +128,8 @@ fn group(name: String, section: &Section, ids: &[String]) -> Result<Group> {
         || ids.len() != physical.len()
         || !physical.keys().all(|key| ordered.iter().any(|(it, _)| *it == key))
     {
-        return refused(format!(
-            "volume group {name:?} has {} LUNs; name each of them once, and no other",
+        return reject(format!(
+            "volume group {name:?} has {} LUNs; specify each of them exactly once, and no others",
             physical.len()
         ));
     }
@@ -165,20 +171,20 @@ impl Section {
         self.list(key).first()?.parse().ok()
     }
 
-    fn of<'a>(words: &mut Peekable<impl Iterator<Item = &'a str>>, depth: usize) -> Option<Section> {
-        let bare = |word: &str| word.trim_matches('"').to_owned();
+    fn of<'a>(tokens: &mut Peekable<impl Iterator<Item = &'a str>>, depth: usize) -> Option<Section> {
+        let bare = |token: &str| token.trim_matches('"').to_owned();
         let mut section = Section::default();
         loop {
-            let key = match words.next()? {
+            let key = match tokens.next()? {
                 "}" => return Some(section),
                 key => key.to_owned(),
             };
-            match words.next()? {
-                "{" if depth < DEPTH_MAX => drop(section.sections.insert(key, Section::of(words, depth + 1)?)),
-                "=" if words.next_if_eq(&"[").is_some() => {
-                    section.values.insert(key, words.by_ref().take_while(|word| *word != "]").map(bare).collect());
+            match tokens.next()? {
+                "{" if depth < DEPTH_MAX => drop(section.sections.insert(key, Section::of(tokens, depth + 1)?)),
+                "=" if tokens.next_if_eq(&"[").is_some() => {
+                    section.values.insert(key, tokens.by_ref().take_while(|token| *token != "]").map(bare).collect());
                 }
-                "=" => drop(section.values.insert(key, vec![bare(words.next()?)])),
+                "=" => drop(section.values.insert(key, vec![bare(tokens.next()?)])),
                 _ => return None,
             }
         }
@@ -187,23 +193,23 @@ impl Section {
 
 /// The group is the first section.
 fn parse(mut text: &str) -> Option<(String, Section)> {
-    let is_gap = |sign: char| sign.is_whitespace() || sign == ',';
-    let words = std::iter::from_fn(|| {
-        text = text.trim_start_matches(is_gap);
+    let is_separator = |ch: char| ch.is_whitespace() || ch == ',';
+    let tokens = std::iter::from_fn(|| {
+        text = text.trim_start_matches(is_separator);
         let len = match text.chars().next()? {
             '"' => text[1..].find('"')? + 2,
             '#' => text.find('\n')?,
             '{' | '}' | '[' | ']' | '=' => 1,
-            _ => text.find(|sign| is_gap(sign) || "{}[]=".contains(sign))?,
+            _ => text.find(|ch| is_separator(ch) || "{}[]=".contains(ch))?,
         };
-        let word;
-        (word, text) = text.split_at(len);
-        Some(word)
+        let token;
+        (token, text) = text.split_at(len);
+        Some(token)
     });
-    let mut words = words.filter(|word| !word.starts_with('#')).peekable();
-    let name = words.next()?.to_owned();
-    words.next_if_eq(&"{")?;
-    Some((name, Section::of(&mut words, 0)?))
+    let mut tokens = tokens.filter(|token| !token.starts_with('#')).peekable();
+    let name = tokens.next()?.to_owned();
+    tokens.next_if_eq(&"{")?;
+    Some((name, Section::of(&mut tokens, 0)?))
 }
 
 #[cfg(test)]
@@ -226,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn luns_count_as_they_were_named_and_segments_as_they_begin() {
+    fn luns_are_in_argument_order_and_segments_in_extent_order() {
         let group = read(TEXT, &["Bb", "Aa"]).unwrap().unwrap();
         assert_eq!(group.tags, ["a=b", "c#d"]);
         assert_eq!(group.luns[0], Lun { id: "Bb".to_owned(), start: 2 << 20, extents: 9 });
@@ -243,7 +249,7 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig { rng_seed: prop::test_runner::RngSeed::Fixed(1), ..ProptestConfig::default() })]
         #[test]
-        fn damaged_text_names_no_device_that_is_not_there(at in 0..TEXT.len(), cut in 0..9usize, junk in "[\\]\\[{}=\"#é 0-9]{0,12}") {
+        fn corrupt_metadata_never_refers_to_a_missing_device(at in 0..TEXT.len(), cut in 0..9usize, junk in "[\\]\\[{}=\"#é 0-9]{0,12}") {
             let text = format!("{}{junk}{}", &TEXT[..at], &TEXT[(at + cut).min(TEXT.len())..]);
             if let Some(Ok(group)) = read(&text, &["Aa", "Bb"]) {
                 prop_assert!(group.volumes.values().flat_map(|it| &it.extents).all(|run| run.lun < 2));

@@ -1,5 +1,5 @@
-//! Volumes of a block domain as devices: linear tables of the device mapper over their extents. The package's `56-quorate.rules` keeps udev out of them,
-//! for what is in them is a guest's, and may be a volume group.
+//! Exposes the volumes of a block domain as device-mapper devices with linear tables. The packaged `56-quorate.rules`
+//! stops udev from probing them, because they hold guest data, which may be a volume group.
 
 #[cfg(test)]
 mod tests;
@@ -26,11 +26,11 @@ const SECTOR: u64 = 512;
 pub struct Mapper {
     system: System,
     prefix: String,
-    /// When each was last asked for.
-    wanted: BTreeMap<VolumeId, Instant>,
+    /// When each device was last requested.
+    last_requested: BTreeMap<VolumeId, Instant>,
 }
 
-/// As `dmsetup create` reads it.
+/// Formats a table for `dmsetup create`.
 pub fn table(pieces: &[Piece<'_>]) -> String {
     let line = |it: &Piece<'_>| {
         format!("{} {} linear {} {}\n", it.at / SECTOR, it.bytes / SECTOR, it.device.display(), it.offset / SECTOR)
@@ -44,15 +44,19 @@ fn total_bytes(pieces: &[Piece<'_>]) -> u64 {
 
 impl Mapper {
     pub fn of(domain: DomainId) -> Mapper {
-        Mapper { system: System::host(), prefix: format!("quorate_{}_", domain.0.simple()), wanted: BTreeMap::new() }
+        Mapper {
+            system: System::host(),
+            prefix: format!("quorate_{}_", domain.0.simple()),
+            last_requested: BTreeMap::new(),
+        }
     }
 
-    fn run(&self, words: &[&str], table: &str) -> Result {
+    fn run(&self, arguments: &[&str], table: &str) -> Result {
         let written = memfd_create("table", MemfdFlags::CLOEXEC).map(File::from).map_err(Into::into);
         let written =
             written.and_then(|mut file| file.write_all(table.as_bytes()).and_then(|()| file.rewind()).map(|()| file));
-        let input = written.at("write", Path::new("a table"))?;
-        DMSETUP.finish(self.system.command(DMSETUP).arg("--noudevrules").args(words).stdin(input)).map(drop)
+        let input = written.at("write", Path::new("a device-mapper table"))?;
+        DMSETUP.finish(self.system.command(DMSETUP).arg("--noudevrules").args(arguments).stdin(input)).map(drop)
     }
 
     /// The kernel holds back I/O while it swaps the tables, so the device may be in use.
@@ -65,20 +69,21 @@ impl Mapper {
         resume().inspect_err(|_| drop(self.run(&["clear", &name], "").and_then(|()| resume())))
     }
 
-    /// The log hands out the extents of a grown LUN at once, and a path that was not in use may have the old size.
+    /// The log allocates the extents of a grown LUN immediately, but an unused path may still have the old size.
     fn require_sizes(&self, pieces: &[Piece<'_>]) -> Result {
         pieces.iter().try_for_each(|it| lun::require_size(&self.system, it.device, it.offset + it.bytes))
     }
 
-    /// Those that exist. The kernel is asked each time: it gives the number of a device that is gone to the next.
+    /// The existing devices. Not cached, because the kernel reuses the number of a removed device.
     fn devices(&self) -> impl Iterator<Item = (VolumeId, BlockDevice)> {
         let devices = self.system.devices().into_iter();
         devices.filter_map(|it| Some((it.attribute("dm/name").strip_prefix(&self.prefix)?.parse().ok()?, it)))
     }
 
-    /// Makes it, or makes it longer. Never shorter: whoever asks may know less than its guest has.
+    /// Creates or extends the device. Never shrinks it: the caller's state may lack extents that the guest already
+    /// uses.
     pub fn map(&mut self, id: VolumeId, pieces: &[Piece<'_>]) -> Result<PathBuf> {
-        self.wanted.insert(id, Instant::now());
+        self.last_requested.insert(id, Instant::now());
         let (name, find) = (format!("{}{id}", self.prefix), || self.devices().find(|(it, ..)| *it == id));
         let found = find();
         if let Some((_, device)) = found.as_ref().filter(|(_, device)| device.bytes() >= total_bytes(pieces)) {
@@ -98,35 +103,36 @@ impl Mapper {
             // The caller's state may lack extents that a guest already uses.
             let pieces = pieces(id, device.bytes()).filter(|it| !it.is_empty() && total_bytes(it) == device.bytes())?;
             let nodes: BTreeSet<_> = pieces.iter().map(|piece| piece.device).collect();
-            let wanted: BTreeSet<_> = nodes.iter().map(|node| self.system.device_at(node)).collect::<Option<_>>()?;
-            (wanted != device.slaves().into_iter().collect()).then_some((id, pieces))
+            let expected: BTreeSet<_> = nodes.iter().map(|node| self.system.device_at(node)).collect::<Option<_>>()?;
+            (expected != device.slaves().into_iter().collect()).then_some((id, pieces))
         });
         // One failure must not leave the other volumes on a dead path.
         let results: Vec<_> = stale.map(|(id, pieces)| self.reload(id, &pieces)).collect();
         results.into_iter().try_fold(0, |count, result| result.map(|()| count + 1))
     }
 
-    /// Its extents are about to be another's. Whoever still has it open gets errors from here on, and it ends with them.
+    /// Disconnects a device whose extents are about to be reallocated. Processes that have it open get I/O errors, and
+    /// it is removed when they close it.
     pub fn cut_off(&mut self, id: VolumeId) -> Result {
         let (name, dead) = (format!("{}{id}", self.prefix), format!("quorate_deleted_{}", uuid::Uuid::new_v4()));
         let steps = [["wipe_table", "--nolockfs", &name], ["rename", &name, &dead], ["remove", "--deferred", &dead]];
-        self.unmap(id).or_else(|_| steps.iter().try_for_each(|words| self.run(words, "")))
+        self.unmap(id).or_else(|_| steps.iter().try_for_each(|arguments| self.run(arguments, "")))
     }
 
-    /// Fails while somebody has it open.
+    /// Fails while the device is open.
     fn unmap(&mut self, id: VolumeId) -> Result {
         if self.devices().any(|(it, ..)| it == id) {
             self.run(&["remove", &format!("{}{id}", self.prefix)], "")?;
         }
-        self.wanted.remove(&id);
+        self.last_requested.remove(&id);
         Ok(())
     }
 
-    /// Removes those that nobody has asked for in that time, and that are not `kept`.
+    /// Removes the devices that were not requested for `idle` and are not `kept`.
     pub fn tidy(&mut self, idle: Duration, kept: &dyn Fn(VolumeId) -> bool) {
         for id in self.devices().map(|(id, ..)| id).filter(|id| !kept(*id)).collect::<Vec<_>>() {
-            if self.wanted.entry(id).or_insert_with(Instant::now).elapsed() >= idle && self.unmap(id).is_err() {
-                self.wanted.insert(id, Instant::now());
+            if self.last_requested.entry(id).or_insert_with(Instant::now).elapsed() >= idle && self.unmap(id).is_err() {
+                self.last_requested.insert(id, Instant::now());
             }
         }
     }

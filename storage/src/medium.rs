@@ -1,11 +1,11 @@
-//! From the place of a domain to something that this host can open.
+//! Connects to a domain's location and returns a directory or devices that this host can open.
 
 use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
 
 use statemachine::storage::{DomainPlace, LunName};
 
-use crate::error::refused;
+use crate::error::reject;
 use crate::system::System;
 use crate::{At, Result, iscsi, lun, nfs};
 
@@ -17,12 +17,12 @@ pub enum Medium {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Access {
-    /// To see what is there. NFS is mounted read-only, apart from any other mount.
+    /// Read-only inspection. NFS gets a separate read-only mount.
     Look,
     Use,
 }
 
-/// Mounts below `mounts`, or logs in, unless that was done before. `password` is asked only for a login.
+/// Mounts below `mounts`, or logs in, unless already connected. `password` is called only for a login.
 pub fn connect(
     place: &DomainPlace,
     password: &dyn Fn() -> Result<String>,
@@ -32,7 +32,7 @@ pub fn connect(
     match place {
         DomainPlace::Local { path, .. } | DomainPlace::Shared { path } => match Path::new(path).is_dir() {
             true => Ok(Medium::Directory(path.into())),
-            false => refused(format!("{path} is no directory on this host; make it, or mount its file system")),
+            false => reject(format!("{path} is not a directory on this host; create it, or mount its file system")),
         },
         DomainPlace::Nfs { export, version } => {
             nfs::mount(export, version.as_deref(), mounts, access).map(Medium::Directory)
@@ -48,7 +48,9 @@ pub fn connect(
             let devices: Vec<_> = luns.iter().map(device).collect::<Result<_>>()?;
             let is_same = |one: &Path, other: &Path| one.canonicalize().ok() == other.canonicalize().ok();
             match (1..devices.len()).find(|at| devices[..*at].iter().any(|it| is_same(it, &devices[*at]))) {
-                Some(at) => refused(format!("{} is another name of a LUN that the domain has; name it once", luns[at])),
+                Some(at) => {
+                    reject(format!("{} is an alias of another LUN of the domain; specify each LUN once", luns[at]))
+                }
                 None => Ok(Medium::Devices(devices)),
             }
         }
@@ -58,13 +60,14 @@ pub fn connect(
 fn device(path: &Path) -> Result<PathBuf> {
     match path.metadata().at("find", path)?.file_type().is_block_device() {
         true => Ok(path.to_owned()),
-        false => {
-            refused(format!("{} is no block device; `ls -l /dev/disk/by-id` shows those of this host", path.display()))
-        }
+        false => reject(format!(
+            "{} is not a block device; `ls -l /dev/disk/by-id` lists the devices of this host",
+            path.display()
+        )),
     }
 }
 
-/// An iSCSI session stays: other domains, and LUNs that guests have directly, may be behind it.
+/// Keeps iSCSI sessions, because other domains and direct LUNs may use them.
 pub fn disconnect(place: &DomainPlace, mounts: &Path, access: Access) -> Result {
     match place {
         DomainPlace::Nfs { export, version } => nfs::unmount(export, version.as_deref(), mounts, access),

@@ -16,7 +16,7 @@ use statemachine::state::DiskFormat;
 use vmm_control::image::header::{self, HEADER_REGION_BYTES, Header};
 
 use crate::direct::{self, BLOCK, Direct};
-use crate::error::refused;
+use crate::error::reject;
 use crate::qemu_img::{self, Node};
 use crate::volumes::Layer;
 use crate::{Error, Result, content};
@@ -49,8 +49,8 @@ struct Rewrite {
 impl<'a> Merge<'a> {
     /// Reads the metadata of both layers and writes nothing.
     pub fn plan(chain: &'a [Layer]) -> Result<Merge<'a>> {
-        let [child, parent, ..] = chain else { return refused("cannot merge a volume that has no parent") };
-        // The vmm opens no image that has an unsupported header, so no guest reads such a chain.
+        let [child, parent, ..] = chain else { return reject("cannot merge a volume that has no parent") };
+        // The VMM does not open an image with an unsupported header, so no guest reads such a chain.
         let rewrite = match read_header(child)?.zip(read_header(parent)?) {
             Some((upper, lower)) if upper.cluster_bytes() < lower.cluster_bytes().max(COMMIT_GRANULARITY) => {
                 Some(Rewrite::of(chain, upper.size, &lower)?)
@@ -69,7 +69,7 @@ impl<'a> Merge<'a> {
     pub fn run(&self, watch: &dyn Fn(f64) -> Result) -> Result {
         let (parent, mut node) = (&self.chain[1], Node::chain(self.chain));
         match parent.format {
-            // An interrupted merge would leave the image dirty: the vmm rejects that, and a repair drops the pins.
+            // An interrupted merge would leave the image dirty: the VMM rejects that, and a repair drops the pins.
             DiskFormat::Qcow2 => node.set_parent_option("lazy-refcounts", false.into()),
             // With O_DIRECT, qemu-img rejects a raw file that ends within a block. It assumes blocks of 4 KiB if the
             // file starts with a hole.
@@ -130,7 +130,7 @@ impl Rewrite {
             }
         }
         if !rewrite.to_pin.is_empty() && parent.refcount_order < MIN_REFCOUNT_ORDER {
-            return refused(format!(
+            return reject(format!(
                 "cannot merge into {}: its {}-bit refcounts are too narrow to protect its compressed clusters; the disk \
                  keeps working with this layer, and `quorate disk copy` makes one without it",
                 chain[1].path.display(),
@@ -141,7 +141,7 @@ impl Rewrite {
     }
 }
 
-/// `None` for a raw layer, and for an image that the vmm does not support.
+/// `None` for a raw layer, and for an image that the VMM does not support.
 fn read_header(layer: &Layer) -> Result<Option<Header>> {
     if layer.format == DiskFormat::Raw {
         return Ok(None);

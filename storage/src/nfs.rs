@@ -1,4 +1,4 @@
-//! NFS mounts, and exports that take root for nobody.
+//! NFS mounts, including exports with `root_squash`.
 
 use std::fs;
 use std::io::ErrorKind;
@@ -7,26 +7,28 @@ use std::path::{Path, PathBuf};
 use nix::unistd::{Gid, Uid, getgroups, setfsgid, setfsuid, setgroups};
 use rustix::thread::{capabilities, set_capabilities};
 
-use crate::error::unless;
+use crate::error::ignore_kind;
 use crate::medium::Access;
 use crate::program::Program;
 use crate::{At, Result};
 
 const MOUNT: Program = Program { name: "mount.nfs", package: "nfs-common" };
 const UNMOUNT: Program = Program { name: "umount.nfs", package: "nfs-common" };
-/// `softerr`: under `hard` a guest would never see an error, so `on-error` could not act. It is safe because every write is direct or
-/// synced. The timeout is too long for the end of a lease: `quorate-watchdog` aborts requests then.
-/// `lookupcache`: a volume that another host has just made is found. `nolock`: the log says who writes, and version 3 needs no statd then.
+/// `softerr`: with `hard` a guest would never see an error, so `on-error` could not act. It is safe because every write
+/// is direct or synced. The timeout is too long for lease expiry, so `quorate-watchdog` aborts the requests then.
+///
+/// `lookupcache`: finds a volume that another host has just created. `nolock`: the log decides which host writes, and
+/// NFSv3 then needs no statd.
 const OPTIONS: &str =
     "softerr,timeo=100,retrans=3,retry=0,lookupcache=positive,nosharecache,nolock,nosuid,nodev,noexec";
-/// vdsm and kvm: exports that were made for oVirt belong to them.
-const OVIRT: u32 = 36;
+/// The uid of `vdsm` and gid of `kvm`, which own exports that were set up for oVirt.
+const OVIRT_ID: u32 = 36;
 
 fn mount_point(export: &str, version: Option<&str>, mounts: &Path, access: Access) -> PathBuf {
     mounts.join(&blake3::hash(format!("{export} {version:?} {access:?}").as_bytes()).to_hex()[..16])
 }
 
-/// By the kernel's list: a look at the directory would wait for its server.
+/// Reads the kernel's mount table, because a `stat` of the directory would block on the server.
 fn is_mounted(point: &Path) -> Result<bool> {
     let list = Path::new("/proc/self/mounts");
     let name = format!("/{} nfs", point.file_name().unwrap_or_default().display());
@@ -35,10 +37,11 @@ fn is_mounted(point: &Path) -> Result<bool> {
 
 pub fn mount(export: &str, version: Option<&str>, mounts: &Path, access: Access) -> Result<PathBuf> {
     let point = mount_point(export, version, mounts, access);
-    // A server that squashes root leaves its other groups alone, unless it has `manage-gids`, and all our files are open to their group.
+    // Root squashing keeps supplementary groups unless the server uses `manage-gids`, and all our files are
+    // group-accessible.
     let groups = getgroups().at("mount", &point)?;
-    if !groups.contains(&Gid::from_raw(OVIRT)) {
-        setgroups(&[&groups[..], &[Gid::from_raw(OVIRT)]].concat()).at("mount", &point)?;
+    if !groups.contains(&Gid::from_raw(OVIRT_ID)) {
+        setgroups(&[&groups[..], &[Gid::from_raw(OVIRT_ID)]].concat()).at("mount", &point)?;
     }
     if !is_mounted(&point)? {
         fs::create_dir_all(&point).at("create", &point)?;
@@ -54,16 +57,16 @@ pub fn unmount(export: &str, version: Option<&str>, mounts: &Path, access: Acces
     if is_mounted(&point)? {
         UNMOUNT.run(&[&point.to_string_lossy(), "-n", "-l"])?;
     }
-    unless(ErrorKind::NotFound, fs::remove_dir(&point).at("remove", &point))
+    ignore_kind(ErrorKind::NotFound, fs::remove_dir(&point).at("remove", &point))
 }
 
-/// Does it once more as oVirt's user, where root may not. That changes this thread alone.
+/// Runs `work`, and retries it as oVirt's user if root is denied. Changes only this thread's fsuid and fsgid.
 pub fn or_as_ovirt(work: impl Fn() -> Result) -> Result {
     match work() {
         Err(error) if error.is(ErrorKind::PermissionDenied) => {
             let own = capabilities(None).at("read", Path::new("this thread's capabilities"))?;
-            let before = (setfsgid(Gid::from_raw(OVIRT)), setfsuid(Uid::from_raw(OVIRT)));
-            // They went with root's id, and the way to the mount is root's alone.
+            let before = (setfsgid(Gid::from_raw(OVIRT_ID)), setfsuid(Uid::from_raw(OVIRT_ID)));
+            // `setfsuid` dropped the capabilities, but only root may traverse the path to the mount point.
             let done = set_capabilities(None, own).map_or(Err(error), |()| work());
             setfsuid(before.1);
             setfsgid(before.0);

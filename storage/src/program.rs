@@ -1,4 +1,5 @@
-//! Other people's programs. None outlives the thread that waits for it, and that thread can end it at any time.
+//! Runs external commands. A child process never outlives the thread that waits for it, and that thread can kill it at
+//! any time.
 
 use std::io::{self, Read};
 use std::os::unix::process::CommandExt;
@@ -10,15 +11,15 @@ use rustix::process::{Signal, getpid, getppid, set_parent_process_death_signal};
 
 use crate::{Error, Result};
 
-/// For those that do no long work.
-const PATIENCE: Duration = Duration::from_secs(60);
-const LOOK_EVERY: Timespec = Timespec { tv_sec: 0, tv_nsec: 100_000_000 };
+/// For commands that should finish quickly.
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Timespec = Timespec { tv_sec: 0, tv_nsec: 100_000_000 };
 const OUTPUT_MAX: usize = 256 << 20;
 
 #[derive(Debug, Clone, Copy)]
 pub struct Program {
     pub name: &'static str,
-    /// Debian's.
+    /// The Debian package name.
     pub package: &'static str,
 }
 
@@ -33,7 +34,7 @@ impl Program {
         let parent = getpid();
         let die_with_parent = move || {
             set_parent_process_death_signal(Some(Signal::KILL))?;
-            // It may have died before that.
+            // The parent may have died before the signal was set.
             if getppid() == Some(parent) { Ok(()) } else { Err(io::ErrorKind::Interrupted.into()) }
         };
         // SAFETY: two system calls, which touch no memory.
@@ -41,68 +42,71 @@ impl Program {
         command
     }
 
-    /// What it prints.
-    pub fn run(self, words: &[&str]) -> Result<String> {
-        self.finish(self.command().args(words))
+    /// Runs the command and returns its stdout.
+    pub fn run(self, arguments: &[&str]) -> Result<String> {
+        self.finish(self.command().args(arguments))
     }
 
     pub fn finish(self, command: &mut Command) -> Result<String> {
-        self.finish_within(command, PATIENCE)
+        self.finish_with_timeout(command, DEFAULT_TIMEOUT)
     }
 
-    pub fn finish_within(self, command: &mut Command, timeout: Duration) -> Result<String> {
-        let began = Instant::now();
-        self.watch(command, &|_| match began.elapsed() < timeout {
+    pub fn finish_with_timeout(self, command: &mut Command, timeout: Duration) -> Result<String> {
+        let started = Instant::now();
+        self.watch(command, &|_| match started.elapsed() < timeout {
             true => Ok(()),
-            false => Err(self.failed(format!("no answer in {} s", timeout.as_secs()))),
+            false => Err(self.failed(format!("timed out after {} s", timeout.as_secs()))),
         })
     }
 
-    /// `look` is shown what it has printed, ten times a second at least, and ends it with an error. It is gone when this returns.
-    pub fn watch(self, command: &mut Command, look: &dyn Fn(&[u8]) -> Result) -> Result<String> {
-        look(&[])?;
+    /// Runs `command` and passes its output so far to `on_output` at least ten times a second. An error from
+    /// `on_output` kills the process. The process has exited when this returns.
+    pub fn watch(self, command: &mut Command, on_output: &dyn Fn(&[u8]) -> Result) -> Result<String> {
+        on_output(&[])?;
         let mut child = command.spawn().map_err(|error| match error.kind() {
             io::ErrorKind::NotFound => Error::NotInstalled { program: self.name, package: self.package },
             _ => self.failed(error),
         })?;
-        let heard = self.listen(&mut child, look).inspect_err(|_| drop(child.kill()));
+        let output = self.read_output(&mut child, on_output).inspect_err(|_| drop(child.kill()));
         let status = child.wait().map_err(|error| self.failed(error))?;
-        let [out, err] = heard?.map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
+        let [out, err] = output?.map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
         match err.split_whitespace().collect::<Vec<_>>().join(" ") {
             _ if status.success() => Ok(out),
             // multipathd prints its errors to stdout.
-            words if words.is_empty() && status.code().is_some() && out.trim().lines().count() == 1 => {
+            message if message.is_empty() && status.code().is_some() && out.trim().lines().count() == 1 => {
                 Err(self.failed(format!("{} ({status})", out.trim())))
             }
-            words if words.is_empty() => Err(self.failed(status)),
-            words => Err(self.failed(words.replace(&format!("{}: ", self.name), ""))),
+            message if message.is_empty() => Err(self.failed(status)),
+            message => Err(self.failed(message.replace(&format!("{}: ", self.name), ""))),
         }
     }
 
-    fn listen(self, child: &mut Child, look: &dyn Fn(&[u8]) -> Result) -> Result<[Vec<u8>; 2]> {
+    fn read_output(self, child: &mut Child, on_output: &dyn Fn(&[u8]) -> Result) -> Result<[Vec<u8>; 2]> {
         let pipes = [child.stdout.take().map(std::os::fd::OwnedFd::from), child.stderr.take().map(Into::into)];
         let mut open: Vec<_> = pipes.into_iter().flatten().map(std::fs::File::from).enumerate().collect();
-        let (mut heard, mut buffer) = ([Vec::new(), Vec::new()], vec![0; 64 << 10]);
+        let (mut output, mut buffer) = ([Vec::new(), Vec::new()], vec![0; 64 << 10]);
         while !open.is_empty() {
-            // A daemon that it has started may keep the pipes.
-            let has_ended = child.try_wait().is_ok_and(|status| status.is_some());
+            // A daemon that the command started may keep the pipes open.
+            let has_exited = child.try_wait().is_ok_and(|status| status.is_some());
             let mut fds: Vec<_> = open.iter().map(|(_, pipe)| PollFd::new(pipe, PollFlags::IN)).collect();
-            if poll(&mut fds, Some(&LOOK_EVERY)) == Ok(0) && has_ended {
+            if poll(&mut fds, Some(&POLL_INTERVAL)) == Ok(0) && has_exited {
                 break;
             }
             if let Some(at) = fds.iter().position(|fd| !fd.revents().is_empty()) {
                 match open[at].1.read(&mut buffer).map_err(|error| self.failed(error))? {
                     0 => drop(open.remove(at)),
-                    _ if heard[open[at].0].len() > OUTPUT_MAX => return Err(self.failed("it prints without end")),
-                    got => heard[open[at].0].extend(&buffer[..got]),
+                    _ if output[open[at].0].len() > OUTPUT_MAX => {
+                        return Err(self.failed("its output exceeds the size limit"));
+                    }
+                    got => output[open[at].0].extend(&buffer[..got]),
                 }
             }
-            look(&heard[0])?;
+            on_output(&output[0])?;
         }
-        Ok(heard)
+        Ok(output)
     }
 
-    pub fn failed(self, words: impl ToString) -> Error {
-        Error::Program { program: self.name, words: words.to_string() }
+    pub fn failed(self, message: impl ToString) -> Error {
+        Error::Program { program: self.name, words: message.to_string() }
     }
 }

@@ -1,5 +1,5 @@
-//! qemu-img, told each file and its format. It follows no name in a header, and Landlock keeps it from every other file of the host: images come
-//! from strangers, and guests write them.
+//! Runs qemu-img with every file and format specified explicitly. It follows no file name in an image header, and
+//! Landlock denies it all other files of the host, because uploaded and guest-written images are untrusted.
 
 use std::fs::File;
 use std::ops::Range;
@@ -23,16 +23,16 @@ use crate::volumes::Layer;
 use crate::{At, Result};
 
 const QEMU_IMG: Program = Program { name: "qemu-img", package: "qemu-utils" };
-/// What it needs to run.
-const SYSTEM: [&str; 8] =
+/// The paths that qemu-img needs to run.
+const SYSTEM_PATHS: [&str; 8] =
     ["/usr", "/bin", "/lib", "/lib64", "/etc/ld.so.cache", "/sys/devices", "/dev/null", "/dev/urandom"];
-/// A header can ask for tables of any size.
+/// A header can declare tables of any size.
 const MEMORY_MAX: u64 = 4 << 30;
 
-/// Told which part is done, from 0 to 1. An error ends the work.
+/// Progress callback, from 0 to 1. An error aborts the operation.
 pub type Watch<'a> = &'a dyn Fn(f64) -> Result;
 
-/// An image with all that is under it.
+/// An image with its backing chain.
 #[derive(Debug, Clone)]
 pub struct Node {
     options: Value,
@@ -47,7 +47,8 @@ pub fn driver(format: DiskFormat) -> &'static str {
 }
 
 impl Node {
-    /// The log says who writes. QEMU's locks would keep a merge from what a guest reads.
+    /// Disables QEMU's locks, which would block a merge into an image that a guest reads. The log decides which host
+    /// writes.
     pub fn single(path: &Path, driver: &str) -> Node {
         let is_device = path.metadata().is_ok_and(|it| it.file_type().is_block_device());
         let file = json!({ "driver": if is_device { "host_device" } else { "file" }, "filename": path.to_string_lossy(), "locking": "off" });
@@ -67,7 +68,7 @@ impl Node {
         Node { options: options.unwrap_or_default(), files: layers.iter().map(|layer| layer.path.clone()).collect() }
     }
 
-    /// The first bytes of a file or device, whatever they mean.
+    /// The first `bytes` of a file or device, as raw data.
     pub fn start_of(path: &Path, bytes: u64) -> Node {
         let mut node = Node::single(path, "raw");
         node.options["size"] = bytes.next_multiple_of(512).into();
@@ -83,7 +84,7 @@ impl Node {
         &self.files
     }
 
-    /// Past the page cache where that can be, also for the commands that have no option for it.
+    /// The `json:` file name. Enables direct I/O where supported, even for subcommands without a cache option.
     fn name(&self) -> String {
         let mut options = self.options.clone();
         options["cache"] = json!({ "direct": self.cache() == "none" });
@@ -96,11 +97,11 @@ impl Node {
     }
 }
 
-fn confined(reads: &[PathBuf], writes: &[PathBuf]) -> Result<Command> {
+fn sandboxed_command(reads: &[PathBuf], writes: &[PathBuf]) -> Result<Command> {
     let rules = Ruleset::default()
         .handle_access(AccessFs::from_all(ABI::V3))
         .and_then(Ruleset::create)
-        .and_then(|rules| rules.add_rules(path_beneath_rules(SYSTEM, AccessFs::from_read(ABI::V3))))
+        .and_then(|rules| rules.add_rules(path_beneath_rules(SYSTEM_PATHS, AccessFs::from_read(ABI::V3))))
         .and_then(|rules| rules.add_rules(path_beneath_rules(reads, AccessFs::ReadFile)))
         .and_then(|rules| rules.add_rules(path_beneath_rules(writes, AccessFs::from_file(ABI::V3))));
     let mut rules = Some(rules.map_err(|error| QEMU_IMG.failed(error))?);
@@ -117,30 +118,33 @@ fn confined(reads: &[PathBuf], writes: &[PathBuf]) -> Result<Command> {
     Ok(command)
 }
 
-/// With `-p` it prints `(12.34/100%)` again and again.
-fn watched(command: &mut Command, watch: Watch<'_>) -> Result<String> {
-    let look = |printed: &[u8]| {
+/// Runs qemu-img and parses the progress lines, `(12.34/100%)`, that it prints with `-p`.
+fn run_with_progress(command: &mut Command, watch: Watch<'_>) -> Result<String> {
+    let on_output = |printed: &[u8]| {
         let last = String::from_utf8_lossy(&printed[printed.len().saturating_sub(40)..]).into_owned();
         let percent = last.rsplit_once("/100%").and_then(|(before, _)| before.rsplit_once('(')?.1.parse::<f64>().ok());
         watch(percent.unwrap_or(0.0) / 100.0)
     };
-    QEMU_IMG.watch(command, &look).map_err(|error| match error {
+    QEMU_IMG.watch(command, &on_output).map_err(|error| match error {
         crate::Error::Program { words, .. } => QEMU_IMG.failed(without_options(&words)),
         other => other,
     })
 }
 
-/// It quotes the whole of [`Node::name`] before the cause.
-fn without_options(words: &str) -> String {
-    match words.find("json:{").zip(words.rfind('}')) {
-        Some((from, to)) if from < to => format!("{}the image{}", &words[..from], &words[to + 1..]),
-        _ => words.to_owned(),
+/// Shortens an error message, in which qemu-img quotes all of [`Node::name`] before the cause.
+fn without_options(message: &str) -> String {
+    match message.find("json:{").zip(message.rfind('}')) {
+        Some((from, to)) if from < to => format!("{}the image{}", &message[..from], &message[to + 1..]),
+        _ => message.to_owned(),
     }
 }
 
-fn ask<T: DeserializeOwned>(words: &[&str], node: &Node, watch: Watch<'_>) -> Result<T> {
-    let said = watched(confined(&node.files, &[])?.args(words).args(["--output", "json", &node.name()]), watch)?;
-    serde_json::from_str(&said).map_err(|error| QEMU_IMG.failed(error))
+fn query<T: DeserializeOwned>(arguments: &[&str], node: &Node, watch: Watch<'_>) -> Result<T> {
+    let output = run_with_progress(
+        sandboxed_command(&node.files, &[])?.args(arguments).args(["--output", "json", &node.name()]),
+        watch,
+    )?;
+    serde_json::from_str(&output).map_err(|error| QEMU_IMG.failed(error))
 }
 
 #[derive(Debug, Deserialize)]
@@ -161,19 +165,19 @@ impl Info {
 }
 
 pub fn info(node: &Node, watch: Watch<'_>) -> Result<Info> {
-    // It opens the first layer alone, and takes no word about the others.
+    // `qemu-img info` opens only the top layer, and rejects options for the others.
     let mut top = node.clone();
     top.options.get_mut("backing").map(Value::take);
-    ask(&["info"], &top, watch)
+    query(&["info"], &top, watch)
 }
 
-/// What a qcow2 image with this content takes.
+/// The size of a qcow2 image with this content.
 pub fn measure(node: &Node, watch: Watch<'_>) -> Result<u64> {
     #[derive(Deserialize)]
     struct Measured {
         required: u64,
     }
-    ask::<Measured>(&["measure", "-O", "qcow2"], node, watch).map(|measured| measured.required)
+    query::<Measured>(&["measure", "-O", "qcow2"], node, watch).map(|measured| measured.required)
 }
 
 /// Where the last used cluster of a qcow2 image ends. `None` if the image has any error or leak.
@@ -183,46 +187,46 @@ pub fn checked_end(node: &Node, watch: Watch<'_>) -> Result<Option<u64>> {
     struct Checked {
         image_end_offset: u64,
     }
-    match ask::<Checked>(&["check"], node, watch) {
+    match query::<Checked>(&["check"], node, watch) {
         Err(crate::Error::Program { .. }) => Ok(None),
         checked => checked.map(|checked| Some(checked.image_end_offset)),
     }
 }
 
-/// A range of what a guest reads.
+/// A range of guest-visible data, from `qemu-img map`.
 #[derive(Debug, Clone, Copy, Deserialize)]
 pub struct Mapped {
     pub start: u64,
     pub length: u64,
-    /// The layer that says what is there.
+    /// The index of the layer that provides the range.
     pub depth: usize,
-    /// Any does.
+    /// Whether any layer provides the range.
     pub present: bool,
     pub zero: bool,
-    /// It is read from the file. Also `zero` if the file has a hole there, or ends before it.
+    /// The range is read from the file. `zero` is also set if the file has a hole there, or ends before it.
     pub data: bool,
-    /// In that layer; not of compressed data.
+    /// The offset in that layer. `None` for compressed data.
     pub offset: Option<u64>,
 }
 
 pub fn map(node: &Node, start: u64, length: u64, watch: Watch<'_>) -> Result<Vec<Mapped>> {
-    ask(&["map", "--start-offset", &start.to_string(), "--max-length", &length.to_string()], node, watch)
+    query(&["map", "--start-offset", &start.to_string(), "--max-length", &length.to_string()], node, watch)
 }
 
-fn parent_words(parent: (VolumeId, DiskFormat)) -> [String; 5] {
+fn backing_arguments(parent: (VolumeId, DiskFormat)) -> [String; 5] {
     ["-u", "-b", &parent.0.to_string(), "-F", driver(parent.1)].map(str::to_owned)
 }
 
-/// An empty qcow2 image in a file or device that exists.
+/// Creates an empty qcow2 image in an existing file or device.
 pub fn create(path: &Path, bytes: u64, parent: Option<(VolumeId, DiskFormat)>, watch: Watch<'_>) -> Result {
-    let mut command = confined(&[], &[path.to_owned()])?;
-    command.args(["create", "-q", "-f", "qcow2"]).args(parent.into_iter().flat_map(parent_words));
-    watched(command.arg(path).arg(bytes.to_string()), watch).map(drop)
+    let mut command = sandboxed_command(&[], &[path.to_owned()])?;
+    command.args(["create", "-q", "-f", "qcow2"]).args(parent.into_iter().flat_map(backing_arguments));
+    run_with_progress(command.arg(path).arg(bytes.to_string()), watch).map(drop)
 }
 
-/// Into an image that exists.
+/// Converts into an existing image.
 pub fn convert(from: &Node, to: &Node, is_zero: bool, watch: Watch<'_>) -> Result {
-    let mut command = confined(&from.files, &to.files)?;
+    let mut command = sandboxed_command(&from.files, &to.files)?;
     command.args([
         "convert",
         "-p",
@@ -234,39 +238,44 @@ pub fn convert(from: &Node, to: &Node, is_zero: bool, watch: Watch<'_>) -> Resul
         "-O",
         to.options["driver"].as_str().unwrap_or("raw"),
     ]);
-    watched(command.args(is_zero.then_some("--target-is-zero")).args([from.name(), to.name()]), watch).map(drop)
+    run_with_progress(command.args(is_zero.then_some("--target-is-zero")).args([from.name(), to.name()]), watch)
+        .map(drop)
 }
 
-/// Whole sectors of what a guest reads, as a file in memory.
+/// Extracts whole sectors of guest-visible data into a memfd.
 pub fn extract(node: &Node, range: Range<u64>) -> Result<File> {
     let (bytes, target) = (range.end - range.start, Path::new("/proc/self/fd/0"));
     let file = memfd_create("extract", MemfdFlags::CLOEXEC).map(File::from).at("create", target)?;
-    let its_input = file.set_len(bytes).and_then(|()| file.try_clone()).at("create", target)?;
+    let stdin = file.set_len(bytes).and_then(|()| file.try_clone()).at("create", target)?;
     let options = json!({ "driver": "raw", "offset": range.start, "size": bytes, "file": node.options });
     let part = Node { options, files: node.files.clone() };
-    let mut command = confined(&part.files, &[])?;
+    let mut command = sandboxed_command(&part.files, &[])?;
     command.args(["convert", "-n", "--target-is-zero", "-T", part.cache(), "-O", "raw", &part.name()]);
-    watched(command.arg(target).stdin(its_input), &|_| Ok(())).map(|_| file)
+    run_with_progress(command.arg(target).stdin(stdin), &|_| Ok(())).map(|_| file)
 }
 
-/// The first layer into the second. The first stays as it is.
+/// Commits the first layer into the second. The first is unchanged.
 pub fn commit(chain: &Node, watch: Watch<'_>) -> Result {
-    let mut command = confined(&chain.files, chain.files.get(..2).unwrap_or_default())?;
-    watched(command.args(["commit", "-p", "-d", "-t", chain.cache(), &chain.name()]), watch).map(drop)
+    let mut command = sandboxed_command(&chain.files, chain.files.get(..2).unwrap_or_default())?;
+    run_with_progress(command.args(["commit", "-p", "-d", "-t", chain.cache(), &chain.name()]), watch).map(drop)
 }
 
 /// Frees the clusters of a qcow2 image that nothing refers to.
 pub fn free_leaks(path: &Path, watch: Watch<'_>) -> Result {
     let node = Node::single(path, "qcow2");
-    let mut command = confined(&[], &node.files)?;
-    watched(command.args(["check", "-q", "-r", "leaks", "-T", node.cache(), &node.name()]), watch).map(drop)
+    let mut command = sandboxed_command(&[], &node.files)?;
+    run_with_progress(command.args(["check", "-q", "-r", "leaks", "-T", node.cache(), &node.name()]), watch).map(drop)
 }
 
-/// Changes the name in a header, and nothing else.
+/// Changes only the backing file in the header (unsafe rebase).
 pub fn rebase(path: &Path, parent: (VolumeId, DiskFormat), watch: Watch<'_>) -> Result {
     let mut node = Node::single(path, "qcow2");
-    // It opens no parent, and takes no word about one.
+    // `qemu-img rebase -u` opens no backing file, and rejects options for one.
     node.options.as_object_mut().map(|options| options.remove("backing"));
-    let mut command = confined(&[], &node.files)?;
-    watched(command.args(["rebase", "-t", node.cache()]).args(parent_words(parent)).arg(node.name()), watch).map(drop)
+    let mut command = sandboxed_command(&[], &node.files)?;
+    run_with_progress(
+        command.args(["rebase", "-t", node.cache()]).args(backing_arguments(parent)).arg(node.name()),
+        watch,
+    )
+    .map(drop)
 }

@@ -1,5 +1,5 @@
-//! What an import would make of a domain's volumes now. The [records](crate::records) follow the log; whoever is about to write asks here whether
-//! they have come far enough.
+//! The volumes of a domain as an import would see them now. The [metadata](crate::records) lags the log, so a writer
+//! checks here that it has caught up far enough.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,7 +29,7 @@ impl Recorded {
         Recorded { head, volumes, tops, of_snapshots }
     }
 
-    /// With this parent, size and extents.
+    /// Whether the metadata has the volume with this parent, size and extents.
     pub fn has(&self, id: VolumeId, volume: &StoredVolume) -> bool {
         self.volumes.get(&id) == Some(volume)
     }
@@ -42,7 +42,7 @@ impl Recorded {
         self.tops.get(&disk).copied()
     }
 
-    /// No disk or snapshot reads `parent` but through `child`, so a merge changes none of them.
+    /// Whether all disks and snapshots read `parent` only through `child`, so that a merge changes none of them.
     pub fn hides(&self, child: VolumeId, parent: VolumeId) -> bool {
         self.tops.values().chain(&self.of_snapshots).all(|named| {
             let chain = std::iter::successors(Some(*named), |id| self.volumes.get(id)?.parent);

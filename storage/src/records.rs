@@ -1,9 +1,11 @@
-//! A domain's description on the domain, written whole each time under its keeper's token, the generation. Readers take the highest generation, and in
-//! it the highest number that is whole. So whatever a keeper of the past writes, and whenever, is never taken for current (S1).
+//! The domain metadata, stored on the domain. The metadata owner writes each record in full under its fencing token,
+//! the generation. Readers use the highest generation, and in it the complete record with the highest number. So a
+//! write by a former owner is never read as current, however late it arrives (S1).
 //!
-//! - **Files**: a directory for each generation, and a record gets its name by `link`, which replaces nothing. A new keeper removes the directories
-//!   of those before it, so the file server itself refuses what they go on to write.
-//! - **LUNs**: each generation has two slots of its own, used in turn, so no sector has two writers until eight more keepers have come.
+//! - **Files**: one directory per generation. A record is published with `link`, which never replaces a file. A new
+//!   owner removes the directories of earlier generations, so the file server itself rejects stale writes.
+//! - **LUNs**: each generation alternates between two dedicated slots, so no sector has two writers until eight more
+//!   owners have followed.
 //!
 //! ```text
 //! 0     "QUORREC1" | CRC32C of the rest of the block | length u32 | Head, position in the log, length and CRC32C of the body, as JSON
@@ -21,7 +23,7 @@ use statemachine::storage::{Description, DomainId, MIB};
 use statemachine::{SiteId, codec};
 
 use crate::direct::{BLOCK, Direct};
-use crate::error::{refused, unless};
+use crate::error::{ignore_kind, reject};
 use crate::leases::{Leases, Position};
 use crate::store::{self, Store};
 use crate::{At, Error, Result};
@@ -29,7 +31,7 @@ use crate::{At, Error, Result};
 const MAGIC: &[u8; 8] = b"QUORREC1";
 const SLOT_BYTES: u64 = 16 * MIB;
 const SLOTS: u64 = 16;
-/// Of a description that is not deflated.
+/// The maximum size of an inflated description.
 const DESCRIPTION_MAX: u64 = 1 << 30;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,9 +39,9 @@ pub struct Head {
     pub domain: DomainId,
     pub site: SiteId,
     pub generation: u64,
-    /// Never given twice in a generation.
+    /// Unique within a generation.
     pub number: u64,
-    /// The site has let go of the domain.
+    /// The site has detached the domain.
     pub detached: bool,
 }
 
@@ -51,22 +53,22 @@ struct Label {
     body_crc: u32,
 }
 
-/// A record that has a sound first block.
-struct Found {
+/// A record with a valid header block.
+struct Record {
     label: Label,
     file: Direct,
     offset: u64,
 }
 
-/// Each item by itself: the log's encoding has a bound that a large domain is above.
+/// Encodes each item separately, because a large domain exceeds the size limit of the log's encoding.
 fn encode(head: Head, description: &Description, leases: &Leases) -> Result<Vec<u8>> {
     let parts = std::iter::once(codec::encode(&(&description.name, &description.layout, &leases.epochs)))
         .chain(description.items.iter().map(codec::encode));
     let plain = parts.map(|part| framed(&part)).collect::<Vec<_>>().concat();
-    let (mut body, nowhere) = (Vec::new(), Path::new("a record"));
-    DeflateEncoder::new(&plain[..], Compression::fast()).read_to_end(&mut body).at("deflate", nowhere)?;
+    let (mut body, context) = (Vec::new(), Path::new("a metadata record"));
+    DeflateEncoder::new(&plain[..], Compression::fast()).read_to_end(&mut body).at("deflate", context)?;
     let label = Label { head, as_of: leases.as_of, body_bytes: body.len() as u32, body_crc: crc32c::crc32c(&body) };
-    let mut rest = framed(&serde_json::to_vec(&label).at("encode", nowhere)?);
+    let mut rest = framed(&serde_json::to_vec(&label).at("encode", context)?);
     rest.resize(BLOCK - 12, 0);
     Ok([MAGIC, &crc32c::crc32c(&rest).to_le_bytes()[..], &rest, &body].concat())
 }
@@ -82,17 +84,17 @@ fn unframed<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
     Some(part)
 }
 
-impl Found {
-    fn at(path: &Path, offset: u64) -> Result<Option<Found>> {
+impl Record {
+    fn at(path: &Path, offset: u64) -> Result<Option<Record>> {
         let file = Direct::open(path, false)?;
         let block = file.read(offset, BLOCK)?;
-        let sound = block.strip_prefix(MAGIC).and_then(<[u8]>::split_first_chunk);
-        let sound = sound.filter(|(crc, rest)| u32::from_le_bytes(**crc) == crc32c::crc32c(rest));
-        let label = sound.and_then(|(_, mut rest)| serde_json::from_slice(unframed(&mut rest)?).ok());
-        Ok(label.map(|label| Found { label, file, offset }))
+        let valid = block.strip_prefix(MAGIC).and_then(<[u8]>::split_first_chunk);
+        let valid = valid.filter(|(crc, rest)| u32::from_le_bytes(**crc) == crc32c::crc32c(rest));
+        let label = valid.and_then(|(_, mut rest)| serde_json::from_slice(unframed(&mut rest)?).ok());
+        Ok(label.map(|label| Record { label, file, offset }))
     }
 
-    /// `None`: it was not written to its end.
+    /// `None` if the body was not written completely.
     fn body(&self) -> Result<Option<(Description, Leases)>> {
         let body = self.file.read(self.offset + BLOCK as u64, self.label.body_bytes.min(256 << 20) as usize)?;
         if crc32c::crc32c(&body) != self.label.body_crc {
@@ -109,7 +111,7 @@ impl Found {
             Some((Description { name, layout, items }, Leases { as_of: self.label.as_of, epochs }))
         };
         decode().map(Some).ok_or_else(|| {
-            Error::Refused("a later release of Quorate has written this domain; upgrade this host".to_owned())
+            Error::Refused("this domain was written by a newer release of Quorate; upgrade this host".to_owned())
         })
     }
 }
@@ -119,11 +121,11 @@ fn slot(store: &Store, number: u64) -> Result<(PathBuf, u64)> {
         Some(area) if area.bytes == SLOTS * SLOT_BYTES => {
             Ok((area.device.to_owned(), area.offset + number * SLOT_BYTES))
         }
-        _ => refused("the volume group has no place for records"),
+        _ => reject("the volume group has no metadata area for Quorate"),
     }
 }
 
-fn folder_of(root: &Path, head: Head) -> PathBuf {
+fn generation_dir(root: &Path, head: Head) -> PathBuf {
     root.join(format!("rec/{:016x}", head.generation))
 }
 
@@ -134,25 +136,26 @@ fn numbered(dir: &Path) -> Result<Vec<(u64, PathBuf)>> {
         .collect())
 }
 
-/// Newest first.
-fn all(store: &Store) -> Result<Vec<Found>> {
+/// All records, newest first.
+fn all(store: &Store) -> Result<Vec<Record>> {
     let mut found = Vec::new();
-    // Its keeper may replace all that was listed before it is opened.
+    // The metadata owner may replace all listed records before they are opened.
     for _ in 0..3 {
-        let mut places = Vec::new();
+        let mut locations = Vec::new();
         match store.root() {
             Some(root) => {
                 for (_, generation) in numbered(&root.join("rec"))? {
-                    places.extend(numbered(&generation)?.into_iter().map(|(_, path)| (path, 0)));
+                    locations.extend(numbered(&generation)?.into_iter().map(|(_, path)| (path, 0)));
                 }
             }
-            None => places = (0..SLOTS).map(|number| slot(store, number)).collect::<Result<_>>()?,
+            None => locations = (0..SLOTS).map(|number| slot(store, number)).collect::<Result<_>>()?,
         }
-        for (path, offset) in places {
-            found
-                .extend(Found::at(&path, offset).or_else(|error| if error.is_gone() { Ok(None) } else { Err(error) })?);
+        for (path, offset) in locations {
+            found.extend(
+                Record::at(&path, offset).or_else(|error| if error.is_gone() { Ok(None) } else { Err(error) })?,
+            );
         }
-        // A LUN may hold those of a domain that was there before.
+        // A LUN may still hold the records of a previous domain.
         found.retain(|found| found.label.head.domain == store.id);
         if !found.is_empty() {
             break;
@@ -171,21 +174,21 @@ pub(crate) fn newest_position(store: &Store) -> Result<Position> {
     Ok(all(store)?.first().map(|found| found.label.as_of).unwrap_or_default())
 }
 
-/// The newest head, with the newest description that is whole.
+/// The newest head, with the newest complete description.
 pub fn read(store: &Store) -> Result<Option<(Head, Description)>> {
     let all = all(store)?;
     let body = all.iter().find_map(|found| found.body().transpose()).transpose()?;
     Ok(all.first().map(|found| found.label.head).zip(body.map(|(description, _)| description)))
 }
 
-/// The newest that is whole, with its own head, of the generations below `below`.
-pub(crate) fn whole(store: &Store, below: u64) -> Result<Option<(Head, Description)>> {
-    let read = |found: Found| Ok(found.body()?.map(|(description, _)| (found.label.head, description)));
+/// The newest complete record of the generations below `below`, with its own head.
+pub(crate) fn newest_complete(store: &Store, below: u64) -> Result<Option<(Head, Description)>> {
+    let read = |found: Record| Ok(found.body()?.map(|(description, _)| (found.label.head, description)));
     let mut earlier = all(store)?.into_iter().filter(|found| found.label.head.generation < below);
     earlier.find_map(|found| read(found).transpose()).transpose()
 }
 
-/// The site that has the domain, and its leases if they are later than `known`. Otherwise no body is read.
+/// The site that owns the domain, and the leases if they are newer than `known`. Otherwise no body is read.
 pub fn leases_after(store: &Store, known: Position) -> Result<Option<(SiteId, Leases)>> {
     let all = all(store)?;
     let Some(site) = all.first().map(|newest| newest.label.head.site) else { return Ok(None) };
@@ -194,24 +197,25 @@ pub fn leases_after(store: &Store, known: Position) -> Result<Option<(SiteId, Le
     Ok(Some((site, body.map(|(_, leases)| leases).unwrap_or_default())))
 }
 
-/// By a keeper. [`Error::Stale`] when the domain has a later one or another site, whether that came before or meanwhile.
+/// Writes a record as the metadata owner. Returns [`Error::Stale`] if the domain has a newer owner or belongs to
+/// another site, before or after the write.
 pub fn publish(store: &Store, head: Head, description: &Description, leases: &Leases) -> Result {
     let is_stale = |newest: Head| newest.generation > head.generation || newest.site != head.site;
     guarded(store, is_stale, || write(store, head, description, leases))?;
     prune(store, head)
 }
 
-/// The first record of a site, which makes the domain its own.
+/// Writes a site's first record, which takes ownership of the domain.
 pub fn claim(store: &Store, head: Head, description: &Description) -> Result {
     let is_stale =
         |newest: Head| newest.generation >= head.generation && Head { number: head.number, ..newest } != head;
     guarded(store, is_stale, || write(store, head, description, &Leases::default()))
 }
 
-/// After a [`claim`], when the site before has had the time to read it. That site may have written one more record while the claim was on its way,
-/// and its guests have gone by that.
+/// Returns the description to import. Call it after a [`claim`], once the previous site has had time to read the claim.
+/// That site may have written one more record while the claim was in flight, and its guests relied on that record.
 pub fn settle(store: &Store, head: Head, claimed: Description) -> Result<Description> {
-    match whole(store, head.generation)? {
+    match newest_complete(store, head.generation)? {
         Some((_, last)) if last != claimed => {
             claim(store, Head { number: head.number + 1, ..head }, &last).map(|()| last)
         }
@@ -230,29 +234,31 @@ fn write(store: &Store, head: Head, description: &Description, leases: &Leases) 
     let record = encode(head, description, leases)?;
     let Some(root) = store.root() else {
         if record.len() as u64 > SLOT_BYTES {
-            return refused("the description of this domain is above 16 MiB; move VMs to another");
+            return reject("the metadata of this domain exceeds 16 MiB; move the disks of some VMs to another domain");
         }
         let (device, offset) = slot(store, head.generation % (SLOTS / 2) * 2 + head.number % 2)?;
         return Direct::open(&device, true)?.write(offset, &record);
     };
-    let folder = folder_of(&root, head);
+    let directory = generation_dir(&root, head);
     if head.number == 0 {
-        store::make_folder(&folder)?;
+        store::create_directory(&directory)?;
     }
-    let (part, whole) = (folder.join(format!("{:08x}.part", head.number)), folder.join(format!("{:08x}", head.number)));
-    let written = store::make_file(&part)
+    let (part, published) =
+        (directory.join(format!("{:08x}.part", head.number)), directory.join(format!("{:08x}", head.number)));
+    let written = store::create_file(&part)
         .and_then(|mut file| file.write_all(&record).and_then(|()| file.sync_all()).at("write", &part));
-    // The name is ours alone, so one that exists is from a request whose answer was lost.
-    let linked =
-        written.and_then(|()| unless(ErrorKind::AlreadyExists, fs::hard_link(&part, &whole).at("publish", &whole)));
+    // Only this owner uses the name, so an existing link comes from a request whose response was lost.
+    let linked = written.and_then(|()| {
+        ignore_kind(ErrorKind::AlreadyExists, fs::hard_link(&part, &published).at("publish", &published))
+    });
     let _ = fs::remove_file(&part);
-    linked.and_then(|()| store::sync_name(&whole))
+    linked.and_then(|()| store::sync_parent(&published))
 }
 
-/// What stays is tried again with the next.
+/// Removes old records. Failures are retried with the next record.
 fn prune(store: &Store, head: Head) -> Result {
     let Some(root) = store.root() else { return Ok(()) };
-    for (_, old) in numbered(&folder_of(&root, head))?.into_iter().filter(|(number, _)| number + 1 < head.number) {
+    for (_, old) in numbered(&generation_dir(&root, head))?.into_iter().filter(|(number, _)| number + 1 < head.number) {
         let _ = fs::remove_file(old);
     }
     for (_, old) in numbered(&root.join("rec"))?.into_iter().filter(|(generation, _)| *generation < head.generation) {
@@ -301,23 +307,28 @@ mod tests {
     }
 
     #[test]
-    fn a_keeper_that_wakes_behind_its_check_changes_nothing() {
+    fn a_stale_owner_that_resumes_after_its_check_changes_nothing() {
         let dir = tempfile::tempdir().unwrap();
         for store in stores(dir.path()) {
             (0..3).for_each(|number| put(publish, &store, 1, number).unwrap());
             put(publish, &store, 2, 0).unwrap();
             assert!(matches!(put(publish, &store, 1, 3), Err(Error::Stale)));
-            assert_eq!(put(write, &store, 1, 4).is_err(), store.root().is_some(), "a file server refuses it by itself");
+            assert_eq!(
+                put(write, &store, 1, 4).is_err(),
+                store.root().is_some(),
+                "the file system itself rejects the stale write"
+            );
             put(write, &store, 1, 0).unwrap();
             assert_eq!(read(&store).unwrap(), Some(record(2, 0)));
             assert_eq!(leases_after(&store, Position::default()).unwrap().unwrap().1, leases(2));
         }
     }
 
-    /// Of a domain with a VM, its snapshot and a template. It never changes: users' domains have such.
+    /// The fixture is a domain with a VM, its snapshot and a template. Never change it: existing domains have this
+    /// format.
     #[test]
-    fn a_record_of_format_1_is_read_whole() {
-        let found = Found::at(Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/records/1")), 0).unwrap().unwrap();
+    fn a_format_1_record_is_still_readable() {
+        let found = Record::at(Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/records/1")), 0).unwrap().unwrap();
         let (description, _) = found.body().unwrap().unwrap();
         let name = |item: &Described| match item {
             Described::Volume(..) => None,
@@ -332,7 +343,7 @@ mod tests {
     }
 
     #[test]
-    fn a_torn_record_leaves_the_one_before_it() {
+    fn a_torn_record_falls_back_to_the_previous_one() {
         let dir = tempfile::tempdir().unwrap();
         let [_, store] = stores(dir.path());
         (0..2).for_each(|number| put(publish, &store, 3, number).unwrap());
@@ -343,19 +354,19 @@ mod tests {
     }
 
     #[test]
-    fn a_record_that_came_between_a_look_and_its_claim_is_the_one_to_import() {
+    fn a_record_written_between_scan_and_claim_is_imported() {
         let dir = tempfile::tempdir().unwrap();
         for store in stores(dir.path()) {
             (0..2).for_each(|number| put(publish, &store, 1, number).unwrap());
-            let (head, looked) = (Head { site: SiteId(uuid::Uuid::max()), ..record(2, 0).0 }, record(1, 0).1);
-            claim(&store, head, &looked).unwrap();
-            assert_eq!(settle(&store, head, looked).unwrap().name, "1.1");
+            let (head, scanned) = (Head { site: SiteId(uuid::Uuid::max()), ..record(2, 0).0 }, record(1, 0).1);
+            claim(&store, head, &scanned).unwrap();
+            assert_eq!(settle(&store, head, scanned).unwrap().name, "1.1");
             assert_eq!(read(&store).unwrap(), Some((Head { number: 1, ..head }, record(1, 1).1)));
         }
     }
 
     #[test]
-    fn no_keeper_outbids_the_site_that_has_taken_its_domain() {
+    fn no_owner_overwrites_the_claim_of_another_site() {
         let dir = tempfile::tempdir().unwrap();
         for store in stores(dir.path()) {
             put(publish, &store, 1, 0).unwrap();

@@ -8,7 +8,7 @@ use std::time::Duration;
 use statemachine::State;
 use statemachine::storage::{DomainId, MIB, VolumeId, size_in_words};
 
-use crate::error::refused;
+use crate::error::reject;
 use crate::store::Store;
 use crate::volumes::Volumes;
 use crate::{At, Error, Result};
@@ -74,9 +74,9 @@ impl Reserve {
 
     fn reject(&self, free_bytes: u64, bytes: u64) -> Result {
         let (name, needed) = (&self.name, if bytes == 0 { "more space".to_owned() } else { size_in_words(bytes) });
-        refused(format!(
-            "the job needs {needed}, but storage domain {name} has {} free and reserves {} for running guests; delete \
-             disks, add space, or run `quorate storage change {name} --critical SIZE`",
+        reject(format!(
+            "the job needs {needed}, but storage domain {name} has {} free and reserves {} for running guests; \
+             delete disks, add space, or run `quorate storage set {name} --critical SIZE`",
             size_in_words(free_bytes),
             size_in_words(self.reserved_bytes),
         ))

@@ -22,7 +22,8 @@ pub struct Metadata<'a> {
 impl Metadata<'_> {
     pub fn read(store: &Store) -> Result<Option<Metadata<'_>>> {
         let as_of = records::newest_position(store)?;
-        let record = records::whole(store, u64::MAX)?.map(|(head, description)| Recorded::of(head, description));
+        let record =
+            records::newest_complete(store, u64::MAX)?.map(|(head, description)| Recorded::of(head, description));
         Ok(record.map(|record| Metadata { store, record, as_of }))
     }
 
@@ -40,6 +41,6 @@ impl Metadata<'_> {
     }
 
     pub fn is_replaced(&self) -> Result<bool> {
-        Ok(records::whole(self.store, u64::MAX)?.is_none_or(|(head, _)| head != self.record.head))
+        Ok(records::newest_complete(self.store, u64::MAX)?.is_none_or(|(head, _)| head != self.record.head))
     }
 }

@@ -42,8 +42,8 @@ impl StagedWriter {
         self.pad(offset + data.len() as u64)
     }
 
-    /// Makes the range read as zeros: an earlier request, or the previous owner of a device's extents, may have written it.
-    /// `before_write` is called with the size of each write, where the storage cannot do without.
+    /// Makes the range read as zeros: an earlier request, or the previous owner of a device's extents, may have written
+    /// it. `before_write` is called with the size of each write that the storage needs for that.
     pub fn zero(&self, range: Range<u64>, before_write: &mut dyn FnMut(u64) -> Result) -> Result {
         let len = range.end - range.start;
         if !self.is_file {

@@ -1,9 +1,9 @@
-//! A domain on its medium.
+//! The on-disk layout of a storage domain.
 //!
 //! ```text
 //! files:  <directory>/quorate/<domain id>/vol/<volume id>           an image names its parent by the bare id
 //!                                        /rec/<generation>/<number>  see `records`
-//! LUNs:   a volume group; the logical volume qmeta holds the records, and they say which extents are whose
+//! LUNs:   a volume group; the logical volume qmeta holds the metadata, which maps extents to volumes
 //! ```
 
 use std::fs::{self, File, Permissions};
@@ -15,7 +15,7 @@ use statemachine::SiteId;
 use statemachine::storage::extents::{EXTENT_BYTES, Extents};
 use statemachine::storage::{BlockLayout, DomainId, Space, VolumeId};
 
-use crate::error::{refused, unless};
+use crate::error::{ignore_kind, reject};
 use crate::medium::Medium;
 use crate::{At, Error, Result, direct, lvm, nfs, records, volume_group};
 
@@ -28,10 +28,10 @@ pub struct Store {
     pub layout: BlockLayout,
 }
 
-/// A part of a volume that is in one piece on a LUN.
+/// A part of a volume that is contiguous on a LUN.
 #[derive(Debug, Clone, Copy)]
 pub struct Piece<'a> {
-    /// In the volume.
+    /// The offset in the volume.
     pub at: u64,
     pub bytes: u64,
     pub device: &'a Path,
@@ -39,32 +39,32 @@ pub struct Piece<'a> {
 }
 
 impl Store {
-    /// An empty one, where there is none.
+    /// Creates an empty domain. Fails if the medium already has one.
     pub fn create(id: DomainId, medium: Medium) -> Result<Store> {
         let layout = match &medium {
             Medium::Devices(devices) => volume_group::create(id, devices)?,
-            Medium::Directory(_) if crate::import::is_taken(&medium)? => {
-                return refused(
-                    "there is a storage domain already; `quorate storage import` takes it over with all that is on it",
+            Medium::Directory(_) if crate::import::has_domain(&medium)? => {
+                return reject(
+                    "a storage domain already exists here; import it with its contents using `quorate storage import`",
                 );
             }
             Medium::Directory(_) => BlockLayout::default(),
         };
         let store = Store { id, medium, layout };
-        store.make_folders().map(|()| store)
+        store.create_directories().map(|()| store)
     }
 
-    pub(crate) fn make_folders(&self) -> Result {
+    pub(crate) fn create_directories(&self) -> Result {
         let (Medium::Directory(directory), Some(root)) = (&self.medium, self.root()) else { return Ok(()) };
-        let folders = [directory.join(TOP), root.clone(), root.join("vol"), root.join("rec")];
-        nfs::or_as_ovirt(|| folders.iter().try_for_each(|folder| make_folder(folder)))?;
-        // Folders that root cannot use would be taken for a domain by the next try.
+        let directories = [directory.join(TOP), root.clone(), root.join("vol"), root.join("rec")];
+        nfs::or_as_ovirt(|| directories.iter().try_for_each(|path| create_directory(path)))?;
+        // Remove directories that root cannot use, or a retry would mistake them for a domain.
         direct::sync(&root).inspect_err(|_| {
-            drop(nfs::or_as_ovirt(|| folders.iter().rev().try_for_each(|it| fs::remove_dir(it).at("remove", it))));
+            drop(nfs::or_as_ovirt(|| directories.iter().rev().try_for_each(|it| fs::remove_dir(it).at("remove", it))));
         })
     }
 
-    /// Of a domain of files.
+    /// The root directory of a file domain. `None` for a block domain.
     pub(crate) fn root(&self) -> Option<PathBuf> {
         let Medium::Directory(directory) = &self.medium else { return None };
         Some(directory.join(TOP).join(self.id.to_string()))
@@ -74,14 +74,14 @@ impl Store {
         Some(self.root()?.join("vol").join(volume.to_string()))
     }
 
-    /// The first `bytes` of these extents.
+    /// Maps the first `bytes` of these extents to ranges on the LUNs.
     pub fn pieces(&self, extents: &[Extents], bytes: u64) -> Result<Vec<Piece<'_>>> {
         let devices = if let Medium::Devices(devices) = &self.medium { &devices[..] } else { &[] };
         let (mut pieces, mut at) = (Vec::new(), 0);
         for run in extents {
             let Some((device, lun)) = devices.get(usize::from(run.lun)).zip(self.layout.luns.get(usize::from(run.lun)))
             else {
-                return refused("the domain has a LUN that this host does not see yet");
+                return reject("the domain has a LUN that is not yet visible on this host");
             };
             let bytes = (u64::from(run.count) * EXTENT_BYTES).min(bytes - at);
             pieces.extend((bytes > 0).then_some(Piece {
@@ -95,22 +95,26 @@ impl Store {
         Ok(pieces)
     }
 
-    /// Reads from the storage itself that it is this domain, and this site's. Of a file system, says how full it is.
+    /// Verifies on the storage that it holds this domain and belongs to this site. Returns the space of a file domain.
     pub fn probe(&self, site: SiteId) -> Result<Option<Space>> {
         if let Medium::Devices(devices) = &self.medium {
             for (device, lun) in devices.iter().zip(&self.layout.luns) {
                 if lvm::label(device)?.is_none_or(|label| label.id != lun.id) {
-                    return refused(format!(
-                        "{} is another LUN on this host; names in /dev/disk/by-id are the same on all",
+                    return reject(format!(
+                        "{} is a different LUN on this host; use a name from /dev/disk/by-id, which is the same on \
+                         all hosts",
                         device.display()
                     ));
                 }
             }
         }
-        let head = records::newest_head(self)?
-            .ok_or_else(|| Error::Refused("its records are not there; is its file system mounted?".to_owned()))?;
+        let head = records::newest_head(self)?.ok_or_else(|| {
+            Error::Refused("the domain's metadata was not found; check that its file system is mounted".to_owned())
+        })?;
         if head.site != site {
-            return refused("another site has imported it; `quorate storage remove --force` forgets it here");
+            return reject(
+                "another site has imported the domain; remove it from this site with `quorate storage delete --force`",
+            );
         }
         self.space()
     }
@@ -125,23 +129,23 @@ impl Store {
     }
 }
 
-/// Open to its group, which all in it gets too ([`nfs`]).
-pub(crate) fn make_folder(path: &Path) -> Result {
-    let made = fs::create_dir(path).and_then(|()| fs::set_permissions(path, Permissions::from_mode(0o2770)));
-    unless(ErrorKind::AlreadyExists, made.at("create", path))?;
-    sync_name(path)
+/// Creates a group-writable setgid directory, so that its contents inherit the group (see [`nfs`]).
+pub(crate) fn create_directory(path: &Path) -> Result {
+    let created = fs::create_dir(path).and_then(|()| fs::set_permissions(path, Permissions::from_mode(0o2770)));
+    ignore_kind(ErrorKind::AlreadyExists, created.at("create", path))?;
+    sync_parent(path)
 }
 
-pub(crate) fn make_file(path: &Path) -> Result<File> {
+pub(crate) fn create_file(path: &Path) -> Result<File> {
     let file = File::options().write(true).create_new(true).mode(0o660).open(path).at("create", path)?;
     file.set_permissions(Permissions::from_mode(0o660)).at("create", path).map(|()| file)
 }
 
-pub(crate) fn sync_name(path: &Path) -> Result {
+pub(crate) fn sync_parent(path: &Path) -> Result {
     path.parent().map_or(Ok(()), direct::sync)
 }
 
-/// The names in a directory, sorted; none where it is not there.
+/// The sorted names in a directory. Empty if the directory does not exist.
 pub(crate) fn list(dir: &Path) -> Result<Vec<String>> {
     let listed = fs::read_dir(dir)
         .and_then(|entries| entries.map(|it| Ok(it?.file_name().to_string_lossy().into_owned())).collect());
@@ -151,12 +155,13 @@ pub(crate) fn list(dir: &Path) -> Result<Vec<String>> {
     Ok(names)
 }
 
-/// Whoever else writes the storage could have put a link to one of this host's files there.
+/// Requires a regular file: another writer of the storage could have planted a symlink to a file of this host.
 pub(crate) fn regular(path: PathBuf) -> Result<PathBuf> {
     match path.symlink_metadata().at("find", &path)?.is_file() {
         true => Ok(path),
-        false => {
-            refused(format!("{} is no regular file; links that may leave the domain are not followed", path.display()))
-        }
+        false => reject(format!(
+            "{} is not a regular file; symlinks are not followed, because they may point outside the domain",
+            path.display()
+        )),
     }
 }

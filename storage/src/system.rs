@@ -1,4 +1,4 @@
-//! The kernel's block devices and the programs that manage them, below a root directory that tests replace.
+//! The kernel's block devices and the tools that manage them, below a root directory that tests replace.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -74,7 +74,7 @@ impl System {
         if named.node() == node && named.sysfs("").exists() {
             return Some(named);
         }
-        // Without udev, /dev/mapper has nodes of its own.
+        // Without udev, /dev/mapper contains device nodes instead of symlinks.
         let number = node.metadata().ok()?.rdev();
         let link = self.path(&format!("sys/dev/block/{}:{}", rustix::fs::major(number), rustix::fs::minor(number)));
         Some(self.device(&file_name(&fs::read_link(link).ok()?)))
@@ -84,7 +84,7 @@ impl System {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct BlockDevice {
     system: System,
-    /// The kernel's, such as `sdb` or `dm-3`.
+    /// The kernel name, such as `sdb` or `dm-3`.
     pub(crate) name: String,
 }
 

@@ -19,7 +19,7 @@ const HEADROOM_BYTES_MAX: u64 = 16 * GIB;
 const RATE_HALF_LIFE: Duration = Duration::from_secs(60);
 const REACTION_HALF_LIFE: Duration = Duration::from_secs(600);
 
-/// For one top of a running guest.
+/// The extension policy for one top volume of a running guest.
 #[derive(Debug, Clone)]
 pub struct GrowthPolicy {
     /// Where the image ended at `sampled`.

@@ -1,5 +1,6 @@
-//! The few things that LVM does for a block domain: it tells everybody else that the LUNs are taken. Two logical volumes cover them, and neither is
-//! ever active; the group has a system id that no host has, so LVM's own commands leave it alone.
+//! Creates and extends the LVM volume group of a block domain. LVM only marks the LUNs as in use for other tools. Two
+//! logical volumes cover them, and neither is ever active. The group's system ID matches no host, so LVM commands
+//! ignore it.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -13,38 +14,41 @@ use statemachine::storage::extents::EXTENT_BYTES;
 use statemachine::storage::{BlockLayout, DomainId, GIB, size_in_words};
 
 use crate::direct::Direct;
-use crate::error::refused;
+use crate::error::reject;
 use crate::program::Program;
 use crate::system::{System, attribute};
 use crate::{At, Result, lun, lvm};
 
 const LVM: Program = Program { name: "lvm", package: "lvm2" };
-/// Killing LVM leaves its work half done, so a slow array gets much time.
+/// Killing LVM leaves its changes incomplete, so the timeout allows for a slow array.
 const LVM_TIMEOUT: Duration = Duration::from_secs(600);
 /// Without `multipath_wwids_file=""`, LVM ignores a path of a registered WWID even if that has no map.
 const CONFIG: &str = r#"devices{hints="none" scan_lvs=0 multipath_wwids_file=""} backup{backup=0 archive=0} local{system_id="quorate"}
 global{system_id_source="lvmlocal" use_lvmlockd=0 activation=0}"#;
-/// The logical volume of the records, and that of everything else.
+/// The logical volumes for the domain metadata and for all data.
 pub const RECORDS: &str = "qmeta";
 pub const DATA: &str = "qdata";
-/// Whatever lies on a disk has something this near to its start.
+/// Any disk format has a signature within this many bytes of the start.
 const EMPTY_BYTES: usize = 4 << 20;
 
 fn names(devices: &[PathBuf]) -> Vec<String> {
     devices.iter().map(|device| device.display().to_string()).collect()
 }
 
-/// It sees these devices and no others.
-pub(crate) fn run(devices: &[PathBuf], words: &[&str], more: &[String]) -> Result {
-    let seen = ["--devices", &names(devices).join(","), "--config", CONFIG];
+/// Runs an LVM command that sees only `devices`.
+pub(crate) fn run(devices: &[PathBuf], arguments: &[&str], operands: &[String]) -> Result {
+    let device_options = ["--devices", &names(devices).join(","), "--config", CONFIG];
     let mut command = LVM.command();
-    LVM.finish_within(command.env("LVM_SUPPRESS_FD_WARNINGS", "1").args(words).args(more).args(seen), LVM_TIMEOUT)
-        .map(drop)
+    LVM.finish_with_timeout(
+        command.env("LVM_SUPPRESS_FD_WARNINGS", "1").args(arguments).args(operands).args(device_options),
+        LVM_TIMEOUT,
+    )
+    .map(drop)
 }
 
 static CHANGING: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
 
-/// Keeps other requests of this host off some devices, so that none takes a running change for an interrupted one.
+/// Locks devices against other requests on this host, so that none mistakes a running change for an interrupted one.
 struct Claim(BTreeSet<PathBuf>);
 
 impl Claim {
@@ -52,7 +56,7 @@ impl Claim {
         let nodes = devices.iter().map(|device| device.canonicalize().at("find", device)).collect::<Result<_>>()?;
         let mut changing = CHANGING.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(busy) = changing.intersection(&nodes).next() {
-            return refused(format!("an earlier request is still changing {}; try again later", busy.display()));
+            return reject(format!("an earlier request is still changing {}; try again later", busy.display()));
         }
         changing.extend(nodes.iter().cloned());
         Ok(Claim(nodes))
@@ -90,30 +94,31 @@ fn initialize(devices: &[PathBuf]) -> Result {
 fn check_empty(path: &Path) -> Result<bool> {
     let (device, name) = (Direct::open(path, false)?, path.display());
     if device.bytes()? < GIB {
-        return refused(format!("{name} has {}, and a LUN needs 1 GiB at least", size_in_words(device.bytes()?)));
+        return reject(format!("{name} has {}, but a LUN needs at least 1 GiB", size_in_words(device.bytes()?)));
     }
-    let advice = format!("if nobody needs that, `dd if=/dev/zero of={name} bs=1M count=4 conv=fsync` destroys it");
+    let advice =
+        format!("if the data is not needed, destroy it with `dd if=/dev/zero of={name} bs=1M count=4 conv=fsync`");
     let label = lvm::label(path)?;
     match &label {
         Some(label) if !lvm::is_unused(path, label)? => {
-            return refused(format!(
-                "{name} belongs to a volume group; a storage domain is taken over by `quorate storage import`; {advice}"
+            return reject(format!(
+                "{name} belongs to a volume group; to import a storage domain, use `quorate storage import`; {advice}"
             ));
         }
         Some(label) if !label.id.starts_with(&own_id_prefix()) => {
-            return refused(format!(
-                "{name} is an LVM physical volume; if a `quorate storage add` or `extend` left it, repeat that on the \
-                 same host; {advice}"
+            return reject(format!(
+                "{name} is an LVM physical volume; if an interrupted `quorate storage create` or `extend` left it, \
+                 repeat that command on the same host; {advice}"
             ));
         }
         _ => {}
     }
     if File::options().read(true).custom_flags(OFlags::EXCL.bits() as i32).open(path).is_err() {
-        return refused(format!("{name} is in use on this host; `lsblk {name}` says by what"));
+        return reject(format!("{name} is in use on this host; see `lsblk {name}`"));
     }
     match label.is_some() || device.read(0, EMPTY_BYTES)?.iter().all(|byte| *byte == 0) {
         true => Ok(label.is_some()),
-        false => refused(format!("{name} holds something (`wipefs {name}` may say what); {advice}")),
+        false => reject(format!("{name} is not empty (`wipefs {name}` may identify the data); {advice}")),
     }
 }
 
@@ -122,11 +127,11 @@ pub fn create(id: DomainId, devices: &[PathBuf]) -> Result<BlockLayout> {
     initialize(devices)?;
     let name = format!("quorate-{id}");
     run(devices, &["vgcreate", "--physicalextentsize", "128m", "--setautoactivation", "n", &name], &names(devices))?;
-    cover(devices)
+    allocate_free_extents(devices)
 }
 
-/// Makes our two logical volumes of what is free in the group.
-pub(crate) fn cover(devices: &[PathBuf]) -> Result<BlockLayout> {
+/// Allocates the group's free extents to the two logical volumes.
+pub(crate) fn allocate_free_extents(devices: &[PathBuf]) -> Result<BlockLayout> {
     let create = |group: &str, name: &str, size: &[&str]| {
         run(
             devices,
@@ -154,7 +159,7 @@ pub(crate) fn layout(group: &lvm::Group) -> BlockLayout {
     BlockLayout { luns: group.luns.clone(), reserved }
 }
 
-/// `devices` are those of `before`, and new ones behind them.
+/// Adds LUNs to the group. `devices` are those of `before`, followed by the new ones.
 pub fn extend(before: &BlockLayout, devices: &[PathBuf]) -> Result<BlockLayout> {
     let (old, new) = devices.split_at(before.luns.len().min(devices.len()));
     let _claim = Claim::of(devices)?;
@@ -164,7 +169,7 @@ pub fn extend(before: &BlockLayout, devices: &[PathBuf]) -> Result<BlockLayout> 
         run(devices, &["vgextend", &name], &names(&outside))?;
     }
     // An interrupted `grow` may have left the old LUNs larger than the log has them.
-    let added = cover(devices)?.luns.into_iter().skip(old.len());
+    let added = allocate_free_extents(devices)?.luns.into_iter().skip(old.len());
     Ok(BlockLayout { luns: before.luns.iter().cloned().chain(added).collect(), reserved: before.reserved.clone() })
 }
 
@@ -180,7 +185,7 @@ fn non_members(old: &[PathBuf], new: &[PathBuf]) -> Result<(String, Vec<PathBuf>
         }
     }
     match unnamed.first() {
-        Some(id) => refused(format!(
+        Some(id) => reject(format!(
             "an interrupted `quorate storage extend` has added a LUN to the domain's volume group (physical volume \
              {id}); repeat that command with the same LUNs"
         )),
@@ -188,7 +193,7 @@ fn non_members(old: &[PathBuf], new: &[PathBuf]) -> Result<(String, Vec<PathBuf>
     }
 }
 
-/// Takes the space that LUNs have gained on the array, and returns the extents of each. Can be repeated.
+/// Adds the space that LUNs have gained on the array, and returns the extent count of each. Idempotent.
 pub fn grow(devices: &[PathBuf]) -> Result<Vec<u32>> {
     let _claim = Claim::of(devices)?;
     non_members(devices, &[])?;
@@ -199,5 +204,5 @@ pub fn grow(devices: &[PathBuf]) -> Result<Vec<u32>> {
             run(devices, &["pvresize"], &names(std::slice::from_ref(device)))?;
         }
     }
-    Ok(cover(devices)?.luns.iter().map(|lun| lun.extents).collect())
+    Ok(allocate_free_extents(devices)?.luns.iter().map(|lun| lun.extents).collect())
 }

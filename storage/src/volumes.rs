@@ -1,4 +1,4 @@
-//! The domains that this host reaches, and their volumes as things to open.
+//! The domains that this host is connected to, and the files and devices of their volumes.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -11,13 +11,13 @@ use statemachine::State;
 use statemachine::state::DiskFormat;
 use statemachine::storage::{Allocation, DomainId, StoredVolume, VolumeId, extents};
 
-use crate::error::unless;
+use crate::error::ignore_kind;
 use crate::mapper::Mapper;
 use crate::recorded::Recorded;
 use crate::store::{self, Store};
 use crate::{At, Error, Result, records};
 
-/// A volume where this host has it.
+/// A volume's path and format on this host.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Layer {
     pub path: PathBuf,
@@ -26,12 +26,13 @@ pub struct Layer {
 
 #[derive(Debug)]
 pub struct Volumes {
-    /// One directory with a link for each volume that a guest has. An image finds its parent beside itself there, on whichever domain that is.
+    /// A directory with a symlink for each volume that a guest uses. An image finds its backing file there, whichever
+    /// domain holds it.
     links: PathBuf,
     stores: Mutex<BTreeMap<DomainId, Arc<Store>>>,
-    /// Each under a lock of its own: one domain that hangs holds up no other.
+    /// One lock per domain, so that a hung domain blocks no other.
     mappers: Mutex<BTreeMap<DomainId, Arc<Mutex<Mapper>>>>,
-    /// The last that was read of each.
+    /// The last metadata record read from each domain.
     records: Mutex<BTreeMap<DomainId, Arc<Recorded>>>,
 }
 
@@ -44,7 +45,7 @@ impl Volumes {
         Volumes { links, stores: Mutex::default(), mappers: Mutex::default(), records: Mutex::default() }
     }
 
-    /// It was probed, and is what the log says.
+    /// Registers a domain that was probed and matches the log.
     pub fn admit(&self, store: Store) {
         locked(&self.stores).insert(store.id, Arc::new(store));
     }
@@ -55,19 +56,20 @@ impl Volumes {
     }
 
     pub fn store(&self, domain: DomainId) -> Result<Arc<Store>> {
-        let unreached =
-            || Error::Refused("this host does not reach its storage domain; see `quorate storage list`".to_owned());
-        locked(&self.stores).get(&domain).cloned().ok_or_else(unreached)
+        let not_connected = || {
+            Error::Refused("the storage domain is not reachable from this host; see `quorate storage list`".to_owned())
+        };
+        locked(&self.stores).get(&domain).cloned().ok_or_else(not_connected)
     }
 
-    /// Asks the storage each time, and reads a record once.
+    /// The domain's current metadata. Reads the head on every call, and the body only when it has changed.
     pub fn recorded(&self, domain: DomainId) -> Result<Arc<Recorded>> {
         let store = self.store(domain)?;
         let newest = records::newest_head(&store)?;
         if let Some(known) = locked(&self.records).get(&domain).filter(|known| Some(known.head) == newest) {
             return Ok(known.clone());
         }
-        let (head, description) = records::whole(&store, u64::MAX)?.ok_or(Error::Interrupted)?;
+        let (head, description) = records::newest_complete(&store, u64::MAX)?.ok_or(Error::Interrupted)?;
         let read = Arc::new(Recorded::of(head, description));
         locked(&self.records).insert(domain, read.clone());
         Ok(read)
@@ -77,7 +79,7 @@ impl Volumes {
         locked(&self.mappers).entry(domain).or_insert_with(|| Arc::new(Mutex::new(Mapper::of(domain)))).clone()
     }
 
-    /// Its file, or its device with all the extents that it has by now.
+    /// The volume's file, or its device with all extents allocated so far.
     pub fn layer(&self, id: VolumeId, volume: &StoredVolume) -> Result<Layer> {
         let (store, format) = (self.store(volume.domain)?, volume.allocation.format());
         if let Some(file) = store.file(id) {
@@ -105,12 +107,12 @@ impl Volumes {
         locked(&self.mapper(domain)).retarget(|id, bytes| store.pieces(&state.volumes.get(&id)?.extents, bytes).ok())
     }
 
-    /// A volume and those under it, nearest first.
+    /// A volume and its backing chain, top first.
     pub fn chain(&self, state: &State, top: VolumeId) -> Result<Vec<Layer>> {
-        whole(state, top)?.into_iter().map(|(id, volume)| self.layer(id, volume)).collect()
+        full_chain(state, top)?.into_iter().map(|(id, volume)| self.layer(id, volume)).collect()
     }
 
-    /// The same by their links, for a guest or for a program that follows the names in headers.
+    /// Like [`Volumes::chain`], but returns the symlinks, for a guest or a tool that follows backing file names.
     pub fn linked_chain(&self, state: &State, top: VolumeId) -> Result<Vec<Layer>> {
         fs::create_dir_all(&self.links).at("create", &self.links)?;
         let link = |(id, volume): (VolumeId, &StoredVolume)| {
@@ -123,10 +125,11 @@ impl Volumes {
             }
             Ok(Layer { path, ..layer })
         };
-        whole(state, top)?.into_iter().map(link).collect()
+        full_chain(state, top)?.into_iter().map(link).collect()
     }
 
-    /// Only sees that all are there, and gives the first, or its LUN in the place of a device. Making devices takes seconds on a busy host.
+    /// Checks that all layers exist and returns only the top, with its LUN in place of a device. Creating devices takes
+    /// seconds on a busy host.
     pub fn unmapped(&self, state: &State, top: VolumeId) -> Result<Vec<Layer>> {
         let layer = |(id, volume): (VolumeId, &StoredVolume)| {
             let store = self.store(volume.domain)?;
@@ -135,23 +138,24 @@ impl Volumes {
                 None => self.layer(id, volume),
             }
         };
-        whole(state, top)?.into_iter().map(layer).collect::<Result<Vec<_>>>().map(|all| all[..1].to_vec())
+        full_chain(state, top)?.into_iter().map(layer).collect::<Result<Vec<_>>>().map(|all| all[..1].to_vec())
     }
 
     pub fn remove(&self, id: VolumeId, domain: DomainId) -> Result {
         match self.store(domain)?.file(id) {
-            Some(file) => unless(ErrorKind::NotFound, fs::remove_file(&file).at("remove", &file))
-                .and_then(|()| store::sync_name(&file)),
+            Some(file) => ignore_kind(ErrorKind::NotFound, fs::remove_file(&file).at("remove", &file))
+                .and_then(|()| store::sync_parent(&file)),
             None => locked(&self.mapper(domain)).cut_off(id),
         }
     }
 
-    /// Gives up a domain's devices that have been `idle` and are not `kept`, and the links that lead nowhere then or are of volumes that are gone.
+    /// Removes a domain's devices that have been `idle` and are not `kept`, then dangling symlinks and those of deleted
+    /// volumes.
     pub fn tidy(&self, state: &State, domain: DomainId, idle: Duration, kept: &dyn Fn(VolumeId) -> bool) {
         locked(&self.mapper(domain)).tidy(idle, kept);
         for name in store::list(&self.links).unwrap_or_default() {
             let link = self.links.join(&name);
-            // A young one may be of a volume that `state` is too old for.
+            // A recent symlink may belong to a volume that is newer than `state`.
             let is_old = link
                 .symlink_metadata()
                 .and_then(|it| it.modified())
@@ -164,6 +168,8 @@ impl Volumes {
     }
 }
 
-pub(crate) fn whole(state: &State, top: VolumeId) -> Result<Vec<(VolumeId, &StoredVolume)>> {
-    state.chain(top).ok_or_else(|| Error::Refused(format!("volume {top}, or one under it, is not in this site")))
+pub(crate) fn full_chain(state: &State, top: VolumeId) -> Result<Vec<(VolumeId, &StoredVolume)>> {
+    state.chain(top).ok_or_else(|| {
+        Error::Refused(format!("volume {top} or one of its backing volumes does not exist in this site"))
+    })
 }

@@ -1,4 +1,4 @@
-//! The tasks of an attempt that need no guest.
+//! Executes the tasks of a storage job attempt that need no running guest: create, copy, merge, seal and delete.
 
 mod upload;
 
@@ -16,29 +16,29 @@ use statemachine::storage::{
 use vmm_control::image::header;
 
 use crate::direct::{self, BLOCK, Direct};
-use crate::error::refused;
+use crate::error::reject;
 use crate::merge::Merge;
 use crate::program::Program;
 use crate::qemu_img::{self, Node};
 use crate::reserve::{Monitor, Reserve};
-use crate::volumes::{Layer, Volumes, whole};
+use crate::volumes::{Layer, Volumes, full_chain};
 use crate::{At, Error, Result, footprint, store};
 
 const SYSPREP: Program = Program { name: "virt-sysprep", package: "guestfs-tools" };
-/// Between two questions whether to go on.
-const STRIDE: u64 = 8 * MIB;
-/// Of the virtual size in a qcow2 header, which is big-endian.
+/// The bytes written between two permit checks.
+const CHUNK_BYTES: u64 = 8 * MIB;
+/// The offset of the big-endian virtual size in a qcow2 header.
 const QCOW2_SIZE_OFFSET: u64 = 24;
 
-/// The log, as an attempt needs it.
+/// An attempt's interface to the log.
 pub trait Permit {
-    /// What this host has applied.
+    /// The state that this host has applied.
     fn state(&self) -> State;
 
-    /// Asked before each thing that writes, and all the time beside it. An error ends the work.
+    /// Called before each write operation and periodically during it. An error aborts the task.
     fn go_on(&self, progress: Progress) -> Result;
 
-    /// Returns when the volume has extents for so many bytes.
+    /// Blocks until the volume has extents for `bytes`.
     fn grow(&self, volume: VolumeId, bytes: u64) -> Result;
 }
 
@@ -104,27 +104,29 @@ impl Work<'_> {
         volume.parent.map(|parent| Ok((parent, self.volume(parent)?.allocation.format()))).transpose()
     }
 
-    /// A new volume of `bytes`, as a file of `room` or a device with as much. What is on a device is what others have left.
-    fn place(&self, id: VolumeId, bytes: u64, room: u64) -> Result<Layer> {
+    /// Allocates a new volume of `bytes` as a file or device of `capacity`. A device still holds the data of previous
+    /// volumes.
+    fn allocate(&self, id: VolumeId, bytes: u64, capacity: u64) -> Result<Layer> {
         self.watch(0)(0.0)?;
         let volume = self.volume(id)?;
         match self.volumes.store(volume.domain)?.file(id) {
-            Some(path) => {
-                store::make_file(&path)?.set_len(room).at("create", &path).and_then(|()| store::sync_name(&path))?
-            }
-            None if extents::bytes(&volume.extents) < room => self.permit.grow(id, room)?,
+            Some(path) => store::create_file(&path)?
+                .set_len(capacity)
+                .at("create", &path)
+                .and_then(|()| store::sync_parent(&path))?,
+            None if extents::bytes(&volume.extents) < capacity => self.permit.grow(id, capacity)?,
             None => {}
         }
         self.volumes.layer(id, &StoredVolume { bytes, ..self.volume(id)? })
     }
 
-    /// One that its caller writes from the first byte on.
+    /// Allocates an uninitialized volume, which the caller writes from the first byte.
     pub fn unwritten(&self, id: VolumeId) -> Result<Layer> {
         let bytes = self.volume(id)?.bytes;
-        self.place(id, bytes, bytes)
+        self.allocate(id, bytes, bytes)
     }
 
-    /// One that reads as its parent does, or as zeros.
+    /// Creates a volume that reads as its parent, or as zeros.
     pub fn empty(&self, id: VolumeId) -> Result {
         direct::sync(&self.create(id, self.volume(id)?.bytes, 0)?.path)
     }
@@ -146,10 +148,11 @@ impl Work<'_> {
         direct::sync(&self.create(id, bytes, 0)?.path).map(|()| bytes)
     }
 
-    /// The caller goes on to write `written` bytes: from the start of a raw volume, or anywhere in an image.
+    /// Creates and initializes a volume. The caller then writes `written` bytes: from the start of a raw volume, or
+    /// anywhere in a qcow2 image.
     fn create(&self, id: VolumeId, bytes: u64, written: u64) -> Result<Layer> {
         let volume = self.volume(id)?;
-        let layer = self.place(id, bytes, if volume.allocation == Allocation::Thin { written } else { bytes })?;
+        let layer = self.allocate(id, bytes, if volume.allocation == Allocation::Thin { written } else { bytes })?;
         match volume.allocation {
             Allocation::Thin => qemu_img::create(&layer.path, bytes, self.parent(&volume)?, &self.watch(0))?,
             _ if self.is_block(&volume)? => {
@@ -164,14 +167,15 @@ impl Work<'_> {
         Ok(layer)
     }
 
-    /// Up to its end at most. `overwrite`: a file system's note that the range is zero will not do.
+    /// Zeroes `range`, clamped to the end of the volume. With `overwrite`, marking the range as zero in the file system
+    /// is not enough.
     fn zero(&self, path: &Path, range: Range<u64>, overwrite: bool) -> Result {
         let end = range.end.min(Direct::open(path, false)?.bytes()?);
-        let (file, zeros) = (File::options().write(true).open(path).at("open", path)?, vec![0; STRIDE as usize]);
+        let (file, zeros) = (File::options().write(true).open(path).at("open", path)?, vec![0; CHUNK_BYTES as usize]);
         let is_file = path.is_file();
-        for at in (range.start..end).step_by(STRIDE as usize) {
+        for at in (range.start..end).step_by(CHUNK_BYTES as usize) {
             self.permit.go_on(Progress { done_bytes: at, total_bytes: end })?;
-            let len = STRIDE.min(end - at);
+            let len = CHUNK_BYTES.min(end - at);
             let is_done = match (is_file, overwrite) {
                 (true, true) => rustix::fs::seek(&file, rustix::fs::SeekFrom::Data(at))
                     .map_or_else(|no| no == rustix::io::Errno::NXIO, |data| data >= at + len),
@@ -185,12 +189,12 @@ impl Work<'_> {
         file.sync_all().at("sync", path)
     }
 
-    /// Fills a new volume with what a guest would read of `from`. Returns its size.
+    /// Fills a new volume with the guest-visible data of `from`. Returns its size.
     fn fill(&self, from: &Node, id: VolumeId) -> Result<u64> {
         let (volume, size) = (self.volume(id)?, qemu_img::info(from, &self.watch(0))?.virtual_size);
         let bytes = size.max(volume.bytes).next_multiple_of(512);
         if bytes == 0 || bytes > StoredDisk::MAX_BYTES {
-            return refused(format!("the image is of a disk of {}, which cannot be", size_in_words(bytes)));
+            return reject(format!("the image has an invalid virtual size of {}", size_in_words(bytes)));
         }
         let (is_thin, is_block) = (volume.allocation == Allocation::Thin, self.is_block(&volume)?);
         let written = match (is_thin, is_block) {
@@ -198,7 +202,7 @@ impl Work<'_> {
             (true, false) => 0,
             (false, _) => size,
         };
-        // Zeros on a device cannot be told from data without reading them, so such a source is only monitored.
+        // Finding the zeros on a device requires reading all of it, so such a source is only monitored.
         let files = from.files().iter().filter_map(|file| file.metadata().ok());
         let bound = files.map(|file| file.blocks() * 512).sum::<u64>().max(1);
         let watch = self.watch_space(id, size, bound, || Ok(qemu_img::measure(from, &self.watch(0))?.min(bound)))?;
@@ -211,8 +215,8 @@ impl Work<'_> {
         self.fill(&Node::chain(&self.volumes.chain(&self.permit.state(), from)?), to)
     }
 
-    /// A single file on the domain's file system gets a second name, and nothing is copied. A file that is or may be
-    /// another volume is copied, because two disks must never share an inode.
+    /// Hard-links a single file on the domain's file system instead of copying it. A file that is or may be another
+    /// volume is copied, because two disks must never share an inode.
     pub fn adopt(&self, chain: &[Layer], to: VolumeId) -> Result<u64> {
         let (volume, node) = (self.volume(to)?, Node::chain(chain));
         let size = qemu_img::info(&node, &self.watch(0))?.virtual_size;
@@ -226,7 +230,7 @@ impl Work<'_> {
             ([only], Some(file))
                 if is_unshared(&only.path) && size >= volume.bytes && std::fs::hard_link(&only.path, &file).is_ok() =>
             {
-                store::sync_name(&file).map(|()| size)
+                store::sync_parent(&file).map(|()| size)
             }
             _ => self.fill(&node, to),
         }
@@ -238,7 +242,7 @@ impl Work<'_> {
         let allocated = footprint::allocated(&source)?;
         let watch = self.watch_space(to, used, allocated, || Ok(allocated))?;
         let target = match volume.allocation {
-            Allocation::Thin => self.place(to, volume.bytes, used)?,
+            Allocation::Thin => self.allocate(to, volume.bytes, used)?,
             Allocation::Preallocated | Allocation::Sparse => self.create(to, used.max(volume.bytes), used)?,
         };
         let is_zero = !self.is_block(&volume)?;
@@ -247,10 +251,10 @@ impl Work<'_> {
         direct::sync(&target.path)
     }
 
-    /// Into a new file of this host.
+    /// Copies a volume into a new local file.
     pub fn copy_out(&self, from: VolumeId, path: &Path) -> Result {
         let volume = self.volume(from)?;
-        let (source, file) = (self.volumes.layer(from, &volume)?, store::make_file(path)?);
+        let (source, file) = (self.volumes.layer(from, &volume)?, store::create_file(path)?);
         file.set_len(volume.bytes.next_multiple_of(BLOCK as u64)).at("create", path)?;
         qemu_img::convert(
             &Node::start_of(&source.path, volume.bytes),
@@ -261,7 +265,7 @@ impl Work<'_> {
         file.set_len(volume.bytes).and_then(|()| file.sync_all()).at("write", path)
     }
 
-    /// The parent has all the room that it needs before the first byte is written.
+    /// Merges `child` into `parent`. Allocates all the space that the parent needs before the first write.
     pub fn commit(&self, child: VolumeId, parent: VolumeId) -> Result {
         let (upper, lower) = (self.volume(child)?, self.volume(parent)?);
         let chain = self.volumes.chain(&self.permit.state(), child)?;
@@ -287,8 +291,8 @@ impl Work<'_> {
         if is_top { merge.release_pinned(&self.watch(added)) } else { Ok(()) }
     }
 
-    /// Before a larger child is committed into a raw device: its new end is cleared under another name, so that nobody reads what was there.
-    /// A preallocated file gets the space for its new end.
+    /// Extends a raw parent before a larger child is committed into it. The new range of a device is zeroed through a
+    /// temporary mapping, so that no reader sees its old data. A preallocated file gets the new range allocated.
     pub fn lengthen(&self, child: VolumeId, id: VolumeId) -> Result {
         let lower = self.volume(id)?;
         let new = lower.bytes..self.volume(child)?.bytes;
@@ -320,7 +324,7 @@ impl Work<'_> {
         direct::sync(&path)
     }
 
-    /// What was written to it is on the disk.
+    /// Flushes the volume to stable storage.
     pub fn sync(&self, id: VolumeId) -> Result {
         direct::sync(&self.volumes.layer(id, &self.volume(id)?)?.path)
     }
@@ -329,7 +333,8 @@ impl Work<'_> {
         used_bytes(&self.volumes.layer(id, &self.volume(id)?)?)
     }
 
-    /// Host name, SSH host keys, machine id and logs leave the Linux on these, each of which has no parent.
+    /// Removes the hostname, SSH host keys, machine ID and logs from the Linux system on these volumes, none of which
+    /// has a parent.
     pub fn seal(&self, ids: &[VolumeId]) -> Result {
         let mut command = SYSPREP.command();
         command.env("LIBGUESTFS_BACKEND", "direct").args([
@@ -344,7 +349,7 @@ impl Work<'_> {
                 self.permit.grow(*id, self.used(*id)? + 256 * MIB)?;
             }
             let state = self.permit.state();
-            let layer = self.volumes.layer(*id, whole(&state, *id)?[0].1)?;
+            let layer = self.volumes.layer(*id, full_chain(&state, *id)?[0].1)?;
             command.args(["--format", qemu_img::driver(layer.format), "--add"]).arg(layer.path);
         }
         SYSPREP.watch(&mut command, &|_| self.watch(0)(0.0))?;
@@ -367,7 +372,8 @@ impl Work<'_> {
     }
 }
 
-/// Where a volume's data ends. On a device that is the last cluster that an image counts: behind it lies what others have left.
+/// Where a volume's data ends. On a device that is the last cluster with a refcount; stale data of previous volumes
+/// follows it.
 pub fn used_bytes(layer: &Layer) -> Result<u64> {
     let file = Direct::open(&layer.path, false)?;
     let bytes = file.bytes()?;

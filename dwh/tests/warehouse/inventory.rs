@@ -12,7 +12,7 @@ use uuid::Uuid;
 
 use super::log::{Log, site};
 use super::postgres::Postgres;
-use super::{block_on, rows_of, together};
+use super::{block_on, merged, rows_of};
 
 /// `own` fills by 10 GiB in a day. The domain `gone` and the user `bob` are removed again.
 fn changed_site() -> Log {
@@ -35,7 +35,7 @@ fn changed_site() -> Log {
     for free_gib in [60, 50] {
         let space = Space { total_bytes: 100 * GIB, free_bytes: free_gib * GIB };
         let report = StorageReport::Space { domain: DomainId(Uuid::from_u128(1)), space };
-        log.ask(Actor::Host(host), StorageCommand::Report { host, report }.into());
+        log.execute(Actor::Host(host), StorageCommand::Report { host, report }.into());
         log.now_ms += DAY_MS.unsigned_abs() / 2;
     }
     log
@@ -45,7 +45,7 @@ fn changed_site() -> Log {
 async fn upgraded(url: &str, log: &Log) -> Database {
     let old = Database::open(url, true).await.unwrap();
     old.is_of(site()).await.unwrap();
-    old.write(&together(&rows_of(log))).await.unwrap();
+    old.write(&merged(&rows_of(log))).await.unwrap();
     let admin = sqlx::AnyPool::connect(url).await.unwrap();
     sqlx::query("INSERT INTO pending_backfill (name) VALUES ('inventory')").execute(&admin).await.unwrap();
     Database::open(url, false).await.unwrap()
@@ -107,7 +107,7 @@ fn the_report_of_changes_has_the_group_and_the_role_of_a_grant() {
     log.batches.push(vec![event]);
     block_on(async {
         let database = super::open(home.path()).await;
-        database.write(&together(&rows_of(&log))).await.unwrap();
+        database.write(&merged(&rows_of(&log))).await.unwrap();
         let report = database.report_changes(Period { from_ms: 0, to_ms: DAY_MS }).await.unwrap().json();
         let details: Vec<&str> = report.as_array().unwrap().iter().filter_map(|row| row["detail"].as_str()).collect();
         assert_eq!(details, ["group ops@local, role operator"]);

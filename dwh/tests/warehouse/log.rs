@@ -1,4 +1,4 @@
-//! A log for tests: what real commands made of a site of three hosts.
+//! A test log, produced by running real commands on a site of three hosts.
 
 use hostd_api::event::EventView;
 use statemachine::command::{Actor, Command, HostCandidate, HostFacts, ReportId, Request};
@@ -10,13 +10,13 @@ use uuid::Uuid;
 
 const FIRST: HostId = HostId(1);
 
-/// A site's log, as its stream has it.
+/// A site's log, as its event stream returns it.
 #[derive(Default)]
 pub struct Log {
     pub fold: Fold,
     pub now_ms: u64,
     pub batches: Vec<Vec<EventView>>,
-    /// What each led to.
+    /// The fold after each batch.
     pub folds: Vec<Fold>,
     counter: u64,
 }
@@ -55,19 +55,19 @@ impl Log {
             let secret_hash = [number; 32];
             let (purpose, note) = (TokenPurpose::Join, String::new());
             log.root(Command::TokenCreate { purpose, secret_hash, ttl_ms: 60_000, note });
-            log.ask(Actor::Joiner, Command::HostJoin { secret_hash, candidate: candidate(number) });
+            log.execute(Actor::Joiner, Command::HostJoin { secret_hash, candidate: candidate(number) });
         }
         for host in log.hosts() {
             let facts = log.fold.state.hosts.get(&host).expect("joined").facts.clone();
             let report = log.report(host);
-            log.ask(Actor::Host(host), Command::ReportHost { report, facts });
+            log.execute(Actor::Host(host), Command::ReportHost { report, facts });
         }
         let spec =
             VmSpec { vcpus: 1, memory_mib: 64, kernel: "/k".to_owned(), highly_available: true, ..VmSpec::default() };
         log.root(Command::VmDefine { name: "db".to_owned(), cluster: None, spec, run_strategy: RunStrategy::Manual });
         let host = Some(log.hosts()[1]);
         log.root(Command::VmStart { vm: log.vm(), host });
-        log.comes_up();
+        log.report_vm_up();
         log
     }
 
@@ -85,23 +85,23 @@ impl Log {
         ReportId { host, boot, counter: self.counter }
     }
 
-    pub fn comes_up(&mut self) {
+    pub fn report_vm_up(&mut self) {
         let vm = self.vm();
         let permit = self.fold.state.vms.get(&vm).and_then(|vm| vm.permit).expect("it runs");
         let report = self.report(permit.host);
         let status = GuestStatus::Up;
-        self.ask(Actor::Host(permit.host), Command::ReportVmStatus { report, vm, epoch: permit.epoch, status });
+        self.execute(Actor::Host(permit.host), Command::ReportVmStatus { report, vm, epoch: permit.epoch, status });
     }
 
     pub fn root(&mut self, command: Command) {
-        self.ask(Actor::Root(FIRST), command);
+        self.execute(Actor::Root(FIRST), command);
     }
 
-    pub fn duty(&mut self, command: Command) {
-        self.ask(Actor::Duty(FIRST), command);
+    pub fn as_leader(&mut self, command: Command) {
+        self.execute(Actor::Duty(FIRST), command);
     }
 
-    pub fn ask(&mut self, actor: Actor, command: Command) {
+    pub fn execute(&mut self, actor: Actor, command: Command) {
         let origin = match actor {
             Actor::Root(host) | Actor::Host(host) | Actor::Duty(host) => host,
             Actor::Token(_) | Actor::TokenFrom(..) | Actor::User { .. } | Actor::Joiner => FIRST,

@@ -1,4 +1,4 @@
-//! A warehouse is a function of the log (invariant W1), however it came to be.
+//! Tests that the warehouse is a function of the log (invariant W1), however it was written.
 
 mod inventory;
 mod log;
@@ -29,8 +29,8 @@ fn rows_of(log: &Log) -> Vec<Rows> {
     log.batches.iter().map(|batch| history.take(batch).expect("it follows")).collect()
 }
 
-/// As they are written when much comes at once.
-fn together(batches: &[Rows]) -> Rows {
+/// Merges the rows of several batches, as during a catch-up.
+fn merged(batches: &[Rows]) -> Rows {
     batches.iter().fold(Rows::default(), |mut all, rows| {
         all.append(rows.clone());
         all
@@ -48,7 +48,7 @@ fn block_on<T>(future: impl Future<Output = T>) -> T {
     tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime").block_on(future)
 }
 
-/// What polling would never see: a guest is down for seven seconds, and its host is lost later.
+/// Polling would miss this: a guest is down for seven seconds, and its host fails later.
 #[test]
 fn statuses_are_exact_to_the_millisecond_of_the_log() {
     let mut log = Log::new();
@@ -59,31 +59,31 @@ fn statuses_are_exact_to_the_millisecond_of_the_log() {
     let report = log.report(home);
     let epoch = log.fold.state.vms.get(&vm).and_then(|vm| vm.permit).expect("it runs").epoch;
     let reason = statemachine::state::ExitReason::PoweredOff;
-    log.ask(Actor::Host(home), Command::ReportVmExited { report, vm, epoch, reason, detail: String::new() });
+    log.execute(Actor::Host(home), Command::ReportVmExited { report, vm, epoch, reason, detail: String::new() });
     log.now_ms = 2_007_000;
     log.root(Command::VmStart { vm, host: Some(home) });
-    log.comes_up();
+    log.report_vm_up();
     log.now_ms = 3_000_000;
-    log.duty(Command::HostLost { host: home });
+    log.as_leader(Command::HostLost { host: home });
     let lost_at = log.fold.head.seq;
-    log.duty(Command::HostFence { host: home, lost_at, evidence: ReleaseEvidence::Lease });
+    log.as_leader(Command::HostFence { host: home, lost_at, evidence: ReleaseEvidence::Lease });
     let of_vm = format!("vm/{vm}");
-    let told: Vec<(i64, String)> = rows_of(&log)
+    let statuses: Vec<(i64, String)> = rows_of(&log)
         .into_iter()
         .flat_map(|rows| rows.statuses)
         .filter(|row| row.entity == of_vm)
         .map(|row| (row.at_ms, row.status))
         .collect();
-    let of = |status: &str| told.iter().filter(|(_, it)| it == status).map(|(at_ms, _)| *at_ms).collect::<Vec<_>>();
-    assert_eq!((of("Down"), of("Up")), (vec![1_000_000, 2_000_000], vec![1_000_000, 2_007_000]), "{told:?}");
+    let of = |status: &str| statuses.iter().filter(|(_, it)| it == status).map(|(at_ms, _)| *at_ms).collect::<Vec<_>>();
+    assert_eq!((of("Down"), of("Up")), (vec![1_000_000, 2_000_000], vec![1_000_000, 2_007_000]), "{statuses:?}");
     assert_eq!(of("Unknown"), [3_000_000]);
-    assert_eq!(told.last().map(|(_, status)| status.as_str()), Some("WaitForLaunch"), "it is fenced");
+    assert_eq!(statuses.last().map(|(_, status)| status.as_str()), Some("WaitForLaunch"), "it is fenced");
     let leaders: Vec<i64> = rows_of(&log).into_iter().flat_map(|rows| rows.leaders).map(|row| row.host).collect();
     assert_eq!(leaders, [1]);
 }
 
 #[test]
-fn a_batch_that_does_not_follow_is_refused() {
+fn a_non_consecutive_batch_is_rejected() {
     let log = Log::new();
     let mut history = History::default();
     history.take(&log.batches[0]).expect("the first");
@@ -91,32 +91,32 @@ fn a_batch_that_does_not_follow_is_refused() {
 }
 
 #[test]
-fn the_tables_are_made_again_from_the_events() {
+fn the_tables_are_rebuilt_from_the_events() {
     let home = tempfile::tempdir().expect("a directory");
     block_on(async {
         let database = open(home.path()).await;
-        database.write(&together(&rows_of(&Log::new()))).await.expect("written");
-        let (due, held) = database.verify().await.expect("readable");
-        assert_eq!(due, held);
-        assert!(due.rows > 10, "{due:?}");
+        database.write(&merged(&rows_of(&Log::new()))).await.expect("written");
+        let (expected, actual) = database.verify().await.expect("readable");
+        assert_eq!(expected, actual);
+        assert!(expected.rows > 10, "{expected:?}");
         database.rebuild().await.expect("rebuilt");
-        assert_eq!(database.verify().await.expect("readable").1, held);
+        assert_eq!(database.verify().await.expect("readable").1, actual);
         let other = SiteId(Uuid::from_u128(8));
-        let refusal = database.is_of(other).await.expect_err("another site").to_string();
-        assert!(refusal.contains("name another database"), "{refusal}");
+        let error = database.is_of(other).await.expect_err("another site").to_string();
+        assert!(error.contains("specify another database"), "{error}");
     });
 }
 
-/// A site that has let its first events go: the history begins with what came of them, and says so.
+/// If events were trimmed, the history continues from the resulting state and records the gap.
 #[test]
-fn where_events_are_gone_the_history_goes_on_from_the_state() {
+fn after_trimmed_events_the_history_continues_from_the_state() {
     let log = Log::new();
     let (seen, missed) = (3, 6);
     let home = tempfile::tempdir().expect("a directory");
     block_on(async {
         let database = open(home.path()).await;
         let all = rows_of(&log);
-        database.write(&together(&all[..seen])).await.expect("written");
+        database.write(&merged(&all[..seen])).await.expect("written");
         let mut history = database.history().await.expect("readable");
         let at = log.folds[missed - 1].clone();
         let snapshot = StateSnapshot::of(&at);
@@ -124,23 +124,23 @@ fn where_events_are_gone_the_history_goes_on_from_the_state() {
         let rows = history.jump(snapshot.entries.state().expect("sound"), at.head.seq, gap.upto_ms);
         assert!(database.jump(&gap, &snapshot, &rows).await.expect("written"));
         let other = GapRow { upto_seq: 5, ..gap.clone() };
-        assert!(!database.jump(&other, &snapshot, &rows).await.expect("readable"), "the first word counts");
+        assert!(!database.jump(&other, &snapshot, &rows).await.expect("readable"), "the first recorded gap wins");
         for batch in &log.batches[missed..] {
             database.write(&history.take(batch).expect("it follows")).await.expect("written");
         }
-        let (due, held) = database.verify().await.expect("readable");
-        assert_eq!(due, held);
+        let (expected, actual) = database.verify().await.expect("readable");
+        assert_eq!(expected, actual);
         database.rebuild().await.expect("rebuilt");
-        assert_eq!(database.verify().await.expect("readable").1, held);
+        assert_eq!(database.verify().await.expect("readable").1, actual);
         let known = database.history().await.expect("readable");
         assert_eq!(known.head(), log.fold.head.seq);
-        // Whatever way it came: secrets and answers to clients are no part of it.
+        // Compare only VMs and hosts: a snapshot has no secrets or stored responses to clients.
         assert_eq!(known.state().vms, log.fold.state.vms);
         assert_eq!(known.state().hosts, log.fold.state.hosts);
     });
 }
 
-/// One site in both databases, and again after each has made its tables anew.
+/// Writes one site to both databases, and compares them before and after a rebuild.
 #[test]
 fn sqlite_and_postgresql_hold_the_same_rows() {
     let (home, server) = (tempfile::tempdir().expect("a directory"), Postgres::start());
@@ -148,50 +148,51 @@ fn sqlite_and_postgresql_hold_the_same_rows() {
         let all = rows_of(&Log::new());
         let second = Database::open(&server.url(), true).await.expect("it opens");
         second.is_of(site()).await.expect("its site");
-        let mut sums = Vec::new();
+        let mut digests = Vec::new();
         for database in [open(home.path()).await, second] {
-            database.write(&together(&all)).await.expect("written");
-            sums.push(database.verify().await.expect("readable").1);
+            database.write(&merged(&all)).await.expect("written");
+            digests.push(database.verify().await.expect("readable").1);
             database.rebuild().await.expect("rebuilt");
-            let (due, held) = database.verify().await.expect("readable");
-            assert_eq!(due, held);
-            sums.push(held);
+            let (expected, actual) = database.verify().await.expect("readable");
+            assert_eq!(expected, actual);
+            digests.push(actual);
         }
-        assert!(sums[0].rows > 10 && sums.iter().all(|sum| *sum == sums[0]), "{sums:?}");
+        assert!(digests[0].rows > 10 && digests.iter().all(|sum| *sum == digests[0]), "{digests:?}");
     });
 }
 
 proptest! {
     #![proptest_config(ProptestConfig { cases: 12, ..ProptestConfig::default() })]
 
-    /// Two writers that begin anew again and again, at whatever they find.
+    /// Two writers restart repeatedly and resume from the database.
     #[test]
-    fn whoever_writes_and_dies_how_often_leaves_the_same_rows(lengths in prop::collection::vec(1usize..9, 1..12)) {
+    fn restarting_writers_produce_the_same_rows(lengths in prop::collection::vec(1usize..9, 1..12)) {
         let log = Log::new();
         let all = rows_of(&log);
         let home = tempfile::tempdir().expect("a directory");
-        let sums: Sums = block_on(async {
+        let digests: Sums = block_on(async {
             let writers = [open(home.path()).await, open(home.path()).await];
             for (turn, length) in lengths.iter().enumerate() {
-                // Each goes on from the database, and the other may have been there: the last batches come twice.
+                // Each resumes from the database, which the other may have advanced, so the last batches are written
+                // twice.
                 let writer = &writers[turn % 2];
                 let known = writer.history().await.expect("readable").head().0 as usize;
                 let from = known.saturating_sub(turn % 3);
                 let upto = (known + length).min(all.len());
-                writer.write(&together(&all[from.min(upto)..upto])).await.expect("written");
+                writer.write(&merged(&all[from.min(upto)..upto])).await.expect("written");
             }
             let known = writers[0].history().await.expect("readable").head().0 as usize;
-            writers[0].write(&together(&all[known..])).await.expect("written");
-            let (due, held) = writers[1].verify().await.expect("readable");
-            assert_eq!(due, held);
-            held
+            writers[0].write(&merged(&all[known..])).await.expect("written");
+            let (expected, actual) = writers[1].verify().await.expect("readable");
+            assert_eq!(expected, actual);
+            actual
         });
         let once = tempfile::tempdir().expect("a directory");
         let at_once = block_on(async {
             let database = open(once.path()).await;
-            database.write(&together(&all)).await.expect("written");
+            database.write(&merged(&all)).await.expect("written");
             database.verify().await.expect("readable").1
         });
-        prop_assert_eq!(sums, at_once);
+        prop_assert_eq!(digests, at_once);
     }
 }

@@ -6,7 +6,7 @@ use statemachine::state::{RunStrategy, VmSpec};
 
 use super::log::{Log, site};
 use super::postgres::Postgres;
-use super::{block_on, rows_of, together};
+use super::{block_on, merged, rows_of};
 
 /// `db` is resized twice, and `gone` is created and deleted.
 async fn changed_site(server: &Postgres) -> Database {
@@ -20,7 +20,7 @@ async fn changed_site(server: &Postgres) -> Database {
     log.root(Command::VmDelete { vm: log.fold.state.vm_by_name("gone").unwrap().0 });
     let database = Database::open(&server.url(), true).await.unwrap();
     database.is_of(site()).await.unwrap();
-    database.write(&together(&rows_of(&log))).await.unwrap();
+    database.write(&merged(&rows_of(&log))).await.unwrap();
     database
 }
 

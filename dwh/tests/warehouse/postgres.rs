@@ -1,4 +1,4 @@
-//! A PostgreSQL server of a test's own: Debian's, on a socket in a directory that ends with the test.
+//! A private PostgreSQL server for a test, from Debian's package, on a socket in a temporary directory.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -7,16 +7,16 @@ use tempfile::TempDir;
 
 pub struct Postgres {
     home: TempDir,
-    programs: PathBuf,
+    bin_dir: PathBuf,
 }
 
 impl Postgres {
     pub fn start() -> Postgres {
         let versions = std::fs::read_dir("/usr/lib/postgresql").expect("PostgreSQL is installed; `make setup` does it");
-        let programs = versions.flatten().map(|version| version.path().join("bin")).max().expect("a version of it");
+        let bin_dir = versions.flatten().map(|version| version.path().join("bin")).max().expect("a version of it");
         let home = tempfile::Builder::new().prefix("dwh-postgres").tempdir_in("/tmp").expect("a directory");
-        let server = Postgres { home, programs };
-        // It does not run as root.
+        let server = Postgres { home, bin_dir };
+        // PostgreSQL does not run as root.
         if rustix::process::geteuid().is_root() {
             let owned = Command::new("chown").arg("postgres").arg(server.home.path()).status();
             assert!(owned.expect("chown runs").success());
@@ -39,7 +39,7 @@ impl Postgres {
     }
 
     fn run(&self, program: &str, arguments: &[&str]) {
-        let program = self.programs.join(program);
+        let program = self.bin_dir.join(program);
         let mut command = match rustix::process::geteuid().is_root() {
             true => Command::new("setpriv"),
             false => Command::new(&program),

@@ -1,4 +1,4 @@
-//! Minutes, hours and days: against sums over the samples themselves, across a restart, a gap and a clock that is set.
+//! Compares minutes, hours and days with sums over the samples, across a reboot, a gap and a clock step.
 
 use std::collections::BTreeMap;
 
@@ -29,7 +29,7 @@ fn vm() -> VmId {
     VmId(Uuid::from_u128(77))
 }
 
-/// A host with one guest, which does more from sample to sample.
+/// A host with one guest, whose load varies between samples.
 struct World {
     clock_ms: i64,
     uptime_ms: u64,
@@ -38,7 +38,7 @@ struct World {
     run_ms: u64,
     busy_ms: u64,
     next: u64,
-    /// Every second sample is so late.
+    /// The delay of every second sample.
     late_ms: u64,
 }
 
@@ -83,7 +83,7 @@ impl World {
         }
     }
 
-    /// It starts anew after a while, and its guest with it.
+    /// Reboots the host after a delay, and restarts its guest.
     fn reboot(&mut self, after_ms: i64) {
         self.clock_ms += after_ms;
         (self.uptime_ms, self.run_ms, self.busy_ms) = (0, 0, 0);
@@ -92,7 +92,7 @@ impl World {
     }
 }
 
-/// Time of vCPUs between neighbouring samples, and how much time that was.
+/// The vCPU time between consecutive samples, and the total time measured.
 fn direct(samples: &[Sample]) -> (f64, u64) {
     let spans = samples.windows(2).filter_map(|two| Span::between(&two[0], &two[1]));
     spans.fold((0.0, 0), |(ran, ms), span| {
@@ -107,7 +107,7 @@ async fn write(database: &Database, metered: &[Metered]) {
     }
 }
 
-/// What the log says of these hours: host and guest were up.
+/// Records that the host and the guest were up in these hours.
 async fn was_up(database: &Database, from_ms: i64, hours: i64) {
     let vm_hours = (0..hours).map(|hour| VmHourRow {
         at_ms: from_ms + hour * HOUR_MS,
@@ -128,7 +128,7 @@ async fn was_up(database: &Database, from_ms: i64, hours: i64) {
     database.write(&Rows { passed, ..Rows::default() }).await.expect("written");
 }
 
-/// The host and the guest have names in the log.
+/// Records the names of the host and the guest.
 async fn named(database: &Database) {
     let hosts = vec![HostRow { host: HOST as i64, seq: 1, name: "h1".into(), memory_mib: 1024, ..HostRow::default() }];
     let vms = vec![VmRow { vm: vm().0.to_string(), seq: 2, name: "web".into(), ..VmRow::default() }];
@@ -142,17 +142,17 @@ async fn sums(database: &Database, table: &str) -> (f64, i64, f64) {
     (row[0].parse().expect("a number"), row[1].parse().expect("a number"), row[2].parse().expect("a number"))
 }
 
-/// An hour in the middle of which the host starts anew, a gap, and a clock that is set back by ten minutes.
+/// The samples include a reboot in the middle of an hour, and a gap.
 #[test]
 fn hours_and_days_agree_with_the_samples() {
-    // 22:00 of a day, so that another begins.
+    // Start at 22:00, so that the samples cross midnight.
     let begin = 20_000 * DAY_MS + 22 * HOUR_MS;
     let mut world = World { late_ms: 4000, ..World::new(begin) };
     let mut samples: Vec<Sample> = (0..500).map(|_| world.sample()).collect();
     world.reboot(47_000);
     world.clock_ms = world.clock_ms / 15_000 * 15_000;
     samples.extend((0..300).map(|_| world.sample()));
-    // Nobody has these.
+    // These samples are lost.
     (0..20).for_each(|_| drop(world.sample()));
     samples.extend((0..300).map(|_| world.sample()));
     let (ran_ms, measured_ms) = direct(&samples);
@@ -167,15 +167,15 @@ fn hours_and_days_agree_with_the_samples() {
             write(&database, &metered).await;
             was_up(&database, begin, 6).await;
             named(&database).await;
-            // An hour is made when it is over, and again when something comes late.
+            // An hour is aggregated when it has ended, and again when data arrives late.
             database.aggregate(begin + 2 * HOUR_MS, KEEP).await.expect("made");
             database.aggregate(begin + 30 * HOUR_MS, KEEP).await.expect("made");
             for table in ["vm_minute", "vm_hour", "vm_day"] {
                 let (ran, ms, max) = sums(&database, table).await;
                 // The last minute may not be over.
-                let rest = measured_ms as i64 - ms;
-                assert!((0..60_000).contains(&rest), "{table}: {ms} of {measured_ms} ms");
-                assert!((ran_ms - ran).abs() <= rest as f64 + 1.0, "{table}: {ran} of {ran_ms} ms");
+                let remainder = measured_ms as i64 - ms;
+                assert!((0..60_000).contains(&remainder), "{table}: {ms} of {measured_ms} ms");
+                assert!((ran_ms - ran).abs() <= remainder as f64 + 1.0, "{table}: {ran} of {ran_ms} ms");
                 assert!((max - 99.0).abs() < 0.1, "{table}: {max}");
             }
             let first = format!("SELECT SUM(cpu * ms) / 100 FROM vm_hour WHERE at_ms = {begin}");
@@ -201,8 +201,8 @@ fn hours_and_days_agree_with_the_samples() {
             assert_eq!(days.len(), 3, "a title and two days: {days:?}");
 
             let chart = async |of, days: u32| {
-                let question = HistoryQuestion { of, minutes: days * 24 * 60 };
-                database.chart(question, begin + 30 * HOUR_MS).await.expect("a chart").points
+                let request = HistoryQuestion { of, minutes: days * 24 * 60 };
+                database.chart(request, begin + 30 * HOUR_MS).await.expect("a chart").points
             };
             let (week, year) = (chart(ChartOf::Vm(vm()), 7).await, chart(ChartOf::Vm(vm()), 365).await);
             assert_eq!((week.len(), year.len(), week[0].at), (5, 2, (begin + HOUR_MS) as u64));
@@ -216,7 +216,7 @@ fn hours_and_days_agree_with_the_samples() {
 }
 
 #[test]
-fn a_clock_that_is_set_back_costs_no_more_than_it_hides() {
+fn a_backward_clock_step_loses_only_the_repeated_time() {
     let begin = 20_000 * DAY_MS;
     let mut world = World::new(begin);
     let mut samples: Vec<Sample> = (0..40).map(|_| world.sample()).collect();
@@ -229,13 +229,13 @@ fn a_clock_that_is_set_back_costs_no_more_than_it_hides() {
         let database = open(home.path()).await;
         write(&database, &metered).await;
         let (_, ms, _) = sums(&database, "vm_minute").await;
-        // Between 80 samples are 79 times 15 seconds; two minutes were twice, and count once.
+        // 80 samples span 79 intervals of 15 seconds. Two minutes occurred twice, and count once.
         assert_eq!(ms, 79 * 15_000 - 120_000);
     });
 }
 
 #[test]
-fn what_is_old_goes_and_days_stay() {
+fn expired_minutes_and_hours_are_deleted_and_days_remain() {
     let begin = 20_000 * DAY_MS;
     let mut world = World::new(begin);
     let mut meter = Meter::new(HOST);
@@ -270,7 +270,7 @@ fn a_rebuild_keeps_the_usage_of_old_hours_and_days() {
     let home = tempfile::tempdir().expect("a directory");
     block_on(async {
         let database = open(home.path()).await;
-        database.write(&super::together(&super::rows_of(&log))).await.expect("written");
+        database.write(&super::merged(&super::rows_of(&log))).await.expect("written");
         write(&database, &metered).await;
         let usage = "SELECT ms, cpu, vms FROM host_day WHERE ms > 0";
         database.aggregate(DAY_MS + HOUR_MS, KEEP).await.expect("aggregated");
@@ -291,7 +291,7 @@ fn a_rebuild_keeps_the_usage_of_old_hours_and_days() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(24))]
 
-    /// Wherever a reader breaks off, and begins again with the last sample of a whole minute, the minutes are the same.
+    /// The minutes are the same wherever a reader stops and resumes with the last sample of a complete minute.
     #[test]
     fn minutes_do_not_depend_on_how_samples_are_read(breaks in prop::collection::vec(1_usize..90, 1..8)) {
         let mut world = World::new(20_000 * DAY_MS);
@@ -299,20 +299,20 @@ proptest! {
         let mut whole = Meter::new(HOST);
         let expected: BTreeMap<i64, Metered> =
             samples.iter().cloned().flat_map(|sample| whole.take(sample)).map(|minute| (minute.ends_ms, minute)).collect();
-        let (mut told, mut from) = (BTreeMap::new(), 0);
+        let (mut actual, mut from) = (BTreeMap::new(), 0);
         for length in breaks.into_iter().chain([usize::MAX]) {
             let (mut meter, since) = (Meter::new(HOST), from);
             let read = samples.iter().filter(|sample| sample.id >= since).take(length).cloned();
             for minute in read.flat_map(|sample| meter.take(sample)) {
                 from = minute.upto;
-                told.insert(minute.ends_ms, minute);
+                actual.insert(minute.ends_ms, minute);
             }
         }
-        prop_assert_eq!(told, expected);
+        prop_assert_eq!(actual, expected);
     }
 }
 
-/// Reports name columns, and some put the hours and the days of a view together by the order of theirs.
+/// Reports select columns by name, and some combine the hourly and daily views by column order.
 #[test]
 fn ovirts_views_have_the_columns_that_its_reports_read() {
     let server = Postgres::start();
@@ -321,14 +321,14 @@ fn ovirts_views_have_the_columns_that_its_reports_read() {
         database.is_of(site()).await.expect("its site");
         let columns = "SELECT table_name, string_agg(column_name || ' ' || udt_name, ', ' ORDER BY ordinal_position) FROM information_schema.columns \
                        WHERE table_name LIKE 'v4_5_%' GROUP BY table_name ORDER BY table_name";
-        let told = database.query(columns).await.expect("readable");
-        let told: String = told[1..].iter().map(|row| format!("{}: {}\n", row[0], row[1])).collect();
+        let actual = database.query(columns).await.expect("readable");
+        let actual: String = actual[1..].iter().map(|row| format!("{}: {}\n", row[0], row[1])).collect();
         let golden = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/warehouse/ovirt.txt");
         if std::env::var_os("QUORATE_WRITE_GOLDEN").is_some() {
-            std::fs::write(golden, &told).expect("written");
+            std::fs::write(golden, &actual).expect("written");
         }
-        assert_eq!(told, std::fs::read_to_string(golden).expect("readable"), "reports of users break");
-        for line in told.lines() {
+        assert_eq!(actual, std::fs::read_to_string(golden).expect("readable"), "this change breaks users' reports");
+        for line in actual.lines() {
             let view = line.split(':').next().expect("a name");
             database.query(&format!("SELECT * FROM {view} LIMIT 5")).await.expect(view);
         }

@@ -9,7 +9,7 @@ use statemachine::state::StopMode;
 
 use super::log::{Log, site};
 use super::postgres::Postgres;
-use super::{block_on, together};
+use super::{block_on, merged};
 
 const KEEP: Keep = Keep { minutes_ms: 2 * DAY_MS, hours_ms: 60 * DAY_MS, days_ms: 60 * DAY_MS };
 
@@ -24,7 +24,7 @@ fn unobserved_time_is_not_uptime_in_any_view() {
     log.now_ms = (DAY_MS + MINUTE_MS).unsigned_abs();
     log.root(Command::VmStop { vm: log.vm(), mode: StopMode::PowerOff });
     let (host, from_ms, to_ms) = (log.hosts()[1].0, 110 * MINUTE_MS, 125 * MINUTE_MS);
-    let rows = together(&super::rows_of(&log));
+    let rows = merged(&super::rows_of(&log));
     let (home, server) = (tempfile::tempdir().unwrap(), Postgres::start());
     block_on(async {
         for url in [format!("sqlite:{}/dwh.db", home.path().display()), server.url()] {

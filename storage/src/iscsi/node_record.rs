@@ -6,7 +6,7 @@ use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
-use crate::error::refused;
+use crate::error::reject;
 use crate::system::{System, entries};
 use crate::{At, Result};
 
@@ -20,7 +20,7 @@ pub(super) fn set_password(system: &System, target: &str, placeholder: &str, pas
     // A record has one value per line, and its parser strips whitespace.
     let is_storable = password.trim() == password && !password.contains(char::is_control);
     if !is_storable || !(1..=PASSWORD_BYTES_MAX).contains(&password.len()) {
-        return refused(format!(
+        return reject(format!(
             "open-iscsi cannot store the CHAP password; use 1 to {PASSWORD_BYTES_MAX} bytes, without control characters \
              and without spaces at either end"
         ));
@@ -39,7 +39,7 @@ pub(super) fn set_password(system: &System, target: &str, placeholder: &str, pas
     }
     match is_set {
         true => Ok(()),
-        false => refused(format!(
+        false => reject(format!(
             "cannot set the CHAP password: the node record of {target} is neither below {}; link the directory that \
              this host's open-iscsi uses to one of them",
             DATABASES.join(" nor below ")
@@ -47,7 +47,8 @@ pub(super) fn set_password(system: &System, target: &str, placeholder: &str, pas
     }
 }
 
-/// Atomically, because iscsiadm may be reading for another portal. It would take a temporary file in `nodes` for a record.
+/// Replaces the record atomically, because iscsiadm may be reading it for another portal. The temporary file is outside
+/// `nodes`, where iscsiadm would parse it as a record.
 fn replace(database: &Path, record: &Path, text: &str) -> Result {
     let temporary = database.join(format!(".quorate-{}", uuid::Uuid::new_v4()));
     let file = File::options().write(true).create_new(true).mode(0o600).open(&temporary);

@@ -122,7 +122,7 @@ fn an_existing_session_needs_no_password() {
     let host = FakeHost::new("session 1 2001:0db8:0000:0000:0000:0000:0000:0001 3260");
     let portal = "[2001:db8::1]:3260,192.0.2.2:3260".to_owned();
     let target = Iscsi { portal, target: "iqn.a".to_owned(), user: Some("lab".to_owned()) };
-    let sessions = log_in(&host.system, &target, &|| refused("no leader")).unwrap();
+    let sessions = log_in(&host.system, &target, &|| reject("no leader")).unwrap();
     assert_eq!(sessions.iter().map(Session::portal).collect::<Vec<_>>(), ["[2001:db8::1]:3260".parse().ok()]);
 }
 

@@ -11,7 +11,7 @@ fn volume_on(slave: &str) -> (FakeHost, Mapper) {
         "disk sda naa.1; dm dm-0 mpatha mpath-31 8388608 sda; dm dm-1 q_{VOLUME} '' 8192 {slave}"
     ));
     host.program("dmsetup", "cat >>tables");
-    let mapper = Mapper { system: host.system.clone(), prefix: "q_".to_owned(), wanted: BTreeMap::new() };
+    let mapper = Mapper { system: host.system.clone(), prefix: "q_".to_owned(), last_requested: BTreeMap::new() };
     (host, mapper)
 }
 

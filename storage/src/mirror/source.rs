@@ -12,7 +12,7 @@ use statemachine::storage::{MIB, size_in_words};
 
 use super::wire::{DATA_MAX, Frame, unexpected};
 use crate::direct::Direct;
-use crate::error::refused;
+use crate::error::reject;
 use crate::{At, Result};
 
 /// The unit in which holes and zeros are detected.
@@ -88,7 +88,7 @@ fn send_rounds(
         // Before the dirty ranges are taken, so that the last round has every write.
         let is_last = is_synchronized && guest.has_stopped()?;
         let bytes_per_second = limits.bytes_per_second.filter(|_| !is_synchronized);
-        let mut round = Round { stream, began: Instant::now(), bytes: 0, bytes_per_second };
+        let mut round = Round { stream, started: Instant::now(), bytes: 0, bytes_per_second };
         for (index, file) in files.iter().enumerate() {
             let ranges = match &file.changes {
                 Changes::Logged(disk) if !is_first => guest.take_dirty(disk)?,
@@ -109,7 +109,7 @@ fn send_rounds(
             is_synchronized = true;
             Frame::Synchronized.write(stream, &[])?;
         } else if !is_synchronized && !is_first && convergence.has_stalled(bytes) {
-            return refused(format!(
+            return reject(format!(
                 "the guest writes its disks faster than they can be copied: each round still has {} and takes {:.1} s; \
                  migrate it when it writes less, or raise `--migrate-bandwidth` or `--migrate-downtime`",
                 size_in_words(bytes),
@@ -139,14 +139,14 @@ impl Convergence {
 
 struct Round<'a, S> {
     stream: &'a mut S,
-    began: Instant,
+    started: Instant,
     bytes: u64,
     bytes_per_second: Option<u64>,
 }
 
 impl<S: Read + Write> Round<'_, S> {
     fn send_file(&mut self, file: usize, source: &SourceFile, ranges: Vec<Range<u64>>) -> Result {
-        // The vmm writes with O_DIRECT, so a cached page could be stale.
+        // The VMM writes with O_DIRECT, so a cached page could be stale.
         let (path, data) = (&source.path, Direct::open(&source.path, false)?);
         let (holes, bytes) = (File::open(path).at("open", path)?, data.bytes()?);
         Frame::Length { file, bytes }.write(self.stream, &[])?;
@@ -187,7 +187,7 @@ impl<S: Read + Write> Round<'_, S> {
         }
         if let Some(limit) = self.bytes_per_second {
             let due = Duration::from_secs_f64(self.bytes as f64 / limit.max(1) as f64);
-            std::thread::sleep(due.saturating_sub(self.began.elapsed()));
+            std::thread::sleep(due.saturating_sub(self.started.elapsed()));
         }
         Ok(())
     }
@@ -196,7 +196,7 @@ impl<S: Read + Write> Round<'_, S> {
     fn finish(self) -> Result<(u64, Duration)> {
         Frame::EndOfRound.write(self.stream, &[])?;
         match Frame::read(self.stream, &mut Vec::new())? {
-            Frame::Synced => Ok((self.bytes, self.began.elapsed())),
+            Frame::Synced => Ok((self.bytes, self.started.elapsed())),
             _ => unexpected(),
         }
     }

@@ -9,7 +9,7 @@ use rustix::fs::{Advice, FallocateFlags, fadvise, fallocate};
 use statemachine::storage::{MIB, Progress, StoredDisk, VolumeCopy};
 
 use super::wire::{DATA_MAX, Frame, unexpected};
-use crate::error::refused;
+use crate::error::reject;
 use crate::{At, Result, store};
 
 /// Bounds the dirty page cache, and with it the time that the source waits for a sync.
@@ -69,7 +69,7 @@ pub fn receive(stream: &mut (impl Read + Write), files: &[TargetFile], observer:
                 progress = Progress::default();
             }
             Frame::Complete if !is_first_round && copies.iter().all(|copy| copy.unsynced_bytes == 0) => return Ok(()),
-            Frame::Failed(why) => return refused(format!("the source host cannot send the disks: {why}")),
+            Frame::Failed(why) => return reject(format!("the source host cannot send the disks: {why}")),
             _ => return unexpected(),
         }
     }
@@ -84,8 +84,8 @@ struct Copy<'a> {
 
 impl<'a> Copy<'a> {
     fn create(target: &'a TargetFile) -> Result<Copy<'a>> {
-        let file = store::make_file(&target.path)?;
-        store::sync_name(&target.path).map(|()| Copy { target, file, bytes: 0, unsynced_bytes: 0 })
+        let file = store::create_file(&target.path)?;
+        store::sync_parent(&target.path).map(|()| Copy { target, file, bytes: 0, unsynced_bytes: 0 })
     }
 
     fn contains(&self, offset: u64, len: u64) -> bool {
@@ -158,7 +158,7 @@ fn rename_backing_file(start: &mut [u8], parent: VolumeCopy) -> Result {
     match place().and_then(|place| start.get_mut(place)).filter(|name| **name == *old.as_bytes()) {
         Some(name) => name.copy_from_slice(new.as_bytes()),
         None => {
-            return refused(format!(
+            return reject(format!(
                 "a layer's qcow2 header does not name its parent {old}; run `qemu-img info` on `quorate disk paths`"
             ));
         }

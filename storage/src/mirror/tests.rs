@@ -13,7 +13,7 @@ use statemachine::storage::{MIB, Progress, VolumeCopy, VolumeId};
 use uuid::Uuid;
 
 use super::*;
-use crate::error::refused;
+use crate::error::reject;
 use crate::{Error, Result};
 
 const CHUNK: u64 = 64 << 10;
@@ -22,7 +22,7 @@ const LIMITS: Limits = Limits { downtime: Duration::ZERO, bytes_per_second: None
 /// Offset, length and fill byte. Fill 0 writes zeros, and fill 1 punches a hole.
 type Change = (u64, u64, u8);
 
-/// Makes the next batch of changes each time that the source looks whether it has stopped, and stops after the last.
+/// Applies the next batch of changes each time the source checks whether it has stopped, and stops after the last.
 struct Guest {
     files: Vec<PathBuf>,
     batches: Vec<Vec<Change>>,
@@ -65,7 +65,7 @@ struct Domain {
 
 impl Observer for Domain {
     fn check_space(&self, bytes: u64) -> Result {
-        if bytes > self.free_bytes { refused("no space") } else { Ok(()) }
+        if bytes > self.free_bytes { reject("no space") } else { Ok(()) }
     }
 
     fn progress(&self, _: Progress) -> Result {

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use statemachine::codec;
 use statemachine::storage::MIB;
 
-use crate::error::refused;
+use crate::error::reject;
 use crate::{Error, Result};
 
 /// The largest payload.
@@ -78,5 +78,5 @@ impl Frame {
 }
 
 pub(super) fn unexpected<T>() -> Result<T> {
-    refused("the other host sent an invalid frame in the copy of the disks; check that both run the same release")
+    reject("the other host sent an invalid frame in the copy of the disks; check that both run the same release")
 }

@@ -1,4 +1,5 @@
-//! oVirt's volumes and definitions as a description of ours. What is not in it is never touched, and the notes say what that is.
+//! Converts oVirt's volumes and VM definitions to a Quorate description. Anything left out is never modified, and is
+//! listed in the notes.
 
 use std::collections::BTreeMap;
 use std::io::Read;
@@ -11,7 +12,7 @@ use statemachine::storage::{
     StoredDisk, Template, TemplateId, VolumeId, size_in_words,
 };
 
-use super::layout::{Domain, Place, Volume};
+use super::layout::{Domain, Location, Volume};
 use super::ovf::{self, Machine};
 
 const STORE_MAX: u64 = 256 << 20;
@@ -21,7 +22,7 @@ pub(super) fn describe(domain: &Domain) -> (Description, Vec<String>) {
     let machines = machines(domain, &mut notes);
     let (mut volumes, mut disks) = (BTreeMap::new(), BTreeMap::new());
     let mut tops: BTreeMap<DiskId, Vec<(VolumeId, &Volume)>> = BTreeMap::new();
-    for (id, volume) in domain.volumes.iter().filter(|(_, it)| it.says("VOLTYPE") != "INTERNAL" && !is_store(it)) {
+    for (id, volume) in domain.volumes.iter().filter(|(_, it)| it.value("VOLTYPE") != "INTERNAL" && !is_ovf_store(it)) {
         tops.entry(volume.stored.disk).or_default().push((*id, volume));
     }
     for (id, tops) in tops {
@@ -31,7 +32,7 @@ pub(super) fn describe(domain: &Domain) -> (Description, Vec<String>) {
                 disks.insert(id, disk);
                 volumes.extend(chain.into_iter().map(|(id, volume)| (id, volume.stored.clone())));
             }
-            Err(why) => notes.push(format!("disk {id} stays behind: {why}")),
+            Err(why) => notes.push(format!("disk {id} is not imported: {why}")),
         }
     }
     let mut rest = Vec::new();
@@ -49,7 +50,7 @@ pub(super) fn describe(domain: &Domain) -> (Description, Vec<String>) {
     let name = domain.keys.get("DESCRIPTION").cloned().unwrap_or_default();
     let description = Description { name, layout: domain.store.layout.clone(), items };
     let merged = description.disks_to_merge().into_iter();
-    notes.extend(merged.map(|disk| format!("disk {disk:?} has snapshots that no OVF names; they are merged")));
+    notes.extend(merged.map(|disk| format!("disk {disk:?} has snapshots that are in no OVF; they are merged")));
     (description, notes)
 }
 
@@ -85,38 +86,43 @@ fn drop_outdated_snapshots(machine: &mut Machine, disks: &BTreeMap<DiskId, Store
     }
 }
 
-fn about(volume: &Volume) -> Value {
-    serde_json::from_str(volume.says("DESCRIPTION")).unwrap_or_default()
+fn description_json(volume: &Volume) -> Value {
+    serde_json::from_str(volume.value("DESCRIPTION")).unwrap_or_default()
 }
 
-fn is_store(volume: &Volume) -> bool {
-    volume.says("DISKTYPE") == "OVFS" || about(volume)["Disk Description"] == "OVF_STORE"
+fn is_ovf_store(volume: &Volume) -> bool {
+    volume.value("DISKTYPE") == "OVFS" || description_json(volume)["Disk Description"] == "OVF_STORE"
 }
 
-/// Of the newest store that is whole.
+/// Reads the VMs and templates from the newest intact OVF_STORE.
 fn machines(domain: &Domain, notes: &mut Vec<String>) -> Vec<Machine> {
-    // "Tue Mar 5 14:02:11 CET 2024". All of them are in one zone.
-    let written = |about: &Value| {
-        let [_, month, day, time, _, year] = about["Last Updated"].as_str()?.split_whitespace().collect::<Vec<_>>()[..]
+    // "Tue Mar 5 14:02:11 CET 2024". All stores use the same time zone.
+    let written = |description_json: &Value| {
+        let [_, month, day, time, _, year] =
+            description_json["Last Updated"].as_str()?.split_whitespace().collect::<Vec<_>>()[..]
         else {
             return None;
         };
         jiff::civil::DateTime::strptime("%Y %b %d %H:%M:%S", format!("{year} {month} {day} {time}")).ok()
     };
     let mut stores: Vec<_> =
-        domain.volumes.values().filter(|it| is_store(it)).map(|it| (about(it), &it.place)).collect();
-    stores.sort_by_key(|(about, _)| std::cmp::Reverse((about["Updated"] == true, written(about))));
-    let Some(files) = stores.iter().find_map(|(about, place)| unpack(domain, place, about["Size"].as_u64()?)) else {
-        notes.push("no OVF_STORE can be read, so the disks come without their VMs".to_owned());
+        domain.volumes.values().filter(|it| is_ovf_store(it)).map(|it| (description_json(it), &it.location)).collect();
+    stores.sort_by_key(|(description_json, _)| {
+        std::cmp::Reverse((description_json["Updated"] == true, written(description_json)))
+    });
+    let Some(files) =
+        stores.iter().find_map(|(description_json, place)| unpack(domain, place, description_json["Size"].as_u64()?))
+    else {
+        notes.push("no OVF_STORE is readable, so the disks are imported without their VMs".to_owned());
         return Vec::new();
     };
     let read = |(id, text): (uuid::Uuid, String)| {
-        ovf::read(id, &text).map_err(|why| notes.push(format!("vm {id} stays behind: {why}"))).ok()
+        ovf::read(id, &text).map_err(|why| notes.push(format!("VM {id} is not imported: {why}"))).ok()
     };
     files.into_iter().filter_map(read).collect()
 }
 
-fn unpack(domain: &Domain, place: &Place, bytes: u64) -> Option<Vec<(uuid::Uuid, String)>> {
+fn unpack(domain: &Domain, place: &Location, bytes: u64) -> Option<Vec<(uuid::Uuid, String)>> {
     let tar = domain.bytes(place, 0, bytes.min(STORE_MAX)).ok()?;
     let (mut files, mut has_any) = (Vec::new(), false);
     for entry in tar::Archive::new(&tar[..]).entries().ok()? {
@@ -139,28 +145,28 @@ fn disk<'a>(
     let [(top, leaf)] = *tops else {
         return Err("it has a snapshot in preview; commit or undo that in oVirt".to_owned());
     };
-    let content = match leaf.says("DISKTYPE") {
+    let content = match leaf.value("DISKTYPE") {
         "DATA" | "1" | "2" => DiskContent::Data,
         "ISOF" if leaf.stored.allocation != Allocation::Thin => DiskContent::Iso,
-        other => return Err(format!("it is of type {other:?}: memory, or the engine's own")),
+        other => return Err(format!("its content type {other:?} is a memory image or internal to the engine")),
     };
     let (mut chain, mut next): (Chain<'a>, _) = (Vec::new(), Some(top));
     while let Some(at) = next {
         let volume = domain.volumes.get(&at).filter(|_| chain.len() <= vmm_control::disk::MAX_BACKING_IMAGES);
         let volume = volume.ok_or("a layer is missing, or it has more than 33")?;
-        if volume.says("LEGALITY") != "LEGAL" || volume.stored.disk != id && volume.says("VOLTYPE") != "SHARED" {
-            return Err(format!("volume {at} is illegal, or is another disk's"));
+        if volume.value("LEGALITY") != "LEGAL" || volume.stored.disk != id && volume.value("VOLTYPE") != "SHARED" {
+            return Err(format!("volume {at} is illegal, or belongs to another disk"));
         }
         if domain.backing_name(volume)?.is_some() != volume.stored.parent.is_some() {
-            return Err(format!("the header of volume {at} and its metadata differ about its parent"));
+            return Err(format!("the header and the metadata of volume {at} disagree about its parent"));
         }
         chain.push((at, volume));
         next = volume.stored.parent;
     }
-    let name = chain.iter().filter(|(_, it)| it.stored.disk == id).find_map(|(_, it)| alias(&about(it)));
-    // Others lie on it, so nobody may write it, whether or not its template is found.
+    let name = chain.iter().filter(|(_, it)| it.stored.disk == id).find_map(|(_, it)| alias(&description_json(it)));
+    // A shared volume backs other disks, so it must be read-only even if its template is not found.
     let owner =
-        if leaf.says("VOLTYPE") == "SHARED" { DiskOwner::Template(TemplateId::default()) } else { DiskOwner::Nobody };
+        if leaf.value("VOLTYPE") == "SHARED" { DiskOwner::Template(TemplateId::default()) } else { DiskOwner::Nobody };
     let name = name.unwrap_or_else(|| "disk".to_owned());
     Ok((
         StoredDisk { name, content, domain: domain.store.id, top: Some(top), shareable: false, wipe: false, owner },
@@ -168,22 +174,23 @@ fn disk<'a>(
     ))
 }
 
-/// The lowest bit of `Enc` says that it is in hexadecimal, as UTF-16.
-fn alias(about: &Value) -> Option<String> {
-    let text = about["DiskAlias"].as_str()?;
-    let flags = about["Enc"].as_u64().or_else(|| about["Enc"].as_str()?.parse().ok()).unwrap_or(0);
+/// Decodes the disk alias. The lowest bit of `Enc` marks it as hex-encoded UTF-16.
+fn alias(description_json: &Value) -> Option<String> {
+    let text = description_json["DiskAlias"].as_str()?;
+    let flags =
+        description_json["Enc"].as_u64().or_else(|| description_json["Enc"].as_str()?.parse().ok()).unwrap_or(0);
     let unit = |digits: &[u8]| Some(u16::from_str_radix(std::str::from_utf8(digits).ok()?, 16).ok()?.swap_bytes());
     let decoded = || String::from_utf16(&text.as_bytes().chunks(4).map(unit).collect::<Option<Vec<_>>>()?).ok();
     Some(decoded().filter(|_| flags & 1 == 1).unwrap_or_else(|| text.to_owned()))
 }
 
 impl Domain {
-    /// What an image's header names. It is compared, and never followed.
+    /// The backing file name in an image's header. It is only compared, never opened.
     pub(super) fn backing_name(&self, volume: &Volume) -> Result<Option<String>, String> {
         let name = match volume.stored.allocation {
             Allocation::Thin => self.header(volume).map(|header| header.backing_name),
             // Read only to find a volume that is missing.
-            Allocation::Sparse | Allocation::Preallocated => self.bytes(&volume.place, 0, 512).map(|_| None),
+            Allocation::Sparse | Allocation::Preallocated => self.bytes(&volume.location, 0, 512).map(|_| None),
         };
         name.map_err(|why| why.to_string())
     }
@@ -218,18 +225,18 @@ fn definitions(machine: Machine) -> Vec<Described> {
             Template { name, version, note: String::new(), spec: Arc::new(spec) },
         )];
     }
-    let snapshots = snapshots.into_iter().filter(|moment| !moment.volumes.is_empty()).map(|moment| {
+    let snapshots = snapshots.into_iter().filter(|source| !source.volumes.is_empty()).map(|source| {
         let snapshot = Snapshot {
-            note: moment.text.chars().filter(|sign| !sign.is_control()).take(64).collect(),
-            name: moment.text,
+            note: source.text.chars().filter(|ch| !ch.is_control()).take(64).collect(),
+            name: source.text,
             kind: SnapshotKind::Manual,
-            at_ms: moment.at_ms,
+            at_ms: source.at_ms,
             consistency: Consistency::Crash,
-            spec: Arc::new(moment.spec),
-            volumes: moment.volumes,
+            spec: Arc::new(source.spec),
+            volumes: source.volumes,
             memory: None,
         };
-        Described::Snapshot(VmId(id), moment.id, snapshot)
+        Described::Snapshot(VmId(id), source.id, snapshot)
     });
     std::iter::once(Described::Vm { id: VmId(id), name, spec: Arc::new(spec) }).chain(snapshots).collect()
 }

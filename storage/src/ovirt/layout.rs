@@ -1,8 +1,8 @@
-//! Where vdsm keeps things.
+//! Reads the on-disk layout of a VDSM storage domain.
 //!
 //! ```text
 //! files:  <domain>/dom_md/{metadata,ids}    <domain>/images/<disk>/<volume>, and <volume>.meta
-//! LUNs:   tags MDT_<key>=<value> of the group; a logical volume for each volume, whose tag MD_<slot> says where its lines are in `metadata`
+//! LUNs:   VG tags MDT_<key>=<value>; one logical volume per volume, whose tag MD_<slot> is its slot in `metadata`
 //! ```
 
 use std::collections::BTreeMap;
@@ -15,7 +15,7 @@ use statemachine::storage::{Allocation, BlockLayout, DomainId, MIB, StoredVolume
 use vmm_control::image::header;
 
 use crate::direct::Direct;
-use crate::error::refused;
+use crate::error::reject;
 use crate::medium::Medium;
 use crate::store::{self, Store};
 use crate::{Error, Result, lvm};
@@ -28,7 +28,7 @@ const LEASE_MAGIC: [u8; 4] = 0x1221_2010_u32.to_le_bytes();
 pub(super) type Keys = BTreeMap<String, String>;
 
 #[derive(Debug, Clone)]
-pub(super) enum Place {
+pub(super) enum Location {
     File(PathBuf),
     Extents(Vec<Extents>),
 }
@@ -37,19 +37,19 @@ pub(super) enum Place {
 pub(super) struct Volume {
     pub(super) stored: StoredVolume,
     pub(super) keys: Keys,
-    pub(super) place: Place,
+    pub(super) location: Location,
 }
 
 pub struct Domain {
     pub(super) store: Store,
     pub(super) keys: Keys,
     pub(super) volumes: BTreeMap<VolumeId, Volume>,
-    /// sanlock's leases of the hosts.
-    ids: Place,
+    /// The sanlock host leases.
+    ids: Location,
     pub(super) group: Option<lvm::Group>,
 }
 
-/// `KEY=VALUE`, until a line `EOF`.
+/// Parses `KEY=VALUE` lines up to the line `EOF`.
 fn keys(bytes: &[u8]) -> Keys {
     let text = String::from_utf8_lossy(bytes.split(|byte| *byte == 0).next().unwrap_or_default()).into_owned();
     let pairs = text.lines().take_while(|line| *line != "EOF").filter_map(|line| line.split_once('='));
@@ -58,8 +58,8 @@ fn keys(bytes: &[u8]) -> Keys {
 
 /// In a tag, `&32&` is a space.
 fn unescaped(tag: &str) -> String {
-    let sign = |code: &str| code.parse().ok().and_then(char::from_u32).map(String::from).unwrap_or_default();
-    tag.split('&').enumerate().map(|(at, part)| if at % 2 == 0 { part.to_owned() } else { sign(part) }).collect()
+    let decode = |code: &str| code.parse().ok().and_then(char::from_u32).map(String::from).unwrap_or_default();
+    tag.split('&').enumerate().map(|(at, part)| if at % 2 == 0 { part.to_owned() } else { decode(part) }).collect()
 }
 
 pub(crate) fn ids_in(directory: &Path) -> Result<Vec<DomainId>> {
@@ -70,7 +70,7 @@ pub(crate) fn ids_in(directory: &Path) -> Result<Vec<DomainId>> {
 }
 
 impl Volume {
-    pub(super) fn says(&self, key: &str) -> &str {
+    pub(super) fn value(&self, key: &str) -> &str {
         self.keys.get(key).map_or("", String::as_str)
     }
 
@@ -80,7 +80,7 @@ impl Volume {
         number("CAP").or_else(|| number("SIZE")?.checked_mul(512)).unwrap_or(0)
     }
 
-    fn of(domain: DomainId, keys: Keys, place: Place) -> Option<Volume> {
+    fn of(domain: DomainId, keys: Keys, location: Location) -> Option<Volume> {
         let stored = StoredVolume {
             domain,
             disk: keys.get("IMAGE")?.parse().ok()?,
@@ -92,19 +92,19 @@ impl Volume {
                 _ => return None,
             },
             bytes: Volume::declared_bytes(&keys),
-            extents: if let Place::Extents(extents) = &place { extents.clone() } else { Vec::new() },
+            extents: if let Location::Extents(extents) = &location { extents.clone() } else { Vec::new() },
             wipe: false,
         };
         // A guest saw the whole logical volume, and may have put its partition table at the end.
-        let seen = if stored.allocation == Allocation::Thin { 0 } else { extents::bytes(&stored.extents) };
+        let visible_bytes = if stored.allocation == Allocation::Thin { 0 } else { extents::bytes(&stored.extents) };
         let is_leaf = keys.get("VOLTYPE").is_some_and(|kind| kind == "LEAF");
         Some(Volume {
             stored: StoredVolume {
-                bytes: stored.bytes.max(if is_leaf || stored.bytes == 0 { seen } else { 0 }),
+                bytes: stored.bytes.max(if is_leaf || stored.bytes == 0 { visible_bytes } else { 0 }),
                 ..stored
             },
             keys,
-            place,
+            location,
         })
     }
 }
@@ -121,8 +121,9 @@ impl Domain {
         }
         match (domain.keys.get("CLASS").map(String::as_str), domain.keys.get("VERSION").map(String::as_str)) {
             (Some("Data"), Some("3" | "4" | "5")) => Ok(domain),
-            _ => refused(
-                "this domain of oVirt is no data domain of version 3 to 5; ISO images and exports go in by `quorate disk upload`",
+            _ => reject(
+                "this oVirt domain is not a data domain of version 3 to 5; add ISO images and exported disks with \
+                 `quorate disk upload`",
             ),
         }
     }
@@ -130,16 +131,16 @@ impl Domain {
     /// The virtual size of the image itself. `None` for a raw logical volume, and for an unreadable image, whose disk is
     /// left out later.
     pub(super) fn image_bytes(&self, volume: &Volume) -> Option<u64> {
-        match (volume.stored.allocation, &volume.place) {
+        match (volume.stored.allocation, &volume.location) {
             (Allocation::Thin, _) => self.header(volume).ok().map(|header| header.size),
-            (_, Place::File(path)) => Some(path.symlink_metadata().ok()?.len().next_multiple_of(512)),
-            (_, Place::Extents(_)) => None,
+            (_, Location::File(path)) => Some(path.symlink_metadata().ok()?.len().next_multiple_of(512)),
+            (_, Location::Extents(_)) => None,
         }
     }
 
-    /// Of a qcow2 volume.
+    /// Parses the header of a qcow2 volume.
     pub(super) fn header(&self, volume: &Volume) -> Result<header::Header> {
-        let start = self.bytes(&volume.place, 0, 64 << 10)?;
+        let start = self.bytes(&volume.location, 0, 64 << 10)?;
         header::parse(Path::new("a layer"), &start, 1 << 56).map_err(|why| Error::Refused(why.to_string()))
     }
 
@@ -147,12 +148,12 @@ impl Domain {
         let id = match ids_in(directory)?[..] {
             [id] => id,
             [] => {
-                return refused("there is no storage domain, of Quorate or of oVirt; `quorate storage add` makes one");
+                return reject(
+                    "no Quorate or oVirt storage domain was found; create one with `quorate storage create`",
+                );
             }
             _ => {
-                return refused(
-                    "there are several domains of oVirt in this directory; move each to a directory of its own",
-                );
+                return reject("this directory contains several oVirt domains; move each to a separate directory");
             }
         };
         let root = directory.join(id.to_string());
@@ -160,11 +161,14 @@ impl Domain {
             |path: PathBuf| Ok::<_, Error>(keys(&Direct::open(&store::regular(path)?, false)?.read(0, 64 << 10)?));
         let mut volumes = BTreeMap::new();
         for disk in store::list(&root.join("images"))?.iter().filter(|name| name.parse::<uuid::Uuid>().is_ok()) {
-            let folder = root.join("images").join(disk);
-            for name in store::list(&folder)?.iter().filter_map(|name| name.strip_suffix(".meta")) {
-                let volume =
-                    Volume::of(id, keys_of(folder.join(format!("{name}.meta")))?, Place::File(folder.join(name)));
-                // A template's volume is in each disk that lies on it, too.
+            let image_dir = root.join("images").join(disk);
+            for name in store::list(&image_dir)?.iter().filter_map(|name| name.strip_suffix(".meta")) {
+                let volume = Volume::of(
+                    id,
+                    keys_of(image_dir.join(format!("{name}.meta")))?,
+                    Location::File(image_dir.join(name)),
+                );
+                // A template's volume also appears in the directory of each disk that is based on it.
                 volumes.extend(name.parse::<VolumeId>().ok().zip(volume));
             }
         }
@@ -173,17 +177,17 @@ impl Domain {
             store,
             keys: keys_of(root.join("dom_md/metadata"))?,
             volumes,
-            ids: Place::File(root.join("dom_md/ids")),
+            ids: Location::File(root.join("dom_md/ids")),
             group: None,
         })
     }
 
     fn of_group(medium: &Medium, group: lvm::Group) -> Result<Domain> {
         let foreign =
-            || Error::Refused(format!("volume group {:?} is no storage domain, of Quorate or of oVirt", group.name));
+            || Error::Refused(format!("volume group {:?} is not a Quorate or oVirt storage domain", group.name));
         let id = group.name.parse().map_err(|_| foreign())?;
         let special =
-            |name: &str| group.volumes.get(name).map(|it| Place::Extents(it.extents.clone())).ok_or_else(foreign);
+            |name: &str| group.volumes.get(name).map(|it| Location::Extents(it.extents.clone())).ok_or_else(foreign);
         let lines: Vec<_> = group.tags.iter().filter_map(|tag| tag.strip_prefix("MDT_")).map(unescaped).collect();
         let store = Store {
             id,
@@ -200,23 +204,23 @@ impl Domain {
         let (metadata, is_5) = (special("metadata")?, domain.keys.get("VERSION").is_some_and(|version| version == "5"));
         for (name, logical) in &group.volumes {
             let slot = logical.tags.iter().find_map(|tag| tag.strip_prefix("MD_")?.parse::<u32>().ok()).map(u64::from);
-            let is_half =
+            let is_incomplete =
                 logical.tags.iter().any(|tag| tag == "OVIRT_VOL_INITIALIZING" || tag.starts_with("IU__remove_me"));
-            let (Ok(volume), Some(slot), false) = (name.parse::<VolumeId>(), slot, is_half) else { continue };
+            let (Ok(volume), Some(slot), false) = (name.parse::<VolumeId>(), slot, is_incomplete) else { continue };
             let lines = domain.bytes(&metadata, if is_5 { MIB + slot * 8192 } else { slot * 512 }, 512)?;
-            domain
-                .volumes
-                .extend(Volume::of(id, keys(&lines), Place::Extents(logical.extents.clone())).map(|it| (volume, it)));
+            domain.volumes.extend(
+                Volume::of(id, keys(&lines), Location::Extents(logical.extents.clone())).map(|it| (volume, it)),
+            );
         }
         Ok(Domain { group: Some(group), ..domain })
     }
 
-    pub(super) fn bytes(&self, place: &Place, offset: u64, len: u64) -> Result<Vec<u8>> {
-        let extents = match place {
-            Place::File(path) => {
+    pub(super) fn bytes(&self, location: &Location, offset: u64, len: u64) -> Result<Vec<u8>> {
+        let extents = match location {
+            Location::File(path) => {
                 return Direct::open(&store::regular(path.clone())?, false)?.read(offset, len as usize);
             }
-            Place::Extents(extents) => extents,
+            Location::Extents(extents) => extents,
         };
         let mut bytes = Vec::new();
         for piece in self.store.pieces(extents, offset + len)?.iter().filter(|piece| piece.at + piece.bytes > offset) {
@@ -226,8 +230,8 @@ impl Domain {
         Ok(bytes)
     }
 
-    /// oVirt has a template's volume under one id on several domains. Each but the first gets its own.
-    /// Returns whether a header has to change for that.
+    /// oVirt uses one ID for the copies of a template's volume on several domains. Gives each copy after the first a
+    /// new ID. Returns whether that requires changing an image header.
     pub(super) fn rename_copies(&mut self, state: &State) -> bool {
         let id = self.store.id;
         let own = |volume: VolumeId| match state.volumes.get(&volume) {
@@ -240,7 +244,7 @@ impl Domain {
         renames_parent
     }
 
-    /// Takes a minute where a host has a lease, and none renews it.
+    /// Fails if an oVirt host still renews its sanlock lease. Takes a minute if a lease exists but is not renewed.
     pub fn check_no_host(&self) -> Result {
         let stamps = || -> Result<Vec<Vec<u8>>> {
             let ids = self.bytes(&self.ids, 0, 8 * MIB)?;
@@ -251,8 +255,9 @@ impl Domain {
         for _ in (0..WATCHED_SECONDS).filter(|_| !before.is_empty()) {
             std::thread::sleep(Duration::from_secs(1));
             if stamps()? != before {
-                return refused(
-                    "a host of oVirt renews its lease on this domain, and may run its VMs; put the domain into maintenance there, and detach it",
+                return reject(
+                    "an oVirt host still renews its lease on this domain and may be running its VMs; put the domain \
+                     into maintenance in oVirt and detach it",
                 );
             }
         }

@@ -1,7 +1,7 @@
-//! Data domains of oVirt 4 and of Oracle Linux Virtualization Manager: read as they lie, then taken over without a copy.
+//! Imports data domains of oVirt 4 and Oracle Linux Virtualization Manager in place, without copying data.
 //!
-//! [`layout`] finds the volumes on files or in a volume group, [`ovf`] reads what the engine has left of its VMs, [`describe`] makes our
-//! description of both, and [`take_over`] is the only one that writes.
+//! [`layout`] finds the volumes in files or in a volume group, [`ovf`] parses the engine's VM definitions, [`describe`]
+//! converts both to a Quorate description, and [`take_over`] is the only module that writes.
 
 mod describe;
 mod layout;
@@ -16,7 +16,7 @@ use crate::Result;
 use crate::import::Found;
 use crate::medium::Medium;
 
-pub(crate) fn look(medium: &Medium, state: &State) -> Result<Found> {
+pub(crate) fn scan(medium: &Medium, state: &State) -> Result<Found> {
     let mut domain = Domain::read(medium)?;
     let changes_headers = domain.rename_copies(state);
     let (description, mut notes) = describe::describe(&domain);
@@ -30,7 +30,7 @@ pub(crate) fn look(medium: &Medium, state: &State) -> Result<Found> {
     Ok(Found { store: domain.store.clone(), description, generation: 0, is_attached, notes, ovirt: Some(domain) })
 }
 
-/// An id that is the same at each import.
+/// Derives a deterministic ID, which is the same in every import.
 fn derived(of: uuid::Uuid, purpose: &[u8]) -> uuid::Uuid {
     let hash = blake3::hash(&[of.as_bytes(), purpose].concat());
     uuid::Builder::from_custom_bytes(*hash.as_bytes().first_chunk().unwrap_or(&[0; 16])).into_uuid()

@@ -1,4 +1,5 @@
-//! The definitions in an OVF_STORE. They look like OVF and are the engine's own: ids, snapshots and layers, which no export has.
+//! Parses the VM and template definitions in an OVF_STORE. They use the engine's own variant of OVF, with IDs,
+//! snapshots and layers that no export has.
 
 use std::collections::BTreeMap;
 
@@ -12,10 +13,10 @@ use uuid::Uuid;
 pub(super) struct Machine {
     pub(super) id: Uuid,
     pub(super) name: String,
-    /// Of a template.
+    /// The template version. `None` for a VM.
     pub(super) version: Option<u32>,
     pub(super) spec: VmSpec,
-    pub(super) snapshots: Vec<Moment>,
+    pub(super) snapshots: Vec<OvfSnapshot>,
     /// The top of each disk.
     pub(super) active: BTreeMap<DiskId, VolumeId>,
     /// Disks with "wipe after delete".
@@ -23,7 +24,7 @@ pub(super) struct Machine {
     pub(super) notes: Vec<String>,
 }
 
-pub(super) struct Moment {
+pub(super) struct OvfSnapshot {
     pub(super) id: SnapshotId,
     pub(super) text: String,
     pub(super) at_ms: u64,
@@ -35,7 +36,7 @@ fn all<'a, 'i>(node: Node<'a, 'i>, name: &'static str) -> impl Iterator<Item = N
     node.descendants().filter(move |it| it.tag_name().name() == name)
 }
 
-/// Of a child, or else of an attribute, whatever its namespace.
+/// The text of the child element `name`, or else the attribute's value, in any namespace.
 fn value<'a>(node: Node<'a, '_>, name: &str) -> &'a str {
     let child = node.children().find(|it| it.tag_name().name() == name).and_then(|it| it.text());
     child.or_else(|| node.attributes().find(|it| it.name() == name).map(|it| it.value())).unwrap_or_default().trim()
@@ -70,16 +71,16 @@ pub(super) fn read(id: Uuid, text: &str) -> Result<Machine, String> {
             .ok()
             .and_then(|bytes| String::from_utf8(bytes).ok());
         let then = then.and_then(|text| spec(id, Document::parse(&text).ok()?.root_element(), &mut Vec::new()).ok());
-        let made = jiff::civil::DateTime::strptime("%Y/%m/%d %H:%M:%S", value(snapshot, "CreationDate"));
-        let at_ms = made
-            .and_then(|made| jiff::tz::Offset::UTC.to_timestamp(made))
+        let created = jiff::civil::DateTime::strptime("%Y/%m/%d %H:%M:%S", value(snapshot, "CreationDate"));
+        let at_ms = created
+            .and_then(|created| jiff::tz::Offset::UTC.to_timestamp(created))
             .map_or(0, |at| at.as_millisecond().max(0) as u64);
         let text = value(snapshot, "Description").to_owned();
         if !value(snapshot, "Memory").is_empty() {
-            notes.push(format!("snapshot {text:?} comes without its memory, which is QEMU's"));
+            notes.push(format!("snapshot {text:?} is imported without its memory, which is in QEMU's format"));
         }
         let id = value(snapshot, "id").parse().map_err(|_| "a snapshot has no id")?;
-        snapshots.push(Moment { id, text, at_ms, spec: then.unwrap_or_else(|| now.clone()), volumes });
+        snapshots.push(OvfSnapshot { id, text, at_ms, spec: then.unwrap_or_else(|| now.clone()), volumes });
     }
     let version = (!value(content, "TemplateType").is_empty())
         .then(|| value(content, "TemplateVersionNumber").parse().unwrap_or(1));
@@ -93,15 +94,15 @@ pub(super) fn read(id: Uuid, text: &str) -> Result<Machine, String> {
 fn unsupported_settings(content: Node<'_, '_>) -> Vec<String> {
     let flags = [
         ("DeleteProtected", "delete protection is not imported: `quorate vm delete` deletes it with its disks"),
-        ("IsStateless", "it was stateless, and keeps what it writes here"),
+        ("IsStateless", "it was stateless in oVirt, but its writes persist here"),
     ];
     let mut notes: Vec<_> =
         flags.iter().filter(|(name, _)| value(content, name) == "true").map(|(_, note)| (*note).to_owned()).collect();
     let zone = value(content, "TimeZone");
     if !["", "Etc/GMT", "Etc/UTC", "UTC", "Greenwich Standard Time"].contains(&zone) {
         notes.push(format!(
-            "its hardware clock ran in the time zone {zone:?}, and runs in UTC here; set the offset with \
-             `quorate vm change VM --clock-offset +HH:MM`"
+            "its hardware clock ran in the time zone {zone:?}, and runs in UTC here; set the offset with `quorate vm \
+             set VM --clock-offset +HH:MM`"
         ));
     }
     notes
@@ -110,13 +111,13 @@ fn unsupported_settings(content: Node<'_, '_>) -> Vec<String> {
 fn spec(id: Uuid, root: Node<'_, '_>, notes: &mut Vec<String>) -> Result<VmSpec, String> {
     let content = all(root, "Content").next().ok_or("it has no <Content>")?;
     let items = |kind: &'static str| all(content, "Item").filter(move |item| value(*item, "ResourceType") == kind);
-    let cpu = items("3").next().ok_or("it names no processor")?;
+    let cpu = items("3").next().ok_or("it has no CPU definition")?;
     let [sockets, cores, threads] =
         ["num_of_sockets", "cpu_per_socket", "threads_per_cpu"].map(|name| value(cpu, name).parse().unwrap_or(1));
     let topology = Some(Topology { sockets, cores, threads })
         .filter(|it| it.vcpus().is_some_and(|all| (1..=VmSpec::MAX_VCPUS).contains(&all)));
     if topology.is_none() {
-        notes.push(format!("it gets {} vCPUs, the most that a VM has here", VmSpec::MAX_VCPUS));
+        notes.push(format!("it gets {} vCPUs, the maximum for a VM", VmSpec::MAX_VCPUS));
     }
     let declared: Option<u64> = items("4").next().and_then(|item| value(item, "VirtualQuantity").parse().ok());
     let declared =
@@ -125,10 +126,10 @@ fn spec(id: Uuid, root: Node<'_, '_>, notes: &mut Vec<String>) -> Result<VmSpec,
     if memory_mib != declared {
         notes.push(format!("its memory is rounded up from {declared} to {memory_mib} MiB"));
     }
-    // One less than in the engine's API: QEMU's older machine, then Q35 with BIOS, UEFI, Secure Boot.
+    // The values are one less than in the engine's API: i440FX, then Q35 with BIOS, UEFI, Secure Boot.
     let chipset = value(content, "BiosType");
-    let by_uefi = matches!(chipset, "2" | "3");
-    if by_uefi {
+    let is_uefi = matches!(chipset, "2" | "3");
+    if is_uefi {
         notes.push("it gets new UEFI variables and no TPM: its disk needs \\EFI\\BOOT\\BOOTX64.EFI, and BitLocker its recovery key".to_owned());
     }
     let system =
@@ -140,11 +141,11 @@ fn spec(id: Uuid, root: Node<'_, '_>, notes: &mut Vec<String>) -> Result<VmSpec,
         .collect();
     let (disks, nics) = (disks(root, &unplugged, notes), nics(items("10"), notes));
     Ok(VmSpec {
-        machine: if by_uefi { MachineType::QUefi1 } else { MachineType::QBios1 },
+        machine: if is_uefi { MachineType::QUefi1 } else { MachineType::QBios1 },
         vcpus: topology.and_then(|it| it.vcpus()).unwrap_or(VmSpec::MAX_VCPUS),
         cpu: Cpu { topology, ..Cpu::default() },
         memory_mib,
-        uefi_variables: by_uefi.then(|| variables_of(id).path()),
+        uefi_variables: is_uefi.then(|| variables_of(id).path()),
         secure_boot: chipset == "3",
         virtio_transitional: matches!(chipset, "0" | "") && disks.len() + nics.len() <= VmSpec::MAX_TRANSITIONAL,
         os: if is_windows { OsKind::Windows } else { OsKind::default() },
@@ -156,7 +157,7 @@ fn spec(id: Uuid, root: Node<'_, '_>, notes: &mut Vec<String>) -> Result<VmSpec,
     })
 }
 
-/// The one that boots comes first. Each has a `<Disk>` for every layer.
+/// The VM's disks, boot disk first. The OVF has one `<Disk>` per layer.
 fn disks(root: Node<'_, '_>, unplugged: &[&str], notes: &mut Vec<String>) -> Vec<Disk> {
     let is_memory =
         |id: DiskId| all(root, "Memory").any(|memory| memory.text().is_some_and(|text| text.contains(&id.to_string())));
@@ -166,7 +167,7 @@ fn disks(root: Node<'_, '_>, unplugged: &[&str], notes: &mut Vec<String>) -> Vec
     for node in nodes {
         let (alias, interface) = (value(node, "disk-alias"), value(node, "disk-interface"));
         let Some((id, _)) = layer(node).filter(|_| disks.len() < VmSpec::MAX_DISKS - 1) else {
-            notes.push(format!("disk {alias:?} is a direct LUN, or one too many, and is not attached"));
+            notes.push(format!("disk {alias:?} is not attached: it is a direct LUN, or exceeds the disk limit"));
             continue;
         };
         let text = id.to_string();
@@ -177,13 +178,11 @@ fn disks(root: Node<'_, '_>, unplugged: &[&str], notes: &mut Vec<String>) -> Vec
             continue;
         }
         if !interface.starts_with("VirtIO") {
-            notes.push(format!(
-                "disk {alias:?} was {interface:?} and is virtio here, for which its system needs a driver"
-            ));
+            notes.push(format!("disk {alias:?} was {interface:?} and is now virtio; the guest needs a virtio driver"));
         }
         let bus = if interface == "VirtIO_SCSI" { DiskBus::Scsi } else { DiskBus::Virtio };
         let [read_only, shareable] = ["read-only", "shareable"].map(|name| value(node, name) == "true");
-        // The serial that its guest knows, as in /dev/disk/by-id.
+        // Keep the serial number that the guest uses in /dev/disk/by-id.
         disks.push(Disk { bus, read_only, shareable, ..Disk::raw(&text[..20], &id.path()) });
     }
     disks
@@ -197,14 +196,17 @@ fn nics<'a, 'i: 'a>(items: impl Iterator<Item = Node<'a, 'i>>, notes: &mut Vec<S
             (1..=Nic::MAX_BRIDGE_NAME).contains(&network.len()) && names::host(&network.replace('_', "a")).is_ok();
         if !is_bridge || value(item, "Linked") == "false" || nics.len() == VmSpec::MAX_NICS {
             let mac = value(item, "MACAddress");
-            notes.push(format!("card {name:?} ({mac:?}) is left out: its link was down, or its network {network:?} is no name of a bridge"));
+            notes.push(format!(
+                "NIC {name:?} ({mac:?}) is not imported: its link was down, or its network {network:?} is not a \
+                 valid bridge name"
+            ));
             continue;
         }
         if value(item, "ResourceSubType") != "3" {
-            notes.push(format!("card {name:?} is virtio here, for which its system needs a driver"));
+            notes.push(format!("NIC {name:?} is now virtio; the guest needs a virtio driver"));
         }
-        let is_fit = names::device(name).is_ok() && name.len() <= 15 && nics.iter().all(|nic| nic.id != name);
-        let id = if is_fit { name.to_owned() } else { format!("card{number}") };
+        let is_valid_name = names::device(name).is_ok() && name.len() <= 15 && nics.iter().all(|nic| nic.id != name);
+        let id = if is_valid_name { name.to_owned() } else { format!("card{number}") };
         nics.push(Nic { id, bridge: network.to_owned(), mac: value(item, "MACAddress").parse().ok(), slot: None });
     }
     nics

@@ -1,4 +1,4 @@
-//! Makes a domain of oVirt ours. No data moves, and each step can be done again.
+//! Converts an oVirt domain to a Quorate domain in place. No data is copied, and each step is idempotent.
 
 use std::fs;
 use std::io::{ErrorKind, Write};
@@ -7,8 +7,8 @@ use ring::digest;
 use statemachine::SiteId;
 use statemachine::storage::{Described, Description};
 
-use super::layout::{Domain, POOL, Place};
-use crate::error::unless;
+use super::layout::{Domain, Location, POOL};
+use crate::error::ignore_kind;
 use crate::medium::Medium;
 use crate::store::{self, Store};
 use crate::volumes::Volumes;
@@ -17,7 +17,7 @@ use crate::{At, Error, Result, nfs, qemu_img, volume_group};
 const CHECKSUM: &str = "_SHA_CKSUM";
 
 impl Domain {
-    /// The description gets the layout that results.
+    /// Converts the domain, and stores the resulting layout in `description`.
     pub fn take_over(&self, site: SiteId, description: &mut Description, volumes: &Volumes) -> Result<Store> {
         let ids = description
             .items
@@ -25,9 +25,9 @@ impl Domain {
             .filter_map(|item| if let Described::Volume(id, _) = item { Some(id) } else { None });
         let taken: Vec<_> = ids.filter_map(|id| self.volumes.get_key_value(id)).collect();
         let mut store = self.store.clone();
-        store.make_folders()?;
+        store.create_directories()?;
         if let (Medium::Devices(devices), Some(group)) = (&store.medium, &self.group) {
-            store.layout = volume_group::cover(devices)?;
+            store.layout = volume_group::allocate_free_extents(devices)?;
             let others = group
                 .volumes
                 .iter()
@@ -35,15 +35,17 @@ impl Domain {
             let left = others.filter(|(_, logical)| taken.iter().all(|(_, it)| it.stored.extents != logical.extents));
             store.layout.reserved.extend(left.flat_map(|(_, logical)| &logical.extents));
         }
-        // Only now: a domain without room or rights for the above is still oVirt's.
+        // Mark only now, so that the domain stays usable by oVirt if the steps above lack space or permissions.
         self.mark(site)?;
         volumes.admit(store.clone());
         for (id, volume) in taken {
-            if let (Place::File(old), Some(new)) = (&volume.place, store.file(*id)) {
-                nfs::or_as_ovirt(|| unless(ErrorKind::AlreadyExists, fs::hard_link(old, &new).at("create", &new)))?;
-                store::sync_name(&new)?;
+            if let (Location::File(old), Some(new)) = (&volume.location, store.file(*id)) {
+                nfs::or_as_ovirt(|| {
+                    ignore_kind(ErrorKind::AlreadyExists, fs::hard_link(old, &new).at("create", &new))
+                })?;
+                store::sync_parent(&new)?;
             }
-            // Old images say `../<disk>/<volume>`.
+            // Old images have the backing file name `../<disk>/<volume>`.
             if let Some((parent, under)) = volume.stored.parent.and_then(|parent| self.volumes.get_key_value(&parent))
                 && self.backing_name(volume).map_err(Error::Refused)? != Some(parent.to_string())
             {
@@ -58,14 +60,15 @@ impl Domain {
         Ok(store)
     }
 
-    /// To oVirt it belongs to another data center from here on.
+    /// Sets the pool ID, so that oVirt treats the domain as attached to another data center.
     fn mark(&self, site: SiteId) -> Result {
         let mut keys = self.keys.clone();
         keys.remove(CHECKSUM);
         keys.insert(POOL.to_owned(), site.to_string());
         let mut lines: Vec<String> = keys.iter().map(|(key, value)| format!("{key}={value}")).collect();
-        let sum = crate::hex(digest::digest(&digest::SHA1_FOR_LEGACY_USE_ONLY, lines.concat().as_bytes()).as_ref());
-        lines.push(format!("{CHECKSUM}={sum}\n"));
+        let checksum =
+            crate::hex(digest::digest(&digest::SHA1_FOR_LEGACY_USE_ONLY, lines.concat().as_bytes()).as_ref());
+        lines.push(format!("{CHECKSUM}={checksum}\n"));
         match (&self.store.medium, &self.group) {
             _ if self.keys.get(POOL) == keys.get(POOL) => Ok(()),
             (Medium::Devices(devices), Some(group)) => {
@@ -73,22 +76,23 @@ impl Domain {
                     .tags
                     .iter()
                     .filter(|tag| [POOL, CHECKSUM].iter().any(|key| tag.starts_with(&format!("MDT_{key}="))));
-                let new = [format!("--addtag=MDT_{POOL}={site}"), format!("--addtag=MDT_{CHECKSUM}={sum}")];
+                let new = [format!("--addtag=MDT_{POOL}={site}"), format!("--addtag=MDT_{CHECKSUM}={checksum}")];
                 let tags: Vec<_> = old.map(|tag| format!("--deltag={tag}")).chain(new).collect();
                 volume_group::run(devices, &["vgchange", &group.name], &tags)?;
                 volume_group::run(devices, &["vgchange", "--yes", "--systemid", "quorate", &group.name], &[])
             }
             (Medium::Directory(directory), _) => nfs::or_as_ovirt(|| {
-                let whole = directory.join(format!("{}/dom_md/metadata", self.store.id));
-                let part = whole.with_extension(uuid::Uuid::new_v4().to_string());
-                let mut file = store::make_file(&part)?;
-                let readable = fs::metadata(&whole).and_then(|before| file.set_permissions(before.permissions()));
+                let metadata_path = directory.join(format!("{}/dom_md/metadata", self.store.id));
+                let temporary = metadata_path.with_extension(uuid::Uuid::new_v4().to_string());
+                let mut file = store::create_file(&temporary)?;
+                let readable =
+                    fs::metadata(&metadata_path).and_then(|before| file.set_permissions(before.permissions()));
                 let written =
                     readable.and_then(|()| file.write_all(lines.join("\n").as_bytes())).and_then(|()| file.sync_all());
                 written
-                    .and_then(|()| fs::rename(&part, &whole))
-                    .at("write", &whole)
-                    .and_then(|()| store::sync_name(&whole))
+                    .and_then(|()| fs::rename(&temporary, &metadata_path))
+                    .at("write", &metadata_path)
+                    .and_then(|()| store::sync_parent(&metadata_path))
             }),
             (Medium::Devices(_), None) => Ok(()),
         }

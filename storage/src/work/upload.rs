@@ -9,12 +9,12 @@ use vmm_control::image::header;
 
 use super::Work;
 use crate::direct::{BLOCK, Direct};
-use crate::error::refused;
+use crate::error::reject;
 use crate::qemu_img::{self, Node};
 use crate::{At, Error, Result, plain_qcow2, staged, store};
 
 impl Work<'_> {
-    /// From a file that was uploaded. Returns the size of the disk.
+    /// Converts an uploaded file. Returns the size of the disk.
     pub fn convert(&self, from: VolumeId, image: &Image, to: VolumeId) -> Result<u64> {
         let path = self.volumes.layer(from, &self.volume(from)?)?.path;
         image.sha256.iter().try_for_each(|expected| self.verify(&path, image.bytes, expected))?;
@@ -22,12 +22,13 @@ impl Work<'_> {
         let info = qemu_img::info(&node, &self.watch(0)).map_err(|why| explain_truncation(image.format, why))?;
         let target = self.volume(to)?;
         if info.has_parent() {
-            return refused(names_other_files());
+            return reject(external_files_message());
         }
         if (1..info.virtual_size).contains(&target.bytes) {
             let (has, wanted) = (size_in_words(info.virtual_size), size_in_words(target.bytes));
-            return refused(format!(
-                "the image is of a disk of {has}, which does not fit into {wanted}; ask for more, or for no size"
+            return reject(format!(
+                "the image has a virtual size of {has}, which does not fit into {wanted}; specify a larger size, or \
+                 none"
             ));
         }
         // qemu-img would read zeros past the end of the file. A raw image is padded to a whole sector.
@@ -36,7 +37,7 @@ impl Work<'_> {
         let possible = info.virtual_size.min(StoredDisk::MAX_BYTES);
         let map = if is_raw { Vec::new() } else { qemu_img::map(&node, 0, possible, &self.watch(0))? };
         if map.iter().any(is_beyond) || image.format == ImageFormat::Qcow2 && lacks_tables(&path, image.bytes)? {
-            return refused(
+            return reject(
                 "the image is cut off: it refers to data past the end of the file; copy it again, or, if the original is \
                  as short, run `qemu-img convert -O qcow2 IMAGE NEW`, which fills the rest with zeros",
             );
@@ -58,7 +59,7 @@ impl Work<'_> {
                 if is_raw {
                     volume.set_len(bytes).at("extend", &file)?;
                 }
-                return volume.sync_all().at("sync", &file).and_then(|()| store::sync_name(&file)).map(|()| bytes);
+                return volume.sync_all().at("sync", &file).and_then(|()| store::sync_parent(&file)).map(|()| bytes);
             }
         }
         self.fill(&node, to).map_err(|why| explain_truncation(image.format, why))
@@ -78,7 +79,9 @@ impl Work<'_> {
         let proceed = |done_bytes| self.permit.go_on(Progress { done_bytes, total_bytes });
         match staged::sha256(path, 0..total_bytes, &proceed)? {
             found if found.eq_ignore_ascii_case(expected) => Ok(()),
-            found => refused(format!("what arrived has the SHA-256 {found}, and not {expected}; upload it again")),
+            found => {
+                reject(format!("the uploaded data has the SHA-256 {found} instead of {expected}; upload it again"))
+            }
         }
     }
 }
@@ -114,22 +117,23 @@ fn explain_truncation(format: ImageFormat, error: Error) -> Error {
     }
 }
 
-fn names_other_files() -> &'static str {
-    "the image names other files, which are never opened here; make one file of it where those are: `qemu-img convert -O qcow2 IMAGE NEW`"
+fn external_files_message() -> &'static str {
+    "the image refers to other files, which are never opened; flatten it where those files are: `qemu-img convert -O \
+     qcow2 IMAGE NEW`"
 }
 
-/// Refuses the headers with which qemu-img would open other files before it says that there are any.
+/// Returns the qemu-img driver. Rejects headers that would make qemu-img open other files before it reports them.
 fn checked_driver(format: ImageFormat, start: &[u8]) -> Result<&'static str> {
     let is_zero = |range: Range<usize>| start[range].iter().all(|byte| *byte == 0);
     match format {
-        // A parent, or in version 3 a file for the data.
+        // A backing file, or in version 3 an external data file.
         ImageFormat::Qcow2
             if start.starts_with(&header::MAGIC) && (!is_zero(8..16) || start[7] > 2 && start[79] & 4 != 0) =>
         {
-            refused(names_other_files())
+            reject(external_files_message())
         }
         // A descriptor, alone or in an extent without a capacity.
-        ImageFormat::Vmdk if !start.starts_with(b"KDMV") || is_zero(12..20) => refused(names_other_files()),
+        ImageFormat::Vmdk if !start.starts_with(b"KDMV") || is_zero(12..20) => reject(external_files_message()),
         ImageFormat::Iso | ImageFormat::Raw => Ok("raw"),
         ImageFormat::Qcow2 => Ok("qcow2"),
         ImageFormat::Vmdk => Ok("vmdk"),
