@@ -1,5 +1,5 @@
-//! Storage under a disk, in one thread: what was started is carried out when the engine looks for what has ended, and a script says
-//! how: whole, in part, later, taken back, or with an error.
+//! A single-threaded fake storage backend. Requests execute when the engine reaps completions, and a script selects
+//! each outcome: complete, partial, delayed, canceled or failed.
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -11,7 +11,7 @@ use vmm::devices::block::backend::{Backend, Completion, Io, Token};
 use vmm::devices::block::worker::{Buffers, Medium, Work};
 use vmm_sys_util::eventfd::{EFD_NONBLOCK, EventFd};
 
-/// What becomes of one request. Any other byte: it is carried out.
+/// The outcome of one request. Any other byte means success.
 mod fate {
     pub const LATER: u8 = 1;
     pub const TAKEN_BACK: u8 = 2;
@@ -23,24 +23,24 @@ mod fate {
     pub const COUNT: u8 = 16;
 }
 
-/// Of all storage of a disk, whichever is open.
+/// Request outcomes, shared by all backends that a disk opens.
 #[derive(Default)]
 pub struct Script {
-    fates: VecDeque<u8>,
+    outcomes: VecDeque<u8>,
 }
 
 impl Script {
-    pub fn extend(&mut self, fates: &[u8]) {
-        self.fates.extend(fates);
+    pub fn extend(&mut self, outcomes: &[u8]) {
+        self.outcomes.extend(outcomes);
     }
 
-    /// From here on everything is carried out.
+    /// Clears the script, so that all further requests succeed.
     pub fn forget(&mut self) {
-        self.fates.clear();
+        self.outcomes.clear();
     }
 
     fn next(&mut self) -> u8 {
-        self.fates.pop_front().unwrap_or(0) % fate::COUNT
+        self.outcomes.pop_front().unwrap_or(0) % fate::COUNT
     }
 }
 
@@ -56,21 +56,21 @@ pub struct Storage {
     script: SharedScript,
     started: VecDeque<(Token, Work)>,
     ended: Vec<Completion>,
-    bell: EventFd,
+    event_fd: EventFd,
 }
 
 impl Storage {
-    /// `bytes` as the guest sees the disk.
+    /// `bytes` is the virtual disk size.
     pub fn new(medium: Arc<dyn Medium>, bytes: u64, script: SharedScript) -> Self {
-        let bell = EventFd::new(EFD_NONBLOCK).expect("an event descriptor");
-        Self { medium, bytes, script, started: VecDeque::new(), ended: Vec::new(), bell }
+        let event_fd = EventFd::new(EFD_NONBLOCK).expect("an event descriptor");
+        Self { medium, bytes, script, started: VecDeque::new(), ended: Vec::new(), event_fd }
     }
 
     fn is_inside(&self, offset: u64, len: u64) -> bool {
         offset.checked_add(len).is_some_and(|end| end <= self.bytes)
     }
 
-    fn carry_out(&self, work: Work, fate: u8) -> i64 {
+    fn execute(&self, work: Work, fate: u8) -> i64 {
         let half = |mut buffers: Buffers| {
             if let Some(last) = buffers.0.last_mut() {
                 last.iov_len /= 2;
@@ -98,11 +98,11 @@ impl Backend for Storage {
     }
 
     fn completions(&self) -> &EventFd {
-        &self.bell
+        &self.event_fd
     }
 
     unsafe fn start(&mut self, token: Token, io: Io<'_>) -> io::Result<()> {
-        if self.script.lock().unwrap_or_else(PoisonError::into_inner).fates.front() == Some(&fate::NOT_TAKEN) {
+        if self.script.lock().unwrap_or_else(PoisonError::into_inner).outcomes.front() == Some(&fate::NOT_TAKEN) {
             locked(&self.script).next();
             return Err(io::ErrorKind::WouldBlock.into());
         }
@@ -141,7 +141,7 @@ impl Backend for Storage {
         for (token, work) in std::mem::take(&mut self.started) {
             match locked(&self.script).next() {
                 fate::LATER => self.started.push_back((token, work)),
-                fate => ended.push(Completion { token, result: self.carry_out(work, fate) }),
+                fate => ended.push(Completion { token, result: self.execute(work, fate) }),
             }
         }
     }
@@ -149,7 +149,7 @@ impl Backend for Storage {
 
 /// A file in memory.
 pub fn memory_file(bytes: u64) -> File {
-    // SAFETY: the name is a string, and the descriptor is nobody else's.
+    // SAFETY: the name is a valid C string, and the new descriptor has no other owner.
     let file = unsafe { File::from_raw_fd(libc::memfd_create(c"disk".as_ptr(), libc::MFD_CLOEXEC)) };
     file.set_len(bytes).expect("a small file in memory");
     file

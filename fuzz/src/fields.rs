@@ -1,4 +1,4 @@
-//! Numbers out of an input: those that it is too short for are zero.
+//! Reads integers from fuzz input. Missing bytes read as zero.
 
 pub struct Fields<'a>(pub &'a [u8]);
 
@@ -26,7 +26,7 @@ impl<'a> Fields<'a> {
         u64::from_le_bytes(self.array())
     }
 
-    /// At most so many bytes.
+    /// Takes up to `most` bytes.
     pub fn bytes(&mut self, most: usize) -> &'a [u8] {
         let (taken, rest) = self.0.split_at(most.min(self.0.len()));
         self.0 = rest;

@@ -1,5 +1,6 @@
-//! A guest whose driver the input plays: memory in two pieces with a hole between them, rings in it, and a book of what the device
-//! may write to. What the device does is done in [`Guest::step`], which looks at all of memory afterwards.
+//! A fake guest whose virtio driver is controlled by the input. It has two memory regions with a hole between them,
+//! virtqueues, and a record of the ranges that the device may write. Device code runs in [`Guest::step`], which then
+//! checks all memory.
 
 use std::cell::RefCell;
 use std::ops::Range;
@@ -15,26 +16,26 @@ use vmm_sys_util::eventfd::{EFD_NONBLOCK, EventFd};
 
 use crate::fields::Fields;
 
-/// A chain that is offered: queue, head, form, segments.
+/// Makes a chain available: queue, head, form, segments.
 pub const CHAIN: u8 = 0;
-/// A head that is offered, whatever it is: queue, head.
+/// Makes an arbitrary head available: queue, head.
 pub const OFFER: u8 = 1;
-/// The available index as the driver likes it: queue, by how much it moves.
+/// Advances the available index: queue, increment.
 pub const MOVE_AVAIL: u8 = 2;
-/// Bytes anywhere: place, bytes.
+/// Writes to any address: address, bytes.
 pub const POKE: u8 = 3;
-/// When the driver wants interrupts: queue, flags, event index.
+/// Sets interrupt suppression: queue, flags, event index.
 pub const EVENT: u8 = 4;
-/// Tags from here on are the target's.
+/// First target-specific tag.
 pub const OWN: u8 = 5;
 
-/// Of a chain's form.
+/// Flags of a chain's form.
 pub const INDIRECT: u8 = 1;
 const CUT: u8 = 2;
 const LOOP: u8 = 4;
 const NOT_OFFERED: u8 = 8;
 
-/// Of a segment's first byte: which of the places, a long length, writable.
+/// Bits of a segment's first byte: address region, long length, writable.
 pub const HIGH: u8 = 4;
 const LOW: u8 = 6;
 const ANYWHERE: u8 = 7;
@@ -62,7 +63,7 @@ pub struct Buffer {
     pub write: bool,
 }
 
-/// Counts what the device tells its driver.
+/// Counts the device's notifications to the driver.
 #[derive(Debug, Default)]
 pub struct Interrupts {
     pub used: AtomicU64,
@@ -83,7 +84,7 @@ impl VirtioInterrupt for Interrupts {
 }
 
 thread_local! {
-    /// Memory as it was, kept because it is as large for every input.
+    /// Copy of memory before a step. Reused, because its size is the same for every input.
     static BEFORE: RefCell<[Vec<u8>; 2]> = const { RefCell::new([Vec::new(), Vec::new()]) };
 }
 
@@ -100,10 +101,10 @@ pub struct Guest {
     pub interrupts: Arc<Interrupts>,
     event_idx: bool,
     rings: Vec<Ring>,
-    /// All that a descriptor ever let the device write to.
+    /// All ranges that a descriptor has ever made device-writable.
     writable: Vec<Range<u64>>,
-    /// Something was written where descriptors are, by the driver or in its name: what they are is no longer in the book.
-    wild: bool,
+    /// The descriptor area may have been overwritten, so `writable` is no longer reliable.
+    untracked: bool,
 }
 
 impl Guest {
@@ -120,10 +121,10 @@ impl Guest {
         });
         let rings = rings.collect();
         let (interrupts, writable) = (Arc::default(), Vec::new());
-        Self { memory, interrupts, event_idx, rings, writable, wild: false }
+        Self { memory, interrupts, event_idx, rings, writable, untracked: false }
     }
 
-    /// A queue as its device gets it.
+    /// Builds a queue as the device receives it.
     pub fn queue(&self, index: usize, at: QueuePosition) -> Queue {
         let ring = &self.rings[index];
         let mut queue = Queue::new(ring.size).expect("a size that is a power of two");
@@ -148,7 +149,7 @@ impl Guest {
         ActiveQueue { queue: self.queue(index, at), kick }
     }
 
-    /// The driver begins again, with rings that are empty.
+    /// Restarts the driver with empty rings.
     pub fn restart(&mut self) {
         for ring in &mut self.rings {
             (ring.avail, ring.next_descriptor) = (0, 0);
@@ -157,7 +158,7 @@ impl Guest {
         }
     }
 
-    /// Carries an action out that every driver can. False for one that is the target's.
+    /// Executes a generic driver action. Returns false for a target-specific tag.
     pub fn act(&mut self, tag: u8, body: &[u8]) -> bool {
         let mut fields = Fields(body);
         if tag >= OWN {
@@ -180,7 +181,7 @@ impl Guest {
             MOVE_AVAIL => {
                 let ring = &mut self.rings[queue];
                 ring.avail = ring.avail.wrapping_add(fields.u16());
-                self.show_avail(queue);
+                self.publish_avail(queue);
             }
             _ => {
                 let ring = &self.rings[queue];
@@ -192,9 +193,9 @@ impl Guest {
         true
     }
 
-    /// Writes what may be anywhere. What is no memory is left out.
+    /// Writes to an arbitrary address, ignoring bytes outside guest memory.
     pub fn poke(&mut self, address: u64, bytes: &[u8]) {
-        self.wild |= address < BUFFERS && !bytes.is_empty();
+        self.untracked |= address < BUFFERS && !bytes.is_empty();
         let _ = self.memory.write_slice(bytes, GuestAddress(address));
     }
 
@@ -211,7 +212,8 @@ impl Guest {
         let count = buffers.len().min(if indirect { MAX_SEGMENTS } else { usize::from(size) });
         let mut table = base;
         if indirect {
-            // One behind the other, and from the front again: a later table may lie over one that the device has not read.
+            // Tables are allocated sequentially and wrap around, so a new table may overwrite one that the device has
+            // not read.
             let bytes = count as u64 * 16;
             if TABLES + ring.next_table + bytes > BUFFERS {
                 ring.next_table = 0;
@@ -251,8 +253,8 @@ impl Guest {
         let Buffer { address, len, write } = *buffer;
         if write {
             let range = address..address.saturating_add(len.into());
-            // A device that is let write to rings and tables makes descriptors of its own.
-            self.wild |= range.start < BUFFERS && !range.is_empty();
+            // A device that may write to rings and tables can create descriptors.
+            self.untracked |= range.start < BUFFERS && !range.is_empty();
             self.writable.push(range);
         }
         let mut bytes = [0; 16];
@@ -268,17 +270,17 @@ impl Guest {
         let place = ring.base + AVAIL + 4 + u64::from(ring.avail % ring.size) * 2;
         ring.avail = ring.avail.wrapping_add(1);
         self.put_u16(place, head);
-        self.show_avail(queue);
+        self.publish_avail(queue);
     }
 
-    fn show_avail(&self, queue: usize) {
+    fn publish_avail(&self, queue: usize) {
         let ring = &self.rings[queue];
         self.put_u16(ring.base + AVAIL + 2, ring.avail);
     }
 
-    /// What the device does. It writes to its used rings and to what a chain made writable, and to nothing else.
+    /// Runs device code and checks that it wrote only to used rings and writable buffers.
     pub fn step<T>(&self, work: impl FnOnce() -> T) -> T {
-        if self.wild {
+        if self.untracked {
             return work();
         }
         BEFORE.with_borrow_mut(|before| {
@@ -303,7 +305,7 @@ impl Guest {
                 continue;
             }
             for ((_, _), address) in old.iter().zip(line).zip(start..).filter(|((old, new), _)| *old != new) {
-                assert!(self.may_write(address), "the device wrote to {address:#x}, which was not given to it");
+                assert!(self.may_write(address), "the device wrote to {address:#x}, outside its writable buffers");
             }
         }
     }
@@ -316,30 +318,30 @@ impl Guest {
         self.rings.iter().any(in_used) || self.writable.iter().any(|range| range.contains(&address))
     }
 
-    /// Somebody else than the driver says where the device writes.
+    /// Disables the write checks, because the device's buffers no longer come from the driver.
     pub fn trust_nobody(&mut self) {
-        self.wild = true;
+        self.untracked = true;
     }
 
-    /// A queue that works: no chain is given back that was not taken, and the driver sees as many as were given back.
+    /// Checks that the device completed only chains that it popped, and that the used index matches.
     pub fn check_position(&self, queue: usize, at: QueuePosition) {
-        if self.wild {
+        if self.untracked {
             return;
         }
         let ring = &self.rings[queue];
         let held = at.next_avail.wrapping_sub(at.next_used);
-        assert!(held <= ring.size, "{held} chains of {} are with the device: {at:?}", ring.size);
+        assert!(held <= ring.size, "the device holds {held} chains in a ring of {}: {at:?}", ring.size);
         let shown: u16 = self.memory.read_obj(GuestAddress(ring.base + USED + 2)).expect("rings are memory");
-        assert_eq!(shown, at.next_used, "the used index is what the device counts");
+        assert_eq!(shown, at.next_used, "the used index matches the device's count");
     }
 
-    /// All of a range is memory, in one piece.
+    /// Whether the range lies within one memory region.
     pub fn holds(address: u64, len: u64) -> bool {
         RAM.iter().any(|range| address >= range.start && address.checked_add(len).is_some_and(|end| end <= range.end))
     }
 }
 
-/// A place: mostly among the buffers, now and then where rings are, or anywhere.
+/// Picks an address: usually in the buffer area, sometimes in the rings or anywhere.
 pub fn address(fields: &mut Fields, kind: u8) -> u64 {
     match kind & 7 {
         ANYWHERE => fields.u64(),
@@ -349,7 +351,7 @@ pub fn address(fields: &mut Fields, kind: u8) -> u64 {
     }
 }
 
-/// The buffers of a chain, as many as there are bytes for.
+/// Decodes a chain's buffers from the remaining input.
 pub fn buffers(fields: &mut Fields) -> Vec<Buffer> {
     let mut buffers = Vec::new();
     while !fields.is_empty() && buffers.len() < MAX_SEGMENTS {

@@ -1,7 +1,7 @@
-//! What the targets share: an input as a list of pieces, a small site that pieces are judged against, and samples.
+//! Shared code of the fuzz targets: inputs as lists of tagged pieces, a small test site, and corpus samples.
 //!
-//! Checksums and chain hashes stop random bytes at the door, so the targets put right ones on the fuzzer's bytes: what is
-//! tried is the code behind the checksum. Each target also takes the bytes as they are, to try the checksum itself.
+//! Checksums and chain hashes reject random bytes early, so the targets compute valid ones to reach the code behind
+//! them. Each target also uses the raw input, to test the checksum itself.
 
 pub mod disk;
 pub mod fields;
@@ -24,27 +24,27 @@ use std::path::{Path, PathBuf};
 
 use statemachine::codec::{self, RecordKind};
 
-/// A record around a payload; one that no record may hold is cut.
+/// Wraps a payload in a record, truncating it to the maximum size.
 pub fn sealed(kind: RecordKind, payload: &[u8]) -> Vec<u8> {
     codec::seal(kind, &payload[..payload.len().min(codec::MAX_PAYLOAD)])
 }
 
-/// The payload of a record that is whole.
+/// The payload of a valid record.
 pub fn payload(record: &[u8]) -> &[u8] {
     &record[codec::HEADER_LEN..]
 }
 
-/// Writes samples into the corpus folder that libFuzzer was given, so that it begins with whole input and a changed format
-/// leaves no stale file behind. With a single input instead of a folder (a crash that is looked at), nothing is written.
+/// Writes samples to libFuzzer's corpus directory, so that fuzzing starts from valid input and a format change leaves
+/// no stale files. Writes nothing when reproducing a single input.
 pub fn keep_samples(samples: &[Vec<u8>]) {
     let arguments = std::env::args().skip(1).filter(|argument| !argument.starts_with('-'));
     let Some(corpus) = arguments.map(PathBuf::from).find(|path| path.is_dir()) else { return };
     for (number, sample) in samples.iter().enumerate() {
-        keep(&corpus, number, sample);
+        write_sample(&corpus, number, sample);
     }
 }
 
-fn keep(corpus: &Path, number: usize, sample: &[u8]) {
+fn write_sample(corpus: &Path, number: usize, sample: &[u8]) {
     let path = corpus.join(format!("sample-{number:02}"));
-    std::fs::write(&path, sample).unwrap_or_else(|error| panic!("{} cannot be written: {error}", path.display()));
+    std::fs::write(&path, sample).unwrap_or_else(|error| panic!("cannot write {}: {error}", path.display()));
 }

@@ -3,7 +3,7 @@
 use consensus::types::{Entry, LogId, Payload, Proposal};
 use statemachine::batch::SealedBatch;
 
-/// The term of every entry that is made here.
+/// The term of all generated entries.
 pub const TERM: u64 = 3;
 
 pub fn entry(index: u64, batches: &[SealedBatch]) -> Entry {

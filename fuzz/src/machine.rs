@@ -1,4 +1,5 @@
-//! The PCI hierarchy of a small machine, with devices that watch: in slots 0 and 1, and at a fixed place; slots 2 and 23 are empty.
+//! The PCI hierarchy of a small machine, with [`Recorder`] devices in slots 0 and 1 and at a fixed address. Slots 2 and
+//! 23 are empty.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -18,13 +19,13 @@ pub const SLOTS: [u8; 4] = [0, 1, 2, 23];
 pub const ECAM: u64 = 0xb000_0000;
 const MEMORY_BYTES: usize = 1 << 18;
 
-/// Devices that a guest gave up.
+/// Slots whose device the guest has ejected.
 #[derive(Default)]
 struct Ejected(Mutex<Vec<u8>>);
 
 impl SlotEvents for Ejected {
     fn ejected(&self, slot: u8, device: SharedFunction) {
-        assert!(device.decoded().is_empty(), "a device that leaves is reset");
+        assert!(device.decoded().is_empty(), "a removed device is reset");
         self.0.lock().unwrap_or_else(PoisonError::into_inner).push(slot);
     }
     fn kept(&self, _slot: u8) {}
@@ -34,7 +35,7 @@ pub struct Machine {
     pub bus: Arc<PciBus>,
     pub pio: Arc<PioBus>,
     pub mmio: Arc<MmioBus>,
-    /// By slot; the last one is at the fixed place.
+    /// Indexed by slot; the last device is at the fixed address.
     pub devices: BTreeMap<u8, Arc<Recorder>>,
     pub functions: BTreeMap<u8, Arc<VirtioPci>>,
     map: PciMap,
@@ -108,10 +109,10 @@ impl Machine {
     fn forget(&mut self, slot: u8) {
         let device = self.devices.remove(&slot).expect("it was in its slot");
         self.functions.remove(&slot);
-        assert!(!device.is_active(), "a device that leaves is reset");
+        assert!(!device.is_active(), "a removed device is reset");
     }
 
-    /// Takes note of what left, and looks at what has to hold whatever a guest does.
+    /// Processes ejections and checks the invariants that hold for any guest behavior.
     pub fn check(&mut self) {
         let ejected = std::mem::take(&mut *self.ejected.0.lock().unwrap_or_else(PoisonError::into_inner));
         for slot in ejected {
@@ -133,21 +134,21 @@ impl Machine {
         addresses.sort_unstable();
         let all = addresses.len();
         addresses.dedup();
-        assert_eq!(addresses.len(), all, "one doorbell an address");
+        assert_eq!(addresses.len(), all, "doorbell addresses are unique");
         let windows = [&self.map.mmio32, &self.map.mmio64];
         assert!(addresses.iter().all(|address| windows.iter().any(|window| window.contains(address))));
     }
 
-    /// The slots that are taken.
+    /// The occupied slots.
     pub fn occupied(&self) -> Vec<u8> {
         SLOTS.into_iter().filter(|slot| self.functions.contains_key(slot)).collect()
     }
 
     pub fn save(&self) -> BTreeMap<String, serde_json::Value> {
-        self.bus.save().expect("devices that watch can be saved")
+        self.bus.save().expect("recorder devices can be saved")
     }
 
-    /// Another machine of the same devices, with this state.
+    /// Restores `saved` into a new machine with the same devices.
     pub fn moved(&self, saved: BTreeMap<String, serde_json::Value>) -> Result<Machine, PciError> {
         let machine = Machine::new(&self.occupied());
         machine.bus.restore(saved)?;

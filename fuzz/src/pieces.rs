@@ -1,9 +1,9 @@
-//! An input as a list of pieces, and how libFuzzer changes one.
+//! Fuzz input as a list of tagged pieces, with a custom mutator and crossover for libFuzzer.
 
 use libfuzzer_sys::fuzzer_mutate;
 use statemachine::codec;
 
-/// An input as pieces: `tag u8 | length u16 LE | bytes`. The last one takes what is there.
+/// An input as pieces: `tag u8 | length u16 LE | bytes`. The last piece may be truncated.
 #[derive(Clone, Copy)]
 pub struct Pieces<'a>(pub &'a [u8]);
 
@@ -19,7 +19,7 @@ impl<'a> Iterator for Pieces<'a> {
     }
 }
 
-/// The input that [`Pieces`] takes apart into these.
+/// Encodes pieces; the inverse of [`Pieces`].
 pub fn joined<'a>(pieces: impl IntoIterator<Item = (u8, &'a [u8])>) -> Vec<u8> {
     let mut input = Vec::new();
     for (tag, piece) in pieces {
@@ -31,10 +31,10 @@ pub fn joined<'a>(pieces: impl IntoIterator<Item = (u8, &'a [u8])>) -> Vec<u8> {
     input
 }
 
-/// Where arithmetic ends. As the codec writes them they take nine bytes, where there was one.
+/// Integer boundary values. Their encoding replaces one byte with up to nine.
 const EXTREMES: [u64; 4] = [u64::MAX, u64::MAX - 1, 1 << 63, u32::MAX as u64];
 
-/// Changes one piece and leaves the others whole: what libFuzzer inserts by itself moves every length behind it.
+/// Mutates one piece and leaves the others intact. A plain libFuzzer insertion would shift every later length field.
 pub fn mutate(data: &mut [u8], size: usize, max_size: usize, seed: u32) -> usize {
     let mut pieces = owned(&data[..size]);
     let (choice, at) = (seed % 16, (seed / 16) as usize % pieces.len().max(1));
@@ -63,7 +63,7 @@ pub fn mutate(data: &mut [u8], size: usize, max_size: usize, seed: u32) -> usize
     put(&pieces, &mut data[..max_size])
 }
 
-/// The first pieces of one input, then the last ones of another: two things that happen one after the other.
+/// Concatenates the first pieces of one input and the last pieces of another.
 pub fn cross_over(first: &[u8], second: &[u8], out: &mut [u8], seed: u32) -> usize {
     let (mut pieces, mut others) = (owned(first), owned(second));
     pieces.truncate(1 + (seed >> 16) as usize % pieces.len().max(1));
@@ -76,7 +76,7 @@ fn owned(input: &[u8]) -> Vec<(u8, Vec<u8>)> {
     Pieces(input).map(|(tag, piece)| (tag, piece.to_vec())).collect()
 }
 
-/// Writes as much of the pieces as there is room for, and says how much.
+/// Writes as much of the pieces as fits, and returns the length.
 fn put(pieces: &[(u8, Vec<u8>)], out: &mut [u8]) -> usize {
     let input = joined(pieces.iter().map(|(tag, piece)| (*tag, piece.as_slice())));
     let len = input.len().min(out.len());
@@ -84,7 +84,7 @@ fn put(pieces: &[(u8, Vec<u8>)], out: &mut [u8]) -> usize {
     len
 }
 
-/// Has libFuzzer change an input piece by piece.
+/// Installs the piece-wise mutator and crossover.
 #[macro_export]
 macro_rules! mutate_pieces {
     () => {

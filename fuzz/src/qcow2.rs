@@ -11,7 +11,7 @@ const REFCOUNT_BLOCK: u64 = 2;
 const L1: u64 = 3;
 const L2: u64 = 4;
 const DATA: u64 = 5;
-/// Of an entry: nobody else uses the cluster.
+/// Table entry flag: the cluster's refcount is 1.
 const COPIED: u64 = 1 << 63;
 
 pub fn image() -> Vec<u8> {
@@ -37,15 +37,15 @@ pub fn image() -> Vec<u8> {
     bytes
 }
 
-/// Writes as much as there is room for.
+/// Writes as much of `value` as fits.
 pub fn put(bytes: &mut [u8], at: usize, value: &[u8]) {
     let Some(place) = bytes.get_mut(at..) else { return };
     let len = value.len().min(place.len());
     place[..len].copy_from_slice(&value[..len]);
 }
 
-/// Lets the qcow2 library panic, whose panics the vmm catches: the image breaks, and the process goes on. Those of everybody else end the
-/// process, as libFuzzer's hook has it.
+/// Tolerates panics in the qcow2 library, because the VMM catches them and fails only the image. All other panics abort
+/// through libFuzzer's hook.
 pub fn let_the_library_panic() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {

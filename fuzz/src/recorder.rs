@@ -1,5 +1,5 @@
-//! A virtio device that does nothing but to watch its transport: it is activated when it is quiet, and not before, and what it is given
-//! is memory.
+//! A virtio device that only checks its transport: activation must follow a completed reset, and queues must lie in
+//! guest memory.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -18,10 +18,10 @@ pub struct Recorder {
 #[derive(Default)]
 struct State {
     active: Option<Activation>,
-    /// Of a driver before: its requests are in the kernel still.
+    /// Requests of the previous driver are still in flight in the kernel.
     holds_memory: bool,
     hold_at_reset: bool,
-    /// What its driver wrote last to its configuration.
+    /// The driver's last write to the device configuration.
     mark: u64,
 }
 
@@ -34,7 +34,7 @@ impl Recorder {
         self.state().active.is_some()
     }
 
-    /// Whether the next reset takes until [`let_go`](Self::let_go).
+    /// Makes the next reset last until [`finish_reset`](Self::finish_reset).
     pub fn hold_at_reset(&self, hold: bool) {
         self.state().hold_at_reset = hold;
     }
@@ -68,7 +68,7 @@ impl VirtioDevice for Recorder {
     }
     fn activate(&self, activation: Activation) -> Result<(), DeviceError> {
         let mut state = self.state();
-        assert!(state.active.is_none() && !state.holds_memory, "a device is activated once, and when it is quiet");
+        assert!(state.active.is_none() && !state.holds_memory, "a device is activated only when inactive and fully reset");
         assert_eq!(activation.queues.len(), QUEUE_SIZES.len());
         for (active, most) in activation.queues.iter().zip(QUEUE_SIZES) {
             let Some(active) = active else { continue };
@@ -79,7 +79,7 @@ impl VirtioDevice for Recorder {
     }
     fn begin_reset(&self) {
         let mut state = self.state();
-        assert!(state.active.take().is_some(), "a device is reset that was activated");
+        assert!(state.active.take().is_some(), "only an active device is reset");
         state.holds_memory = state.hold_at_reset;
     }
     fn is_reset(&self) -> bool {

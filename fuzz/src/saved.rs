@@ -1,4 +1,5 @@
-//! A guest that was saved once, in parts; frames with right checksums; and one value in a state that is another one.
+//! Helpers for saved guests: a parsed fixture, frames with valid checksums, and mutation of single values in a device
+//! state.
 
 use std::sync::OnceLock;
 
@@ -13,14 +14,14 @@ use vmm::saved::stream::{GuestReader, Item};
 
 use crate::fields::Fields;
 
-/// Smaller than any guest, so that all of it can be compared.
+/// Smaller than any real guest, so that all memory can be compared.
 pub const MEMORY_BYTES: u64 = 256 << 10;
 
-/// The fixture with every device that the vmm's own tests read.
+/// The fixture of the VMM's tests, which has every device.
 static FILE: &[u8] = include_bytes!("../../vmm/tests/fixtures/saved/format-1.saved");
 
 pub struct Fixture {
-    /// Of a guest with less memory.
+    /// The fixture's header, with reduced memory.
     pub header: Header,
     pub payloads: Vec<Payload>,
 }
@@ -59,32 +60,32 @@ pub fn preamble() -> Vec<u8> {
     FrameWriter::new(Vec::new()).expect("memory takes it").into_inner()
 }
 
-/// A frame of any kind and body, with the right checksum.
+/// A frame of any kind and body, with a valid checksum.
 pub fn frame(kind: u32, sequence: u32, body: &[u8]) -> Vec<u8> {
     frame_of(kind, sequence, body, &[])
 }
 
-/// A frame of pages with right checksums.
+/// A page frame with valid checksums.
 pub fn pages_frame(sequence: u32, run: [u64; 2], pages: &[u8]) -> Vec<u8> {
-    let sum = xxhash_rust::xxh64::xxh64(pages, 0);
-    let head: Vec<u8> = [run[0], run[1], sum].into_iter().flat_map(u64::to_le_bytes).collect();
+    let checksum = xxhash_rust::xxh64::xxh64(pages, 0);
+    let head: Vec<u8> = [run[0], run[1], checksum].into_iter().flat_map(u64::to_le_bytes).collect();
     frame_of(6, sequence, &head, pages)
 }
 
-/// The frame's sum covers the body, and not the rest behind it.
+/// The frame checksum covers `body`, but not `rest`.
 fn frame_of(kind: u32, sequence: u32, body: &[u8], rest: &[u8]) -> Vec<u8> {
     let mut frame = Vec::new();
     frame.extend(kind.to_le_bytes());
     frame.extend(sequence.to_le_bytes());
     frame.extend(((body.len() + rest.len()) as u32).to_le_bytes());
-    let sum = crc32c::crc32c_append(crc32c::crc32c(&frame), body);
-    frame.extend(sum.to_le_bytes());
+    let checksum = crc32c::crc32c_append(crc32c::crc32c(&frame), body);
+    frame.extend(checksum.to_le_bytes());
     frame.extend(body);
     frame.extend(rest);
     frame
 }
 
-/// Changes one value, wherever it is in a state: which, how, and to what.
+/// Mutates one value at any depth of a state. The input selects the value, the mutation and the new value.
 pub fn change(state: &mut Value, mut fields: Fields) {
     let number = fields.u16();
     let how = fields.u8();
@@ -95,7 +96,7 @@ pub fn change(state: &mut Value, mut fields: Fields) {
     }
 }
 
-/// Whether a value can be changed in this way. Lists are few among what they hold.
+/// Whether the mutation applies to this value. Without this filter, arrays would rarely be picked among their elements.
 fn fits(value: &Value, how: u8) -> bool {
     match how % 16 {
         0..4 => value.is_number() || value.is_string(),
@@ -106,7 +107,7 @@ fn fits(value: &Value, how: u8) -> bool {
     }
 }
 
-/// Of a value, and all those in it, those that can be changed in this way.
+/// Counts the values, recursively, to which the mutation applies.
 fn count(value: &Value, how: u8) -> usize {
     let inner: usize = match value {
         Value::Array(values) => values.iter().map(|value| count(value, how)).sum(),
@@ -132,7 +133,7 @@ fn nth<'a>(value: &'a mut Value, how: u8, place: &mut usize) -> Option<&'a mut V
 
 fn change_value(value: &mut Value, how: u8, mut fields: Fields) {
     match (how % 16, &mut *value) {
-        // A number near the one that is there, and the ends of numbers.
+        // A nearby number; the arms below produce boundary values.
         (0..4, Value::Number(number)) => {
             let by = i64::from(fields.u8() as i8);
             *value = number.as_i64().map_or(Value::from(by), |number| Value::from(number.wrapping_add(by)));
@@ -154,7 +155,7 @@ fn change_value(value: &mut Value, how: u8, mut fields: Fields) {
             let key = values.keys().nth(usize::from(fields.u8()) % values.len().max(1)).cloned();
             key.map(|key| values.remove(&key));
         }
-        // Bytes as text: those that are there, with others in their place.
+        // Base64 data: overwrite some of the bytes.
         (0..12, Value::String(text)) => {
             let mut bytes = STANDARD.decode(&*text).unwrap_or_default();
             let at = usize::from(fields.u16());

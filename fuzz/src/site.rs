@@ -1,4 +1,4 @@
-//! A small site, made by the rules themselves: three hosts, tokens, a VM that runs and one that does not.
+//! A small site built through the state machine: three hosts, tokens, one running VM and one stopped VM.
 
 use hostd_api::event::StateItem;
 use statemachine::batch::SealedBatch;
@@ -12,16 +12,16 @@ use statemachine::state::{
 use statemachine::{BootId, Fold, HostId, Seq, SiteId, State, invariants, planner};
 use uuid::Uuid;
 
-/// What the clock says whenever something is decided.
+/// The wall clock time of every decision.
 pub const WALL_MS: u64 = 1_700_000_000_000;
-/// The first host, which leads and receives everything.
+/// The first host, which is the leader and receives all requests.
 pub const LEADER: HostId = HostId(1);
 
 pub struct SmallSite {
     pub fold: Fold,
     /// Every batch from the first on.
     pub batches: Vec<SealedBatch>,
-    /// Every request that made one.
+    /// The request behind each batch.
     pub requests: Vec<Request>,
 }
 
@@ -31,31 +31,31 @@ impl SmallSite {
         let root = Actor::Root(LEADER);
         let ca = Fingerprint([9; 32]);
         let id = SiteId(Uuid::from_u128(7));
-        site.take(root.clone(), Command::SiteInit { site: id, name: "site".into(), ca, first_host: candidate(1) });
+        site.submit(root.clone(), Command::SiteInit { site: id, name: "site".into(), ca, first_host: candidate(1) });
         site.report(LEADER);
         for number in 2..4 {
             let secret_hash = [number; 32];
             let (purpose, note) = (TokenPurpose::Join, "rack 4".to_owned());
-            site.take(root.clone(), Command::TokenCreate { purpose, secret_hash, ttl_ms: 10_800_000, note });
-            site.take(Actor::Joiner, Command::HostJoin { secret_hash, candidate: candidate(number) });
+            site.submit(root.clone(), Command::TokenCreate { purpose, secret_hash, ttl_ms: 10_800_000, note });
+            site.submit(Actor::Joiner, Command::HostJoin { secret_hash, candidate: candidate(number) });
             let joined = site.fold.state.hosts.iter().map(|(host, _)| *host).max();
             site.report(joined.expect("a site has hosts"));
         }
         for (purpose, number) in [(TokenPurpose::Admin, 77), (TokenPurpose::Join, 78)] {
             let secret_hash = [number; 32];
-            site.take(root.clone(), Command::TokenCreate { purpose, secret_hash, ttl_ms: 1000, note: String::new() });
+            site.submit(root.clone(), Command::TokenCreate { purpose, secret_hash, ttl_ms: 1000, note: String::new() });
         }
         for (name, run_strategy) in [("web1", RunStrategy::Always), ("web2", RunStrategy::Manual)] {
             let (name, spec) = (name.to_owned(), spec(name));
-            site.take(root.clone(), Command::VmDefine { name, cluster: None, spec, run_strategy });
+            site.submit(root.clone(), Command::VmDefine { name, cluster: None, spec, run_strategy });
         }
         for command in planner::due(&site.fold.state, LEADER) {
-            site.take(Actor::Duty(LEADER), command);
+            site.submit(Actor::Duty(LEADER), command);
         }
         site
     }
 
-    /// One request of each kind that the site has not seen yet, and what it would make of it.
+    /// One request of each kind that the site has not processed yet, with the batch that it would produce.
     pub fn further(&self) -> Vec<(Request, SealedBatch)> {
         let state = &self.fold.state;
         let vm = |name| state.vm_by_name(name).map(|(vm, _)| vm).expect("it was defined");
@@ -104,14 +104,14 @@ impl SmallSite {
         ];
         let taken = |(actor, command): (&Actor, Command)| {
             let mut site = SmallSite { fold: self.fold.clone(), batches: Vec::new(), requests: Vec::new() };
-            site.take(actor.clone(), command);
+            site.submit(actor.clone(), command);
             site.requests.pop().zip(site.batches.pop()).expect("it was taken")
         };
         commands.into_iter().map(taken).collect()
     }
 
-    fn take(&mut self, actor: Actor, command: Command) {
-        // A joiner has no host of its own; a host speaks through itself.
+    fn submit(&mut self, actor: Actor, command: Command) {
+        // A joining host has no host id yet; a host's requests originate from that host.
         let origin = match actor {
             Actor::Host(host) => host,
             _ => LEADER,
@@ -124,14 +124,14 @@ impl SmallSite {
                 self.batches.push(sealed);
                 self.requests.push(request);
             }
-            other => panic!("the small site asks for what the rules allow: {request:?}: {other:?}"),
+            other => panic!("the test site's request was rejected: {request:?}: {other:?}"),
         }
     }
 
     fn report(&mut self, host: HostId) {
         let facts = self.fold.state.hosts.get(&host).expect("it has joined").facts.clone();
         let report = ReportId { host, boot: facts.boot, counter: 1 };
-        self.take(Actor::Host(host), Command::ReportHost { report, facts });
+        self.submit(Actor::Host(host), Command::ReportHost { report, facts });
     }
 }
 
@@ -141,7 +141,7 @@ impl Default for SmallSite {
     }
 }
 
-/// Decides a request and applies what came of it. Whatever was asked, the invariants hold after it.
+/// Decides a request, applies the result, and checks the invariants.
 pub fn decide(fold: &mut Fold, request: &Request) {
     let Decision::Batch { batch, sealed, .. } = fold.decide(request, WALL_MS) else { return };
     let before = fold.clone();
@@ -149,16 +149,16 @@ pub fn decide(fold: &mut Fold, request: &Request) {
     let mut violations = invariants::check(&fold.state);
     violations.extend(invariants::check_step(&before.state, &fold.state));
     assert!(violations.is_empty(), "{request:?} led to {violations:?}");
-    assert_eq!(sealed.open().as_ref(), Ok(&batch), "a batch survives being written");
+    assert_eq!(sealed.open().as_ref(), Ok(&batch), "a batch round-trips");
 }
 
-/// No rule stands behind events that are only folded, so the state may be odd; every part of it must still be usable.
+/// Checks that a state is usable. It may be inconsistent, because fuzzed events bypass validation.
 pub fn look_at(fold: &Fold) {
     let state = &fold.state;
     assert_eq!(state.digest(), state.recompute_digest(), "E2");
     let mut again = State::default();
     state.entries().for_each(|entry| again.restore(entry));
-    assert_eq!(again, *state, "a state survives being written");
+    assert_eq!(again, *state, "a state round-trips");
     serde_json::to_string(&StateItem::all(state, fold.head.seq).collect::<Vec<_>>()).expect("a state can be shown");
     for command in planner::due(state, LEADER) {
         let request = Request { actor: Actor::Duty(LEADER), origin: LEADER, idempotency: None, command };
@@ -174,7 +174,7 @@ fn candidate(number: u8) -> HostCandidate {
         facts: HostFacts {
             boot: BootId(Uuid::from_u128(u128::from(number))),
             capacity: Capacity { cpu_threads: 4, memory_mib: 4096 },
-            // More than any site asks for.
+            // Higher than any site requires.
             feature_level: 100,
             version: "0.1.0".to_owned(),
             clock_runs_while_stopped: true,

@@ -1,6 +1,6 @@
-//! States of a saved guest's devices: taken as a process takes them that waits for a guest, but for KVM's part, and worked with.
+//! Restores and exercises saved device states as an incoming VMM does, but without KVM.
 //!
-//! Each function says whether the state was taken. What was taken is saved again as it is.
+//! Each function returns whether the state was accepted. An accepted state must be saved again unchanged.
 
 use std::fmt::Debug;
 use std::sync::{Arc, Mutex};
@@ -59,25 +59,25 @@ const DISK_BYTES: u64 = 64 << 10;
 const MEMORY_PAGES: u64 = 64;
 const PORTS: u16 = 128;
 
-struct Nobody;
+struct NoopSink;
 
-impl PowerControl for Nobody {
+impl PowerControl for NoopSink {
     fn request(&self, _request: PowerRequest) {}
 }
 
-impl PanicSink for Nobody {
+impl PanicSink for NoopSink {
     fn panicked(&self, _kind: PanicKind) {}
 }
 
-/// A state of the form that it should have. What can be read is written as it was read.
+/// Decodes a state and checks that it round-trips.
 fn decoded<T: Serialize + DeserializeOwned + PartialEq + Debug>(state: &Value) -> Option<T> {
     let read: T = serde_json::from_value(state.clone()).ok()?;
     let written = serde_json::to_value(&read).expect("a state is JSON");
-    assert_eq!(serde_json::from_value::<T>(written).ok().as_ref(), Some(&read), "a state survives being written");
+    assert_eq!(serde_json::from_value::<T>(written).ok().as_ref(), Some(&read), "a state round-trips");
     Some(read)
 }
 
-/// A guest that looks at every port of a device, and writes back what it finds.
+/// Reads every port of a device and writes the value back.
 fn use_ports(device: &mut dyn PioDevice) {
     for port in 0..16 {
         let mut byte = [0];
@@ -87,13 +87,13 @@ fn use_ports(device: &mut dyn PioDevice) {
     }
 }
 
-/// A state that is not on the PCI bus.
+/// Restores a state that is not on the PCI bus.
 pub fn payload(kind: PayloadKind, state: &Value) -> bool {
     match kind {
         PayloadKind::Vcpu => decoded::<SavedVcpu>(state).is_some_and(|vcpu| {
             let cpuid = vcpu.cpuid(0);
             let leaves = serde_json::from_value(state["cpuid"].clone()).expect("they were read before");
-            // Too many leaves are refused by both.
+            // Both reject too many leaves.
             processor::check(&leaves, &here().cpuid).is_ok() && cpuid.is_ok()
         }),
         PayloadKind::Irqchip => decoded::<SavedIrqchip>(state).is_some(),
@@ -103,7 +103,7 @@ pub fn payload(kind: PayloadKind, state: &Value) -> bool {
         PayloadKind::RealTimeClock => real_time_clock(state),
         PayloadKind::Serial => serial(state),
         PayloadKind::ResetPort => decoded(state).is_some_and(|saved| {
-            let mut port = ResetPort::new(Arc::new(Nobody));
+            let mut port = ResetPort::new(Arc::new(NoopSink));
             port.restore(saved);
             let saved = port.save();
             port.restore(saved);
@@ -111,7 +111,7 @@ pub fn payload(kind: PayloadKind, state: &Value) -> bool {
             true
         }),
         PayloadKind::PanicPort => decoded(state).is_some_and(|saved| {
-            let mut port = PvPanic::new(Arc::new(Nobody));
+            let mut port = PvPanic::new(Arc::new(NoopSink));
             let taken = port.restore(&saved).is_ok();
             assert!(!taken || port.save() == saved);
             use_ports(&mut port);
@@ -119,7 +119,7 @@ pub fn payload(kind: PayloadKind, state: &Value) -> bool {
         }),
         PayloadKind::Generation => decoded(state).is_some_and(|saved| {
             let memory = GuestMemory::from_ranges(&[(GuestAddress(0), 1 << 20)]).expect("a small memory");
-            let pm = PowerManagement::new(Arc::new(FakeLine::default()), Arc::new(Nobody));
+            let pm = PowerManagement::new(Arc::new(FakeLine::default()), Arc::new(NoopSink));
             let generation = VmGeneration::new(memory, VM_GENERATION_ID, Arc::new(Mutex::new(pm)), Uuid::from_u128(7));
             generation.restore(saved).is_ok()
         }),
@@ -141,11 +141,11 @@ pub fn payload(kind: PayloadKind, state: &Value) -> bool {
 
 fn power_management(state: &Value) -> bool {
     let Some(saved) = decoded(state) else { return false };
-    let mut pm = PowerManagement::new(Arc::new(FakeLine::default()), Arc::new(Nobody));
+    let mut pm = PowerManagement::new(Arc::new(FakeLine::default()), Arc::new(NoopSink));
     pm.restore(saved);
     pm.press_power_button();
     let saved = pm.save();
-    let mut again = PowerManagement::new(Arc::new(FakeLine::default()), Arc::new(Nobody));
+    let mut again = PowerManagement::new(Arc::new(FakeLine::default()), Arc::new(NoopSink));
     again.restore(saved.clone());
     let without_time = |saved| {
         let mut value = serde_json::to_value(saved).expect("a state is JSON");
@@ -168,7 +168,7 @@ fn real_time_clock(state: &Value) -> bool {
     }
     let saved = clock.save();
     let mut again = RealTimeClock::default();
-    again.restore(saved.clone()).expect("what was saved is taken back");
+    again.restore(saved.clone()).expect("a saved state can be restored");
     assert_eq!(again.save(), saved);
     for index in 0..=255 {
         clock.write(0, &[index]);
@@ -189,7 +189,7 @@ fn serial(state: &Value) -> bool {
         return false;
     }
     let saved = port.save();
-    port.restore(saved.clone()).expect("what was saved is taken back");
+    port.restore(saved.clone()).expect("a saved state can be restored");
     assert_eq!(port.save(), saved);
     use_ports(&mut port);
     port.take_input();
@@ -241,13 +241,13 @@ pub fn take_disk(state: &Value) -> bool {
         return false;
     }
     let mut engine = Engine::new(&config, geometry.clone(), DiskGate::new(), Arc::new(BlockMetrics::default()));
-    // The ring is empty: what the driver waits for was taken from it before.
+    // The ring is empty: the pending requests were popped before the save.
     let at = QueuePosition { next_avail: 0, next_used: 0u16.wrapping_sub(requests.len() as u16) };
     engine.activate(guest.device_queue(0, at, MAX_SEGMENTS as usize + 2), None, false);
     let count = requests.len();
     engine.adopt(requests);
-    let standing = engine.standing().expect("storage has nothing");
-    // Empty buffers are left out, and mean nothing.
+    let standing = engine.standing().expect("no I/O is in flight");
+    // Empty buffers have no effect and are omitted.
     assert_eq!(SavedBlock::of(&geometry, &standing.pending).requests(), saved.requests());
     let storage = Storage::new(Arc::new(memory_file(DISK_BYTES)), DISK_BYTES, SharedScript::default());
     engine.open(Box::new(storage), None);
@@ -255,22 +255,22 @@ pub fn take_disk(state: &Value) -> bool {
         engine.serve(Duration::ZERO).expect("the ring is empty");
         engine.reap(Duration::ZERO).expect("the requests were checked");
     }
-    let standing = engine.standing().expect("storage has done all");
+    let standing = engine.standing().expect("all I/O has completed");
     assert!(standing.pending.is_empty());
-    assert_eq!(standing.position, Some(QueuePosition::default()), "{count} requests are answered");
+    assert_eq!(standing.position, Some(QueuePosition::default()), "{count} requests are completed");
     true
 }
 
-fn card() -> NetConfig {
+fn nic_config() -> NetConfig {
     NetConfig { name: "lan".into(), mac: MacAddr::new(0x52, 0x54, 0, 1, 2, 3), mtu: 1500 }
 }
 
 pub fn nic() -> Value {
-    serde_json::to_value(SavedNet::of(&card(), true)).expect("a state is JSON")
+    serde_json::to_value(SavedNet::of(&nic_config(), true)).expect("a state is JSON")
 }
 
 pub fn take_nic(state: &Value) -> bool {
-    decoded::<SavedNet>(state).is_some_and(|saved| saved.check(&card()).is_ok())
+    decoded::<SavedNet>(state).is_some_and(|saved| saved.check(&nic_config()).is_ok())
 }
 
 fn open_console() -> Arc<Console> {
@@ -294,7 +294,7 @@ pub fn take_console(state: &Value) -> bool {
     }
     let saved = console.save().expect("a state is JSON");
     let again = open_console();
-    again.restore(saved.clone()).expect("what was saved is taken back");
+    again.restore(saved.clone()).expect("a saved state can be restored");
     assert_eq!(again.save().expect("a state is JSON"), saved);
     again.wake_here();
     true
@@ -310,7 +310,7 @@ pub fn take_watchdog(state: &Value) -> bool {
     let Some(saved) = decoded::<SavedTimer>(state) else { return false };
     let now = Duration::from_secs(3);
     let Ok(mut timer) = Timer::restore(&saved, now) else { return false };
-    assert_eq!(timer.save(now), saved, "a state that is taken is saved again");
+    assert_eq!(timer.save(now), saved, "a restored state is saved unchanged");
     while let Some(end) = timer.next_end() {
         timer.advance(end);
         timer.advance(end + Duration::from_secs(1));

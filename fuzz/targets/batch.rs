@@ -1,7 +1,7 @@
-//! Batches of events, as they come out of the log or from a peer: read or refused, written back the same, and folded.
+//! Fuzzes event batches from the log or a peer: decoding, round trip and folding.
 //!
-//! The input is a history on top of the small site. Each piece is one batch, which is given the head that it must name:
-//! the piece is the rest of its bytes, or, where the tag is the number of a kind, its only event.
+//! The input is a history on top of the small site. Each piece is one batch, which gets the correct previous head. The
+//! piece holds the batch's remaining bytes or, if the tag is an event kind, its only event.
 #![no_main]
 
 use std::sync::LazyLock;
@@ -17,7 +17,7 @@ use statemachine::event::EncodedEvent;
 use statemachine::fold::Applied;
 use statemachine::{Batch, Event, Fold, SiteId};
 
-/// Of a piece: no kind of event has this number.
+/// Tag for raw bytes; no event kind has this number.
 const BYTES: u8 = 0;
 
 static SITE: LazyLock<SmallSite> = LazyLock::new(SmallSite::new);
@@ -25,7 +25,7 @@ static SITE: LazyLock<SmallSite> = LazyLock::new(SmallSite::new);
 fuzz::mutate_pieces!();
 
 fuzz_target!(init: keep_samples(&samples()), |data: &[u8]| {
-    take(&mut Fold::default(), &SealedBatch::from_bytes(data.to_vec()));
+    apply(&mut Fold::default(), &SealedBatch::from_bytes(data.to_vec()));
     let mut fold = SITE.fold.clone();
     for (tag, piece) in Pieces(data) {
         let batch = match tag {
@@ -33,7 +33,7 @@ fuzz_target!(init: keep_samples(&samples()), |data: &[u8]| {
             kind => of_event(&fold, kind, piece),
         };
         if let Some(batch) = batch {
-            take(&mut fold, &batch);
+            apply(&mut fold, &batch);
         }
     }
     if fold.head != SITE.fold.head {
@@ -41,7 +41,7 @@ fuzz_target!(init: keep_samples(&samples()), |data: &[u8]| {
     }
 });
 
-/// The head, then the bytes: a batch begins with the head that it follows.
+/// Prepends the current head, which is the first field of a batch.
 fn of_bytes(fold: &Fold, rest: &[u8]) -> SealedBatch {
     let mut payload = codec::encode(&fold.head);
     payload.extend_from_slice(rest);
@@ -56,20 +56,20 @@ fn of_event(fold: &Fold, kind: u8, payload: &[u8]) -> Option<SealedBatch> {
     Some(Batch { previous: fold.head, stamp, actor, origin, idempotency: None, created: None, events }.seal())
 }
 
-fn take(fold: &mut Fold, sealed: &SealedBatch) {
+fn apply(fold: &mut Fold, sealed: &SealedBatch) {
     let opened = sealed.open();
     if let Ok(batch) = &opened {
-        assert_eq!(batch.seal().open().as_ref(), Ok(batch), "a batch survives being written");
+        assert_eq!(batch.seal().open().as_ref(), Ok(batch), "a batch round-trips");
         serde_json::to_string(&EventView::of_batch(SiteId::default(), batch)).expect("a batch can be shown");
     }
     let before = fold.clone();
     match fold.apply_sealed(sealed) {
         Ok(Applied::Applied(seq)) => assert_eq!((fold.head.seq, fold.head.hash), (seq, sealed.hash())),
-        Ok(Applied::Superseded) | Err(_) => assert_eq!(*fold, before, "what is not applied changes nothing"),
+        Ok(Applied::Superseded) | Err(_) => assert_eq!(*fold, before, "a batch that is not applied changes nothing"),
     }
 }
 
-/// Every kind of event that the rules make: as whole batches, as batches on top of the site, and alone.
+/// Every event kind that the state machine produces: as complete batches, as batches on top of the site, and alone.
 fn samples() -> Vec<Vec<u8>> {
     let further = SITE.further();
     let mut samples = Vec::new();

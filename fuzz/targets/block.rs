@@ -1,4 +1,5 @@
-//! A disk under a hostile driver and storage that fails: requests of any kind, resets, drains, saves, raw and as a qcow2 image.
+//! Fuzzes virtio-blk with a hostile driver and failing storage: arbitrary requests, resets, drains and saves, on raw
+//! and qcow2 disks.
 #![no_main]
 
 use std::sync::Arc;
@@ -18,31 +19,31 @@ use vmm::lease::quiesce::DiskGate;
 use vmm::virtio::device::QueuePosition;
 use vmm_control::{Discard, DiskBus, DiskFormat, OnError, RateLimit};
 
-/// A request: kind, sector, form, place of the header, of the status, then data as of a chain.
+/// A request: kind, sector, form, header address, status address, then data buffers.
 const REQUEST: u8 = OWN;
 /// A request with a range: kind, sector, count, flags.
 const RANGE: u8 = OWN + 1;
-/// The disk's thread wakes: milliseconds later.
+/// Runs the disk thread: elapsed milliseconds.
 const SERVE: u8 = OWN + 2;
-/// What becomes of the next requests in storage.
+/// Outcomes of the next storage requests.
 const SCRIPT: u8 = OWN + 3;
 const RESET: u8 = OWN + 4;
 /// The lease ends, or the guest is saved: the gate closes, the disk drains, its file is closed.
 const CLOSE: u8 = OWN + 5;
 const OPEN: u8 = OWN + 6;
 const RETRY: u8 = OWN + 7;
-/// The guest goes on in another process; the state's pending requests are changed on the way, or not.
-const MOVE: u8 = OWN + 8;
-/// A state of another process, as it comes: JSON of requests.
+/// Migrates to a new engine.
+const MIGRATE: u8 = OWN + 8;
+/// Restores arbitrary pending requests, given as JSON.
 const STATE: u8 = OWN + 9;
-/// The file under a raw disk is cut: kibibytes.
+/// Truncates a raw disk's file: size in KiB.
 const SHORTEN: u8 = OWN + 10;
 const TAGS: u8 = OWN + 11;
 
 const RAW_BYTES: u64 = 64 << 10;
 const HEADER_BYTES: u32 = 16;
 const KINDS: [u32; 8] = [0, 1, 4, 8, 11, 13, 2, u32::MAX];
-/// More than any sequence of fates delays a request.
+/// More turns than any script can delay a request.
 const MAX_TURNS: usize = 2000;
 
 fuzz::mutate_pieces!();
@@ -74,7 +75,7 @@ struct Disk {
     needs_reset: bool,
 }
 
-/// A raw file that can be cut while it is a disk.
+/// A raw file that can be truncated while in use.
 struct Shared(Arc<std::fs::File>);
 
 impl Medium for Shared {
@@ -181,10 +182,10 @@ impl Disk {
                 }
             }
             RETRY => self.engine.retry(),
-            MOVE => self.move_to(|saved| saved),
+            MIGRATE => self.migrate(|saved| saved),
             STATE => {
                 let Ok(pending) = serde_json::from_slice::<serde_json::Value>(body) else { return };
-                self.move_to(|mut saved| {
+                self.migrate(|mut saved| {
                     saved["pending"] = pending;
                     saved
                 });
@@ -197,21 +198,21 @@ impl Disk {
         }
     }
 
-    /// As the disk's thread does.
+    /// One iteration of the disk thread.
     fn wake(&mut self) {
         let Self { guest, engine, now, .. } = self;
         let reaped = guest.step(|| engine.reap(*now));
-        self.judge(reaped);
+        self.handle_result(reaped);
         let Self { guest, engine, now, .. } = self;
         let served = guest.step(|| engine.serve(*now));
-        self.judge(served.map(drop));
+        self.handle_result(served.map(drop));
         self.engine.take_fault();
         if let Some(position) = self.engine.standing().and_then(|standing| standing.position) {
             self.guest.check_position(0, position);
         }
     }
 
-    fn judge<E>(&mut self, result: Result<(), E>) {
+    fn handle_result<E>(&mut self, result: Result<(), E>) {
         if result.is_err() {
             self.engine.stop_serving();
             self.needs_reset = true;
@@ -225,7 +226,7 @@ impl Disk {
         self.activate(QueuePosition::default());
     }
 
-    /// Until storage has nothing, which takes as long as the script has fates.
+    /// Reaps until no I/O is in flight, which the script can delay.
     fn settle(&mut self) {
         for _ in 0..MAX_TURNS {
             if self.engine.in_flight() == 0 {
@@ -233,14 +234,14 @@ impl Disk {
             }
             let Self { guest, engine, now, .. } = self;
             let reaped = guest.step(|| engine.reap(*now));
-            self.judge(reaped);
+            self.handle_result(reaped);
         }
         locked(&self.script).forget();
         let reaped = self.engine.reap(self.now);
-        self.judge(reaped);
+        self.handle_result(reaped);
         let reaped = self.engine.reap(self.now);
-        self.judge(reaped);
-        assert_eq!(self.engine.in_flight(), 0, "what storage has done has ended");
+        self.handle_result(reaped);
+        assert_eq!(self.engine.in_flight(), 0, "no I/O remains in flight");
     }
 
     fn request(&mut self, mut fields: Fields) {
@@ -292,8 +293,8 @@ impl Disk {
         self.guest.chain(0, None, form, &chain);
     }
 
-    /// Saves the disk, and goes on in another engine, if that takes the state.
-    fn move_to(&mut self, change: impl FnOnce(serde_json::Value) -> serde_json::Value) {
+    /// Saves the disk and continues in a new engine, if that accepts the state.
+    fn migrate(&mut self, change: impl FnOnce(serde_json::Value) -> serde_json::Value) {
         let Some(standing) = self.engine.standing() else { return };
         let saved = SavedBlock::of(&self.geometry, &standing.pending);
         let value = serde_json::to_value(&saved).expect("a state is JSON");
@@ -306,7 +307,7 @@ impl Disk {
             request.head < QUEUE_SIZE && request.fits(&self.geometry, memory)
         };
         let takes_all = pending.len() <= usize::from(QUEUE_SIZE) && pending.iter().all(fits);
-        assert!(takes_all || !is_same, "what was saved is taken back: {moved:?}");
+        assert!(takes_all || !is_same, "a saved state can be restored: {moved:?}");
         if !takes_all {
             return;
         }
@@ -318,9 +319,9 @@ impl Disk {
             self.engine.adopt(pending);
             let again = self.engine.standing().expect("nothing is in storage");
             assert_eq!(again.position, Some(position));
-            assert_eq!(SavedBlock::of(&self.geometry, &again.pending), moved, "a state that is taken is saved again");
+            assert_eq!(SavedBlock::of(&self.geometry, &again.pending), moved, "a restored state is saved unchanged");
             if !is_same {
-                // Its requests are none of the driver's: where they write is not in the book.
+                // The requests did not come from the driver, so their buffers are not tracked.
                 self.guest.trust_nobody();
             }
         } else {
@@ -378,7 +379,8 @@ fn samples() -> Vec<Vec<u8>> {
         joined(pieces.iter().map(|(tag, body)| (*tag, body.as_slice())))
     };
     let turn = |tags: &[u8]| tags.iter().map(|tag| (*tag, vec![])).collect::<Vec<_>>();
-    // A write of as many buffers as a chain has, the first of them with the header too, which storage fails and the guest waits for.
+    // A write with the maximum number of buffers, the first of which includes the header. Storage fails it, so it stays
+    // pending.
     let most = || {
         let mut header = [0; HEADER_BYTES as usize + 3];
         header[3] = 1;
@@ -389,15 +391,15 @@ fn samples() -> Vec<Vec<u8>> {
         vec![(guest::POKE, header.to_vec()), (guest::CHAIN, chain)]
     };
     let pieces =
-        [vec![(0, vec![]), (SCRIPT, vec![5])], most(), turn(&[SERVE, SERVE, MOVE, OPEN, RETRY, SERVE])].concat();
+        [vec![(0, vec![]), (SCRIPT, vec![5])], most(), turn(&[SERVE, SERVE, MIGRATE, OPEN, RETRY, SERVE])].concat();
     let most = joined(pieces.iter().map(|(tag, body)| (*tag, body.as_slice())));
     vec![
         most,
-        sample(64, &[], &[], turn(&[CLOSE, MOVE, OPEN])),
+        sample(64, &[], &[], turn(&[CLOSE, MIGRATE, OPEN])),
         sample(65, &[], &[], turn(&[RESET])),
         sample(32 | 8, &[], &[1, 2, 3, 4, 5, 6, 7], turn(&[RESET, SERVE])),
-        sample(2, &[9], &[0, 5], turn(&[RETRY, SERVE, MOVE, OPEN, SERVE])),
-        sample(0, &[], &[5, 5, 5], turn(&[MOVE, SERVE, RETRY, SERVE])),
+        sample(2, &[9], &[0, 5], turn(&[RETRY, SERVE, MIGRATE, OPEN, SERVE])),
+        sample(0, &[], &[5, 5, 5], turn(&[MIGRATE, SERVE, RETRY, SERVE])),
         sample(4 | 16, &[], &[], vec![(SHORTEN, vec![1])]),
         sample(
             8,

@@ -1,6 +1,6 @@
-//! Bodies and queries of the API, in JSON: what is accepted is decided against the small site, one after another.
+//! Fuzzes JSON bodies and queries of the API. Accepted requests are decided in order against the small site.
 //!
-//! The input is a list of requests: which one (`tag`), and its body.
+//! The input is a list of requests: the kind (`tag`) and the body.
 #![no_main]
 
 use std::sync::LazyLock;
@@ -52,7 +52,7 @@ fuzz_target!(init: keep_samples(&samples()), |data: &[u8]| {
     }
 });
 
-/// What the API makes of a body.
+/// Converts a body to a command, as the API does.
 fn command(fold: &Fold, kind: u8, vm: VmId, body: &[u8]) -> Option<Command> {
     Some(match kind {
         CREATE => {
@@ -75,7 +75,7 @@ fn command(fold: &Fold, kind: u8, vm: VmId, body: &[u8]) -> Option<Command> {
             let HostJoinRequest { token, candidate, .. } = read(body)?;
             let secret_hash = match JoinToken::from_text(token.expose()) {
                 Ok(token) => token.secret.hash(),
-                // The newest is a join token that nobody used, so that the candidate is looked at.
+                // The newest token is an unused join token, so that the candidate gets validated.
                 Err(_) => fold.state.tokens.values().last()?.secret_hash,
             };
             Command::HostJoin { secret_hash, candidate }
@@ -85,11 +85,11 @@ fn command(fold: &Fold, kind: u8, vm: VmId, body: &[u8]) -> Option<Command> {
     })
 }
 
-/// Reads a body. What is read means the same when it is written again, as the command line does.
+/// Parses a body and checks that it round-trips, because the CLI serializes the same types.
 fn read<T: DeserializeOwned + Serialize + PartialEq>(body: &[u8]) -> Option<T> {
     let value: T = serde_json::from_slice(body).ok()?;
     let again = serde_json::to_vec(&value).expect("a body can be written");
-    assert!(serde_json::from_slice::<T>(&again).is_ok_and(|again| again == value), "a body survives being written");
+    assert!(serde_json::from_slice::<T>(&again).is_ok_and(|again| again == value), "a body round-trips");
     Some(value)
 }
 
@@ -99,7 +99,7 @@ fn query(fold: &Fold, query: &[u8]) {
     let Ok(filter) = EventFilter::of(&query) else { return };
     for batch in SITE.batches.iter().filter_map(|sealed| sealed.open().ok()) {
         let passed = EventView::of_batch(SiteId::default(), &batch).iter().filter(|event| filter.passes(event)).count();
-        assert!(!filter.is_everything() || passed == batch.events.len(), "no filter leaves nothing out");
+        assert!(!filter.is_everything() || passed == batch.events.len(), "an empty filter passes every event");
     }
     for item in StateItem::all(&fold.state, fold.head.seq) {
         let _ = filter.passes_state(&item);

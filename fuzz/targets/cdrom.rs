@@ -1,4 +1,4 @@
-//! CD-ROM drives on their AHCI controller, by a driver that leaves anything in memory and in registers while media and machines change.
+//! Fuzzes the AHCI controller and CD-ROM drive with arbitrary memory and register writes, media changes and migrations.
 #![no_main]
 
 use std::fs::File;
@@ -20,12 +20,12 @@ const REGISTER: u8 = 0;
 const POKE: u8 = 1;
 /// A command as a driver prepares it: slot, length of its buffer, packet.
 const COMMAND: u8 = 2;
-/// A person at the drive: what.
+/// A media change: insert or eject.
 const MEDIUM: u8 = 3;
 /// A register of configuration space: place, value.
 const CONFIG: u8 = 4;
-/// The guest goes on in another machine.
-const MOVE: u8 = 5;
+/// Migrates to a new machine.
+const MIGRATE: u8 = 5;
 const TAGS: u8 = 6;
 
 const MEMORY: u64 = 16 << 20;
@@ -45,8 +45,8 @@ const RUN: u32 = 0x11;
 const PACKET: [u8; 4] = [0x27, 0x80, 0xa0, 1];
 const READ_SECTOR_0: [u8; 12] = [0x28, 0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0];
 const SECTOR: usize = 2048;
-/// What one action may cause. The longest command has as many buffers as there are pieces of a medium.
-const MOST_STEPS: usize = 64;
+/// Step limit per action. The longest command has one buffer per chunk of the medium.
+const MAX_STEPS: usize = 64;
 
 fuzz::mutate_pieces!();
 
@@ -56,7 +56,7 @@ struct Guest {
     memory: GuestMemory,
 }
 
-/// This program is a file at hand, and longer than most commands ask for.
+/// Uses this binary as the medium: it always exists and is larger than most reads.
 fn medium() -> Medium {
     let file = File::open("/proc/self/exe").expect("this program is there");
     let bytes = file.metadata().expect("it has a size").len();
@@ -87,7 +87,7 @@ impl Guest {
     }
 
     fn put(&self, place: u64, bytes: &[u8]) {
-        // What is no memory is left out.
+        // Bytes outside guest memory are ignored.
         let _ = self.memory.write_slice(bytes, GuestAddress(place));
     }
 
@@ -112,15 +112,15 @@ impl Guest {
         self.write(PX_CI, 1 << slot);
     }
 
-    /// Any driver can begin again, whatever was before, and reads what is on the medium.
-    fn works(&self) {
+    /// Checks that a driver can reinitialize the drive from any state and read the medium.
+    fn assert_recovers(&self) {
         while self.ahci.step_here() {}
-        // There is one already, unless somebody has taken it out.
+        // Fails harmlessly if the medium was not ejected.
         let _ = self.drive.insert(medium());
         self.write(GHC, 1);
         let mut wanted = [0; SECTOR];
         medium().read(0, &mut wanted).expect("this program is longer");
-        // At first the drive tells of what has changed.
+        // The first commands report the media change.
         for _ in 0..4 {
             self.start();
             self.command(0, &READ_SECTOR_0, SECTOR as u32);
@@ -161,13 +161,13 @@ fuzz_target!(init: keep_samples(&samples()), |data: &[u8]| {
                 guest = next;
             }
         }
-        for _ in 0..MOST_STEPS {
+        for _ in 0..MAX_STEPS {
             if !guest.ahci.step_here() {
                 break;
             }
         }
     }
-    guest.works();
+    guest.assert_recovers();
 });
 
 fn samples() -> Vec<Vec<u8>> {
@@ -183,7 +183,7 @@ fn samples() -> Vec<Vec<u8>> {
         command(5, 8, &[0x4a, 1, 0, 0, 0x10, 0, 0, 0, 8, 0]),
         command(6, 0, &[0x1e, 0, 0, 0, 1, 0]),
         (MEDIUM, vec![1]),
-        (MOVE, Vec::new()),
+        (MIGRATE, Vec::new()),
         command(7, 0, &[0x1b, 0, 0, 0, 2, 0]),
         register(PX_CMD as u16, 0),
         register(GHC as u16, 1),

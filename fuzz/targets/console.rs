@@ -1,4 +1,4 @@
-//! The console's ports and their control messages under a hostile driver, with people and an agent's client at the other end.
+//! Fuzzes virtio-console ports and control messages with a hostile driver, a console client and an agent client.
 #![no_main]
 
 use std::sync::Arc;
@@ -16,22 +16,22 @@ use vmm::virtio::device::QueuePosition;
 use vmm::virtio::{Activation, VirtioDevice};
 
 /// A control message: id, event, value, and what follows.
-const SAY: u8 = OWN;
-/// A program writes: which port, form, buffers.
+const CONTROL: u8 = OWN;
+/// Guest output: port, form, buffers.
 const PRINT: u8 = OWN + 1;
 /// Buffers to read into: which queue, how many, form, buffers.
 const STOCK: u8 = OWN + 2;
 /// The console's thread wakes.
 const SERVE: u8 = OWN + 3;
-/// Somebody types.
+/// Input from the console client.
 const TYPE: u8 = OWN + 4;
-/// The agent's client: 0 leaves, 1 comes, 2 reads, or else sends what follows.
+/// The agent client: 0 disconnects, 1 connects, 2 reads; any other value sends the remaining bytes.
 const CLIENT: u8 = OWN + 5;
-/// The driver begins again: features, queues that it leaves out.
+/// Restarts the driver: features, disabled queues.
 const RESET: u8 = OWN + 6;
-/// The guest goes on in another process.
-const MOVE: u8 = OWN + 7;
-/// A state of another process, as it comes.
+/// Migrates to a new device.
+const MIGRATE: u8 = OWN + 7;
+/// Restores an arbitrary state.
 const STATE: u8 = OWN + 8;
 const TAGS: u8 = OWN + 9;
 
@@ -39,7 +39,7 @@ const QUEUES: usize = QUEUE_SIZES.len();
 /// Queues to the guest, and from it, by port.
 const RECEIVE: [usize; 2] = [0, 4];
 const TRANSMIT: [usize; 2] = [1, 5];
-/// Passes after which a console has nothing left to do, unless somebody comes.
+/// Passes after which a console without new input must be idle.
 const MAX_PASSES: usize = 64;
 
 fuzz::mutate_pieces!();
@@ -56,7 +56,7 @@ fuzz_target!(init: keep_samples(&samples()), |data: &[u8]| {
 struct Terminal {
     guest: Guest,
     hub: Arc<ConsoleHub>,
-    person: ConsoleClient,
+    console_client: ConsoleClient,
     channel: Arc<AgentChannel>,
     client: Option<AgentClient>,
     console: Arc<Console>,
@@ -68,13 +68,13 @@ struct Terminal {
 impl Terminal {
     fn new(shape: u8, left_out: u8) -> Self {
         let hub = ConsoleHub::new();
-        let person = hub.attach().expect("the first client");
+        let console_client = hub.attach().expect("the first client");
         let channel = AgentChannel::new().expect("an event descriptor");
         let guest = Guest::new(QUEUE_SIZES, shape & 1 != 0);
         let console = console(&hub, &channel);
         let features = if shape & 2 == 0 { MULTIPORT } else { 0 };
         let enabled = enabled(left_out);
-        let mut terminal = Self { guest, hub, person, channel, client: None, console, features, enabled };
+        let mut terminal = Self { guest, hub, console_client, channel, client: None, console, features, enabled };
         terminal.activate(&[]);
         terminal
     }
@@ -100,7 +100,7 @@ impl Terminal {
         }
         let mut fields = Fields(body);
         match tag {
-            SAY => {
+            CONTROL => {
                 let at = 0x1_0000;
                 self.guest.poke(at, body);
                 let chain = [Buffer { address: at, len: body.len() as u32, write: false }];
@@ -121,8 +121,8 @@ impl Terminal {
                 }
             }
             SERVE => self.serve(usize::from(fields.u8())),
-            TYPE => drop(self.person.send_input(body)),
-            CLIENT => self.talk(fields.u8(), fields.rest()),
+            TYPE => drop(self.console_client.send_input(body)),
+            CLIENT => self.drive_agent_client(fields.u8(), fields.rest()),
             RESET => {
                 self.console.begin_reset();
                 assert!(self.console.is_reset() && !self.channel.guest_open());
@@ -131,27 +131,27 @@ impl Terminal {
                 self.enabled = enabled(fields.u8());
                 self.activate(&[]);
             }
-            MOVE => {
+            MIGRATE => {
                 let saved = self.console.save().expect("a state is JSON");
-                assert!(self.go_on(saved.clone()), "what was saved is taken back");
+                assert!(self.restore_from(saved.clone()), "a saved state can be restored");
                 assert_eq!(
                     self.console.save().expect("a state is JSON"),
                     saved,
-                    "a state that is taken is saved again"
+                    "a restored state is saved unchanged"
                 );
             }
             _ => {
                 let Ok(state) = serde_json::from_slice::<serde_json::Value>(body) else { return };
-                if self.go_on(state) {
+                if self.restore_from(state) {
                     let saved = self.console.save().expect("a state is JSON");
-                    assert!(self.go_on(saved), "what was saved is taken back");
+                    assert!(self.restore_from(saved), "a saved state can be restored");
                 }
             }
         }
     }
 
-    /// Takes a state over, if it is one.
-    fn go_on(&mut self, state: serde_json::Value) -> bool {
+    /// Restores a state into a new device. Returns false if the state is invalid.
+    fn restore_from(&mut self, state: serde_json::Value) -> bool {
         let positions = self.console.positions().expect("a console knows where it is");
         let new = console(&self.hub, &self.channel);
         if new.restore(state).is_err() {
@@ -173,7 +173,7 @@ impl Terminal {
         }
         let positions = self.console.positions().expect("a console knows where it is");
         let broken = self.guest.interrupts.resets.load(Ordering::Relaxed) != resets;
-        assert!(!broken || positions.is_empty(), "a console that asks for its reset serves nobody");
+        assert!(!broken || positions.is_empty(), "a console that needs a reset serves no queues");
         assert!(!broken || !self.channel.guest_open());
         let multiport = self.features & MULTIPORT != 0;
         for (queue, position) in positions.into_iter().enumerate() {
@@ -186,13 +186,13 @@ impl Terminal {
         }
     }
 
-    fn talk(&mut self, what: u8, bytes: &[u8]) {
+    fn drive_agent_client(&mut self, what: u8, bytes: &[u8]) {
         match (what, &self.client) {
             (0, _) => self.client = None,
             (1, None) => self.client = self.channel.attach().ok(),
             (1, Some(client)) => {
                 let Ok(next) = self.channel.attach() else { return };
-                // One client at a time: the last one was ended by the guest.
+                // Only one client can attach, so the guest must have disconnected the previous one.
                 let mut buffer = [0; 4096];
                 while let AgentRead::Bytes(_) = client.read(&mut buffer) {}
                 assert_eq!(client.read(&mut buffer), AgentRead::Ended);
@@ -205,9 +205,9 @@ impl Terminal {
                 }
             }
             (_, Some(client)) => {
-                let room = client.room();
-                assert!(room <= TO_GUEST_BYTES);
-                assert_eq!(client.send(bytes), bytes.len().min(room));
+                let capacity = client.room();
+                assert!(capacity <= TO_GUEST_BYTES);
+                assert_eq!(client.send(bytes), bytes.len().min(capacity));
             }
             _ => {}
         }
@@ -224,8 +224,8 @@ fn enabled(left_out: u8) -> [bool; QUEUES] {
 }
 
 fn samples() -> Vec<Vec<u8>> {
-    let say = |id: u32, event: u16, value: u16| {
-        (SAY, [&id.to_le_bytes()[..], &event.to_le_bytes(), &value.to_le_bytes()].concat())
+    let control = |id: u32, event: u16, value: u16| {
+        (CONTROL, [&id.to_le_bytes()[..], &event.to_le_bytes(), &value.to_le_bytes()].concat())
     };
     let buffer = |len: u16| guest::buffer_bytes(0, 0x800, len);
     let print = |port: u8, form: u8| (PRINT, [&[port, form][..], &buffer(300), &buffer(5000)].concat());
@@ -235,11 +235,11 @@ fn samples() -> Vec<Vec<u8>> {
     let set_up = || {
         vec![
             stock(2, 15),
-            say(u32::MAX, 0, 1),
-            say(0, 3, 1),
-            say(1, 3, 1),
+            control(u32::MAX, 0, 1),
+            control(0, 3, 1),
+            control(1, 3, 1),
             serve(),
-            say(1, 6, 1),
+            control(1, 6, 1),
             client(1),
             client(9),
             stock(0, 3),
@@ -262,11 +262,11 @@ fn samples() -> Vec<Vec<u8>> {
     let state = br#"{"version":2,"ports":[{"unread":[7],"control":{"add":true,"describe":false,"ready":true,"guest_open":true,"told":true}},
         {"unread":[1,2],"control":{"add":false,"describe":true,"ready":true,"guest_open":true,"told":false}}]}"#;
     vec![
-        sample(1, 0, vec![(MOVE, vec![])]),
+        sample(1, 0, vec![(MIGRATE, vec![])]),
         sample(0, 0, vec![(RESET, vec![1, 0])]),
         sample(2, 0, vec![(RESET, vec![0, 4])]),
         sample(1, 8, vec![client(0), serve(), client(1), serve()]),
         sample(1, 0, vec![(STATE, state.to_vec())]),
-        sample(1, 0, vec![say(1, 3, 0), say(7, 6, 1), say(1, 6, 0), serve()]),
+        sample(1, 0, vec![control(1, 3, 0), control(7, 6, 1), control(1, 6, 0), serve()]),
     ]
 }

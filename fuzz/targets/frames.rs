@@ -1,7 +1,7 @@
-//! What another host sends: requests, answers, records on a stream.
+//! Fuzzes peer messages: requests, responses and stream records.
 //!
-//! The input is a list of messages. A request (`tag` 0) is served as the node serves it, up to where a Raft or a disk would
-//! be needed: what it proposes is decided on the small site, its heartbeats are judged by the keeper of grants.
+//! The input is a list of messages. A request (`tag` 0) is handled as on a real node, up to the point where Raft or a
+//! disk is needed: proposals are decided on the small site, and heartbeats go to the lease manager.
 #![no_main]
 
 use std::path::Path;
@@ -48,8 +48,8 @@ static SITE: LazyLock<SmallSite> = LazyLock::new(SmallSite::new);
 fuzz::mutate_pieces!();
 
 fuzz_target!(init: keep_samples(&samples()), |data: &[u8]| {
-    let mut leader = Leader { fold: SITE.fold.clone(), keeper: Keeper::new(Timers::default()), now: Duration::ZERO };
-    leader.keeper.lead(1, true, leader.now);
+    let mut leader = Leader { fold: SITE.fold.clone(), lease_manager: Keeper::new(Timers::default()), now: Duration::ZERO };
+    leader.lease_manager.lead(1, true, leader.now);
     for (tag, message) in Pieces(data) {
         match tag % KINDS {
             REQUEST => leader.serve(message),
@@ -64,7 +64,7 @@ fuzz_target!(init: keep_samples(&samples()), |data: &[u8]| {
 
 struct Leader {
     fold: Fold,
-    keeper: Keeper,
+    lease_manager: Keeper,
     now: Duration,
 }
 
@@ -95,7 +95,7 @@ impl Leader {
     fn propose(&mut self, body: &[u8]) {
         let Ok(requests) = forwarded::decode(body) else { return };
         for request in requests {
-            // Whichever host it names: its certificate would say the same.
+            // Trust the claimed origin, as if the peer's certificate matched it.
             let from = request.origin;
             if request.may_come_from(from) {
                 site::decide(&mut self.fold, &request);
@@ -111,17 +111,17 @@ impl Leader {
             "a heartbeat survives being written"
         );
         self.now += Duration::from_secs(1);
-        self.keeper.heartbeat(heartbeat.clone(), self.now, site::WALL_MS);
-        let Some((round, _)) = self.keeper.begin_round(self.now) else { return };
-        let verdicts = self.keeper.end_round(round, Some(self.fold.head.seq), &self.fold, self.now);
+        self.lease_manager.heartbeat(heartbeat.clone(), self.now, site::WALL_MS);
+        let Some((round, _)) = self.lease_manager.begin_round(self.now) else { return };
+        let verdicts = self.lease_manager.end_round(round, Some(self.fold.head.seq), &self.fold, self.now);
         for grant in verdicts.into_iter().filter_map(|verdict| verdict.outcome.ok()) {
             assert_eq!((grant.host, grant.boot, grant.nonce), (heartbeat.host, heartbeat.boot, heartbeat.nonce));
             let permits = self.fold.state.permits_on(grant.host).filter(|(_, _, permit)| permit.boot == grant.boot);
             let held: Vec<Epoch> = permits.map(|(_, _, permit)| permit.epoch).collect();
-            assert_eq!(grant.epochs, held, "what is granted is what this incarnation holds");
+            assert_eq!(grant.epochs, held, "the grant lists exactly the permits of this boot");
         }
-        let _ = self.keeper.due(&self.fold, self.now);
-        let _ = self.keeper.clock_error(self.now);
+        let _ = self.lease_manager.due(&self.fold, self.now);
+        let _ = self.lease_manager.clock_error(self.now);
     }
 }
 
@@ -143,7 +143,7 @@ fn appends(body: &[u8]) {
 
 fn response(payload: &[u8]) {
     let Ok(body) = frame::decode_response(LEADER, Bytes::copy_from_slice(payload)) else { return };
-    assert_eq!(frame::encode_response(&Ok(body.clone())), payload, "an answer survives being written");
+    assert_eq!(frame::encode_response(&Ok(body.clone())), payload, "a response round-trips");
     let _ = read::<Option<LogId>>(&body);
     let _ = read::<Result<Answer, String>>(&body);
 }
@@ -160,7 +160,7 @@ fn pulled(body: &[u8]) {
     }
 }
 
-/// Records one after another, as they come from a connection: with the checksums that they have, and with a right one.
+/// Reads consecutive stream records, both from the raw input and with a valid checksum.
 fn stream(bytes: &[u8]) {
     for bytes in [bytes, &sealed(RecordKind::RaftAppend, bytes)] {
         let mut rest = bytes;
@@ -170,7 +170,7 @@ fn stream(bytes: &[u8]) {
     }
 }
 
-/// The next record of a stream that is all there.
+/// Polls a read once; the whole stream is in memory.
 fn now<T, E>(reading: impl Future<Output = Result<Option<T>, E>>) -> Option<T> {
     match pin!(reading).poll(&mut Context::from_waker(Waker::noop())) {
         Poll::Ready(read) => read.ok().flatten(),

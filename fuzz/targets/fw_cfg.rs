@@ -1,4 +1,4 @@
-//! What firmware asks through fw_cfg, by a guest that writes anything to its ports and into the orders that it leaves in memory.
+//! Fuzzes fw_cfg with arbitrary port writes and DMA requests.
 #![no_main]
 
 use fuzz::{Fields, Pieces};
@@ -10,8 +10,8 @@ use vmm::machine::layout::Layout;
 use vmm::memory;
 
 const MEMORY: u64 = 16 << 20;
-const ORDER: u64 = 0x1000;
-/// The low half of the address register, which starts an order.
+const DMA_REQUEST: u64 = 0x1000;
+/// The low half of the address register, which starts a DMA request.
 const START: u16 = 8;
 
 fuzz_target!(|data: &[u8]| {
@@ -21,9 +21,9 @@ fuzz_target!(|data: &[u8]| {
     for (tag, body) in Pieces(data) {
         let mut fields = Fields(body);
         if tag % 2 == 0 {
-            // An order as it was found in memory.
-            memory.write_slice(fields.bytes(16), GuestAddress(ORDER)).expect("there is memory");
-            device.write(START, &(ORDER as u32).to_be_bytes());
+            // An arbitrary DMA request in memory.
+            memory.write_slice(fields.bytes(16), GuestAddress(DMA_REQUEST)).expect("there is memory");
+            device.write(START, &(DMA_REQUEST as u32).to_be_bytes());
         } else {
             let (port, width) = (u16::from(fields.u8()) % 12, usize::from(fields.u8()) % 4 + 1);
             let mut value = fields.u32().to_le_bytes();
@@ -31,7 +31,7 @@ fuzz_target!(|data: &[u8]| {
             device.read(port, &mut value[..width]);
         }
     }
-    // Whatever it was told, it goes on elsewhere as it was.
+    // The state must round-trip after any input.
     let saved = device.save();
     device.restore(saved);
     assert_eq!(device.save(), saved);

@@ -1,6 +1,6 @@
-//! A qcow2 image that anybody may have made: opened, read, written, or refused in words.
+//! Fuzzes untrusted qcow2 images, which must either work or be rejected with an error.
 //!
-//! The input changes a small image that is right, piece by piece, and then works on it.
+//! The input mutates a small valid image piece by piece, then runs I/O on it.
 #![no_main]
 
 use fuzz::qcow2::{self, CLUSTER, put};
@@ -8,15 +8,15 @@ use fuzz::{Fields, Pieces, joined, keep_samples};
 use libfuzzer_sys::fuzz_target;
 use vmm::devices::block::qcow2::exercise::{Step, exercise, open_bytes};
 
-/// Bytes of the image: where, and which.
+/// Overwrites bytes: offset, data.
 const BYTES: u8 = 0;
-/// A number of eight bytes, as tables have them: where, flags, the cluster that it means.
+/// An 8-byte table entry: position, flags, target cluster.
 const ENTRY: u8 = 1;
-/// A refcount: of which cluster, how much.
+/// A refcount: cluster, value.
 const REFCOUNT: u8 = 2;
-/// How long the file is.
+/// Sets the file length.
 const LENGTH: u8 = 3;
-/// The whole file, as it is.
+/// Replaces the whole file.
 const FILE: u8 = 4;
 /// A request: kind, offset, length, byte.
 const STEP: u8 = 5;

@@ -1,7 +1,7 @@
-//! The write-ahead log as a disk might return it: opened, cut at a torn tail, or refused in words.
+//! Fuzzes write-ahead log recovery: the log opens, has a torn tail truncated, or is rejected with an error.
 //!
-//! The input is what the segments hold. What opens stays as it is when it is opened again, and what is appended after that
-//! is there at the next start.
+//! The input describes the segment contents. A log that opens must be unchanged when reopened, and later appends must
+//! persist.
 #![no_main]
 
 use std::path::{Path, PathBuf};
@@ -20,7 +20,7 @@ use statemachine::codec::{self, RecordKind};
 
 /// An entry that follows the one before it; the piece is its batch.
 const ENTRY: u8 = 0;
-/// A record of the log whose checksum is right; the piece is what comes after the group's start.
+/// A record with a valid checksum; the piece is the payload after the group offset.
 const RECORD: u8 = 1;
 /// Bytes, as they are.
 const BYTES: u8 = 2;
@@ -29,14 +29,14 @@ const SEGMENT: u8 = 3;
 /// The next segment; the piece is its header.
 const HEADER: u8 = 4;
 const KINDS: u8 = 5;
-/// Of a tag: the record belongs to the write group of the one before it.
+/// Tag flag: the record belongs to the previous record's write group.
 const SAME_GROUP: u8 = 64;
-/// Of a tag: the record has lost a bit.
+/// Tag flag: one bit of the record is flipped.
 const DAMAGED: u8 = 128;
 
 const DIR: &str = "/wal";
 const SEGMENT_BYTES: u64 = 4096;
-/// Of entries in memory: few, so that the others are read from the log.
+/// A small entry cache, so that most entries are read from disk.
 const CACHE_BYTES: usize = 200;
 
 fuzz::mutate_pieces!();
@@ -52,7 +52,7 @@ fuzz_target!(init: keep_samples(&samples()), |data: &[u8]| {
 
     let next = again.next_index().unwrap_or(1);
     if next == u64::MAX {
-        // An index that has none after it is refused.
+        // The maximum index has no successor and is rejected.
         return;
     }
     let entry = log::entry(next, &[SealedBatch::from_bytes(vec![7; 100])]);
@@ -130,7 +130,7 @@ fn open(disk: &MemoryDisk) -> Option<(Wal, LogView, Opened)> {
     }
 }
 
-/// Every entry; `None` when one cannot be read, which an operator is told.
+/// Reads all entries. Returns `None` on a read error, which a real node would report.
 fn read(view: &mut LogView) -> Option<Vec<Entry>> {
     let (mut start, end) = view.clamp(0, u64::MAX);
     let mut entries: Vec<Entry> = Vec::new();

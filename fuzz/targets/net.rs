@@ -1,4 +1,5 @@
-//! A network card under a hostile driver and a tap of any mood: frames both ways, links that go down, resets, moves.
+//! Fuzzes virtio-net with a hostile driver and a failing tap: frames in both directions, link changes, resets and
+//! migrations.
 #![no_main]
 
 use std::collections::VecDeque;
@@ -21,20 +22,20 @@ use vmm::virtio::device::QueuePosition;
 
 /// The guest sends: header, form, then the frame's buffers.
 const SEND: u8 = OWN;
-/// The guest puts buffers out, each a chain: how many, form, buffers.
+/// Posts receive chains: count, form, buffers.
 const STOCK: u8 = OWN + 1;
 /// A frame for the guest: how long, header, its first bytes.
 const ARRIVE: u8 = OWN + 2;
-/// The card's thread wakes.
+/// Runs the NIC thread.
 const SERVE: u8 = OWN + 3;
-/// How the tap takes the next frames.
-const MOODS: u8 = OWN + 4;
-/// The cable: in or out.
+/// Outcomes of the next tap operations.
+const TAP_OUTCOMES: u8 = OWN + 4;
+/// Sets the link state.
 const LINK: u8 = OWN + 5;
-/// The driver begins again, with these features.
+/// Restarts the driver with these features.
 const RESET: u8 = OWN + 6;
-/// The guest goes on with another card.
-const MOVE: u8 = OWN + 7;
+/// Migrates to a new engine.
+const MIGRATE: u8 = OWN + 7;
 const TAGS: u8 = OWN + 8;
 
 const RX: usize = RECEIVE as usize;
@@ -48,25 +49,25 @@ fuzz::mutate_pieces!();
 fuzz_target!(init: keep_samples(&samples()), |data: &[u8]| {
     let mut pieces = Pieces(data);
     let (shape, settings) = pieces.next().unwrap_or((0, &[]));
-    let mut card = Card::new(shape, Fields(settings).u32());
+    let mut nic = Nic::new(shape, Fields(settings).u32());
     for (tag, body) in pieces {
-        card.act(tag % TAGS, body);
+        nic.act(tag % TAGS, body);
     }
 });
 
 mod mood {
     pub const FULL: u8 = 1;
     pub const INTERRUPTED: u8 = 2;
-    pub const REFUSES: u8 = 3;
+    pub const INVALID: u8 = 3;
     pub const GONE: u8 = 4;
     pub const COUNT: u8 = 8;
 }
 
-/// The cable's other end, which the target holds too.
+/// The host side of the tap, shared with the fuzz target.
 #[derive(Default)]
 struct Wire {
     to_guest: VecDeque<Vec<u8>>,
-    moods: VecDeque<u8>,
+    outcomes: VecDeque<u8>,
     to_guest_offloads: Offloads,
     agreed: Option<Agreed>,
     sent: u64,
@@ -83,23 +84,23 @@ fn locked(wire: &Mutex<Wire>) -> MutexGuard<'_, Wire> {
 
 impl Wire {
     fn mood(&mut self) -> io::Result<()> {
-        let error = match self.moods.pop_front().unwrap_or(0) % mood::COUNT {
+        let error = match self.outcomes.pop_front().unwrap_or(0) % mood::COUNT {
             mood::FULL => libc::EAGAIN,
             mood::INTERRUPTED => libc::EINTR,
-            mood::REFUSES => libc::EINVAL,
+            mood::INVALID => libc::EINVAL,
             mood::GONE => libc::EBADFD,
             _ => return Ok(()),
         };
         Err(io::Error::from_raw_os_error(error))
     }
 
-    /// What the host's kernel gets: nothing that was not agreed.
-    fn judge(&mut self, message: &[u8]) {
+    /// Checks that a frame sent to the host kernel uses only negotiated features.
+    fn check_frame(&mut self, message: &[u8]) {
         let agreed = self.agreed.expect("a driver that sends has agreed").from_guest;
         let (header, frame) = message.split_first_chunk::<HEADER_BYTES>().expect("a frame has a header");
         assert!((MIN_FRAME_BYTES..=MAX_FRAME_BYTES).contains(&frame.len()), "{} bytes", frame.len());
         let header = FrameHeader::decode(header);
-        assert_eq!(header.toward_host(agreed, frame.len()), Ok(header), "it is judged already");
+        assert_eq!(header.toward_host(agreed, frame.len()), Ok(header), "the header was already validated");
         assert!(header.flags == 0 || agreed.checksum);
         assert!(!header.is_segmented() || agreed.segments());
         self.sent += 1;
@@ -133,7 +134,7 @@ impl Tap for FakeTap {
             // SAFETY: the caller's buffers may be read.
             message.extend(unsafe { std::slice::from_raw_parts(buffer.iov_base.cast::<u8>(), buffer.iov_len) });
         }
-        wire.judge(&message);
+        wire.check_frame(&message);
         Ok(())
     }
 
@@ -147,7 +148,7 @@ impl Tap for FakeTap {
     }
 }
 
-struct Card {
+struct Nic {
     guest: Guest,
     engine: Engine,
     metrics: Arc<NetMetrics>,
@@ -161,15 +162,15 @@ fn engine(wire: &Arc<Mutex<Wire>>, metrics: &Arc<NetMetrics>) -> Engine {
     Engine::new(Box::new(tap), Arc::clone(metrics))
 }
 
-impl Card {
+impl Nic {
     fn new(shape: u8, features: u32) -> Self {
         let (wire, metrics) = (Arc::default(), Arc::default());
         let guest = Guest::new(QUEUE_SIZES, shape & 1 != 0);
         let engine = engine(&wire, &metrics);
-        let mut card = Self { guest, engine, metrics, wire, features: 0, needs_reset: false };
-        // All that there are, but for those that the input takes away.
-        card.activate(FEATURES & !u64::from(features), [QueuePosition::default(); 2]);
-        card
+        let mut nic = Self { guest, engine, metrics, wire, features: 0, needs_reset: false };
+        // Negotiate all features except those that the input masks out.
+        nic.activate(FEATURES & !u64::from(features), [QueuePosition::default(); 2]);
+        nic
     }
 
     fn activate(&mut self, features: u64, at: [QueuePosition; 2]) {
@@ -209,13 +210,13 @@ impl Card {
                 let mut message = fields.rest().to_vec();
                 message.resize(len.max(message.len()).min(HEADER_BYTES + MAX_FRAME_BYTES), 0x5a);
                 let mut wire = locked(&self.wire);
-                // A tap of ours gives no frame without a header.
+                // The tap never delivers a frame without a header.
                 if message.len() > HEADER_BYTES && wire.to_guest.len() < MAX_QUEUED {
                     wire.to_guest.push_back(message);
                 }
             }
             SERVE => self.serve(),
-            MOODS => locked(&self.wire).moods.extend(body.iter().take(MAX_QUEUED)),
+            TAP_OUTCOMES => locked(&self.wire).outcomes.extend(body.iter().take(MAX_QUEUED)),
             LINK => self.engine.set_link(fields.u8() & 1 != 0),
             RESET => {
                 self.engine.stop_serving();
@@ -295,10 +296,10 @@ fn samples() -> Vec<Vec<u8>> {
         joined(pieces.iter().map(|(tag, body)| (*tag, body.as_slice())))
     };
     vec![
-        sample(1, 0, vec![(MOVE, vec![0])]),
+        sample(1, 0, vec![(MIGRATE, vec![0])]),
         sample(0, 0, vec![(LINK, vec![0]), serve(), (LINK, vec![1])]),
         sample(1, 1 << 15, vec![(RESET, vec![])]),
-        sample(0, u32::MAX, vec![(MOODS, vec![1, 2, 3, 0]), serve(), serve()]),
-        sample(1, 3, vec![(MOODS, vec![2, 4]), serve()]),
+        sample(0, u32::MAX, vec![(TAP_OUTCOMES, vec![1, 2, 3, 0]), serve(), serve()]),
+        sample(1, 3, vec![(TAP_OUTCOMES, vec![2, 4]), serve()]),
     ]
 }

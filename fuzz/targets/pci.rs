@@ -1,4 +1,4 @@
-//! The PCI hierarchy under a guest that writes anywhere, in any width, while devices come, go, interrupt and move.
+//! Fuzzes the PCI hierarchy with accesses of any address and width, hot plug, interrupts and migrations.
 #![no_main]
 
 use fuzz::machine::{ECAM, FIXED, Machine, SLOTS};
@@ -10,27 +10,27 @@ use vmm::pci::PciFunction;
 const CONFIG: u8 = 0;
 /// The ports: the address register, which of them, width, value.
 const PORTS: u8 = 1;
-/// A BAR where it is now: whose, offset, width, value.
+/// A BAR at its current address: device, offset, width, value.
 const BAR: u8 = 2;
 /// Any address: width, address, value.
 const ANYWHERE: u8 = 3;
-/// The driver of a device goes all the way: whose, features left out, where queues are.
+/// Full driver initialization: device, masked features, queue addresses.
 const START: u8 = 4;
-/// The device interrupts, changes, breaks, or takes time for its reset: whose, what.
+/// An interrupt, configuration change, failure or slow reset: device, action.
 const DEVICE: u8 = 5;
-/// A slot: which, what of it.
+/// A hot plug operation: slot, action.
 const SLOT: u8 = 6;
 /// The machine is reset.
 const RESET: u8 = 7;
-/// The guest goes on in another machine.
-const MOVE: u8 = 8;
+/// Migrates to a new machine.
+const MIGRATE: u8 = 8;
 const TAGS: u8 = 9;
 
 const WRITE: u8 = 1;
 const WIDTHS: [usize; 8] = [1, 2, 4, 8, 1, 2, 4, 3];
 const BAR_BYTES: u64 = 0x8000;
-/// Of one input: a move takes as long as everything else.
-const MOST_MOVES: usize = 2;
+/// Limit per input, because one migration takes as long as all other actions.
+const MAX_MIGRATIONS: usize = 2;
 
 fuzz::mutate_pieces!();
 
@@ -39,8 +39,8 @@ fuzz_target!(init: keep_samples(&samples()), |data: &[u8]| {
     let mut moves = 0;
     for (tag, body) in Pieces(data) {
         let tag = tag % TAGS;
-        moves += usize::from(tag == MOVE);
-        if tag != MOVE || moves <= MOST_MOVES {
+        moves += usize::from(tag == MIGRATE);
+        if tag != MIGRATE || moves <= MAX_MIGRATIONS {
             act(&mut machine, tag, Fields(body));
             machine.check();
         }
@@ -114,21 +114,21 @@ fn act(machine: &mut Machine, tag: u8, mut fields: Fields) {
         _ => {
             // Devices that wait for their reset are drained first.
             machine.devices.values().for_each(|device| device.let_go());
-            let moved = machine.moved(machine.save()).expect("what was saved is taken back");
-            // A restore raises interrupts once more, whose traces are the only change.
+            let moved = machine.moved(machine.save()).expect("a saved state can be restored");
+            // A restore raises interrupts again, which changes the state once.
             let saved = moved.save();
-            let again = moved.moved(saved.clone()).expect("what was saved is taken back");
-            assert_eq!(again.save(), saved, "a state that is taken is saved again");
+            let again = moved.moved(saved.clone()).expect("a saved state can be restored");
+            assert_eq!(again.save(), saved, "a restored state is saved unchanged");
             for (slot, device) in &machine.devices {
                 let is_active = device.is_active();
-                assert!(is_active || !moved.devices[slot].is_active(), "no driver begins by being moved");
+                assert!(is_active || !moved.devices[slot].is_active(), "migration does not activate a device");
             }
             *machine = moved;
         }
     }
 }
 
-/// As a driver does, through the function itself, so that it does not matter where the BAR is.
+/// Initializes a device like a driver, but through the function itself, so that the BAR address is irrelevant.
 fn start(machine: &Machine, mut fields: Fields) {
     let function = &machine.functions[&which(machine, fields.u8())];
     let (features, rings, size) = (fields.u64(), u64::from(fields.u16()) << 4, 1u16 << (fields.u8() % 8));
@@ -178,10 +178,10 @@ fn samples() -> Vec<Vec<u8>> {
             config(1, 0, 0x40 + 2, write_2, 0xc000),
             start(0),
             device(0, 1),
-            step(MOVE),
+            step(MIGRATE),
             device(0, 64),
             device(0, 100),
-            step(MOVE),
+            step(MIGRATE),
         ],
         // A BAR that moves, a port that closes its window, a bus of another number.
         vec![
@@ -191,9 +191,9 @@ fn samples() -> Vec<Vec<u8>> {
             config(0, 3, 0x24, write_2, 0xfff1),
             config(0, 4, 0x19, write_1, 9),
             config(9, 0, 4, write_2, 6),
-            step(MOVE),
+            step(MIGRATE),
         ],
-        // A device that is asked for: button, blinking, power off.
+        // A removal request: attention button, blinking indicator, power off.
         vec![
             start(0),
             slot(0, 1),
@@ -201,7 +201,7 @@ fn samples() -> Vec<Vec<u8>> {
             config(0, 3, 0x40 + 0x18, write_2, 0x2c0),
             config(0, 3, 0x40 + 0x18, write_2, 0x7c0),
             slot(0, 0),
-            step(MOVE),
+            step(MIGRATE),
         ],
         vec![
             slot(2, 0),
@@ -210,7 +210,7 @@ fn samples() -> Vec<Vec<u8>> {
             step(RESET),
             slot(2, 2),
         ],
-        vec![start(0), device(0, 129), bar(0, 20, write_1, 0), device(0, 200), bar(0, 20, 0, 0), start(0), step(MOVE)],
+        vec![start(0), device(0, 129), bar(0, 20, write_1, 0), device(0, 200), bar(0, 20, 0, 0), start(0), step(MIGRATE)],
         // The window into the BAR.
         vec![(PORTS, vec![0xa4, 0, 1, 0x80, 4, 5, 20]), (PORTS, vec![0x10, 0, 1, 0x80, 4, 5, 255, 255, 255, 255])],
         // Both sides of the end of the table of vectors.

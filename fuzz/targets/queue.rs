@@ -1,4 +1,4 @@
-//! A virtqueue in memory that the driver writes as it likes: chains are popped, read, written and given back in any order.
+//! Fuzzes a virtqueue with arbitrary ring contents. Chains are popped, read, written and completed in any order.
 #![no_main]
 
 use fuzz::guest::{self, Guest, OWN, WRITE, buffer_bytes};
@@ -14,15 +14,15 @@ const POP: u8 = OWN;
 const READ: u8 = OWN + 1;
 /// Writes to a chain: which, bytes.
 const FILL: u8 = OWN + 2;
-/// Gives chains back: which is the first, how many.
+/// Completes chains: first, count.
 const COMPLETE: u8 = OWN + 3;
 /// Cuts a chain: which, how many bytes from the front.
 const CUT: u8 = OWN + 4;
 /// Doorbells on, off, and an interrupt.
 const NOTIFY: u8 = OWN + 5;
-/// Another device goes on where this one stands: it is given all chains back first, or not.
-const MOVE: u8 = OWN + 6;
-/// What the kernel would be given: which, how much of it is left out.
+/// Migrates to a new device, optionally completing all chains first.
+const MIGRATE: u8 = OWN + 6;
+/// Builds the iovecs for the kernel: chain, bytes to skip.
 const HOST_BUFFERS: u8 = OWN + 7;
 const TAGS: u8 = OWN + 8;
 
@@ -46,7 +46,7 @@ fuzz_target!(init: keep_samples(&samples()), |data: &[u8]| {
             guest.restart();
             device = Device::new(&guest, QueuePosition::default());
         }
-        if tag == MOVE {
+        if tag == MIGRATE {
             let held = device.held;
             device = Device::new(&guest, device.queue.position());
             device.queue.adopt(held.len() as u16);
@@ -72,7 +72,7 @@ impl Device {
         match tag {
             POP => {
                 if let Some(chain) = self.queue.pop()? {
-                    look_at(&chain);
+                    check_chain(&chain);
                     self.held.push(chain);
                 }
             }
@@ -81,7 +81,7 @@ impl Device {
                 self.queue.enable_doorbell()?;
                 self.queue.notify()?;
             }
-            MOVE if fields.u8() & 1 == 0 => {
+            MIGRATE if fields.u8() & 1 == 0 => {
                 let used: Vec<_> = self.held.drain(..).map(|chain| (chain.head, 0)).collect();
                 self.queue.complete_together(&used)?;
             }
@@ -134,8 +134,8 @@ impl Device {
     }
 }
 
-/// What a device may rely on.
-fn look_at(chain: &Chain) {
+/// Checks the guarantees that devices rely on.
+fn check_chain(chain: &Chain) {
     assert!(chain.readable.count() + chain.writable.count() <= MAX_BUFFERS);
     for segment in chain.readable.iter().chain(chain.writable.iter()) {
         assert!(segment.len > 0);
@@ -143,7 +143,7 @@ fn look_at(chain: &Chain) {
     }
 }
 
-/// Takes bytes off both ends: none is lost, none is there twice.
+/// Splits bytes off both ends and checks that none is lost or duplicated.
 fn cut(segments: &mut Segments, at: u64) {
     let (whole, len) = (segments.clone(), segments.len());
     let Some(front) = segments.take_front(at) else {
@@ -159,7 +159,7 @@ fn cut(segments: &mut Segments, at: u64) {
     assert_eq!(joined, flat(whole.iter().map(bytes)));
 }
 
-/// Ranges, with those that follow each other as one.
+/// Merges adjacent ranges.
 fn flat(ranges: impl Iterator<Item = (u64, u64)>) -> Vec<(u64, u64)> {
     let mut flat: Vec<(u64, u64)> = Vec::new();
     for (address, len) in ranges {
@@ -192,7 +192,7 @@ fn samples() -> Vec<Vec<u8>> {
             pieces.push((guest::CHAIN, chain.clone()));
             pieces.extend(serve.iter().cloned());
         }
-        pieces.push((MOVE, vec![0]));
+        pieces.push((MIGRATE, vec![0]));
         pieces.push((guest::OFFER, vec![0, 9, 0]));
         pieces.push((POP, vec![]));
         joined(pieces.iter().map(|(tag, body)| (*tag, body.as_slice())))

@@ -1,6 +1,7 @@
-//! A saved guest whose states were changed: each is refused in words, or taken, and what was taken is saved again as it is.
+//! Fuzzes the device states of a saved guest. Each state is either rejected with an error, or restored and saved again
+//! unchanged.
 //!
-//! The input changes values in the states of a guest that was saved once, and bytes of the file around them.
+//! The input mutates values in the states of a fixture, and bytes of the enclosing file.
 #![no_main]
 
 use std::collections::BTreeMap;
@@ -50,14 +51,14 @@ fuzz_target!(init: keep_samples(&samples()), |data: &[u8]| {
         }
     }
     for (subject, state) in &changed {
-        take(*subject, state);
+        restore(*subject, state);
     }
     if !damage.is_empty() {
         read(&damaged(&changed, &damage));
     }
 });
 
-/// All of them, as a guest has them that was saved in order.
+/// The valid initial state of every subject.
 fn subjects() -> &'static [(Subject, Value)] {
     static SUBJECTS: OnceLock<Vec<(Subject, Value)>> = OnceLock::new();
     SUBJECTS.get_or_init(|| {
@@ -79,13 +80,13 @@ fn subjects() -> &'static [(Subject, Value)] {
             (Subject::Balloon, states::balloon()),
         ]);
         for (subject, state) in &subjects {
-            assert!(take(*subject, state), "{subject:?} is what it was saved as");
+            assert!(restore(*subject, state), "{subject:?} is what it was saved as");
         }
         subjects
     })
 }
 
-/// A driver that has agreed and given one queue.
+/// Negotiates features and sets up one queue.
 fn start(function: &dyn PciFunction) {
     let write = |offset: u64, bytes: &[u8]| function.bar_write(0, offset, bytes);
     write(20, &[3]);
@@ -99,8 +100,8 @@ fn start(function: &dyn PciFunction) {
     write(20, &[15]);
 }
 
-/// True when the state is taken.
-fn take(subject: Subject, state: &Value) -> bool {
+/// Returns true if the state is accepted.
+fn restore(subject: Subject, state: &Value) -> bool {
     match subject {
         Subject::Header => {
             let Ok(header) = Header::decode(state.to_string().as_bytes()) else { return false };
@@ -126,12 +127,12 @@ fn pci(state: &Value) -> bool {
     let Ok(mut machine) = Machine::new(&[0, 1]).moved(saved) else { return false };
     machine.check();
     let saved = machine.save();
-    let again = machine.moved(saved.clone()).expect("what was saved is taken back");
-    assert_eq!(again.save(), saved, "a state that is taken is saved again");
+    let again = machine.moved(saved.clone()).expect("a saved state can be restored");
+    assert_eq!(again.save(), saved, "a restored state is saved unchanged");
     true
 }
 
-/// The whole file, with what was changed, and what has happened to its bytes.
+/// Builds the file with the mutated states, then corrupts its bytes.
 fn damaged(changed: &BTreeMap<Subject, Value>, damage: &[(u8, &[u8])]) -> Vec<u8> {
     let header = changed.get(&Subject::Header).map(|header| header.to_string().into_bytes());
     let mut file = preamble();
@@ -175,7 +176,7 @@ fn read(file: &[u8]) -> Option<()> {
 
 fn samples() -> Vec<Vec<u8>> {
     let all = subjects();
-    // Of each subject some values, each in some ways.
+    // Several mutations of several values per subject.
     let mut samples: Vec<Vec<u8>> = (0..all.len() as u8)
         .map(|subject| {
             let changes = (0..12u8).map(|nth| vec![subject, nth.wrapping_mul(7), 0, nth, 1, 2, 3]);

@@ -1,4 +1,4 @@
-//! A screen with its keyboard and mouse: a guest that writes to any register of them, while a viewer sends anything and machines change.
+//! Fuzzes the VGA and PS/2 devices and the VNC server with arbitrary register writes, client input and migrations.
 #![no_main]
 
 use std::sync::Arc;
@@ -22,19 +22,19 @@ const REGISTER: u8 = 1;
 const PORT: u8 = 2;
 /// A register of configuration space: place, value.
 const CONFIG: u8 = 3;
-/// The viewer takes what is there for it: at most so many bytes.
+/// The viewer reads pending output: maximum bytes.
 const TAKE: u8 = 4;
-/// The guest goes on in another machine.
-const MOVE: u8 = 5;
-/// The memory of old modes: place, width, value.
+/// Migrates to a new machine.
+const MIGRATE: u8 = 5;
+/// Legacy VGA memory: offset, width, value.
 const MEMORY: u8 = 6;
 const TAGS: u8 = 7;
 
 const OLD_REGISTERS: u16 = 0x400;
 const MODE_REGISTERS: u16 = 0x500;
-/// What may wait for a viewer.
-const MOST_OUTPUT: usize = 256 << 10;
-const LOOK: Duration = Duration::from_millis(50);
+/// Limit of the output queued for a viewer.
+const MAX_OUTPUT: usize = 256 << 10;
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 fuzz::mutate_pieces!();
 
@@ -48,7 +48,7 @@ impl PowerControl for Nothing {
     fn request(&self, _request: PowerRequest) {}
 }
 
-/// All of it is new, each time.
+/// Always reports all pages as dirty.
 impl Damage for Nothing {
     fn watch(&self, _is_watched: bool) {}
     fn take(&self, pages: &mut Pages) {
@@ -86,11 +86,11 @@ impl Machine {
     }
 }
 
-/// What a viewer may see and hold, whatever it and its guest do.
-fn look(viewer: &mut Viewer, now: &mut Instant) {
-    *now += LOOK;
+/// Polls the viewer and checks that its output queue stays bounded.
+fn poll_viewer(viewer: &mut Viewer, now: &mut Instant) {
+    *now += POLL_INTERVAL;
     viewer.go_on(*now);
-    assert!(viewer.output().len() <= MOST_OUTPUT, "{} bytes wait for one viewer", viewer.output().len());
+    assert!(viewer.output().len() <= MAX_OUTPUT, "{} bytes wait for one viewer", viewer.output().len());
 }
 
 fuzz_target!(init: keep_samples(&samples()), |data: &[u8]| {
@@ -100,7 +100,7 @@ fuzz_target!(init: keep_samples(&samples()), |data: &[u8]| {
     for (tag, body) in Pieces(data) {
         let mut fields = Fields(body);
         match tag % TAGS {
-            // One that breaks the protocol is served no more; the next takes its place.
+            // A viewer that violates the protocol is disconnected and replaced.
             VIEWER => {
                 if viewer.receive(body).is_err() {
                     viewer = screen.attach(Since::Before).expect("at most two");
@@ -130,7 +130,7 @@ fuzz_target!(init: keep_samples(&samples()), |data: &[u8]| {
                 machine = next;
             }
         }
-        look(&mut viewer, &mut now);
+        poll_viewer(&mut viewer, &mut now);
     }
 });
 
@@ -141,7 +141,7 @@ fn samples() -> Vec<Vec<u8>> {
     };
     let port = |device: u8, value: u16| (PORT, [&[device, 0, 0][..], &value.to_le_bytes()].concat());
     let viewer = |bytes: &[u8]| (VIEWER, bytes.to_vec());
-    let ask = [3, 0, 0, 0, 0, 0, 0, 64, 0, 48];
+    let update_request = [3, 0, 0, 0, 0, 0, 0, 64, 0, 48];
     // A register behind an index, by one write to both ports, as a BIOS does it.
     let old = |port: u16, register: u8, value: u8| {
         let value = u64::from(u16::from_le_bytes([register, value]));
@@ -159,7 +159,7 @@ fn samples() -> Vec<Vec<u8>> {
         viewer(&[1]),
         (TAKE, vec![0xff, 0xff]),
         viewer(&[2, 0, 0, 1, 0, 0, 0, 16]),
-        viewer(&ask),
+        viewer(&update_request),
         (TAKE, vec![0xff, 0xff]),
         viewer(&[4, 1, 0, 0, 0, 0, 0, 0x61]),
         viewer(&[5, 1, 0, 10, 0, 10]),
@@ -167,8 +167,8 @@ fn samples() -> Vec<Vec<u8>> {
         port(3, 0x60),
         port(2, 0x47),
         port(2, 0xf4),
-        (MOVE, Vec::new()),
-        viewer(&ask),
+        (MIGRATE, Vec::new()),
+        viewer(&update_request),
         mode(4, 0),
         old(0x04, 0, 3),
         old(0x04, 2, 3),
@@ -180,7 +180,7 @@ fn samples() -> Vec<Vec<u8>> {
         old(0x14, 0x09, 15),
         old(0x14, 0x12, 47),
         (MEMORY, [&0x1_8000u32.to_le_bytes()[..], &[7], b"Q\x07R\x07S\x07T\x07"].concat()),
-        viewer(&ask),
+        viewer(&update_request),
     ];
     vec![joined(pieces.iter().map(|(tag, body)| (*tag, &body[..])))]
 }

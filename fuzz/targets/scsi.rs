@@ -1,5 +1,5 @@
-//! A disk on virtio-scsi under a hostile driver and storage that fails: commands of any kind, task management, resets, moves. What is behind the
-//! commands `block` looks at.
+//! Fuzzes virtio-scsi with a hostile driver and failing storage: arbitrary commands, task management, resets and
+//! migrations. The `block` target covers the layer below the commands.
 #![no_main]
 
 use std::fs::File;
@@ -26,12 +26,12 @@ const COMMAND: u8 = OWN;
 const MANAGE: u8 = OWN + 1;
 /// The disk's thread wakes.
 const SERVE: u8 = OWN + 2;
-/// What becomes of the next requests in storage.
+/// Outcomes of the next storage requests.
 const SCRIPT: u8 = OWN + 3;
 const RETRY: u8 = OWN + 4;
 const RESET: u8 = OWN + 5;
-/// The guest goes on in another process.
-const MOVE: u8 = OWN + 6;
+/// Migrates to a new engine.
+const MIGRATE: u8 = OWN + 6;
 const TAGS: u8 = OWN + 7;
 
 const DISK_BYTES: u64 = 64 << 10;
@@ -39,7 +39,7 @@ const UNIT: [u8; 8] = [1, 0, 0x40, 0, 0, 0, 0, 0];
 const HEADER: Buffer = Buffer { address: 0x1_0000, len: 51, write: false };
 const RESPONSE: Buffer = Buffer { address: 0x2_0000, len: 108, write: true };
 const FUNCTION: Buffer = Buffer { address: 0x1_0100, len: 24, write: false };
-const ANSWER: Buffer = Buffer { address: 0x2_0100, len: 1, write: true };
+const FUNCTION_RESPONSE: Buffer = Buffer { address: 0x2_0100, len: 1, write: true };
 
 fuzz::mutate_pieces!();
 
@@ -87,7 +87,7 @@ impl Disk {
         disk
     }
 
-    /// With a driver whose queues are at these places.
+    /// Activates the device with its queues at these positions.
     fn begin(&mut self, requests: QueuePosition, control: QueuePosition) {
         let storage = Storage::new(Arc::clone(&self.medium), DISK_BYTES, Arc::clone(&self.script));
         self.engine.open(Box::new(storage), None);
@@ -113,17 +113,17 @@ impl Disk {
             MANAGE => {
                 let function = u32::from(fields.u8()).to_le_bytes();
                 self.guest.poke(FUNCTION.address, &[&[0; 4][..], &function, &UNIT, &[0; 8]].concat());
-                self.guest.chain(CONTROL_QUEUE.into(), None, 0, &[FUNCTION, ANSWER]);
+                self.guest.chain(CONTROL_QUEUE.into(), None, 0, &[FUNCTION, FUNCTION_RESPONSE]);
             }
             SERVE => self.wake(),
             SCRIPT => locked(&self.script).extend(body),
             RETRY => self.engine.retry(),
             RESET => self.reset(),
-            _ => self.move_on(),
+            _ => self.migrate(),
         }
     }
 
-    /// As the disk's thread does.
+    /// One iteration of the disk thread.
     fn wake(&mut self) {
         let Self { guest, engine, .. } = self;
         let done = guest.step(|| engine.reap(Duration::ZERO).and_then(|()| engine.serve(Duration::ZERO)));
@@ -140,14 +140,14 @@ impl Disk {
         self.begin(QueuePosition::default(), QueuePosition::default());
     }
 
-    /// Storage carries out what it has.
+    /// Completes all in-flight I/O.
     fn settle(&mut self) {
         locked(&self.script).forget();
         let _ = self.engine.reap(Duration::ZERO);
-        assert_eq!(self.engine.in_flight(), 0, "what storage has done has ended");
+        assert_eq!(self.engine.in_flight(), 0, "no I/O remains in flight");
     }
 
-    fn move_on(&mut self) {
+    fn migrate(&mut self) {
         let Some(standing) = self.engine.standing() else { return };
         let (Some(requests), Some(control)) = (standing.position, standing.control) else { return };
         let saved = SavedBlock::of(&self.geometry, &standing.pending);
@@ -174,7 +174,7 @@ fuzz_target!(init: keep_samples(&samples()), |data: &[u8]| {
         disk.act(tag % TAGS, body);
     }
     disk.reset();
-    // Any driver can begin again, whatever was before.
+    // A driver must be able to reinitialize the device from any state.
     disk.act(COMMAND, &[0; 17]);
     disk.wake();
     let position = disk.engine.standing().and_then(|standing| standing.position);
@@ -212,8 +212,8 @@ fn samples() -> Vec<Vec<u8>> {
         joined(pieces.iter().map(|(tag, body)| (*tag, body.as_slice())))
     };
     vec![
-        sample(0, &[], MOVE),
-        sample(16 | 8, &[5, 5, 1, 2], MOVE),
+        sample(0, &[], MIGRATE),
+        sample(16 | 8, &[5, 5, 1, 2], MIGRATE),
         sample(1, &[], RESET),
         sample(2 | 4, &[3, 4], RESET),
     ]

@@ -1,6 +1,6 @@
-//! Event segments as a disk or a peer might hand them over: opened, walked, served, and judged by `quorate store check`.
+//! Fuzzes event segments from disk or a peer: opening, reading, serving, and `quorate store check`.
 //!
-//! The input is what the segments hold. Chain, hash and seal are made right where a piece does not say otherwise.
+//! The input describes the segment contents. The chain, hash and seal are valid unless a piece overrides them.
 #![no_main]
 
 use std::path::{Path, PathBuf};
@@ -31,7 +31,7 @@ const BYTES: u8 = 3;
 const SEAL: u8 = 4;
 /// The end of a segment; the piece is its seal.
 const ODD_SEAL: u8 = 5;
-/// What the segment begins with instead of its header.
+/// Replaces the segment header.
 const ODD_HEADER: u8 = 6;
 const KINDS: u8 = 7;
 
@@ -52,7 +52,7 @@ impl Draft {
         Draft { header, batches: Vec::new(), first: Seq(head.seq.0.saturating_add(1)) }
     }
 
-    /// The file. Without a seal, it gets the right one.
+    /// Builds the file, with a valid seal if none is given.
     fn sealed(&self, head: Head, seal: Option<&[u8]>) -> Vec<u8> {
         let content = [self.header.as_slice(), &self.batches].concat();
         let hash = *blake3::hash(&content).as_bytes();
@@ -68,15 +68,15 @@ fuzz_target!(init: keep_samples(&samples()), |data: &[u8]| {
     let memory = MemoryDisk::new();
     let disk: Arc<dyn Disk> = Arc::new(memory.clone());
     let mut count = 0;
-    let mut look = |bytes: &[u8]| {
+    let mut write_and_check = |bytes: &[u8]| {
         count += 1;
         let path = PathBuf::from(format!("{DIR}/{count:02}{}", file::SUFFIX));
         disk.create(&path).and_then(|it| it.write_at(0, bytes)).expect("memory takes it");
-        look_at(&disk, &path, bytes);
+        check_segment(&disk, &path, bytes);
     };
-    look(data);
+    write_and_check(data);
     memory.remove_dir_all(Path::new(DIR)).expect("memory forgets it");
-    segments(data).iter().for_each(|bytes| look(bytes));
+    segments(data).iter().for_each(|bytes| write_and_check(bytes));
     serve(&disk);
     let inspection = Inspection::begin_on(disk.clone(), Path::new("/data"));
     if let Ok(inspection) = inspection {
@@ -120,7 +120,7 @@ fn segments(data: &[u8]) -> Vec<Vec<u8>> {
     files
 }
 
-fn look_at(disk: &Arc<dyn Disk>, path: &Path, bytes: &[u8]) {
+fn check_segment(disk: &Arc<dyn Disk>, path: &Path, bytes: &[u8]) {
     let Ok(segment) = file::open(disk, path) else { return };
     let id = segment.id;
     assert_eq!(id.bytes, bytes.len() as u64);
@@ -142,7 +142,7 @@ fn read(segment: &SegmentFile, mark: Option<(Seq, u64)>, after: Seq) -> Option<V
     Some(batches.iter().map(|batch| batch.seq).collect())
 }
 
-/// What a host does with the folder that it finds, and its readers.
+/// Opens the segment directory and reads it, as a host does.
 fn serve(disk: &Arc<dyn Disk>) {
     let index = Arc::new(MemoryIndex::default());
     let Ok(segments) = Segments::open(disk.clone(), Path::new(DIR), index, 1 << 20, &[]) else { return };
@@ -150,7 +150,7 @@ fn serve(disk: &Arc<dyn Disk>) {
     for _ in 0..64 {
         let Ok(batches) = segments.read_sealed(after, 2, 1 << 16) else { return };
         let Some(last) = batches.last() else { return };
-        assert!(last.seq > after, "a reader goes on");
+        assert!(last.seq > after, "a reader makes progress");
         after = last.seq;
     }
 }

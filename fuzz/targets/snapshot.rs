@@ -1,6 +1,6 @@
-//! A snapshot as a peer offers it: its manifest, the names of its parts, and the parts, up to the state that is installed.
+//! Fuzzes snapshot transfer from a peer: the manifest, part names and parts, through to installation.
 //!
-//! The input is a list of offers. Hashes and digest are made right, so that it is the content that is judged.
+//! The input is a list of offers. Hashes and the digest are valid, so that the content gets tested.
 #![no_main]
 
 use std::path::Path;
@@ -24,7 +24,7 @@ use statemachine::digest::Digest;
 use statemachine::state::StateImage;
 use statemachine::{Fold, Seq, Stamp, State};
 
-/// The piece is the manifest; its parts are what the piece says they are.
+/// The piece is the manifest, and also supplies the bytes of its parts.
 const MANIFEST: u8 = 0;
 /// The piece is the content of the state file.
 const STATE: u8 = 1;
@@ -32,11 +32,11 @@ const STATE: u8 = 1;
 const WITH_EVENTS: u8 = 2;
 /// The piece is a part's name.
 const NAME: u8 = 3;
-/// The pieces of the piece are what the records of the state file hold: its head, then entries.
+/// The piece's nested pieces are the records of the state file: the head, then entries.
 const ENTRIES: u8 = 4;
 const KINDS: u8 = 5;
 
-/// A peer's pieces are this long.
+/// Size of a peer's chunks.
 const CHUNK_BYTES: usize = 600;
 
 type StateFile = (Head, Stamp, StateImage);
@@ -76,7 +76,7 @@ impl Host {
         Host { disk, snapshots: snapshots.expect("an empty folder") }
     }
 
-    /// A manifest, with some bytes for whatever part it asks for.
+    /// Offers a manifest, and sends `bytes` for each requested part.
     fn offer(&mut self, manifest: &[u8], bytes: &[u8]) {
         if let Ok(manifest) = Manifest::decode(manifest, Path::new("manifest")) {
             let again = Manifest::decode(&manifest.encode(), Path::new("manifest"));
@@ -125,12 +125,12 @@ impl Host {
         let manifest = Manifest { format, last_applied, membership, head, digest, state, segments };
         let receiving = self.snapshots.receive(&manifest.encode()).expect("a manifest that was just written");
         let whole = |part: &Part| if *part == Part::State(state) { record } else { events };
-        // What an earlier offer left of a part may have to be thrown away first.
+        // Partial data from an earlier offer may have to be discarded first.
         for _ in 0..2 * (record.len() + events.len()) / CHUNK_BYTES + 8 {
             match next_piece(&receiving, whole) {
                 Ok(true) | Err(SnapshotError::PartDamaged { .. }) => {}
                 Ok(false) => break,
-                Err(error) => panic!("a right part is refused: {error}"),
+                Err(error) => panic!("a valid part was rejected: {error}"),
             }
         }
         receiving.finish().expect("right parts arrive in the end");
@@ -147,7 +147,7 @@ impl Host {
     }
 }
 
-/// Sends the piece that is asked for. False when none is.
+/// Sends the requested chunk. Returns false if none is requested.
 fn next_piece<'a>(receiving: &Receiving, whole: impl Fn(&Part) -> &'a Vec<u8>) -> Result<bool, SnapshotError> {
     let Some((part, offset)) = receiving.wants()? else { return Ok(false) };
     let rest = whole(&part).get(offset as usize..).unwrap_or_default();

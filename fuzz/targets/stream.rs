@@ -1,6 +1,6 @@
-//! A guest that comes over a connection, from somebody who may lie: the frames are right, what they say is anything.
+//! Fuzzes the incoming migration stream from an untrusted peer: valid framing with arbitrary contents.
 //!
-//! What is taken is in memory as it was sent, and is a guest that can be saved and taken once more.
+//! An accepted guest must have exactly the memory that was sent, and must survive another save and restore.
 #![no_main]
 
 use std::collections::BTreeMap;
@@ -16,26 +16,26 @@ use vmm::saved::memory::{put_pages, put_zeros, send_all};
 use vmm::saved::payload::{Payload, PayloadKind, Payloads};
 use vmm::saved::stream::{GuestReader, GuestWriter, Item};
 
-/// The header that fits here.
+/// A header that is compatible with this host.
 const HEADER: u8 = 0;
 /// A header; the piece is its JSON.
 const OTHER_HEADER: u8 = 1;
-/// Pages: of which address, how many, how many there are, what is in them.
+/// Pages: address, count, error in the declared count, contents.
 const PAGES: u8 = 2;
-/// Pages of zeros: of which address, how many.
+/// Zero pages: address, count.
 const ZEROS: u8 = 3;
-/// A state: whose, number, version, JSON, or what the fixture has.
+/// A state: kind, instance, version, and JSON (by default the fixture's).
 const STATE: u8 = 4;
-/// The end, with counts that are right, or off by so many.
+/// The end frame: errors to add to its counts.
 const END: u8 = 5;
 /// A frame of any kind.
 const FRAME: u8 = 6;
 /// Bytes, as they are.
 const BYTES: u8 = 7;
 const TAGS: u8 = 8;
-/// Of a tag: the frame is out of order.
+/// Tag flag: the frame is out of order.
 const SKIPS: u8 = 64;
-/// Of a tag: the frame has lost a bit.
+/// Tag flag: one bit of the frame is flipped.
 const DAMAGED: u8 = 128;
 
 const HEADER_KIND: u32 = 1;
@@ -43,24 +43,24 @@ const OLD_PAGES_KIND: u32 = 2;
 const ZEROS_KIND: u32 = 3;
 const STATE_KIND: u32 = 4;
 const END_KIND: u32 = 5;
-const MOST_PAGES: usize = 8;
+const MAX_PAGES: usize = 8;
 
 fuzz::mutate_pieces!();
 
 fuzz_target!(init: keep_samples(&samples()), |data: &[u8]| {
-    let Some(guest) = take(&written(data)) else { return };
+    let Some(guest) = receive(&written(data)) else { return };
     let mut writer = GuestWriter::start(Vec::new(), &guest.header).expect("memory takes it");
     send_all(&guest.memory, &mut writer, |_, _| true).expect("memory takes it");
     for payload in guest.payloads.values() {
         writer.state(payload).expect("what came in a frame goes into one");
     }
     writer.end().expect("memory takes it");
-    let again = take(&writer.into_inner()).expect("what was taken once is taken again");
+    let again = receive(&writer.into_inner()).expect("what was taken once is taken again");
     assert!(again.header == guest.header && again.payloads == guest.payloads);
     assert!(contents(&again.memory) == contents(&guest.memory), "memory is the same");
 });
 
-struct Taken {
+struct Received {
     header: Header,
     memory: GuestMemory,
     payloads: BTreeMap<(PayloadKind, u32), Payload>,
@@ -72,8 +72,8 @@ fn contents(memory: &GuestMemory) -> Vec<u8> {
     contents
 }
 
-/// As a process does that waits for a guest, but for KVM's part.
-fn take(stream: &[u8]) -> Option<Taken> {
+/// Receives a guest as an incoming VMM does, but without KVM.
+fn receive(stream: &[u8]) -> Option<Received> {
     let (header, mut reader) = GuestReader::start(stream).ok()?;
     header.check(&here()).ok()?;
     reader.accept(&layout(&header));
@@ -101,11 +101,11 @@ fn take(stream: &[u8]) -> Option<Taken> {
     assert_eq!(reader.bytes(), stream.len() as u64);
     assert!(contents(&memory) == expected, "memory is what was sent");
     for (kind, instance) in kept.keys() {
-        // Of a version that is not known, perhaps: taken is taken.
+        // The payload is consumed even if its version is unknown.
         let _ = payloads.take::<serde_json::Value>(*kind, *instance);
     }
     payloads.finish().expect("each was taken once");
-    Some(Taken { header, memory, payloads: kept })
+    Some(Received { header, memory, payloads: kept })
 }
 
 #[derive(Default)]
@@ -149,17 +149,17 @@ impl Stream {
             PAGES => {
                 let address = address(&mut fields);
                 let (how, lie) = (usize::from(fields.u8()), u64::from(fields.u8()));
-                let pages = how % MOST_PAGES;
+                let pages = how % MAX_PAGES;
                 let seed = fields.rest();
                 let data: Vec<u8> =
                     seed.iter().chain(&[0]).cycle().take(pages * PAGE_BYTES as usize).copied().collect();
                 self.pages += pages as u64;
-                let said = (pages as u64).wrapping_add(lie << (8 * (lie % 8)));
-                if how & MOST_PAGES == 0 {
-                    self.bytes.extend(pages_frame(self.sequence, [address, said], &data));
+                let declared = (pages as u64).wrapping_add(lie << (8 * (lie % 8)));
+                if how & MAX_PAGES == 0 {
+                    self.bytes.extend(pages_frame(self.sequence, [address, declared], &data));
                     self.sequence = self.sequence.wrapping_add(1);
                 } else {
-                    self.run(OLD_PAGES_KIND, address, said, &data);
+                    self.run(OLD_PAGES_KIND, address, declared, &data);
                 }
             }
             ZEROS => {
@@ -209,7 +209,7 @@ fn samples() -> Vec<Vec<u8>> {
         pieces.push((END, end.to_vec()));
         joined(pieces.iter().map(|(tag, body)| (*tag, body.as_slice())))
     };
-    let old = MOST_PAGES as u8;
+    let old = MAX_PAGES as u8;
     let run = || vec![pages(1, 2, 7), zeros(2, 3), pages(1, old | 1, 8), pages(63, 1, 9)];
     let header = String::from_utf8(fixture().header.encode()).expect("JSON is text");
     let short = header.replace(&serde_json::to_string(&fixture().header.cpuid).expect("JSON"), "[]");

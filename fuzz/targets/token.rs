@@ -1,4 +1,4 @@
-//! The text of a token or a cursor, as somebody typed it: with the checksum that it has, and with the right one.
+//! Fuzzes the parsing of tokens and cursors, both from raw input and with a valid checksum.
 #![no_main]
 
 use base64::Engine;
@@ -13,24 +13,24 @@ use statemachine::{Seq, SiteId};
 fuzz_target!(init: keep_samples(&samples()), |data: &[u8]| {
     for prefix in ["qrt1.", "qra1."] {
         let hashed = [prefix.as_bytes(), data].concat();
-        read(&armoured(prefix, data, &blake3::hash(&hashed).as_bytes()[..8]));
+        read(&armored(prefix, data, &blake3::hash(&hashed).as_bytes()[..8]));
     }
-    read(&armoured("qrc1.", data, &blake3::hash(data).as_bytes()[..4]));
+    read(&armored("qrc1.", data, &blake3::hash(data).as_bytes()[..4]));
     if let Ok(text) = std::str::from_utf8(data) {
         read(text);
     }
 });
 
-fn armoured(prefix: &str, fields: &[u8], checksum: &[u8]) -> String {
+fn armored(prefix: &str, fields: &[u8], checksum: &[u8]) -> String {
     format!("{prefix}{}", URL_SAFE_NO_PAD.encode([fields, checksum].concat()))
 }
 
-/// Reads a text as each of the three. What is read means the same when it is written again.
+/// Parses the text as a join token, an API token and a cursor, and checks that each round-trips.
 fn read(text: &str) {
     if let Ok(token) = JoinToken::from_text(text) {
         assert!(
             (1..=JoinToken::ADDRESSES_MAX).contains(&token.addresses.len()),
-            "a host to ask is in every join token"
+            "every join token has a host address"
         );
         assert_eq!(token.to_text().expose(), text.trim(), "one token, one text");
     }

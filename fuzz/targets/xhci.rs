@@ -1,4 +1,4 @@
-//! The tablet on its xHCI controller, by a driver that leaves anything in memory and in registers while a person points and machines change.
+//! Fuzzes the xHCI controller and USB tablet with arbitrary memory and register writes, pointer events and migrations.
 #![no_main]
 
 use std::sync::Arc;
@@ -18,20 +18,20 @@ use vmm::screen::input::{Buttons, PointerEvent};
 const REGISTER: u8 = 0;
 /// Bytes into memory: place, bytes.
 const POKE: u8 = 1;
-/// A command: its kind, whose it is, parameter.
+/// A command: type, slot and endpoint, parameter.
 const COMMAND: u8 = 2;
-/// A request to the tablet: room for the answer, setup packet.
+/// A control request to the tablet: response buffer size, setup packet.
 const REQUEST: u8 = 3;
-/// A place for a report: its length.
-const ASK: u8 = 4;
-/// A person's pointer: x, y, buttons.
+/// Posts a buffer for a report: length.
+const POST_REPORT: u8 = 4;
+/// A pointer event: x, y, buttons.
 const POINT: u8 = 5;
 /// The driver has read events up to here.
 const READ: u8 = 6;
 /// A register of configuration space: place, value.
 const CONFIG: u8 = 7;
-/// The guest goes on in another machine.
-const MOVE: u8 = 8;
+/// Migrates to a new machine.
+const MIGRATE: u8 = 8;
 const TAGS: u8 = 9;
 
 const MEMORY: u64 = 16 << 20;
@@ -41,7 +41,7 @@ const EVENTS: u64 = 0x2000;
 const EVENT_ENTRIES: u32 = 256;
 const INPUT: u64 = 0x4000;
 const OUTPUT: u64 = 0x5000;
-/// Of commands, of the default pipe and of the reports.
+/// Addresses of the command ring, the default pipe's ring and the report ring.
 const RINGS: [u64; 3] = [0x1_0000, 0x2_0000, 0x3_0000];
 const BUFFER: u64 = 0x4_0000;
 
@@ -49,25 +49,25 @@ const COMMAND_REGISTER: u64 = 0x40;
 const PORT: u64 = 0x440;
 const DEQUEUE: u64 = 0x1038;
 const DOORBELLS: u64 = 0x2000;
-/// Blocks of a ring before its link.
+/// TRBs in a ring before its link TRB.
 const BLOCKS: u64 = 255;
 
 fuzz::mutate_pieces!();
 
-/// A block: parameter, status, control.
+/// A TRB: parameter, status, control.
 type Block = (u64, u32, u32);
 
 struct Guest {
     xhci: Arc<Xhci>,
     memory: GuestMemory,
-    /// Of each ring, how many blocks it was given.
-    given: [u64; 3],
+    /// Number of TRBs enqueued on each ring.
+    enqueued: [u64; 3],
 }
 
 impl Guest {
     fn new(memory: GuestMemory) -> Self {
         let xhci = Xhci::without_thread(memory.clone(), &*FakeMsi::new(), RunGate::new());
-        Self { xhci: xhci.expect("there is room for its registers"), memory, given: [0; 3] }
+        Self { xhci: xhci.expect("there is room for its registers"), memory, enqueued: [0; 3] }
     }
 
     fn write(&self, register: u64, value: u64) {
@@ -79,7 +79,7 @@ impl Guest {
     }
 
     fn put(&self, place: u64, bytes: &[u8]) {
-        // What is no memory is left out.
+        // Bytes outside guest memory are ignored.
         let _ = self.memory.write_slice(bytes, GuestAddress(place));
     }
 
@@ -89,34 +89,34 @@ impl Guest {
 
     /// Where the next block of a ring goes, and the cycle bit that it has.
     fn next(&self, ring: usize) -> (u64, u32) {
-        let (round, place) = (self.given[ring] / BLOCKS, self.given[ring] % BLOCKS);
+        let (round, place) = (self.enqueued[ring] / BLOCKS, self.enqueued[ring] % BLOCKS);
         (RINGS[ring] + place * 16, 1 - (round & 1) as u32)
     }
 
-    fn give(&mut self, ring: usize, (parameter, status, control): Block) {
+    fn enqueue(&mut self, ring: usize, (parameter, status, control): Block) {
         let (at, cycle) = self.next(ring);
         self.put(at, &parameter.to_le_bytes());
         self.put_words(at + 8, &[status, control & !1 | cycle]);
-        self.given[ring] += 1;
-        if self.given[ring] % BLOCKS == 0 {
+        self.enqueued[ring] += 1;
+        if self.enqueued[ring] % BLOCKS == 0 {
             self.put_words(RINGS[ring] + BLOCKS * 16, &[RINGS[ring] as u32, 0, 0, 6 << 10 | 2 | cycle]);
         }
     }
 
-    fn command(&mut self, kind: u32, whose: u32, parameter: u64) {
-        self.give(0, (parameter, 0, kind << 10 | whose));
+    fn command(&mut self, kind: u32, target: u32, parameter: u64) {
+        self.enqueue(0, (parameter, 0, kind << 10 | target));
         self.write_32(DOORBELLS, 0);
     }
 
-    fn request(&mut self, setup: u64, room: u32) {
-        for block in [(setup, 8, 2 << 10 | 0x40), (BUFFER, room, 3 << 10 | 4), (0, 0, 4 << 10 | 0x20)] {
-            self.give(1, block);
+    fn request(&mut self, setup: u64, buffer_len: u32) {
+        for block in [(setup, 8, 2 << 10 | 0x40), (BUFFER, buffer_len, 3 << 10 | 4), (0, 0, 4 << 10 | 0x20)] {
+            self.enqueue(1, block);
         }
         self.write_32(DOORBELLS + 4, 1);
     }
 
-    fn ask(&mut self, room: u32) {
-        self.give(2, (BUFFER + 0x1000, room, 1 << 10 | 0x20));
+    fn post_report(&mut self, buffer_len: u32) {
+        self.enqueue(2, (BUFFER + 0x1000, buffer_len, 1 << 10 | 0x20));
         self.write_32(DOORBELLS + 4, 3);
     }
 
@@ -127,10 +127,10 @@ impl Guest {
         is_taken
     }
 
-    /// As drivers begin, until they hear of the pointer.
+    /// Initializes the controller as a driver does, until it can receive pointer reports.
     fn start(&mut self) {
         self.write_32(COMMAND_REGISTER, 2);
-        self.given = [0; 3];
+        self.enqueued = [0; 3];
         for place in [DEVICES, EVENTS, OUTPUT].into_iter().chain(RINGS) {
             self.put(place, &[0; 0x1000]);
         }
@@ -153,11 +153,11 @@ impl Guest {
         self.command(11, 1 << 24, INPUT);
         self.command(12, 1 << 24, INPUT);
         self.request(u64::from_le_bytes([0, 9, 1, 0, 0, 0, 0, 0]), 0);
-        self.ask(8);
+        self.post_report(8);
     }
 
-    /// Any driver can begin again, whatever was before.
-    fn works(&mut self) {
+    /// Checks that a driver can reinitialize the controller from any state.
+    fn assert_recovers(&mut self) {
         self.start();
         self.put(BUFFER + 0x1000, &[0; 6]);
         assert!(self.point(32, 64, 4), "the guest listens");
@@ -166,8 +166,8 @@ impl Guest {
         assert_eq!(report, [2, 0x10, 0x04, 0x10, 0x08, 0]);
     }
 
-    fn moved(&self) -> Self {
-        let next = Self { given: self.given, ..Self::new(self.memory.clone()) };
+    fn migrated(&self) -> Self {
+        let next = Self { enqueued: self.enqueued, ..Self::new(self.memory.clone()) };
         next.xhci.restore(self.xhci.save().expect("it can be written down")).expect("it was saved a moment ago");
         next
     }
@@ -183,35 +183,35 @@ fuzz_target!(init: keep_samples(&samples()), |data: &[u8]| {
             REGISTER => guest.write_32(u64::from(fields.u16()) % 0x2100 & !3, fields.u32()),
             POKE => guest.put(u64::from(fields.u32()) % (MEMORY + 0x1000), fields.rest()),
             COMMAND => {
-                let (kind, whose) = (u32::from(fields.u8() & 63), fields.u32());
-                guest.command(kind, whose & 0xff1f_0200, fields.u64());
+                let (kind, target) = (u32::from(fields.u8() & 63), fields.u32());
+                guest.command(kind, target & 0xff1f_0200, fields.u64());
             }
             REQUEST => {
-                let room = u32::from(fields.u16());
-                guest.request(fields.u64(), room);
+                let buffer_len = u32::from(fields.u16());
+                guest.request(fields.u64(), buffer_len);
             }
-            ASK => guest.ask(u32::from(fields.u8())),
+            POST_REPORT => guest.post_report(u32::from(fields.u8())),
             POINT => _ = guest.point(fields.u16(), fields.u16(), fields.u8()),
             READ => guest.write(DEQUEUE, (EVENTS + u64::from(fields.u8()) * 16) | 8),
             CONFIG => guest.xhci.config_write(u16::from(fields.u8()) & !3, &fields.u32().to_le_bytes()),
             _ => {
-                // An interrupt that is raised again leaves its traces, once.
-                guest = guest.moved();
-                let again = guest.moved();
+                // A restore raises the interrupt again, which changes the state once.
+                guest = guest.migrated();
+                let again = guest.migrated();
                 let saved = [&guest, &again].map(|guest| guest.xhci.save().expect("it can be written down"));
                 assert_eq!(saved[0], saved[1]);
                 guest = again;
             }
         }
     }
-    guest.works();
+    guest.assert_recovers();
 });
 
 fn samples() -> Vec<Vec<u8>> {
-    let command = |kind: u8, whose: u32, parameter: u64| {
-        (COMMAND, [&[kind][..], &whose.to_le_bytes(), &parameter.to_le_bytes()].concat())
+    let command = |kind: u8, target: u32, parameter: u64| {
+        (COMMAND, [&[kind][..], &target.to_le_bytes(), &parameter.to_le_bytes()].concat())
     };
-    let request = |room: u16, setup: [u8; 8]| (REQUEST, [&room.to_le_bytes()[..], &setup].concat());
+    let request = |buffer_len: u16, setup: [u8; 8]| (REQUEST, [&buffer_len.to_le_bytes()[..], &setup].concat());
     let register = |place: u16, value: u32| (REGISTER, [&place.to_le_bytes()[..], &value.to_le_bytes()].concat());
     let point = |x: u8, buttons: u8| (POINT, vec![x, 0, 9, 0, buttons]);
     let (reports, control) = (1 << 24 | 3 << 16, 1 << 24 | 1 << 16);
@@ -222,8 +222,8 @@ fn samples() -> Vec<Vec<u8>> {
         request(6, [0xa1, 1, 0, 1, 0, 0, 6, 0]),
         point(1, 0),
         point(2, 1),
-        (ASK, vec![8]),
-        (MOVE, Vec::new()),
+        (POST_REPORT, vec![8]),
+        (MIGRATE, Vec::new()),
         (READ, vec![12]),
         command(15, reports, 0),
         command(16, reports, RINGS[2] | 1),

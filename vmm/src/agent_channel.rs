@@ -1,17 +1,18 @@
-//! The host's end of the guest agent's port: one client's connection, joined to `org.qemu.guest_agent.0` of the guest.
+//! The host side of the guest agent channel. Connects one client to the guest's `org.qemu.guest_agent.0` port.
 //!
-//! Unlike the console it is a conversation. It has one client at a time, and nothing is lost while both ends are there: what
-//! the guest has not read stays in the client's socket, and what the client has not read stays in the guest's ring.
+//! Unlike the console, the channel carries requests and responses. It has one client at a time and is lossless while
+//! both ends are connected: unread data stays in the client's socket or in the guest's ring.
 //!
-//! Where an end is missing, bytes of an earlier conversation must not reach a later one:
-//! - Without a client the guest's bytes are discarded, as QEMU does with a closed chardev. They answer somebody who is gone, and an
-//!   agent that hangs in its write would not hear the next client.
-//! - A client's bytes wait until the guest has opened its port, and are forgotten when the client leaves: a request to shut down must
-//!   not be carried out after the one who asked has given up.
-//! - When the guest closes its port or resets, the client reads what was said and then the end of the stream.
-//! - A new client is served only after the device has told the guest that the last one left ([`AgentChannel::acknowledge`]).
+//! Bytes from one session must never reach a later one:
+//! - Without a client, guest output is discarded, as QEMU does with a closed chardev. It responds to a client that has
+//!   left, and an agent blocked in a write would not serve the next client.
+//! - Client input is buffered until the guest opens its port, and dropped when the client disconnects, so that a
+//!   shutdown request is not executed after the client has given up.
+//! - When the guest closes its port or resets, the client reads the remaining output and then EOF.
+//! - A new client is served only after the device has notified the guest that the previous one left
+//!   ([`AgentChannel::acknowledge`]).
 //!
-//! Start at [`AgentChannel::attach`] and [`serve_client`]; the device's side is [`ConsoleSink`] and [`ConsoleSource`].
+//! Start at [`AgentChannel::attach`] and [`serve_client`]. The device uses [`ConsoleSink`] and [`ConsoleSource`].
 
 use std::collections::VecDeque;
 use std::io::{self, Read, Write};
@@ -26,23 +27,23 @@ use crate::console_hub::{ConsoleSink, ConsoleSource};
 use crate::event_notifier::{EventNotifier, readable};
 use crate::sync::locked;
 
-/// Bytes for the client from which on the guest waits. One more chain of the guest may come on top.
+/// Buffered output at which the guest must wait. One more descriptor chain may exceed it.
 pub const TO_CLIENT_BYTES: usize = 64 << 10;
-/// Bytes for the guest from which on the client waits.
+/// Buffered input at which the client must wait.
 pub const TO_GUEST_BYTES: usize = 64 << 10;
 
 #[derive(Debug, thiserror::Error)]
 pub enum AgentChannelError {
-    #[error("another client talks to the guest agent; ask again when its connection has ended")]
+    #[error("the guest agent is in use by another client; retry when it has disconnected")]
     Taken,
-    #[error("cannot create an event descriptor for the guest agent's port")]
+    #[error("cannot create an eventfd for the guest agent channel")]
     EventFd(#[source] io::Error),
 }
 
-/// A client's name, never used twice in one process.
+/// Identifies a client connection; unique within the process.
 pub type ConnectionId = u64;
 
-/// The guest agent's port of one guest. Outlives its machines, as the process does.
+/// A guest's agent channel. It lives as long as the process, across resets.
 pub struct AgentChannel {
     state: Mutex<State>,
     device_notifier: Arc<EventNotifier>,
@@ -52,7 +53,7 @@ pub struct AgentChannel {
 struct State {
     guest_open: bool,
     client: Option<Arc<Connection>>,
-    /// The client that the device knows of.
+    /// The client that the device has acknowledged.
     acknowledged: Option<ConnectionId>,
     last_id: ConnectionId,
     counters: AgentCounters,
@@ -71,16 +72,16 @@ struct Buffers {
     ended: bool,
 }
 
-/// The counters at one moment.
+/// A snapshot of the channel's counters.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
 pub struct AgentCounters {
     pub bytes_out: u64,
     pub bytes_in: u64,
-    /// Said by the guest while nobody listened.
+    /// Guest output discarded because no client was connected.
     pub bytes_discarded: u64,
     pub clients: u64,
     pub clients_refused: u64,
-    /// Times that the guest opened its port.
+    /// Number of times that the guest opened its port.
     pub guest_opens: u64,
 }
 
@@ -90,7 +91,7 @@ fn take_into(queue: &mut VecDeque<u8>, buffer: &mut [u8]) -> usize {
         *to = from;
     }
     if queue.is_empty() {
-        // One long chain must not hold its memory for as long as the guest lives.
+        // Shrink, so that one long chain does not pin memory for the life of the guest.
         queue.shrink_to(TO_CLIENT_BYTES);
     }
     count
@@ -102,7 +103,7 @@ impl AgentChannel {
         Ok(Arc::new(Self { state: Mutex::default(), device_notifier }))
     }
 
-    /// The client's side. There is one at a time.
+    /// Attaches a client. Fails if one is already attached.
     pub fn attach(self: &Arc<Self>) -> Result<AgentClient, AgentChannelError> {
         let notifier = EventNotifier::new().map_err(AgentChannelError::EventFd)?;
         let mut state = locked(&self.state);
@@ -119,7 +120,7 @@ impl AgentChannel {
         Ok(AgentClient { channel: Arc::clone(self), connection })
     }
 
-    /// Whether a program in the guest has the port open.
+    /// Whether a process in the guest has the port open.
     pub fn guest_open(&self) -> bool {
         locked(&self.state).guest_open
     }
@@ -128,14 +129,14 @@ impl AgentChannel {
         locked(&self.state).counters
     }
 
-    /// The client of now, which is served from now on: the device tells the guest when it is another one than before.
+    /// Starts serving the current client and returns its id. The device notifies the guest if the id has changed.
     pub fn acknowledge(&self) -> Option<ConnectionId> {
         let mut state = locked(&self.state);
         state.acknowledged = state.client.as_ref().map(|client| client.id);
         state.acknowledged
     }
 
-    /// The guest opened or closed its port. Closing ends the client's connection.
+    /// Records that the guest opened or closed its port. Closing ends the client's connection.
     pub fn set_guest_open(&self, open: bool) {
         let mut state = locked(&self.state);
         let was_open = std::mem::replace(&mut state.guest_open, open);
@@ -153,7 +154,7 @@ impl AgentChannel {
 }
 
 impl State {
-    /// The client, if the guest was told of it.
+    /// The current client, if the device has acknowledged it.
     fn served(&self) -> Option<&Arc<Connection>> {
         self.client.as_ref().filter(|client| Some(client.id) == self.acknowledged)
     }
@@ -196,7 +197,7 @@ impl ConsoleSource for AgentChannel {
     }
 }
 
-/// What a client found.
+/// The result of a client read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AgentRead {
     Bytes(usize),
@@ -226,22 +227,22 @@ impl AgentClient {
         }
     }
 
-    /// Bytes that [`send`](Self::send) takes now.
+    /// Number of bytes that [`send`](Self::send) currently accepts.
     pub fn room(&self) -> usize {
         TO_GUEST_BYTES.saturating_sub(locked(&self.connection.buffers).to_guest.len())
     }
 
-    /// Returns how many bytes fitted.
+    /// Queues input for the guest and returns the number of bytes accepted.
     pub fn send(&self, bytes: &[u8]) -> usize {
         let mut buffers = locked(&self.connection.buffers);
-        let room = TO_GUEST_BYTES.saturating_sub(buffers.to_guest.len());
-        let part = &bytes[..bytes.len().min(room)];
+        let free = TO_GUEST_BYTES.saturating_sub(buffers.to_guest.len());
+        let part = &bytes[..bytes.len().min(free)];
         buffers.to_guest.extend(part);
         self.channel.device_notifier.notify();
         part.len()
     }
 
-    /// Readable when [`read`](Self::read) or [`room`](Self::room) has something new to say.
+    /// Becomes readable when the result of [`read`](Self::read) or [`room`](Self::room) may have changed.
     pub fn ready(&self) -> &EventNotifier {
         &self.connection.notifier
     }
@@ -263,14 +264,14 @@ pub enum AgentEnd {
     GuestClosed,
 }
 
-/// Copies between a client and its socket until one of them ends. `received` came with the request to attach. Blocks: give it a
-/// thread.
+/// Copies between a client and its socket until one end closes. `received` was read together with the attach request.
+/// Blocks, so run it on a dedicated thread.
 pub fn serve_client(client: &AgentClient, mut stream: UnixStream, received: Vec<u8>) -> io::Result<AgentEnd> {
     stream.set_nonblocking(true)?;
     let (mut unsent, mut undelivered) = (VecDeque::new(), VecDeque::from(received));
     let mut buffer = [0u8; 4096];
     loop {
-        // Before the buffers are looked at: what comes later notifies again.
+        // Clear before checking the buffers, so that later changes notify again.
         client.ready().clear();
         deliver(client, &mut undelivered);
         if unsent.is_empty() {
@@ -293,7 +294,7 @@ pub fn serve_client(client: &AgentClient, mut stream: UnixStream, received: Vec<
             }
         }
         let mut wanted = PollFlags::empty();
-        // Bytes that the guest does not take stay in the socket, and the client feels it.
+        // Backpressure: input that the guest does not consume stays in the socket.
         wanted.set(PollFlags::POLLIN, undelivered.is_empty() && client.room() > 0);
         wanted.set(PollFlags::POLLOUT, !unsent.is_empty());
         let found = wait_for(client.ready(), &stream, wanted)?;
@@ -318,9 +319,9 @@ fn deliver(client: &AgentClient, undelivered: &mut VecDeque<u8>) {
     }
 }
 
-/// Sleeps until the guest's side has news or the socket can be used. Returns what the socket says.
-fn wait_for(news: &EventNotifier, stream: &UnixStream, wanted: PollFlags) -> io::Result<PollFlags> {
-    let mut fds = [PollFd::new(stream.as_fd(), wanted), readable(news)];
+/// Waits for a notification from the guest side or for socket readiness. Returns the socket's events.
+fn wait_for(notifier: &EventNotifier, stream: &UnixStream, wanted: PollFlags) -> io::Result<PollFlags> {
+    let mut fds = [PollFd::new(stream.as_fd(), wanted), readable(notifier)];
     match poll(&mut fds, PollTimeout::NONE) {
         Ok(_) | Err(nix::errno::Errno::EINTR) => {}
         Err(e) => return Err(e.into()),
@@ -355,12 +356,12 @@ mod tests {
     }
 
     #[test]
-    fn what_the_guest_says_to_nobody_is_discarded() {
+    fn output_without_a_client_is_discarded() {
         let channel = open_channel();
         assert!(channel.has_room());
         channel.write(b"{\"return\": {}}\n");
         let client = channel.attach().unwrap();
-        // The guest has not heard of this client yet: it answers an earlier one.
+        // The guest has not been notified of this client yet, so this output belongs to an earlier one.
         channel.write(b"late");
         channel.acknowledge();
         channel.write(b"new");
@@ -371,7 +372,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_waits_for_the_guest_and_dies_with_its_client() {
+    fn input_waits_for_the_guest_and_is_dropped_on_disconnect() {
         let channel = AgentChannel::new().unwrap();
         let client = channel.attach().unwrap();
         channel.acknowledge();
@@ -384,7 +385,7 @@ mod tests {
         drop(client);
         let next = channel.attach().unwrap();
         next.send(b"hello");
-        assert!(read(&channel).is_empty(), "the guest was not told that the client changed");
+        assert!(read(&channel).is_empty(), "the new client is not acknowledged yet");
         channel.acknowledge();
         assert_eq!(read(&channel), b"hello");
     }
@@ -406,11 +407,11 @@ mod tests {
         let mut buffer = vec![0; written];
         assert_eq!(client.read(&mut buffer), AgentRead::Bytes(written));
         assert!(channel.has_room());
-        assert!(channel.ready().clear(), "the device is told of the room");
+        assert!(channel.ready().clear(), "the device is notified of free space");
     }
 
     #[test]
-    fn when_the_guest_closes_the_client_reads_the_rest_and_the_end() {
+    fn client_reads_remaining_output_then_eof() {
         let channel = open_channel();
         let client = channel.attach().unwrap();
         channel.acknowledge();
@@ -425,13 +426,13 @@ mod tests {
         assert_eq!(next.read(&mut buffer), AgentRead::Empty);
         assert!(
             matches!(channel.attach(), Err(AgentChannelError::Taken)),
-            "the end of the first left the second there"
+            "dropping the first client must not detach the second"
         );
     }
 
-    /// Both directions over a socket, with more than any buffer on the way holds.
+    /// Transfers more data than any buffer holds, in both directions over a socket.
     #[test]
-    fn a_socket_client_loses_nothing_and_feels_the_guest() {
+    fn socket_client_is_lossless_under_backpressure() {
         let channel = open_channel();
         let client = channel.attach().unwrap();
         channel.acknowledge();
@@ -476,10 +477,10 @@ mod tests {
         let server = std::thread::spawn(move || serve_client(&client, far, Vec::new()));
         channel.write(b"bye");
         channel.set_guest_open(false);
-        let mut rest = Vec::new();
+        let mut remaining = Vec::new();
         // The thread drops its end of the socket with the connection.
         assert_eq!(server.join().unwrap().unwrap(), AgentEnd::GuestClosed);
-        near.read_to_end(&mut rest).unwrap();
-        assert_eq!(rest, b"bye");
+        near.read_to_end(&mut remaining).unwrap();
+        assert_eq!(remaining, b"bye");
     }
 }

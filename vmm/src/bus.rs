@@ -1,52 +1,52 @@
-//! From an address to a device: one map for ports, one for memory.
+//! Dispatches guest accesses to devices by address, with one bus for I/O ports and one for MMIO.
 //!
-//! A vCPU takes a shared lock for the length of a binary search and a reference count, never while a device runs;
-//! so a device may move itself (a BAR written through config space) from inside its own access.
+//! A vCPU holds the read lock only for the lookup, never while a device runs. A device can therefore relocate itself
+//! from inside an access, as when a BAR is written through config space.
 
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
 use crate::sync::locked;
 
-/// A load from registers that lie in `bytes` from their start. What is beyond the end reads as zero.
+/// Reads from a register block stored in `bytes`. Bytes beyond its end read as zero.
 pub fn read_registers(bytes: &[u8], offset: u64, data: &mut [u8]) {
-    let rest = usize::try_from(offset).ok().and_then(|offset| bytes.get(offset..)).unwrap_or_default();
-    let found = rest.len().min(data.len());
-    data[..found].copy_from_slice(&rest[..found]);
+    let tail = usize::try_from(offset).ok().and_then(|offset| bytes.get(offset..)).unwrap_or_default();
+    let found = tail.len().min(data.len());
+    data[..found].copy_from_slice(&tail[..found]);
     data[found..].fill(0);
 }
 
-/// A device behind I/O ports. `port_offset` counts from the base that it was inserted at.
+/// A port I/O device. `port_offset` is relative to its base port.
 pub trait PioDevice: Send {
     fn read(&mut self, port_offset: u16, data: &mut [u8]);
     fn write(&mut self, port_offset: u16, data: &[u8]);
 }
 
-/// A device behind memory addresses. `offset` counts from the base that it was inserted at.
+/// An MMIO device. `offset` is relative to its base address.
 pub trait MmioDevice: Send {
     fn read(&mut self, offset: u64, data: &mut [u8]);
     fn write(&mut self, offset: u64, data: &[u8]);
 }
 
-/// Ports of a guest.
+/// A guest's I/O port space.
 pub type PioBus = Bus<dyn PioDevice>;
-/// Memory addresses of a guest that are not RAM.
+/// A guest's MMIO space.
 pub type MmioBus = Bus<dyn MmioDevice>;
 
-/// More ranges than any machine of ours has; a guest that moves BARs cannot grow the map beyond it.
+/// More ranges than any machine uses. Bounds the map against a guest that moves BARs.
 const MAX_RANGES: usize = 1024;
 
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 pub enum BusError {
-    #[error("the range {base:#x}+{len:#x} is empty or leaves the address space")]
+    #[error("the range {base:#x}+{len:#x} is empty or exceeds the address space")]
     BadRange { base: u64, len: u64 },
-    #[error("the range {base:#x}+{len:#x} overlaps {other_base:#x}+{other_len:#x} without lying inside it")]
+    #[error("the range {base:#x}+{len:#x} conflicts with {other_base:#x}+{other_len:#x}")]
     Overlap { base: u64, len: u64, other_base: u64, other_len: u64 },
     #[error("the bus is full ({MAX_RANGES} ranges)")]
     Full,
 }
 
-/// A range map. A range may lie inside another one and then hides that part of it: port 0xCF9 (reset) lies inside
-/// 0xCF8..0xCFF (PCI configuration), and an access goes to the innermost range that holds all of it.
+/// A map of address ranges to devices. Ranges may nest, and an access goes to the innermost range that contains all of
+/// it. For example, port 0xCF9 (reset) lies inside 0xCF8..0xCFF (PCI configuration).
 pub struct Bus<D: ?Sized> {
     /// Sorted by (base, wider first), so that the last entry at or before an address is the innermost.
     ranges: RwLock<Vec<Range<D>>>,
@@ -69,7 +69,7 @@ impl<D: ?Sized> Bus<D> {
         Arc::new(Self::default())
     }
 
-    /// Puts a device at `base`. Allowed while vCPUs run.
+    /// Inserts a device at `base`. Allowed while vCPUs run.
     pub fn insert(&self, base: u64, len: u64, device: Arc<Mutex<D>>) -> Result<(), BusError> {
         let end = match base.checked_add(len) {
             Some(end) if len > 0 => end,
@@ -81,11 +81,11 @@ impl<D: ?Sized> Bus<D> {
         }
         for other in ranges.iter() {
             let other_end = other.base + other.len;
-            let apart = end <= other.base || base >= other_end;
+            let disjoint = end <= other.base || base >= other_end;
             let same = base == other.base && end == other_end;
             let inside = base >= other.base && end <= other_end;
             let around = base <= other.base && end >= other_end;
-            if !apart && (same || !(inside || around)) {
+            if !disjoint && (same || !(inside || around)) {
                 return Err(BusError::Overlap { base, len, other_base: other.base, other_len: other.len });
             }
         }
@@ -94,7 +94,7 @@ impl<D: ?Sized> Bus<D> {
         Ok(())
     }
 
-    /// Takes away the device at exactly this range. Accesses that are inside it end normally.
+    /// Removes the device at exactly this range. Accesses in progress complete normally.
     pub fn remove(&self, base: u64, len: u64) -> Option<Arc<Mutex<D>>> {
         let mut ranges = self.ranges.write().unwrap_or_else(PoisonError::into_inner);
         let at = ranges.iter().position(|r| r.base == base && r.len == len)?;
@@ -114,7 +114,7 @@ impl<D: ?Sized> Bus<D> {
 }
 
 impl PioBus {
-    /// Answers an `in`. Returns false, with all ones as an empty bus gives, when no device is there.
+    /// Handles an `in`. If no device matches, fills `data` with ones, like an empty bus, and returns false.
     pub fn read(&self, port: u16, data: &mut [u8]) -> bool {
         match self.lookup(u64::from(port), data.len()) {
             Some((device, offset)) => {
@@ -129,7 +129,7 @@ impl PioBus {
         }
     }
 
-    /// Carries out an `out`. Returns false when no device is there: the write is lost, as on a real bus.
+    /// Handles an `out`. If no device matches, drops the write, like a real bus, and returns false.
     pub fn write(&self, port: u16, data: &[u8]) -> bool {
         match self.lookup(u64::from(port), data.len()) {
             Some((device, offset)) => {
@@ -143,7 +143,7 @@ impl PioBus {
 }
 
 impl MmioBus {
-    /// Answers a load. Returns false, with all ones, when no device is there.
+    /// Handles a load. If no device matches, fills `data` with ones and returns false.
     pub fn read(&self, address: u64, data: &mut [u8]) -> bool {
         match self.lookup(address, data.len()) {
             Some((device, offset)) => {
@@ -158,7 +158,7 @@ impl MmioBus {
         }
     }
 
-    /// Carries out a store. Returns false when no device is there.
+    /// Handles a store. Returns false if no device matches.
     pub fn write(&self, address: u64, data: &[u8]) -> bool {
         match self.lookup(address, data.len()) {
             Some((device, offset)) => {
@@ -175,7 +175,7 @@ impl MmioBus {
 mod tests {
     use super::*;
 
-    /// Remembers the last write, and answers reads with its name.
+    /// Records writes, and returns its id on reads.
     struct Named(u8, Vec<(u16, Vec<u8>)>);
 
     impl PioDevice for Named {
@@ -217,13 +217,13 @@ mod tests {
     }
 
     #[test]
-    fn ranges_that_cross_or_repeat_are_refused() {
+    fn overlapping_and_duplicate_ranges_are_rejected() {
         let bus = PioBus::new();
         bus.insert(0x100, 0x10, named(1)).unwrap();
         assert!(matches!(bus.insert(0x108, 0x10, named(2)), Err(BusError::Overlap { .. })));
         assert!(matches!(bus.insert(0x100, 0x10, named(2)), Err(BusError::Overlap { .. })));
         assert!(matches!(bus.insert(u64::MAX, 2, named(2)), Err(BusError::BadRange { .. })));
-        bus.remove(0x100, 0x10).expect("it was there");
+        bus.remove(0x100, 0x10).expect("the range exists");
         bus.insert(0x108, 0x10, named(2)).unwrap();
     }
 }

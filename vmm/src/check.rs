@@ -1,8 +1,8 @@
-//! `vmm check`: runs three tiny guests and says in one sentence what this host's KVM can do.
+//! `vmm check`: runs three tiny guests and reports in one sentence which guests this host's KVM can run.
 //!
-//! A KVM that is itself emulated by software (the PVM kind) opens like any other and runs small flat guests, but not a stock
-//! kernel; so opening /dev/kvm proves little. The guests, in rising order: 16-bit code that is started as a processor starts; 32-bit
-//! code without paging, as PVH enters a kernel; 64-bit code with page tables, that takes an exception and reads an MSR.
+//! A software KVM such as PVM opens normally and runs small flat guests, but not a stock kernel, so opening /dev/kvm
+//! proves little. In order of difficulty, the guests are: 16-bit real mode code; 32-bit code without paging, as PVH
+//! enters a kernel; and 64-bit code with page tables that handles an exception and reads an MSR.
 
 use std::arch::global_asm;
 use std::fmt;
@@ -20,16 +20,16 @@ use crate::machine::layout::Layout;
 use crate::memory::{self, GuestMemory};
 use crate::sys::{ImmediateExit, KickTimer, ThreadId, boottime_ns};
 
-/// Where the guests' code goes, and the port that they answer on.
+/// The guests' load addresses, and the port to which they write their result.
 const CODE: u64 = 0x10_0000;
 const CODE_16: u64 = 0x1000;
 const IDT: u64 = 0x20_0000;
 const PORT: u16 = 0xf4;
-/// What a guest that got to its end writes.
+/// The byte that a guest writes on success.
 const PASSED: u8 = b'Q';
 const MEMORY_BYTES: u64 = 16 << 20;
-/// Far more than a few instructions need, under emulation too.
-const PATIENCE: Duration = Duration::from_secs(5);
+/// Timeout per guest; far more than a few instructions need, even under emulation.
+const GUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const BREAKPOINT: u64 = 3;
 /// The code selector that `cpu::regs` sets up.
 const CODE_SELECTOR: u64 = 0x10;
@@ -61,7 +61,7 @@ global_asm!(
     "ret",
     ".global quorate_check_32_end",
     "quorate_check_32_end:",
-    // Long mode: CPUID, an MSR, new page tables, an exception and the way back from it.
+    // Long mode: CPUID, an MSR, a page table reload, an exception and the return from it.
     ".code64",
     ".global quorate_check_64",
     "quorate_check_64:",
@@ -112,11 +112,11 @@ fn code_between(start: *const u8, end: *const u8) -> &'static [u8] {
     unsafe { std::slice::from_raw_parts(start, len) }
 }
 
-/// How a test guest ended.
+/// The result of one test guest.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum GuestResult {
     Passed,
-    /// In words, for the person who asked.
+    /// The reason, for display to the user.
     Failed(String),
 }
 
@@ -126,12 +126,12 @@ impl GuestResult {
     }
 }
 
-/// What was found.
+/// The results of the check.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Report {
-    /// Why KVM does not open, if so.
+    /// The error, if /dev/kvm cannot be used.
     pub unusable: Option<String>,
-    /// Kernel modules that implement KVM here.
+    /// The loaded KVM kernel modules.
     pub modules: Vec<&'static str>,
     pub real_mode: GuestResult,
     pub protected_mode: GuestResult,
@@ -168,7 +168,7 @@ impl fmt::Display for Report {
             return write!(f, "No guest runs on this host: {why}.");
         }
         if self.runs_linux() {
-            let by = self.hardware().unwrap_or("this processor");
+            let by = self.hardware().unwrap_or("this CPU");
             return write!(f, "This host runs any guest: KVM uses {by}, and all test guests passed.");
         }
         let passed: Vec<&str> = self.guests().iter().filter(|(_, r)| r.passed()).map(|(name, _)| *name).collect();
@@ -182,7 +182,7 @@ impl fmt::Display for Report {
             )?;
         }
         if self.modules.contains(&"kvm_pvm") {
-            f.write_str(", because it emulates a processor in software (kvm_pvm)")?;
+            f.write_str(", because it emulates a CPU in software (kvm_pvm)")?;
         }
         for (name, result) in self.guests() {
             if let GuestResult::Failed(why) = result {
@@ -231,8 +231,8 @@ enum Mode {
 fn run_guest(kvm: &Kvm, mode: Mode) -> GuestResult {
     match prepare(kvm, mode) {
         Ok((vm, memory, mut vcpu)) => {
-            let result = run_to_answer(&mut vcpu);
-            // The vCPU goes first, then the VM, then the memory that both use.
+            let result = run_to_completion(&mut vcpu);
+            // Drop the vCPU first, then the VM, then the memory that both use.
             drop(vcpu);
             drop(vm);
             drop(memory);
@@ -249,9 +249,9 @@ fn prepare(kvm: &Kvm, mode: Mode) -> Result<(Arc<KvmVm>, GuestMemory, VcpuFd), P
     let vm = KvmVm::new(kvm, &memory)?;
     let vcpu = vm.create_vcpu(0)?;
     let supported = cpuid::supported(kvm)?;
-    let told = cpuid::for_vcpu(&supported, CpuConfig::of(CpuModel::Host, 1), 0);
-    vcpu.set_cpuid2(&told.to_kvm().ok_or("more leaves of CPUID than KVM takes")?)?;
-    msr::set_capabilities(&vcpu, &told)?;
+    let guest_cpuid = cpuid::for_vcpu(&supported, CpuConfig::of(CpuModel::Host, 1), 0);
+    vcpu.set_cpuid2(&guest_cpuid.to_kvm().ok_or("too many CPUID leaves for KVM")?)?;
+    msr::set_capabilities(&vcpu, &guest_cpuid)?;
     msr::set_as_firmware_does(&vcpu)?;
     match mode {
         Mode::Real => {
@@ -281,7 +281,7 @@ fn prepare(kvm: &Kvm, mode: Mode) -> Result<(Arc<KvmVm>, GuestMemory, VcpuFd), P
     Ok((vm, memory, vcpu))
 }
 
-/// An interrupt gate for the breakpoint exception.
+/// Writes an interrupt gate for the breakpoint exception.
 fn write_gate(memory: &GuestMemory, handler: u64) -> Result<(), PrepareError> {
     const PRESENT_INTERRUPT_GATE: u64 = 0x8e00;
     let low =
@@ -292,28 +292,28 @@ fn write_gate(memory: &GuestMemory, handler: u64) -> Result<(), PrepareError> {
     Ok(())
 }
 
-fn run_to_answer(vcpu: &mut VcpuFd) -> GuestResult {
+fn run_to_completion(vcpu: &mut VcpuFd) -> GuestResult {
     let failed = |why: &str| GuestResult::Failed(why.to_owned());
     let flag: *mut u8 = &mut vcpu.get_kvm_run().immediate_exit;
     // SAFETY: the byte is in the vCPU's mapping, which outlives this function; the vCPU runs on this thread alone.
     let immediate = unsafe { ImmediateExit::install(flag) };
     immediate.clear();
-    let deadline_ns = boottime_ns() + PATIENCE.as_nanos() as u64;
+    let deadline_ns = boottime_ns() + GUEST_TIMEOUT.as_nanos() as u64;
     let timer = KickTimer::new(ThreadId::current());
     if let Err(error) =
         timer.as_ref().map_err(ToString::to_string).and_then(|t| t.arm(deadline_ns).map_err(|e| e.to_string()))
     {
-        return GuestResult::Failed(format!("no timer: {error}"));
+        return GuestResult::Failed(format!("cannot arm the timeout timer: {error}"));
     }
     loop {
         match vcpu.run() {
             Ok(VcpuExit::IoOut(PORT, [PASSED])) => return GuestResult::Passed,
-            Ok(VcpuExit::IoOut(..)) => return failed("answers something else"),
-            Ok(VcpuExit::Shutdown) => return failed("resets at once (triple fault)"),
+            Ok(VcpuExit::IoOut(..)) => return failed("writes an unexpected result"),
+            Ok(VcpuExit::Shutdown) => return failed("resets immediately (triple fault)"),
             Ok(VcpuExit::InternalError) => return failed("KVM reports an internal error"),
-            Ok(VcpuExit::FailEntry(..)) => return failed("the processor refuses to enter it"),
+            Ok(VcpuExit::FailEntry(..)) => return failed("VM entry fails"),
             Ok(VcpuExit::Intr) => {}
-            Ok(other) => return GuestResult::Failed(format!("leaves with {other:?}")),
+            Ok(other) => return GuestResult::Failed(format!("exits with {other:?}")),
             Err(error) if error.errno() == libc::EINTR => {}
             Err(error) => return GuestResult::Failed(error.to_string()),
         }
@@ -339,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn the_sentence_says_what_to_do() {
+    fn report_includes_the_next_step() {
         let good = report("kvm_amd", GuestResult::Passed);
         assert!(good.runs_linux());
         assert!(good.to_string().contains("AMD-V"));

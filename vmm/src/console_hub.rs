@@ -1,12 +1,12 @@
-//! The guest's console, between the devices that speak it (serial port, virtio console) and the people who read it.
+//! Connects the guest's console devices (serial port, virtio console) to console clients and the console log.
 //!
-//! The guest must never wait for a reader: output goes into a ring of the last 64 KiB, into one bounded buffer for
-//! each attached client, and into the buffer of the log's own thread. A client that does not keep up, and a log whose disk hangs,
-//! lose their oldest bytes and are told how many. Input is bounded too, and goes to one device, the one in focus: two terminals
-//! that both got it would both echo it. [`keyboard_is_virtio`] says which one the guest's kernel reads.
+//! The guest must never wait for a reader. Output goes to a 64 KiB scrollback ring, to a bounded buffer per client, and
+//! to the log thread's buffer. A slow client or a hung log disk loses its oldest bytes and gets a count of them. Input
+//! is bounded too, and goes only to the focused device, because two terminals would both echo it.
+//! [`keyboard_is_virtio`] determines which one the guest kernel reads.
 //!
-//! Start at [`ConsoleHub::device`] (the guest's side), [`ConsoleHub::attach`] (the reader's side) and
-//! [`serve_client`], which joins a reader's socket to the hub.
+//! Start at [`ConsoleHub::device`] (guest side), [`ConsoleHub::attach`] (client side) and [`serve_client`], which
+//! connects a client's socket to the hub.
 
 use std::collections::VecDeque;
 use std::io::{self, Read, Write};
@@ -23,46 +23,48 @@ use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use crate::event_notifier::{EventNotifier, readable};
 use crate::sync::locked;
 
-/// What a client that attaches is shown first.
+/// Size of the scrollback that a new client receives first.
 pub const SCROLLBACK_BYTES: usize = 64 << 10;
-/// Output that a client may leave unread. With more, all but the last [`SCROLLBACK_BYTES`] is left out: half, so that a client that is
-/// always a little too slow has a gap now and then, not one in every line.
+/// Output that a client may leave unread. On overflow, all but the last [`SCROLLBACK_BYTES`] are dropped. Dropping half
+/// gives a slightly slow client an occasional gap instead of one in every line.
 pub const CLIENT_BUFFER_BYTES: usize = 2 * SCROLLBACK_BYTES;
-/// After a gap a client goes on with a whole line, if one begins this soon.
-const LINE_SOUGHT_BYTES: usize = 4 << 10;
-/// Clients at one time: operators who watch the same console.
+/// After a gap, output resumes at a line start if one is found within this many bytes.
+const LINE_SEARCH_BYTES: usize = 4 << 10;
+/// Maximum of concurrent clients of one console.
 pub const MAX_CLIENTS: usize = 16;
-/// Keyboard input that a guest has not read yet. More is refused: a person sees that nothing is echoed.
+/// Maximum of input that the guest has not read yet. Further input is dropped, which the user notices as missing echo.
 pub const INPUT_QUEUE_BYTES: usize = 16 << 10;
-/// `console.log` is renamed to `console.log.1` when it has grown to this.
+/// `console.log` is rotated to `console.log.1` at this size.
 pub const LOG_ROTATE_BYTES: u64 = 1 << 20;
-/// Output that may wait for a slow log disk.
+/// Output buffered for a slow log disk.
 const LOG_BUFFER_BYTES: usize = 256 << 10;
 
-/// Where a device writes what the guest prints. Never blocks and never fails: the guest has no use for the error.
+/// Receives guest output from a device. Never blocks and never fails, because the guest cannot use the error.
 pub trait ConsoleSink: Send + Sync {
     fn write(&self, bytes: &[u8]);
 
-    /// Whether the device may write now. A console always takes what is printed; a sink that does not notifies
-    /// [`ConsoleSource::ready`] when it does again.
+    /// Whether the device may write now. A console always accepts output; a sink that applies backpressure notifies
+    /// [`ConsoleSource::ready`] when it has space again.
     fn has_room(&self) -> bool {
         true
     }
 }
 
-/// Where a device takes what somebody typed.
+/// Provides console input to a device.
 pub trait ConsoleSource: Send + Sync {
-    /// Takes up to `buffer.len()` bytes, 0 when there are none.
+    /// Reads up to `buffer.len()` bytes. Returns 0 if there are none.
     fn read(&self, buffer: &mut [u8]) -> usize;
-    /// Notified when input is there. Its owner clears it before [`read`](Self::read), or wakes for nothing.
+    /// Notified when input is available. Clear it before [`read`](Self::read) to avoid spurious wake-ups.
     fn ready(&self) -> &Arc<EventNotifier>;
 }
 
 #[derive(Debug, thiserror::Error)]
 pub enum ConsoleError {
-    #[error("{MAX_CLIENTS} clients watch this console already; detach one (quorate vm console ends with ctrl-])")]
+    #[error(
+        "the console already has the maximum of {MAX_CLIENTS} clients; detach one (ctrl-] in `quorate vm console`)"
+    )]
     TooManyClients,
-    #[error("cannot create an event descriptor for the console")]
+    #[error("cannot create an eventfd for the console")]
     EventFd(#[source] io::Error),
     #[error("cannot open the console log {path}")]
     OpenLog {
@@ -70,7 +72,7 @@ pub enum ConsoleError {
         #[source]
         source: io::Error,
     },
-    #[error("cannot start the thread of the console log")]
+    #[error("cannot start the console log thread")]
     LogThread(#[source] io::Error),
 }
 
@@ -91,7 +93,7 @@ struct Shared {
 struct State {
     scrollback: VecDeque<u8>,
     devices: Vec<Arc<InputQueue>>,
-    /// Where input goes. Without one, to the first device.
+    /// The device that receives input. Defaults to the first device.
     focus: Option<Arc<InputQueue>>,
     clients: Vec<Arc<ClientBuffer>>,
     bytes_out: u64,
@@ -111,7 +113,7 @@ struct ClientBuffer {
 #[derive(Default)]
 struct ClientState {
     bytes: VecDeque<u8>,
-    /// Before the first of `bytes`.
+    /// Number of bytes dropped before the start of `bytes`.
     left_out: u64,
 }
 
@@ -134,7 +136,7 @@ fn push_bounded(ring: &mut VecDeque<u8>, bytes: &[u8], limit: usize) -> u64 {
 }
 
 fn pop_into(queue: &mut VecDeque<u8>, buffer: &mut [u8]) -> usize {
-    // Reading from a VecDeque<u8> cannot fail; it stops at the end of its first half, hence the loop.
+    // Reading from a VecDeque<u8> cannot fail, but stops at the end of its first slice, hence the loop.
     let mut taken = 0;
     while taken < buffer.len() {
         match queue.read(&mut buffer[taken..]) {
@@ -146,13 +148,13 @@ fn pop_into(queue: &mut VecDeque<u8>, buffer: &mut [u8]) -> usize {
 }
 
 impl ConsoleHub {
-    /// A console that only clients read.
+    /// Creates a console without a log file.
     pub fn new() -> Arc<Self> {
         Arc::new(Self { shared: Arc::new(Shared::default()), log: None })
     }
 
-    /// A console that is written to `path` too, by a thread of its own: a log disk that hangs costs
-    /// log lines, never the guest's time.
+    /// Creates a console that a dedicated thread also logs to `path`, so that a hung log disk loses output but never
+    /// delays the guest.
     pub fn with_log(path: &Path) -> Result<Arc<Self>, ConsoleError> {
         let shared = Arc::new(Shared::default());
         locked(&shared.log).enabled = true;
@@ -160,7 +162,7 @@ impl ConsoleHub {
         Ok(Arc::new(Self { shared, log: Some(log) }))
     }
 
-    /// The guest's side, for one device.
+    /// Registers a guest device.
     pub fn device(&self) -> Result<ConsoleDevice, ConsoleError> {
         let ready = EventNotifier::new().map_err(ConsoleError::EventFd)?;
         let input = Arc::new(InputQueue { bytes: Mutex::default(), ready: Arc::new(ready) });
@@ -168,12 +170,12 @@ impl ConsoleHub {
         Ok(ConsoleDevice { shared: Arc::clone(&self.shared), input })
     }
 
-    /// What is typed goes to this device from now on.
+    /// Sends all further input to this device.
     pub fn focus(&self, device: &ConsoleDevice) {
         locked(&self.shared.state).focus = Some(Arc::clone(&device.input));
     }
 
-    /// The reader's side. The scrollback is the first that it reads.
+    /// Attaches a client, which reads the scrollback first.
     pub fn attach(&self) -> Result<ConsoleClient, ConsoleError> {
         let ready = EventNotifier::new().map_err(ConsoleError::EventFd)?;
         let mut state = locked(&self.shared.state);
@@ -196,7 +198,7 @@ impl ConsoleHub {
         locked(&self.shared.state).scrollback.iter().copied().collect()
     }
 
-    /// Bytes that the guest printed, and those that clients did not read in time.
+    /// Total bytes that the guest printed, and total bytes dropped for slow clients.
     pub fn counters(&self) -> (u64, u64) {
         let state = locked(&self.shared.state);
         (state.bytes_out, state.bytes_left_out)
@@ -229,15 +231,15 @@ impl Shared {
         }
     }
 
-    /// Returns how many bytes the device in focus took.
+    /// Returns the number of bytes that the focused device accepted.
     fn input(&self, bytes: &[u8]) -> usize {
         let state = locked(&self.state);
         let Some(device) = state.focus.as_ref().or(state.devices.first()) else {
             return 0;
         };
         let mut queue = locked(&device.bytes);
-        let room = INPUT_QUEUE_BYTES.saturating_sub(queue.len());
-        let part = &bytes[..bytes.len().min(room)];
+        let free = INPUT_QUEUE_BYTES.saturating_sub(queue.len());
+        let part = &bytes[..bytes.len().min(free)];
         queue.extend(part);
         if !part.is_empty() {
             device.ready.notify();
@@ -246,21 +248,21 @@ impl Shared {
     }
 }
 
-/// Whether a Linux guest reads its keyboard on the virtio console: `/dev/console` is the last `console=` of its
-/// command line, and the serial port without any.
+/// Whether a Linux guest reads input from the virtio console. `/dev/console` is the last `console=` on its command
+/// line, or the serial port if there is none.
 pub fn keyboard_is_virtio(cmdline: &str) -> bool {
     let mut last_first = cmdline.split_ascii_whitespace().rev().filter_map(|word| word.strip_prefix("console="));
     last_first.next().is_some_and(|name| name.starts_with("hvc"))
 }
 
 impl ClientBuffer {
-    /// Gives output to the client, and returns how many bytes it will never get.
+    /// Queues output for the client and returns the number of bytes dropped.
     fn offer(&self, bytes: &[u8]) -> u64 {
         let mut state = locked(&self.state);
         let mut left_out = 0;
         if state.bytes.len() + bytes.len() > CLIENT_BUFFER_BYTES {
             left_out = push_bounded(&mut state.bytes, bytes, SCROLLBACK_BYTES);
-            let line_end = state.bytes.iter().take(LINE_SOUGHT_BYTES).position(|byte| *byte == b'\n');
+            let line_end = state.bytes.iter().take(LINE_SEARCH_BYTES).position(|byte| *byte == b'\n');
             left_out += state.bytes.drain(..line_end.map_or(0, |at| at + 1)).len() as u64;
             state.left_out += left_out;
         } else {
@@ -271,7 +273,7 @@ impl ClientBuffer {
     }
 }
 
-/// A device's two ends of the console.
+/// A device's handle for console output and input.
 pub struct ConsoleDevice {
     shared: Arc<Shared>,
     input: Arc<InputQueue>,
@@ -301,13 +303,13 @@ impl Drop for ConsoleDevice {
     }
 }
 
-/// What a client found.
+/// The result of a client read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ClientRead {
     Bytes(usize),
-    /// Nothing now; [`ConsoleClient::ready`] becomes readable.
+    /// No output is available; wait for [`ConsoleClient::ready`].
     Empty,
-    /// So many bytes were not read in time and are gone; what follows is behind them.
+    /// This many bytes were dropped because the client was too slow; the next read continues after them.
     LeftOut(u64),
 }
 
@@ -329,12 +331,12 @@ impl ConsoleClient {
         }
     }
 
-    /// Types `bytes` on the guest's keyboard. Returns how many fitted.
+    /// Sends input to the guest and returns the number of bytes accepted.
     pub fn send_input(&self, bytes: &[u8]) -> usize {
         self.shared.input(bytes)
     }
 
-    /// Readable when [`read`](Self::read) has something to say.
+    /// Becomes readable when [`read`](Self::read) has data.
     pub fn ready(&self) -> &EventNotifier {
         &self.buffer.ready
     }
@@ -346,7 +348,7 @@ impl Drop for ConsoleClient {
     }
 }
 
-/// Copies between a client and its socket until that hangs up. Blocks: give it a thread, or one of a few.
+/// Copies between a client and its socket until the socket closes. Blocks, so run it on a dedicated thread.
 pub fn serve_client(client: &ConsoleClient, mut stream: UnixStream) -> io::Result<()> {
     stream.set_nonblocking(true)?;
     let mut unsent: VecDeque<u8> = VecDeque::new();
@@ -380,7 +382,7 @@ pub fn serve_client(client: &ConsoleClient, mut stream: UnixStream) -> io::Resul
         }
         match stream.read(&mut buffer) {
             Ok(0) => return Ok(()),
-            // What does not fit is lost, as on a serial line whose reader sleeps.
+            // Input that does not fit is dropped, as on an overrun serial line.
             Ok(n) => {
                 client.send_input(&buffer[..n]);
             }
@@ -391,10 +393,10 @@ pub fn serve_client(client: &ConsoleClient, mut stream: UnixStream) -> io::Resul
     }
 }
 
-/// Sleeps until there is output, or the socket can be used. True when the socket is readable (or ended).
+/// Waits for output or socket readiness. Returns true if the socket is readable or closed.
 fn wait_for(output: &EventNotifier, stream: &UnixStream, wanted: PollFlags) -> io::Result<bool> {
     let mut fds = [PollFd::new(stream.as_fd(), wanted), readable(output)];
-    // While output waits for the socket, more output must not wake us: only the socket counts.
+    // While unsent output waits for the socket, poll only the socket, so that more output causes no wake-up.
     let watched = if wanted.contains(PollFlags::POLLOUT) { &mut fds[..1] } else { &mut fds[..] };
     match poll(watched, PollTimeout::NONE) {
         Ok(_) | Err(nix::errno::Errno::EINTR) => {}

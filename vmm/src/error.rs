@@ -1,8 +1,8 @@
-//! Errors in words.
+//! Error formatting.
 
 use std::error::Error;
 
-/// An error with its causes, in one line.
+/// Formats an error and its causes on one line.
 pub fn chain(error: &(dyn Error + 'static)) -> String {
     let mut text = error.to_string();
     let mut cause = error.source();

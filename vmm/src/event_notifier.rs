@@ -1,4 +1,4 @@
-//! Wakes a thread that polls.
+//! An eventfd wrapper for waking a thread that is blocked in `poll`.
 
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, RawFd};
@@ -16,17 +16,18 @@ impl EventNotifier {
         EventFd::new(libc::EFD_CLOEXEC | libc::EFD_NONBLOCK).map(Self)
     }
 
-    /// Wakes who polls it, until it is cleared. It fails only when its counter is full, and then the reader wakes anyway.
+    /// Makes the eventfd readable until it is cleared. The write fails only if the counter is full, and then the reader
+    /// wakes anyway.
     pub fn notify(&self) {
         let _ = self.0.write(1);
     }
 
-    /// Forgets all notifications so far. False when there was none.
+    /// Clears all pending notifications. Returns false if there were none.
     pub fn clear(&self) -> bool {
         self.0.read().is_ok()
     }
 
-    /// Sleeps until it is notified, at most so long, and clears it. A signal ends the wait too.
+    /// Waits for a notification, a signal or the timeout, then clears the notifier.
     pub fn wait(&self, at_most: Option<Duration>) {
         let timeout = at_most.map_or(PollTimeout::NONE, poll_timeout);
         let _ = poll(&mut [readable(self)], timeout);
@@ -34,7 +35,7 @@ impl EventNotifier {
     }
 }
 
-/// A doorbell of the transport, which does not block either.
+/// Wraps a transport doorbell, which is also non-blocking.
 impl From<EventFd> for EventNotifier {
     fn from(event: EventFd) -> Self {
         Self(event)
@@ -54,14 +55,14 @@ impl AsFd for EventNotifier {
     }
 }
 
-/// For a poll that ends when `event` is readable.
+/// A `PollFd` that waits for `event` to become readable.
 pub fn readable(event: &impl AsRawFd) -> PollFd<'_> {
     // SAFETY: the descriptor lives as long as the borrow of `event`.
     let fd = unsafe { BorrowedFd::borrow_raw(event.as_raw_fd()) };
     PollFd::new(fd, PollFlags::POLLIN)
 }
 
-/// At least as long as asked: a wait that is cut to whole milliseconds would end before its time and start again.
+/// Rounds up to whole milliseconds; a truncated wait would end early and have to be repeated.
 pub fn poll_timeout(wait: Duration) -> PollTimeout {
     let millis = wait.as_nanos().div_ceil(1_000_000);
     i32::try_from(millis).ok().and_then(|millis| PollTimeout::try_from(millis).ok()).unwrap_or(PollTimeout::MAX)
@@ -82,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_wait_ends_by_a_notification_or_in_its_time() {
+    fn wait_ends_on_notification_or_timeout() {
         let event = EventNotifier::new().unwrap();
         event.notify();
         event.wait(None);
@@ -90,7 +91,7 @@ mod tests {
         event.wait(Some(Duration::from_micros(2_500)));
         assert!(
             start.elapsed() >= Duration::from_micros(2_500),
-            "the notification was cleared, and no time is cut off"
+            "the notification was cleared, and the full timeout elapses"
         );
     }
 

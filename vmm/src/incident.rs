@@ -1,7 +1,6 @@
-//! What follows when a guest says that it has panicked, or when its watchdog has run out: a notice always, and what the
-//! configuration decides.
+//! Handles guest panics and watchdog expiry: always sends a notice, then applies the configured action.
 //!
-//! "Pause" is one more reason at the run gate: it ends with `resume`, as an I/O error's does.
+//! The pause action sets a stop reason at the run gate, which `resume` clears, as for an I/O error.
 
 use std::io;
 use std::sync::{Arc, Mutex};
@@ -13,29 +12,29 @@ use crate::machine::{Ending, Endings};
 use crate::metrics::Counter;
 use crate::sync::locked;
 
-/// What happened.
+/// An event reported to the listener.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Incident {
     Panic(PanicKind),
     WatchdogExpired,
-    /// The guest stands because of it.
+    /// The guest was paused because of an incident.
     Paused(PauseReason),
 }
 
-/// Told from vCPU and device threads; must not wait.
+/// Called from vCPU and device threads; must not block.
 pub type IncidentListener = Box<dyn Fn(Incident) + Send + Sync>;
 
-/// Reaches all vCPUs of a machine with a non-maskable interrupt. Must not wait.
+/// Injects an NMI into all vCPUs of a machine. Must not block.
 pub trait NmiSink: Send + Sync {
     fn inject(&self) -> io::Result<()>;
 }
 
-/// How a device of the guest reports; see [`Incidents`].
+/// Receives guest panics from devices; see [`Incidents`].
 pub trait PanicSink: Send + Sync {
     fn panicked(&self, kind: PanicKind);
 }
 
-/// Where a watchdog says that its guest hangs.
+/// Receives the expiry of the guest's watchdog.
 pub trait WatchdogSink: Send + Sync {
     fn expired(&self);
 }
@@ -51,7 +50,7 @@ pub struct Incidents {
     watchdog_expired: Counter,
 }
 
-/// Of the machine of now.
+/// State of the current machine.
 #[derive(Default)]
 struct State {
     panic: Option<PanicKind>,
@@ -79,25 +78,25 @@ impl Incidents {
         })
     }
 
-    /// A new machine runs: what happened to the last one holds it no more. `panic` is what the guest has reported already, where it comes
-    /// from elsewhere.
+    /// Resets the state for a new machine and clears any incident pause. `panic` is a panic that an incoming guest has
+    /// already reported.
     pub fn machine_is(&self, nmi: Arc<dyn NmiSink>, panic: Option<PanicKind>) {
         let mut state = locked(&self.state);
         *state = State { nmi: Some(nmi), panic, paused: None };
         self.gate.open(Stop::Incident);
     }
 
-    /// What the guest of now has reported.
+    /// The panic that the current machine has reported, if any.
     pub fn panic(&self) -> Option<PanicKind> {
         locked(&self.state).panic
     }
 
-    /// Why the guest stands, if for one of these reasons.
+    /// The pause reason, if an incident paused the guest.
     pub fn paused(&self) -> Option<PauseReason> {
         locked(&self.state).paused
     }
 
-    /// Panics in this process. A crash kernel that takes over counts as one.
+    /// Number of panics in this process, including those handled by a crash kernel.
     pub fn panics(&self) -> u64 {
         self.panics.get()
     }
@@ -106,7 +105,7 @@ impl Incidents {
         self.watchdog_expired.get()
     }
 
-    /// Lets a guest go on that was paused here. What it reported stays known.
+    /// Resumes a guest that an incident paused. The recorded panic is kept.
     pub fn resume(&self) {
         let mut state = locked(&self.state);
         state.paused = None;
@@ -117,7 +116,7 @@ impl Incidents {
         {
             let mut state = locked(&self.state);
             state.paused.get_or_insert(reason);
-            // Under the lock, so that a resume either sees this or comes before it.
+            // Close the gate under the lock, so that a concurrent resume is ordered entirely before or after.
             self.gate.shut(Stop::Incident);
         }
         (self.listener)(Incident::Paused(reason));
@@ -127,19 +126,19 @@ impl Incidents {
         let nmi = locked(&self.state).nmi.clone();
         let injected = nmi.map_or_else(|| Err(io::ErrorKind::NotConnected.into()), |nmi| nmi.inject());
         if let Err(error) = injected {
-            tracing::error!(%error, "the watchdog's interrupt does not reach the guest");
+            tracing::error!(%error, "cannot inject the watchdog NMI");
         }
     }
 }
 
 impl PanicSink for Incidents {
     fn panicked(&self, kind: PanicKind) {
-        tracing::warn!(?kind, "the guest reports a panic");
+        tracing::warn!(?kind, "the guest reported a panic");
         self.panics.add(1);
         locked(&self.state).panic = Some(kind);
         (self.listener)(Incident::Panic(kind));
         if kind == PanicKind::CrashKernel {
-            // It is about to write its dump, and restarts by itself.
+            // The crash kernel is about to write a dump and then reboots the guest.
             return;
         }
         match self.on_panic {
@@ -153,7 +152,7 @@ impl PanicSink for Incidents {
 
 impl WatchdogSink for Incidents {
     fn expired(&self) {
-        tracing::warn!(action = ?self.on_watchdog, "the guest's watchdog has run out");
+        tracing::warn!(action = ?self.on_watchdog, "the guest's watchdog expired");
         self.watchdog_expired.add(1);
         (self.listener)(Incident::WatchdogExpired);
         match self.on_watchdog {
@@ -173,11 +172,11 @@ mod tests {
     use super::*;
     use crate::machine::EndingsReceiver;
 
-    struct Policy {
+    struct Fixture {
         incidents: Arc<Incidents>,
         gate: Arc<RunGate>,
         endings: EndingsReceiver,
-        told: Arc<Mutex<Vec<Incident>>>,
+        reported: Arc<Mutex<Vec<Incident>>>,
     }
 
     #[derive(Default)]
@@ -190,19 +189,19 @@ mod tests {
         }
     }
 
-    fn policy(on_panic: OnPanic, on_watchdog: WatchdogAction) -> Policy {
+    fn policy(on_panic: OnPanic, on_watchdog: WatchdogAction) -> Fixture {
         let gate = RunGate::new();
         let (sender, endings) = Endings::new(Arc::clone(&gate));
-        let told: Arc<Mutex<Vec<Incident>>> = Arc::default();
+        let reported: Arc<Mutex<Vec<Incident>>> = Arc::default();
         let listener = {
-            let told = Arc::clone(&told);
-            Box::new(move |incident| locked(&told).push(incident))
+            let reported = Arc::clone(&reported);
+            Box::new(move |incident| locked(&reported).push(incident))
         };
         let incidents = Incidents::new(on_panic, on_watchdog, Arc::clone(&gate), sender, listener);
-        Policy { incidents, gate, endings, told }
+        Fixture { incidents, gate, endings, reported }
     }
 
-    impl Policy {
+    impl Fixture {
         /// How the machine ends, if it does.
         fn ending(&self) -> Option<Ending> {
             self.gate.holds(Stop::End).then(|| self.endings.wait().unwrap())
@@ -210,14 +209,14 @@ mod tests {
     }
 
     #[test]
-    fn a_panic_is_told_and_leads_to_what_was_configured() {
+    fn panic_is_reported_and_applies_the_configured_action() {
         use OnPanic::*;
         for (on_panic, ending) in
             [(Report, None), (Reset, Some(Ending::Reset)), (PowerOff, Some(Ending::GuestPanicked)), (Pause, None)]
         {
             let policy = policy(on_panic, WatchdogAction::None);
             policy.incidents.panicked(PanicKind::Panicked);
-            assert_eq!(locked(&policy.told)[0], Incident::Panic(PanicKind::Panicked));
+            assert_eq!(locked(&policy.reported)[0], Incident::Panic(PanicKind::Panicked));
             assert_eq!(policy.ending(), ending, "{on_panic:?}");
             assert_eq!(policy.gate.holds(Stop::Incident), on_panic == Pause);
             assert_eq!(policy.incidents.panic(), Some(PanicKind::Panicked));
@@ -225,18 +224,18 @@ mod tests {
     }
 
     #[test]
-    fn a_crash_kernel_is_never_kept_from_its_dump() {
+    fn crash_kernel_is_never_interrupted() {
         for on_panic in [OnPanic::Report, OnPanic::Reset, OnPanic::PowerOff, OnPanic::Pause] {
             let policy = policy(on_panic, WatchdogAction::Reset);
             policy.incidents.panicked(PanicKind::CrashKernel);
             assert!(policy.gate.is_open());
-            assert_eq!(locked(&policy.told).len(), 1);
+            assert_eq!(locked(&policy.reported).len(), 1);
             assert_eq!(policy.incidents.panics(), 1);
         }
     }
 
     #[test]
-    fn a_watchdog_leads_to_what_was_configured() {
+    fn watchdog_applies_the_configured_action() {
         for (action, ending) in [
             (WatchdogAction::None, None),
             (WatchdogAction::Reset, Some(Ending::Reset)),
@@ -247,7 +246,7 @@ mod tests {
             let nmis = Arc::new(Nmis::default());
             policy.incidents.machine_is(nmis.clone(), None);
             policy.incidents.expired();
-            assert_eq!(*locked(&policy.told), [Incident::WatchdogExpired]);
+            assert_eq!(*locked(&policy.reported), [Incident::WatchdogExpired]);
             assert_eq!(policy.ending(), ending, "{action:?}");
             assert_eq!(nmis.0.load(Ordering::SeqCst), usize::from(action == WatchdogAction::InjectNmi));
         }
@@ -258,11 +257,7 @@ mod tests {
         let policy = policy(OnPanic::Pause, WatchdogAction::Pause);
         policy.incidents.panicked(PanicKind::Panicked);
         policy.incidents.expired();
-        assert_eq!(
-            policy.incidents.paused(),
-            Some(PauseReason::GuestPanicked),
-            "the first reason is the one to look at"
-        );
+        assert_eq!(policy.incidents.paused(), Some(PauseReason::GuestPanicked), "the first reason is reported");
         policy.gate.shut(Stop::Lease);
         policy.incidents.resume();
         assert!(!policy.gate.holds(Stop::Incident) && !policy.gate.is_open());
@@ -272,9 +267,9 @@ mod tests {
         assert_eq!(policy.incidents.paused(), Some(PauseReason::Watchdog));
         policy.incidents.machine_is(Arc::new(Nmis::default()), None);
         assert_eq!((policy.incidents.paused(), policy.incidents.panic()), (None, None));
-        let from_elsewhere = Some(PanicKind::CrashKernel);
-        policy.incidents.machine_is(Arc::new(Nmis::default()), from_elsewhere);
-        assert_eq!((policy.incidents.panic(), policy.incidents.panics()), (from_elsewhere, 1));
+        let migrated_panic = Some(PanicKind::CrashKernel);
+        policy.incidents.machine_is(Arc::new(Nmis::default()), migrated_panic);
+        assert_eq!((policy.incidents.panic(), policy.incidents.panics()), (migrated_panic, 1));
         policy.gate.open(Stop::Lease);
         assert!(policy.gate.is_open());
         assert_eq!((policy.incidents.panics(), policy.incidents.watchdog_expired()), (1, 2));

@@ -1,6 +1,7 @@
-//! Interrupts and doorbells, as devices see them.
+//! The interrupt and doorbell interfaces that devices use.
 //!
-//! The KVM side (irqfd, GSI routing, ioeventfd) is in `machine`; tests of devices use [`fake`], which records.
+//! The KVM implementation (irqfd, GSI routing, ioeventfd) is in `machine`. Device tests use the recording fakes in
+//! [`fake`].
 
 use std::io;
 use std::sync::Arc;
@@ -9,64 +10,64 @@ use vmm_sys_util::eventfd::EventFd;
 
 #[derive(Debug, thiserror::Error)]
 pub enum InterruptError {
-    #[error("no room for {wanted} more interrupt vectors ({used} of {limit} are in use)")]
+    #[error("cannot allocate {wanted} more interrupt vectors ({used} of {limit} are in use)")]
     NoVectors { wanted: u16, used: usize, limit: usize },
-    #[error("vector {index} of a device that has {count}")]
+    #[error("vector {index} is out of range; the device has {count}")]
     NoSuchVector { index: u16, count: u16 },
-    #[error("cannot create an event descriptor for an interrupt")]
+    #[error("cannot create an eventfd for an interrupt")]
     EventFd(#[source] io::Error),
-    #[error("KVM refused the interrupt routing")]
+    #[error("KVM rejected the interrupt routing")]
     Routing(#[source] io::Error),
     #[error("cannot deliver the interrupt")]
     Deliver(#[source] io::Error),
 }
 
-/// A legacy interrupt line that is pulsed (edge triggered: COM1, RTC).
+/// An edge-triggered legacy interrupt line (COM1, RTC).
 pub trait IrqLine: Send + Sync {
     fn trigger(&self) -> io::Result<()>;
 }
 
-/// A legacy interrupt line that is held (level triggered: the SCI).
+/// A level-triggered legacy interrupt line (the SCI).
 pub trait LevelLine: Send + Sync {
     fn set(&self, asserted: bool) -> io::Result<()>;
 }
 
-/// Gives message-signalled interrupts to PCI functions.
+/// Allocates message-signaled interrupts for PCI functions.
 pub trait MsiSink: Send + Sync {
-    /// `vectors` vectors for one function, all masked. Dropping the result gives them back.
+    /// Allocates `vectors` masked vectors for one function. Dropping the result frees them.
     fn allocate(&self, vectors: u16) -> Result<Arc<dyn MsiVectors>, InterruptError>;
 }
 
 /// The vectors of one PCI function.
 pub trait MsiVectors: Send + Sync {
-    /// What the guest wrote to the vector's entry of the MSI-X table. A masked vector delivers nothing; the
-    /// pending bit is the caller's.
+    /// Applies the guest's write to the vector's MSI-X table entry. A masked vector delivers nothing; the caller
+    /// maintains the pending bit.
     fn configure(&self, index: u16, address: u64, data: u32, masked: bool) -> Result<(), InterruptError>;
 
     /// Delivers the vector, if it is not masked.
     fn trigger(&self, index: u16) -> Result<(), InterruptError>;
 
-    /// The descriptor whose write delivers the vector without this process's help, for vhost and other threads.
+    /// The irqfd that delivers the vector when written, for vhost and other threads.
     fn irqfd(&self, index: u16) -> Option<&EventFd>;
 }
 
-/// Where a guest rings a doorbell.
+/// The guest access that rings a doorbell.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Bell {
-    /// By any store to this address.
+    /// Any store to this address.
     Memory(u64),
-    /// By writing this value, in two bytes, to this port.
+    /// A two-byte write of this value to this port.
     Port(u16, u16),
 }
 
-/// Doorbells: a guest's ring becomes a write to `fd`, without leaving the kernel.
+/// Registers doorbells: the guest's access signals `fd` inside the kernel, without an exit to user space.
 pub trait IoEvents: Send + Sync {
     fn register(&self, bell: Bell, fd: &EventFd) -> io::Result<()>;
     fn unregister(&self, bell: Bell, fd: &EventFd) -> io::Result<()>;
 }
 
 pub mod fake {
-    //! Stand-ins for KVM that record what a device did: device tests need no `/dev/kvm`.
+    //! Fakes that record a device's interrupts and doorbells, so that device tests need no `/dev/kvm`.
 
     use std::os::fd::AsRawFd;
     use std::sync::Mutex;
@@ -74,7 +75,7 @@ pub mod fake {
     use super::*;
     use crate::sync::locked;
 
-    /// A line that counts.
+    /// A line that counts pulses and records its level.
     #[derive(Debug, Default)]
     pub struct FakeLine {
         state: Mutex<(u64, bool)>,
@@ -86,7 +87,7 @@ pub mod fake {
             locked(&self.state).0
         }
 
-        /// Whether the line is held.
+        /// Whether the line is asserted.
         pub fn asserted(&self) -> bool {
             locked(&self.state).1
         }
@@ -116,7 +117,7 @@ pub mod fake {
         pub delivered: u64,
     }
 
-    /// An MSI sink that keeps every allocation for the test to look at.
+    /// An MSI sink that keeps every allocation for inspection.
     #[derive(Debug, Default)]
     pub struct FakeMsi {
         allocated: Mutex<Vec<Arc<FakeVectors>>>,
@@ -127,7 +128,7 @@ pub mod fake {
             Arc::new(Self::default())
         }
 
-        /// The vectors of the n-th function that asked.
+        /// The vectors of the nth allocation.
         pub fn function(&self, nth: usize) -> Option<Arc<FakeVectors>> {
             let allocated = locked(&self.allocated);
             allocated.get(nth).cloned()
@@ -181,7 +182,7 @@ pub mod fake {
         }
     }
 
-    /// Doorbells that are registered now, with their descriptors.
+    /// The currently registered doorbells, with their descriptors.
     #[derive(Debug, Default)]
     pub struct FakeIoEvents {
         doorbells: Mutex<Vec<(Bell, i32)>>,

@@ -1,6 +1,7 @@
-//! Stops a guest whose disk met an I/O error, and lets it go on when somebody says that the storage is well again.
+//! Pauses a guest on a disk I/O error, and retries the failed requests when it is resumed.
 //!
-//! One more reason at the run gate, beside the lease and a pause on request: all must be gone before a vCPU runs.
+//! This is one stop reason at the run gate, besides the lease and a requested pause. All must be cleared before a vCPU
+//! runs.
 
 use std::sync::{Arc, Mutex};
 
@@ -10,12 +11,12 @@ use crate::cpu::gate::{RunGate, Stop};
 use crate::devices::block::{BlockHandle, DiskFaults};
 use crate::sync::locked;
 
-/// Told from a disk's thread; must not wait.
+/// Called from a disk's thread; must not block.
 pub type IoStopListener = Box<dyn Fn() + Send + Sync>;
 
 pub struct IoStop {
     gate: Arc<RunGate>,
-    /// The first error since the guest ran.
+    /// The first error since the guest last ran.
     fault: Mutex<Option<DiskFault>>,
     listener: IoStopListener,
 }
@@ -25,13 +26,13 @@ impl IoStop {
         Arc::new(Self { gate, fault: Mutex::default(), listener })
     }
 
-    /// What holds the guest.
+    /// The error that paused the guest, if any.
     pub fn fault(&self) -> Option<DiskFault> {
         locked(&self.fault).clone()
     }
 
-    /// Lets the guest run, and has its failed requests tried again. They fail again after this, if they do, and stop it anew:
-    /// the other way round, an error that comes at once would be forgotten.
+    /// Resumes the guest, then retries the failed requests, which pause it again if they fail. In the opposite order an
+    /// immediate failure would be lost.
     pub fn resume(&self, disks: &[Arc<BlockHandle>]) {
         self.forget();
         for disk in disks {
@@ -39,7 +40,7 @@ impl IoStop {
         }
     }
 
-    /// The machine that met the error is gone.
+    /// Clears the error and its stop reason, as when the machine is replaced.
     pub fn forget(&self) {
         let mut fault = locked(&self.fault);
         *fault = None;
@@ -52,7 +53,7 @@ impl DiskFaults for IoStop {
         {
             let mut first = locked(&self.fault);
             first.get_or_insert(fault);
-            // Under the lock, so that a resume either sees this error or comes before it.
+            // Close the gate under the lock, so that a concurrent resume either sees this error or precedes it.
             self.gate.shut(Stop::IoError);
         }
         (self.listener)();
@@ -72,18 +73,18 @@ mod tests {
     #[test]
     fn an_error_and_the_lease_both_have_to_let_the_guest_run() {
         let gate = RunGate::new();
-        let told = Arc::new(AtomicUsize::new(0));
+        let notifications = Arc::new(AtomicUsize::new(0));
         let stop = IoStop::new(gate.clone(), {
-            let told = told.clone();
+            let notifications = notifications.clone();
             Box::new(move || {
-                told.fetch_add(1, Ordering::SeqCst);
+                notifications.fetch_add(1, Ordering::SeqCst);
             })
         });
         gate.shut(Stop::Lease);
         stop.stopped(fault("vda"));
         stop.stopped(fault("vdb"));
-        assert_eq!(stop.fault().unwrap().disk, "vda", "the first error is the one to look at");
-        assert_eq!(told.load(Ordering::SeqCst), 2);
+        assert_eq!(stop.fault().unwrap().disk, "vda", "the first error is reported");
+        assert_eq!(notifications.load(Ordering::SeqCst), 2);
 
         gate.open(Stop::Lease);
         assert!(gate.holds(Stop::IoError) && !gate.is_open());

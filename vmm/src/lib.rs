@@ -1,21 +1,21 @@
-//! The virtual machine monitor of Quorate: one process runs one guest on KVM.
+//! Quorate's virtual machine monitor (VMM). One process runs one guest on KVM.
 //!
-//! The life of a process is [`process`]: configuration, lock, marker, then one [`machine`] after the other until the guest ends. The path
-//! of data through a machine, and where each step lives:
+//! [`process`] implements the process lifecycle: load the configuration, take the lock, write the start marker, then
+//! run one [`machine`] per guest boot until the guest stops. The data path through a machine:
 //!
-//! - a vCPU thread ([`cpu::vcpu`]) leaves the guest with a port or memory access, [`bus`] finds the device;
-//! - a doorbell does not come that way: it is an ioeventfd, waited for by the device's own thread;
-//! - the device reads and writes guest RAM through [`memory`], and interrupts by [`interrupt`];
-//! - hostd asks over [`control`], and the [`lease`] stops the guest when hostd no longer may.
+//! - A vCPU thread ([`cpu::vcpu`]) exits on a port or MMIO access, and [`bus`] dispatches it to the device.
+//! - Doorbells bypass that path: each is an ioeventfd that the device's thread waits on.
+//! - The device accesses guest RAM through [`memory`] and raises interrupts through [`interrupt`].
+//! - hostd sends requests over [`control`], and the [`lease`] pauses the guest if hostd does not renew it.
 //!
-//! A guest that moves to another process, or into a file, does so by [`saved`].
+//! [`saved`] implements live migration and saving to a file.
 //!
-//! Threads: the main one owns the machine, `control` serves the socket, `lease` quiesces, `vcpu-N` run the guest, each device that does I/O has
-//! its own, `plug` has devices come and go with a thread for each that opens or ends, `log` and `console-log` write to disk. A vCPU
-//! waits for none of them.
+//! Threads: the main thread owns the machine, `control` serves the socket, `lease` quiesces the disks, and `vcpu-N` run
+//! the guest. Each I/O device has a thread. `plug` handles hot plug and spawns a thread for each open and teardown.
+//! `log` and `console-log` write to disk. A vCPU never waits for any of them.
 //!
-//! Start reading at [`process`] for the whole, or at [`bus`] and [`interrupt`] for devices: those two are the border
-//! between devices and KVM, and every device is tested with a fake on its side of it.
+//! Start reading at [`process`] for an overview, or at [`bus`] and [`interrupt`] for devices. Those two modules
+//! separate the devices from KVM, so every device can be tested against fakes.
 
 pub mod acpi;
 pub mod agent_channel;

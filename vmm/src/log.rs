@@ -1,5 +1,5 @@
-//! The log of a vmm process: lines of JSON on stderr, written by a thread of their own. A reader that does not read, or a disk that
-//! hangs, costs lines and never the time of a vCPU.
+//! The VMM's log: JSON lines on stderr, written by a dedicated thread. A stalled reader or a hung disk drops lines but
+//! never delays a vCPU.
 
 use std::io::{self, Write};
 use std::sync::OnceLock;
@@ -14,7 +14,7 @@ use vmm_control::LogLevel;
 use crate::sandbox::Role;
 
 const QUEUE_LINES: usize = 1024;
-const FLUSH: Duration = Duration::from_millis(500);
+const FLUSH_TIMEOUT: Duration = Duration::from_millis(500);
 
 enum Item {
     Line(Vec<u8>),
@@ -24,20 +24,20 @@ enum Item {
 static LOST_LINES: AtomicU64 = AtomicU64::new(0);
 static QUEUE: OnceLock<SyncSender<Item>> = OnceLock::new();
 
-/// Lines that wait for their writer.
+/// The log queue, before its writer thread has started.
 pub struct Waiting(Receiver<Item>);
 
-/// Starts logging, without a thread yet. Called once.
+/// Installs the logger without starting a thread. Call once.
 pub fn start(level: LogLevel) -> io::Result<Waiting> {
     let (sender, receiver) = sync_channel(QUEUE_LINES);
     let _ = QUEUE.set(sender);
-    // Not an `EnvFilter`: for the sake of patterns that nobody writes here, each vmm would carry and set up a regex engine.
-    let subscriber = tracing_subscriber::fmt().json().with_max_level(most(level)).with_writer(ToQueue);
+    // Not an `EnvFilter`, which would make every VMM process carry and initialize a regex engine for unused patterns.
+    let subscriber = tracing_subscriber::fmt().json().with_max_level(max_level(level)).with_writer(ToQueue);
     subscriber.try_init().map_err(io::Error::other)?;
     Ok(Waiting(receiver))
 }
 
-fn most(level: LogLevel) -> LevelFilter {
+fn max_level(level: LogLevel) -> LevelFilter {
     match level {
         LogLevel::Error => LevelFilter::ERROR,
         LogLevel::Warn => LevelFilter::WARN,
@@ -48,7 +48,7 @@ fn most(level: LogLevel) -> LevelFilter {
 }
 
 impl Waiting {
-    /// Writes what was said so far and what will be.
+    /// Starts the thread that writes the queued and all future lines.
     pub fn write(self) -> io::Result<()> {
         Role::Log.spawn("", move || write_lines(&self.0)).map(drop)
     }
@@ -59,12 +59,12 @@ pub fn lost_lines() -> u64 {
     LOST_LINES.load(Ordering::Relaxed)
 }
 
-/// Waits until the lines so far are written, for a short time.
+/// Waits briefly for the queued lines to be written.
 pub fn flush() {
     if let Some(queue) = QUEUE.get() {
         let (done, is_done) = sync_channel(1);
         if queue.try_send(Item::Flush(done)).is_ok() {
-            let _ = is_done.recv_timeout(FLUSH);
+            let _ = is_done.recv_timeout(FLUSH_TIMEOUT);
         }
     }
 }
@@ -72,7 +72,7 @@ pub fn flush() {
 fn write_lines(queue: &Receiver<Item>) {
     while let Ok(item) = queue.recv() {
         match item {
-            // Nobody is left to tell that stderr cannot be written.
+            // A failure to write stderr cannot be reported anywhere.
             Item::Line(line) => drop(io::stderr().write_all(&line)),
             Item::Flush(done) => drop(done.send(())),
         }
@@ -81,7 +81,7 @@ fn write_lines(queue: &Receiver<Item>) {
 
 struct ToQueue;
 
-/// One line on its way.
+/// Buffers one log line and queues it on drop.
 struct Line(Vec<u8>);
 
 impl<'a> MakeWriter<'a> for ToQueue {
@@ -120,7 +120,7 @@ mod tests {
     #[test]
     fn levels_are_those_of_the_configuration() {
         for level in [LogLevel::Error, LogLevel::Warn, LogLevel::Info, LogLevel::Debug, LogLevel::Trace] {
-            assert_eq!(most(level).to_string(), level.as_str());
+            assert_eq!(max_level(level).to_string(), level.as_str());
         }
     }
 }

@@ -1,4 +1,5 @@
-//! The `vmm` binary: `vmm run` runs one guest for hostd, `vmm check` tells what this host's KVM can do, `vmm processor` what it offers.
+//! The `vmm` binary. `vmm run` runs one guest for hostd, `vmm check` tests this host's KVM, and `vmm processor` reports
+//! its CPU capabilities.
 
 use std::os::fd::RawFd;
 use std::path::PathBuf;
@@ -12,7 +13,7 @@ use vmm::process::{self, RunOptions};
 use vmm::sandbox::UserId;
 use vmm::{check, error};
 
-/// Runs one guest of Quorate on KVM.
+/// Run one Quorate guest on KVM
 #[derive(Parser)]
 #[command(version)]
 struct Arguments {
@@ -22,34 +23,34 @@ struct Arguments {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Run the guest that a configuration file describes, to its end
+    /// Run the guest described by a configuration file until it stops
     Run {
-        /// The configuration, as JSON
+        /// Configuration file (JSON)
         #[arg(long)]
         config: PathBuf,
-        /// Where to listen for hostd
+        /// Path of the control socket that hostd connects to
         #[arg(long)]
         control: PathBuf,
-        /// An open descriptor that holds the VM's lock; without it the run directory is locked
+        /// Inherited file descriptor that holds the VM's lock; by default the run directory is locked
         #[arg(long)]
         lock_fd: Option<RawFd>,
-        /// An open descriptor of the tap of a network card; each card of the configuration needs one
+        /// Inherited file descriptor of a NIC's tap; required for each configured NIC
         #[arg(long = "tap-fd", value_name = "ID=FD")]
         tap_fds: Vec<TapFd>,
-        /// Give up what the guest's process does not need: most system calls, files, the network, all capabilities. Disks that come later
-        /// must come with their files
+        /// Restrict the process: drop all capabilities, the network, and most system calls and file access. Hot-plugged
+        /// disks must then be passed as file descriptors
         #[arg(long)]
         sandbox: bool,
-        /// In the sandbox, be this user, and the group of the same number. The run directory and that of the marks must be theirs
+        /// Run the sandbox with this user and group ID, which must own the run directory and the start marker directory
         #[arg(long, value_name = "ID", requires = "sandbox")]
         user: Option<UserId>,
-        /// Wait for the guest to come from elsewhere, over the control socket, instead of starting it
+        /// Receive a migrated or saved guest over the control socket instead of booting
         #[arg(long)]
         incoming: bool,
     },
-    /// Run tiny test guests and tell what this host's KVM can do
+    /// Run tiny test guests and report which guests this host's KVM can run
     Check,
-    /// Tell what this host offers to guests, as one object of JSON: processor models, clock, huge pages
+    /// Print this host's CPU models, TSC properties and huge pages as JSON
     Processor,
     /// Print the manual page
     #[command(hide = true)]
@@ -60,9 +61,9 @@ fn main() -> ExitCode {
     let process_start = Instant::now();
     match Arguments::parse().command {
         Command::Run { config, control, lock_fd, tap_fds, sandbox, user, incoming } => {
-            // Before the first thread: all inherit the mask.
+            // Block signals before starting any thread, so that all inherit the mask.
             if let Err(error) = vmm::control::server::block_signals() {
-                eprintln!("vmm: cannot prepare for signals: {error}");
+                eprintln!("vmm: cannot block signals: {error}");
                 return ExitCode::FAILURE;
             }
             let options = RunOptions { config, control, lock_fd, tap_fds, incoming, sandbox, user };

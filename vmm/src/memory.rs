@@ -1,10 +1,10 @@
-//! Guest RAM as devices see it.
+//! Guest RAM allocation, and the memory type that devices use.
 //!
-//! The dirty bitmap is part of the type from the first day: a write by a device is invisible to KVM's dirty log, and a
-//! migration that misses one corrupts the guest in silence. One bit for a page of 4 KiB.
+//! The type always includes a dirty bitmap, with one bit per 4 KiB page. KVM's dirty log does not see device writes,
+//! and a migration that misses one silently corrupts the guest.
 //!
-//! RAM is of one of two kinds. Plain RAM is private and anonymous: taken from the host page by page as the guest touches it, and given back
-//! by the balloon. [Reserved](huge_pages) RAM is a file of huge pages, all of which are there before the guest starts.
+//! Plain RAM is private anonymous memory, faulted in on demand and returned to the host by the balloon.
+//! [Reserved](huge_pages) RAM is a file of huge pages that are all allocated before the guest starts.
 
 pub mod huge_pages;
 
@@ -23,7 +23,7 @@ pub type GuestRegion = vm_memory::GuestRegionMmap<AtomicBitmap>;
 
 #[derive(Debug, thiserror::Error)]
 pub enum MemoryError {
-    #[error("cannot map {bytes} bytes of guest memory; does the host have that much?")]
+    #[error("cannot map {bytes} bytes of guest memory; check that the host has enough memory")]
     Map {
         bytes: u64,
         #[source]
@@ -33,7 +33,7 @@ pub enum MemoryError {
     HugePages(#[from] HugePagesError),
 }
 
-/// Maps the RAM of a guest, zeroed: plain, or in what is reserved for it.
+/// Maps zeroed guest RAM, backed by `reserved` huge pages if given.
 pub fn allocate(layout: &Layout, reserved: Option<&Reserved>) -> Result<GuestMemory, MemoryError> {
     let ram = layout.ram();
     let bytes = ram.iter().map(|window| window.size).sum();
@@ -41,8 +41,8 @@ pub fn allocate(layout: &Layout, reserved: Option<&Reserved>) -> Result<GuestMem
     let mut offset = 0;
     let mut ranges: Vec<(GuestAddress, usize, Option<FileOffset>)> = Vec::with_capacity(ram.len());
     for window in &ram {
-        let place = pages.as_ref().map(|pages| FileOffset::from_arc(pages.file.clone(), offset));
-        ranges.push((GuestAddress(window.base), window.size as usize, place));
+        let file_offset = pages.as_ref().map(|pages| FileOffset::from_arc(pages.file.clone(), offset));
+        ranges.push((GuestAddress(window.base), window.size as usize, file_offset));
         offset += window.size;
     }
     let memory = GuestMemory::from_ranges_with_files(&ranges).map_err(|source| MemoryError::Map { bytes, source })?;
@@ -55,20 +55,20 @@ pub fn allocate(layout: &Layout, reserved: Option<&Reserved>) -> Result<GuestMem
     Ok(memory)
 }
 
-/// Whether the RAM stays the guest's, whatever the guest says that it can spare.
+/// Whether the RAM is backed by reserved huge pages, which the balloon cannot return to the host.
 pub fn is_reserved(memory: &GuestMemory) -> bool {
     memory.iter().any(|region| region.file_offset().is_some())
 }
 
-/// No guest RAM in a core dump, which also keeps the kernel from merging the mapping with a neighbour of ours, so that
-/// `metrics::overhead_bytes` can tell them apart; and huge pages where the host gives them, if they are not huge by themselves.
+/// Excludes guest RAM from core dumps. That also prevents the kernel from merging the mapping with a VMM mapping, so
+/// that `metrics::overhead_bytes` can distinguish them. Plain RAM additionally requests transparent huge pages.
 fn advise(region: &GuestRegion) {
     let start = region.as_ptr().cast();
     let huge = region.file_offset().is_none().then_some(Advice::LinuxHugepage);
     for advice in [Advice::LinuxDontDump].into_iter().chain(huge) {
         // SAFETY: the range is the region's own mapping, and neither advice changes what it holds.
         if let Err(error) = unsafe { madvise(start, region.len() as usize, advice) } {
-            tracing::debug!(%error, ?advice, "the host does not take this advice on guest memory");
+            tracing::debug!(%error, ?advice, "madvise on guest memory failed");
         }
     }
 }

@@ -1,4 +1,5 @@
-//! Counters of one vmm process. Cheap enough for every exit: one relaxed addition, on a cache line of their own kind.
+//! Counters and memory overhead of one VMM process. An update is one relaxed atomic addition, cheap enough for every VM
+//! exit.
 
 use std::fs::File;
 use std::io::{self, Read, Seek};
@@ -9,7 +10,7 @@ use serde::Serialize;
 
 use crate::sync::locked;
 
-/// A number that others read while it changes. Serialized, it is the number of that moment.
+/// An atomic counter. Serializes as its current value.
 #[derive(Debug, Default, Serialize)]
 pub struct Counter(AtomicU64);
 
@@ -18,7 +19,7 @@ impl Counter {
         self.0.fetch_add(count, Ordering::Relaxed);
     }
 
-    /// For what does not only grow.
+    /// Sets the value, for gauges.
     pub fn set(&self, value: u64) {
         self.0.store(value, Ordering::Relaxed);
     }
@@ -28,7 +29,7 @@ impl Counter {
     }
 }
 
-/// Why vCPUs left the guest.
+/// VM exits by reason.
 #[derive(Debug, Default)]
 pub struct ExitCounters {
     pub port: Counter,
@@ -37,29 +38,29 @@ pub struct ExitCounters {
     pub faults: Counter,
 }
 
-/// What the lease did.
+/// Lease events.
 #[derive(Debug, Default)]
 pub struct LeaseCounters {
     pub confirmed: Counter,
     pub refused: Counter,
     pub expired: Counter,
     pub resumed: Counter,
-    /// Attempts to quiesce that ended without success.
+    /// Failed attempts to quiesce the disks.
     pub drain_failures: Counter,
 }
 
-/// This process's memory map. Open for life, because the sandbox leaves no way to it.
+/// This process's `/proc/self/smaps`, kept open because the sandbox blocks opening it later.
 static SMAPS: OnceLock<Mutex<File>> = OnceLock::new();
 
-/// Opens what [`overhead_bytes`] reads.
+/// Opens the file that [`overhead_bytes`] reads.
 pub fn open() -> io::Result<()> {
     let smaps = File::open("/proc/self/smaps")?;
     let _ = SMAPS.set(Mutex::new(smaps));
     Ok(())
 }
 
-/// Resident memory of this process that is not guest RAM. `guest` lists the host address ranges of guest RAM.
-/// The kernel walks page tables for this: not for every status.
+/// Resident memory of this process, excluding the guest RAM at the host address ranges in `guest`. The kernel walks the
+/// page tables for this, so do not call it for every status request.
 pub fn overhead_bytes(guest: &[(u64, u64)]) -> io::Result<u64> {
     if SMAPS.get().is_none() {
         open()?;
@@ -78,14 +79,14 @@ fn overhead_of(smaps: &str, guest: &[(u64, u64)]) -> u64 {
     for line in smaps.lines() {
         if let Some(start) = mapping_start(line) {
             counted = !guest.iter().any(|(from, to)| (*from..*to).contains(&start));
-        } else if counted && let Some(rest) = line.strip_prefix("Rss:") {
-            kib += rest.trim().trim_end_matches(" kB").parse::<u64>().unwrap_or(0);
+        } else if counted && let Some(value) = line.strip_prefix("Rss:") {
+            kib += value.trim().trim_end_matches(" kB").parse::<u64>().unwrap_or(0);
         }
     }
     kib * 1024
 }
 
-/// The start of a mapping, when the line is the head of one.
+/// The start address of a mapping, if the line is a mapping header.
 fn mapping_start(line: &str) -> Option<u64> {
     let (range, _) = line.split_once(' ')?;
     let (start, _) = range.split_once('-')?;

@@ -1,9 +1,9 @@
-//! The life of one vmm process: configuration, lock, sandbox, marker, then one machine after the other until the guest has ended, then
-//! the exit report.
+//! Lifecycle of a VMM process: load the configuration, take the lock, enter the sandbox, write the start marker, run
+//! one machine per guest boot until the guest stops, and write the exit report.
 //!
-//! A guest may also come from another process ([`arrival`]): then the machine is built first, and the marker written last.
+//! For an incoming guest ([`arrival`]), the machine is built first and the marker is written last.
 //!
-//! The main thread owns the machine and sleeps until somebody says how it ends. The control thread answers hostd meanwhile.
+//! The main thread owns the machine and sleeps until an ending is posted. The control thread serves hostd meanwhile.
 
 mod arrival;
 
@@ -47,27 +47,27 @@ use crate::saved::session::Saves;
 use crate::screen::Screen;
 use crate::start_once::{StartError, VmLock, mark_started};
 
-/// For viewers to take the rest of their last picture.
-const LAST_PICTURE: Duration = Duration::from_millis(500);
+/// How long VNC clients may take to receive the final frame.
+const FINAL_FRAME_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// What the command line says.
+/// The options of `vmm run`.
 #[derive(Debug, Clone)]
 pub struct RunOptions {
     pub config: PathBuf,
     pub control: PathBuf,
-    /// The VM's lock, as hostd hands it over. Without one the process locks its run directory.
+    /// The VM's lock, inherited from hostd. Without it the process locks its run directory.
     pub lock_fd: Option<RawFd>,
-    /// The tap of each network card.
+    /// The tap of each NIC.
     pub tap_fds: Vec<TapFd>,
-    /// The guest comes from elsewhere, over the control socket.
+    /// Receive the guest over the control socket instead of booting it.
     pub incoming: bool,
-    /// Everything that is not needed is given up before anything is looked at (ADR 0016).
+    /// Drop all unneeded privileges before parsing any opened file (ADR 0016).
     pub sandbox: bool,
-    /// Who the process is in its sandbox, as user and as group.
+    /// The user and group ID in the sandbox.
     pub user: Option<UserId>,
 }
 
-/// How a process ended, before it is a report.
+/// How the process ended; the input to the exit report.
 struct Outcome {
     reason: ExitReason,
     detail: String,
@@ -82,7 +82,7 @@ impl Outcome {
     }
 }
 
-/// Runs a guest to its end and returns the process's exit code.
+/// Runs a guest until it stops and returns the process's exit code.
 pub fn run(options: &RunOptions, process_start: Instant) -> u8 {
     let load = if options.incoming { VmmConfig::load_incoming } else { VmmConfig::load };
     let config = match load(&options.config) {
@@ -104,24 +104,24 @@ pub fn run(options: &RunOptions, process_start: Instant) -> u8 {
     let lock = match take_lock(options, &config) {
         Ok(lock) => lock,
         Err(error) => {
-            // Without the lock nothing in the run directory is ours, the exit report neither.
+            // Without the lock, nothing in the run directory may be written, not even the exit report.
             eprintln!("vmm: {}", chain(&error));
             return ExitReason::StartFailed.exit_code();
         }
     };
     let opened = open(options, &config);
-    // The first thread of its own: a sandbox is entered by one alone.
+    // Start the first thread only now, because the sandbox must be entered single-threaded.
     if let Err(error) = log.write() {
         eprintln!("vmm: cannot start the log: {error}");
         return ExitReason::StartFailed.exit_code();
     }
-    let End { outcome, epoch, by_signal, server } = match opened {
+    let ProcessEnd { outcome, epoch, by_signal, server } = match opened {
         Ok(opened) => run_locked(options, &config, opened, process_start),
-        Err(outcome) => End { outcome, epoch: config.epoch, by_signal: false, server: None },
+        Err(outcome) => ProcessEnd { outcome, epoch: config.epoch, by_signal: false, server: None },
     };
     let code = outcome.reason.exit_code();
     report(&config, epoch, by_signal, outcome);
-    // Only now may hostd see the end of the connection: it finds the report.
+    // Close the connection only now, so that hostd finds the report when it sees EOF.
     if let Some(server) = server {
         server.finish();
     }
@@ -148,10 +148,10 @@ fn report(config: &VmmConfig, epoch: u64, by_signal: bool, outcome: Outcome) {
     }
     match outcome.reason {
         ExitReason::GuestPoweredOff | ExitReason::PoweredOff => {
-            tracing::info!(reason = ?outcome.reason, "the guest has ended");
+            tracing::info!(reason = ?outcome.reason, "the guest stopped");
         }
         ExitReason::GuestPanicked | ExitReason::WatchdogExpired => {
-            tracing::warn!(reason = ?outcome.reason, "the guest has been ended");
+            tracing::warn!(reason = ?outcome.reason, "the guest was powered off by its configured action");
         }
         ExitReason::AlreadyStarted => tracing::warn!("{detail}"),
         ExitReason::GuestFault | ExitReason::StartFailed | ExitReason::Internal | ExitReason::RestoreFailed => {
@@ -169,31 +169,33 @@ fn report(config: &VmmConfig, epoch: u64, by_signal: bool, outcome: Outcome) {
         panics: outcome.panics,
         by_signal,
     };
-    // A second start of a used epoch must not hide how the first one ended.
+    // A second start of a used epoch must not overwrite the report of the first.
     let earlier = ExitReport::read(&config.run_dir).ok().flatten();
     if report.reason == ExitReason::AlreadyStarted && earlier.is_some_and(|e| e.epoch == report.epoch) {
         return;
     }
     if let Err(error) = report.write(&config.run_dir) {
-        tracing::error!(error = chain(&error), "no exit report");
+        tracing::error!(error = chain(&error), "cannot write the exit report");
     }
 }
 
-/// What a sandbox leaves no way to.
+/// Resources that must be opened before entering the sandbox.
 struct Opened {
     taps: Vec<KernelTap>,
     kvm: Kvm,
     reserved: Option<Reserved>,
     boot: Boot,
-    /// Of a process that cannot open them later.
+    /// Disk files, if the process is sandboxed and cannot open them later.
     disks: OpenFiles,
     media: Media,
     tpm: Option<Emulator>,
 }
 
-/// Opens it, looks at none of its bytes, and gives the rest up where that is asked for. The process has one thread.
+/// Opens the resources without parsing their contents, then enters the sandbox if requested. The process must be
+/// single-threaded.
 fn open(options: &RunOptions, config: &VmmConfig) -> Result<Opened, Outcome> {
-    // Cheap, and before anything else: a used epoch must not even open its disks. The marker itself decides later.
+    // A cheap early check: a used epoch must not even open its disks. Creating the marker later is the authoritative
+    // check.
     if !options.incoming && config.started_marker.exists() {
         let error = StartError::AlreadyStarted { epoch: config.epoch, path: config.started_marker.clone() };
         return Err(Outcome::not_started(ExitReason::AlreadyStarted, &error));
@@ -206,7 +208,7 @@ fn open_and_confine(options: &RunOptions, config: &VmmConfig) -> Result<Opened, 
     let taps = tap::adopt_all(&config.nics, &options.tap_fds, options.lock_fd)?;
     let kvm = kvm::open()?;
     let layout = Layout::of(config.machine, config.memory_bytes, config.max_memory_bytes());
-    // What the host cannot give is said before the epoch is used up.
+    // Detect missing host capabilities before the epoch is consumed.
     model::leaves(config.cpu().model, &cpuid::supported(&kvm)?, layout.address_bits())?;
     if config.secure_boot() {
         smm::fits(config)?;
@@ -243,12 +245,12 @@ struct DiskOpenError {
     source: std::io::Error,
 }
 
-/// What must be there before the epoch is used up.
+/// Everything that is set up before the epoch is consumed.
 struct Prepared {
     context: Context,
     control: Arc<Control>,
     endings: EndingsReceiver,
-    /// For a guest that comes from elsewhere.
+    /// Set for an incoming guest.
     incoming: Option<Arc<Incoming>>,
 }
 
@@ -374,7 +376,7 @@ fn open_variables(
     let (gate, faults) = (Arc::clone(gate), Arc::clone(faults));
     Ok(Some(match options.incoming {
         true => {
-            // What came is for looking only: another host still writes.
+            // These files were opened only for inspection, because the source host still writes to them.
             files.let_go();
             Variables::closed(config, files, gate, faults)?
         }
@@ -382,17 +384,17 @@ fn open_variables(
     }))
 }
 
-/// What is left of a process.
-struct End {
+/// The state left for the exit report and the final cleanup.
+struct ProcessEnd {
     outcome: Outcome,
-    /// The permit that it ran under: a guest from elsewhere brings none.
+    /// The epoch that the guest ran under. An incoming guest gets it only with its permit.
     epoch: u64,
     by_signal: bool,
     server: Option<ControlServer>,
 }
 
-fn run_locked(options: &RunOptions, config: &VmmConfig, opened: Opened, process_start: Instant) -> End {
-    let early = |outcome| End { outcome, epoch: config.epoch, by_signal: false, server: None };
+fn run_locked(options: &RunOptions, config: &VmmConfig, opened: Opened, process_start: Instant) -> ProcessEnd {
+    let early = |outcome| ProcessEnd { outcome, epoch: config.epoch, by_signal: false, server: None };
     let prepared = match prepare(options, config, opened, process_start) {
         Ok(prepared) => prepared,
         Err(error) => {
@@ -412,20 +414,20 @@ fn run_locked(options: &RunOptions, config: &VmmConfig, opened: Opened, process_
     prepared.context.lease.end();
     prepared.control.notify(Notice::ShuttingDown { reason: outcome.reason });
     let by_signal = prepared.control.got_signal();
-    End { outcome, epoch: prepared.context.lease.epoch(), by_signal, server: Some(server) }
+    ProcessEnd { outcome, epoch: prepared.context.lease.epoch(), by_signal, server: Some(server) }
 }
 
-/// Uses the epoch up, for a guest that starts here: its first machine is built after that. For one that comes from elsewhere the machine
-/// is built first, and the epoch used up when everything else that can fail has not.
+/// Consumes the epoch. For a normal start, that happens before the first machine is built. For an incoming guest, the
+/// machine is built first and returned, and the epoch is consumed after all other fallible steps.
 fn begin(prepared: &Prepared) -> Result<Option<Machine>, Outcome> {
     let config = &prepared.context.config;
     match &prepared.incoming {
         Some(incoming) => arrival::receive(prepared, incoming).map(Some),
-        None => mark(&config.started_marker, config.epoch).map(|()| None),
+        None => write_start_marker(&config.started_marker, config.epoch).map(|()| None),
     }
 }
 
-fn mark(started_marker: &Path, epoch: u64) -> Result<(), Outcome> {
+fn write_start_marker(started_marker: &Path, epoch: u64) -> Result<(), Outcome> {
     mark_started(started_marker, epoch).map_err(|error| {
         let reason = match error {
             StartError::AlreadyStarted { .. } => ExitReason::AlreadyStarted,
@@ -435,7 +437,7 @@ fn mark(started_marker: &Path, epoch: u64) -> Result<(), Outcome> {
     })
 }
 
-/// hostd must not take the report of an earlier epoch for this one's.
+/// Removes the previous exit report, so that hostd cannot mistake it for this epoch's.
 fn remove_old_report(run_dir: &Path) {
     let path = ExitReport::path(run_dir);
     if let Err(error) = fs::remove_file(&path)
@@ -445,7 +447,7 @@ fn remove_old_report(run_dir: &Path) {
     }
 }
 
-/// One machine after the other, until one ends for good.
+/// Runs one machine after another, building a new one on each reset, until the guest stops.
 fn run_machines(prepared: &Prepared, mut first: Option<Machine>) -> Outcome {
     let Prepared { context, control, endings, .. } = prepared;
     let mut ran = false;
@@ -481,14 +483,14 @@ fn run_machines(prepared: &Prepared, mut first: Option<Machine>) -> Outcome {
                 }
                 Some(_) => (ExitReason::PoweredOff, String::new()),
             },
-            Ending::Reset => (ExitReason::Internal, "the guest reset, and its storage does not answer".to_owned()),
+            Ending::Reset => (ExitReason::Internal, "the guest reset while its storage was not responding".to_owned()),
             Ending::GuestPoweredOff => (ExitReason::GuestPoweredOff, String::new()),
             Ending::PoweredOff => (ExitReason::PoweredOff, String::new()),
             Ending::GuestPanicked => (ExitReason::GuestPanicked, "the guest's kernel panicked".to_owned()),
-            Ending::WatchdogExpired => (ExitReason::WatchdogExpired, "the guest did not feed its watchdog".to_owned()),
+            Ending::WatchdogExpired => (ExitReason::WatchdogExpired, "the guest's watchdog expired".to_owned()),
             Ending::Fault(detail) => (ExitReason::GuestFault, detail),
         };
-        context.screen.finish(LAST_PICTURE);
+        context.screen.finish(FINAL_FRAME_TIMEOUT);
         control.machine_is_gone();
         return Outcome { reason, detail, ran, drained, panics };
     }
@@ -496,7 +498,7 @@ fn run_machines(prepared: &Prepared, mut first: Option<Machine>) -> Outcome {
 
 fn run_machine(machine: &mut Machine, prepared: &Prepared, ran: &mut bool) -> Result<Ending, String> {
     let Prepared { context, endings, .. } = prepared;
-    // An error of the last machine's disks went with it, and its end closed the gate.
+    // Clear any I/O error of the previous machine. The gate stays closed by `Stop::End`.
     context.io_stop.forget();
     context.incidents.machine_is(machine.nmi(), machine.panic());
     context.lease.open_disks_if_valid();
@@ -506,11 +508,11 @@ fn run_machine(machine: &mut Machine, prepared: &Prepared, ran: &mut bool) -> Re
     *ran = true;
     machine.start().map_err(|e| chain(&e))?;
     prepared.control.machine_runs();
-    arrival::let_go(prepared);
+    arrival::resume_incoming(prepared);
     endings.wait().map_err(|e| e.to_string())
 }
 
-/// What hostd is told about the lease.
+/// Converts a lease change to a notice for hostd.
 pub(crate) fn lease_notice(change: LeaseChange) -> Notice {
     let reason = PauseReason::LeaseExpired;
     match change {
@@ -520,7 +522,7 @@ pub(crate) fn lease_notice(change: LeaseChange) -> Notice {
     }
 }
 
-/// What hostd is told about a guest in trouble.
+/// Converts a guest incident to a notice for hostd.
 pub(crate) fn incident_notice(incident: Incident) -> Notice {
     match incident {
         Incident::Panic(kind) => Notice::GuestPanicked { kind },

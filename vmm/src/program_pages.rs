@@ -1,22 +1,23 @@
-//! Gives back the pages of the program's own files that it does not need now.
+//! Releases the resident pages of the VMM's binary and libraries.
 //!
-//! Most of a vmm's code runs once, at its start and in the boot of its guest; those pages stay mapped for as long as the guest lives, and
-//! count as memory of its process. A guest at rest comes back to a quarter of them. So all are let go after each answer to hostd, which asks
-//! every quarter of a minute, and those that are needed are mapped again from the page cache, a few microseconds for 64 KiB.
+//! Most VMM code runs once, at startup and during guest boot, but its pages stay mapped and count towards the process's
+//! memory. An idle guest needs only a quarter of them. All are therefore released after each response to hostd, which
+//! polls every 15 seconds. Those still needed are faulted back in from the page cache, at a few microseconds per 64
+//! KiB.
 
 use std::ffi::{c_int, c_void};
 
 use rustix::mm::{Advice, madvise};
 
-/// Of x86-64. The library would ask the kernel, which a sandbox does not allow.
+/// The x86-64 page size. The library would query the kernel, which the sandbox forbids.
 const PAGE_BYTES: usize = 4096;
 
-/// Returns how many bytes of mappings were let go, whether or not all of them were in memory.
+/// Releases the read-only segments. Returns their size in bytes, resident or not.
 pub fn let_go() -> usize {
     advise(Advice::LinuxDontNeed)
 }
 
-/// What one advice is given on, and how much of that there is.
+/// The advice to apply, and the number of bytes that it has been applied to.
 struct Advised {
     advice: Advice,
     bytes: usize,
@@ -24,20 +25,20 @@ struct Advised {
 
 fn advise(advice: Advice) -> usize {
     let mut advised = Advised { advice, bytes: 0 };
-    // SAFETY: the callback gets the pointer that is passed here, which is valid until the call returns, and unwinds never.
+    // SAFETY: the callback receives the pointer passed here, which is valid until the call returns, and never unwinds.
     unsafe { libc::dl_iterate_phdr(Some(advise_on), (&raw mut advised).cast()) };
     advised.bytes
 }
 
-/// Of one loaded file. What the loader or the program has written to, relocations included, is in segments that are writable by their header,
-/// and those are left alone.
+/// Applies the advice to one loaded object. Writable segments are skipped; they hold everything that the loader or the
+/// process has modified, including relocations.
 unsafe extern "C" fn advise_on(file: *mut libc::dl_phdr_info, _size: usize, advised: *mut c_void) -> c_int {
-    // SAFETY: the loader passes a valid entry, and `advise` what is its own.
+    // SAFETY: the loader passes a valid entry, and `advise` passes a pointer to its `Advised`.
     let (file, advised) = unsafe { (&*file, &mut *advised.cast::<Advised>()) };
     if file.dlpi_phdr.is_null() {
         return 0;
     }
-    // SAFETY: the loader says that there are so many.
+    // SAFETY: the loader guarantees `dlpi_phnum` headers at `dlpi_phdr`.
     let segments = unsafe { std::slice::from_raw_parts(file.dlpi_phdr, file.dlpi_phnum.into()) };
     for segment in segments {
         if segment.p_type != libc::PT_LOAD || segment.p_flags & libc::PF_W != 0 {
@@ -45,8 +46,8 @@ unsafe extern "C" fn advise_on(file: *mut libc::dl_phdr_info, _size: usize, advi
         }
         let at = (file.dlpi_addr + segment.p_vaddr) as usize;
         let Some((start, length)) = whole_pages(at, segment.p_memsz as usize, PAGE_BYTES) else { continue };
-        // SAFETY: the pages are mapped from a file and were never written to (text has no relocations in position-independent code), so
-        // that what is read from them later is what was read before.
+        // SAFETY: the pages are file-backed and were never written (position-independent code has no text relocations),
+        // so later reads return the same data.
         if unsafe { madvise(start as *mut c_void, length, advised.advice) }.is_ok() {
             advised.bytes += length;
         }
@@ -54,7 +55,7 @@ unsafe extern "C" fn advise_on(file: *mut libc::dl_phdr_info, _size: usize, advi
     0
 }
 
-/// The pages that lie in the range as a whole: another segment may begin in the page in which this one ends.
+/// The pages entirely inside the range. A partial page may be shared with another segment.
 fn whole_pages(at: usize, length: usize, page: usize) -> Option<(usize, usize)> {
     let start = at.checked_next_multiple_of(page)?;
     let end = at.checked_add(length)? / page * page;
@@ -65,20 +66,20 @@ fn whole_pages(at: usize, length: usize, page: usize) -> Option<(usize, usize)> 
 mod tests {
     use super::*;
 
-    /// KiB of code of this program that are in memory.
+    /// Resident code of this binary, in KiB.
     fn resident_code_kib() -> u64 {
-        let program = std::env::current_exe().unwrap();
+        let binary = std::env::current_exe().unwrap();
         let maps = std::fs::read_to_string("/proc/self/smaps").unwrap();
-        let (mut inside, mut sum) = (false, 0);
+        let (mut inside, mut total) = (false, 0);
         for line in maps.lines() {
             if line.contains("r-xp") {
-                inside = line.ends_with(program.to_str().unwrap());
+                inside = line.ends_with(binary.to_str().unwrap());
             } else if let Some(kib) = line.strip_prefix("Rss:").filter(|_| inside) {
-                sum += kib.trim().strip_suffix(" kB").unwrap().parse::<u64>().unwrap();
+                total += kib.trim().strip_suffix(" kB").unwrap().parse::<u64>().unwrap();
                 inside = false;
             }
         }
-        sum
+        total
     }
 
     #[test]

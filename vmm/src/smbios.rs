@@ -1,4 +1,5 @@
-//! SMBIOS 3 tables: what the guest is told about the machine it is. cloud-init and inventory agents read the UUID and the serial.
+//! SMBIOS 3 tables that describe the machine to the guest. cloud-init and inventory agents read the UUID and the serial
+//! number.
 
 use uuid::Uuid;
 use vm_memory::{Bytes, GuestAddress};
@@ -7,7 +8,7 @@ use crate::machine::layout::{HIGH_MEMORY_START, SMBIOS_START};
 use crate::memory::GuestMemory;
 
 const ENTRY_BYTES: u64 = 24;
-/// Tables start behind the entry point, on the next 16.
+/// The tables follow the entry point at the next 16-byte boundary.
 const TABLE_OFFSET: u64 = 32;
 const MANUFACTURER: &str = "Quorate";
 
@@ -19,7 +20,7 @@ pub enum SmbiosError {
     Memory(#[source] vm_memory::GuestMemoryError),
 }
 
-/// What the tables say.
+/// The values reported in the tables.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Board<'a> {
     /// The machine type.
@@ -29,7 +30,7 @@ pub struct Board<'a> {
     pub uuid: Uuid,
 }
 
-/// One structure: a fixed part that names its strings by number, then the strings.
+/// One structure: a formatted area that references strings by number, followed by the strings.
 struct Structure {
     bytes: Vec<u8>,
     strings: Vec<u8>,
@@ -63,7 +64,7 @@ impl Structure {
     fn finish(mut self) -> Vec<u8> {
         self.bytes[1] = self.bytes.len() as u8;
         self.bytes.append(&mut self.strings);
-        // The set of strings ends with an empty one; with none at all there are two zeros.
+        // The string set ends with an extra NUL, or with two if it is empty.
         if self.count == 0 {
             self.bytes.push(0);
         }
@@ -91,7 +92,7 @@ fn structures(board: &Board) -> Vec<u8> {
         .string(board.serial)
         // The first three fields are little endian since SMBIOS 2.6.
         .data(&board.uuid.to_bytes_le())
-        // Woken by the power switch.
+        // Wake-up type: power switch.
         .data(&[6])
         .string("")
         .string("")
@@ -128,7 +129,7 @@ pub fn files(board: &Board) -> (Vec<u8>, Vec<u8>) {
     (entry_point(tables.len() as u32), tables)
 }
 
-/// Writes the entry point where a kernel that was not started by UEFI looks for it, and the tables behind.
+/// Writes the entry point and the tables to the area that a non-UEFI kernel scans.
 pub fn write(memory: &GuestMemory, board: &Board) -> Result<(), SmbiosError> {
     let tables = structures(board);
     let start = SMBIOS_START + TABLE_OFFSET;
@@ -164,22 +165,22 @@ mod tests {
         let at = u64::from_le_bytes(entry[16..24].try_into().unwrap());
         memory.read_slice(&mut tables, GuestAddress(at)).unwrap();
 
-        // Walk as a reader does: fixed part, strings, double zero.
+        // Parse as a guest does: formatted area, strings, double NUL.
         let mut kinds = Vec::new();
-        let mut rest = &tables[..];
-        while rest.len() > 4 {
-            let (kind, fixed) = (rest[0], usize::from(rest[1]));
+        let mut remaining = &tables[..];
+        while remaining.len() > 4 {
+            let (kind, fixed) = (remaining[0], usize::from(remaining[1]));
             kinds.push(kind);
-            let strings = &rest[fixed..];
+            let strings = &remaining[fixed..];
             let end = strings.windows(2).position(|w| w == [0, 0]).unwrap();
             if kind == 1 {
                 assert_eq!(fixed, 27);
-                assert_eq!(&rest[8..24], &uuid.to_bytes_le());
+                assert_eq!(&remaining[8..24], &uuid.to_bytes_le());
                 let text = String::from_utf8_lossy(&strings[..end]).into_owned();
-                let serial = text.split('\0').nth(usize::from(rest[7]) - 1);
+                let serial = text.split('\0').nth(usize::from(remaining[7]) - 1);
                 assert_eq!(serial, Some("S-42"));
             }
-            rest = &strings[end + 2..];
+            remaining = &strings[end + 2..];
         }
         assert_eq!(kinds, [0, 1, 3, 127]);
     }

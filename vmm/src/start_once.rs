@@ -1,5 +1,5 @@
-//! Two promises of docs/design/permits.md, *Start*: one vmm a VM (a lock held for life), and an epoch is started at
-//! most once (a marker that is on disk before the guest's first instruction).
+//! Enforces two guarantees of docs/design/permits.md, *Start*: one VMM per VM (a lock held for the life of the
+//! process), and at most one start per epoch (a marker that is durable before the guest's first instruction).
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -11,20 +11,20 @@ use rustix::fs::{FileType, FlockOperation, flock, fstat};
 
 use crate::sys;
 
-/// The lock that a vmm takes itself when nobody handed one over.
+/// The lock file that the VMM uses if it inherits no lock.
 const OWN_LOCK_FILE: &str = "vmm.lock";
 
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    #[error("descriptor {fd}, said to hold the VM's lock, is not open")]
+    #[error("the VM lock descriptor {fd} is not open")]
     NoLockFd {
         fd: RawFd,
         #[source]
         source: io::Error,
     },
-    #[error("descriptor {fd}, said to hold the VM's lock, is not a file")]
+    #[error("the VM lock descriptor {fd} is not a regular file")]
     NotAFile { fd: RawFd },
-    #[error("another process holds the VM's lock: this VM has a vmm already")]
+    #[error("another process holds the VM's lock: a VMM is already running for this VM")]
     Locked,
     #[error("cannot lock {what}")]
     Lock {
@@ -32,9 +32,9 @@ pub enum StartError {
         #[source]
         source: io::Error,
     },
-    #[error("epoch {epoch} was started before (marker {path}); ask for a new permit")]
+    #[error("epoch {epoch} was already started (marker {path}); a new permit is required")]
     AlreadyStarted { epoch: u64, path: PathBuf },
-    #[error("cannot write the marker {path}; without it the guest must not start")]
+    #[error("cannot write the start marker {path}, which is required to start the guest")]
     Marker {
         path: PathBuf,
         #[source]
@@ -42,14 +42,14 @@ pub enum StartError {
     },
 }
 
-/// Held until the process ends.
+/// The VM's lock, held until the process exits.
 #[derive(Debug)]
 pub struct VmLock {
     _file: OwnedFd,
 }
 
 impl VmLock {
-    /// Takes over hostd's descriptor and makes sure that it holds the lock.
+    /// Adopts hostd's descriptor and verifies that it holds the lock.
     pub fn inherit(fd: RawFd) -> Result<Self, StartError> {
         let file = sys::inherit_fd(fd).map_err(|source| StartError::NoLockFd { fd, source })?;
         let kind = fstat(&file).map(|s| FileType::from_raw_mode(s.st_mode));
@@ -59,7 +59,7 @@ impl VmLock {
         Self::lock(file, format!("descriptor {fd}"))
     }
 
-    /// Takes the lock in the run directory, for a vmm that was started by hand.
+    /// Takes the lock in the run directory, for a manually started VMM.
     pub fn take(run_dir: &Path) -> Result<Self, StartError> {
         let path = run_dir.join(OWN_LOCK_FILE);
         let what = path.display().to_string();
@@ -73,7 +73,7 @@ impl VmLock {
         Self::lock(file.into(), what)
     }
 
-    /// On a descriptor that shares hostd's lock this succeeds because it is ours; on any other only when it is free.
+    /// Succeeds if the descriptor shares hostd's lock, or if the lock is free.
     fn lock(file: OwnedFd, what: String) -> Result<Self, StartError> {
         match flock(&file, FlockOperation::NonBlockingLockExclusive) {
             Ok(()) => Ok(Self { _file: file }),
@@ -83,7 +83,7 @@ impl VmLock {
     }
 }
 
-/// Uses the epoch up. After this returns, no process ever starts it again, whatever happens to the host.
+/// Consumes the epoch. After this returns, no process can start it again, even after a host crash.
 pub fn mark_started(path: &Path, epoch: u64) -> Result<(), StartError> {
     let failed = |source| StartError::Marker { path: path.to_owned(), source };
     let file = match OpenOptions::new().write(true).create_new(true).mode(0o600).open(path) {
@@ -94,7 +94,7 @@ pub fn mark_started(path: &Path, epoch: u64) -> Result<(), StartError> {
         Err(source) => return Err(failed(source)),
     };
     file.sync_all().map_err(failed)?;
-    // The name is durable only when its directory is.
+    // The directory entry is durable only after the directory is synced.
     let directory = path.parent().unwrap_or(Path::new("/"));
     File::open(directory).and_then(|d| d.sync_all()).map_err(failed)
 }
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn hostds_lock_is_taken_over_and_a_strangers_is_not() {
+    fn only_a_descriptor_holding_the_lock_is_inherited() {
         let dir = tempfile::tempdir().unwrap();
         let open = || File::create(dir.path().join("lock")).unwrap();
         let hostd = open();

@@ -1,4 +1,4 @@
-//! What saved states are made of, whoever's they are: a [`Version`], [`bytes`], and where KVM has the state, its structs as a [`Blob`].
+//! Serialization helpers for saved state: a [`Version`] tag, base64 [`bytes`], and KVM structs as a [`Blob`].
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -9,7 +9,7 @@ use serde::de::{Error, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use zerocopy::{FromBytes, Immutable, IntoBytes};
 
-/// The first field of a state that can change by itself: written as `N`, and a state of another version is refused.
+/// The first field of an independently versioned state. Serializes as `N` and rejects any other version.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Version<const N: u32>;
 
@@ -23,17 +23,18 @@ impl<'de, const N: u32> Deserialize<'de> for Version<N> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         match u32::deserialize(deserializer)? {
             found if found == N => Ok(Self),
-            found => Err(D::Error::custom(format_args!("it has version {found}; this program reads {N}"))),
+            found => Err(D::Error::custom(format_args!(
+                "state version {found} is not supported; this VMM reads version {N}"
+            ))),
         }
     }
 }
 
-/// A struct of KVM's interface, as text.
+/// A KVM ABI struct, serialized as base64.
 ///
-/// It is kept as the bytes that the kernel defines: its interface never changes a struct, so there is nothing in it that could evolve,
-/// and what it means on another host is exactly what it means here. What may grow (lists of MSRs, CPUID, what the next kernel
-/// adds) is beside it in fields of our own. The number of bytes is checked; every pattern of bits is a value of these
-/// types, and the kernel refuses those that make no sense.
+/// The raw bytes are stored, because the kernel never changes these structs and they mean the same on every host. Data
+/// that can grow (MSR lists, CPUID, additions of later kernels) is kept in separate fields. The length is checked;
+/// every bit pattern is a valid value of these types, and the kernel rejects meaningless ones.
 #[derive(Clone, Copy)]
 pub struct Blob<T>(pub T);
 
@@ -100,20 +101,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_state_of_another_version_is_refused() {
+    fn other_state_version_is_rejected() {
         assert_eq!(serde_json::to_string(&Version::<2>).unwrap(), "2");
         serde_json::from_str::<Version<2>>("2").unwrap();
-        let refused = serde_json::from_str::<Version<2>>("3").unwrap_err().to_string();
-        assert!(refused.contains("it has version 3; this program reads 2"), "{refused}");
+        let message = serde_json::from_str::<Version<2>>("3").unwrap_err().to_string();
+        assert!(message.contains("state version 3 is not supported; this VMM reads version 2"), "{message}");
     }
 
     #[test]
-    fn a_struct_comes_back_and_another_size_is_refused() {
+    fn blob_round_trips_and_rejects_a_wrong_size() {
         let regs = Blob(kvm_regs { rip: 0x10_0000, rflags: 2, ..Default::default() });
         let text = serde_json::to_string(&regs).unwrap();
         assert_eq!(serde_json::from_str::<Blob<kvm_regs>>(&text).unwrap(), regs);
-        let refused = serde_json::from_str::<Blob<kvm_mp_state>>(&text).unwrap_err().to_string();
-        assert!(refused.contains("invalid length 144, expected 4 bytes"), "{refused}");
+        let message = serde_json::from_str::<Blob<kvm_mp_state>>(&text).unwrap_err().to_string();
+        assert!(message.contains("invalid length 144, expected 4 bytes"), "{message}");
         assert!(serde_json::from_str::<Blob<kvm_regs>>("\"???\"").is_err());
         assert!(serde_json::from_str::<Blob<kvm_regs>>("[1, 2]").is_err());
     }

@@ -1,5 +1,5 @@
-//! System calls that no crate wraps in the form needed here, each with its reason: kicks that interrupt `KVM_RUN`, per-thread timers
-//! on `CLOCK_BOOTTIME`, locks held by an inherited descriptor.
+//! System calls that no crate wraps in the form needed here: kicks that interrupt `KVM_RUN`, per-thread
+//! `CLOCK_BOOTTIME` timers, and inherited descriptors.
 
 use std::cell::Cell;
 use std::mem::MaybeUninit;
@@ -10,30 +10,31 @@ use std::{io, ptr};
 
 use rustix::time::{ClockId, clock_gettime};
 
-/// Nanoseconds of `CLOCK_BOOTTIME`: runs while the machine sleeps, as a lease must. Served by the vDSO, so cheap enough to ask
-/// before each entry into the guest.
+/// `CLOCK_BOOTTIME` in nanoseconds. It advances while the host is suspended, as a lease requires. The vDSO makes it
+/// cheap enough to read before each guest entry.
 pub fn boottime_ns() -> u64 {
     let now = clock_gettime(ClockId::Boottime);
     now.tv_sec as u64 * 1_000_000_000 + now.tv_nsec as u64
 }
 
-/// The signal that takes a vCPU thread out of the guest. Real-time, so that it cannot meet one of libc's or a library's.
+/// The signal that kicks a vCPU thread out of the guest. A real-time signal, so that it cannot collide with those of
+/// libc or a library.
 pub(crate) fn kick_signal() -> libc::c_int {
     libc::SIGRTMIN() + 1
 }
 
-/// One heap for all threads. glibc makes more of them by the number of processors, and gives memory of those back by the kernel's
-/// policy: both stand in files that the sandbox has out of reach, and that any thread would open at any time.
+/// Use one malloc arena. Otherwise glibc reads the CPU count to create more, and the kernel's policy to trim them. Any
+/// thread might open those files at any time, and the sandbox blocks them.
 #[cfg(target_env = "gnu")]
 const ALLOCATOR_ARENAS: libc::c_int = 1;
 
 thread_local! {
-    /// `kvm_run.immediate_exit` of the vCPU that this thread runs, else null. No destructor, so the signal
-    /// handler may look at it at any moment of the thread's life.
+    /// `kvm_run.immediate_exit` of this thread's vCPU, or null. It has no destructor, so the signal handler may read it
+    /// at any time.
     static IMMEDIATE_EXIT: Cell<*mut u8> = const { Cell::new(ptr::null_mut()) };
 }
 
-/// The whole handler: a kick that arrives between the last check and `KVM_RUN` makes that `KVM_RUN` return at once.
+/// The kick handler. Ensures that a kick between the last check and `KVM_RUN` makes `KVM_RUN` return immediately.
 extern "C" fn on_kick(_signal: libc::c_int) {
     let flag = IMMEDIATE_EXIT.with(Cell::get);
     if !flag.is_null() {
@@ -43,7 +44,7 @@ extern "C" fn on_kick(_signal: libc::c_int) {
     }
 }
 
-/// Installs the handler, once a process. Without SA_RESTART: an interrupted `KVM_RUN` must return EINTR.
+/// Installs the handler once per process, without SA_RESTART: an interrupted `KVM_RUN` must return EINTR.
 fn install_kick_handler() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
@@ -66,18 +67,18 @@ pub struct ImmediateExit {
 }
 
 impl ImmediateExit {
-    /// From now on a kick of this thread sets the byte.
+    /// Makes a kick of this thread set `flag`.
     ///
     /// # Safety
-    /// `flag` points to `kvm_run.immediate_exit` of a vCPU that outlives the result and runs on this thread alone.
+    /// `flag` must point to `kvm_run.immediate_exit` of a vCPU that outlives the result and runs only on this thread.
     pub unsafe fn install(flag: *mut u8) -> Self {
         install_kick_handler();
         IMMEDIATE_EXIT.with(|cell| cell.set(flag));
         Self { flag }
     }
 
-    /// Forgets kicks so far. The reasons to stop must be looked at after this and before the next `KVM_RUN`,
-    /// so that a later kick is seen by one of the two.
+    /// Clears earlier kicks. Check the stop reasons after this and before the next `KVM_RUN`, so that one of the two
+    /// observes a later kick.
     pub fn clear(&self) {
         // SAFETY: valid by the contract of `install`.
         unsafe { AtomicU8::from_ptr(self.flag) }.store(0, Ordering::SeqCst);
@@ -115,7 +116,7 @@ impl ThreadId {
     }
 }
 
-/// A timer on `CLOCK_BOOTTIME` that kicks one thread. It lives in the kernel: it needs no other thread of ours to run.
+/// A `CLOCK_BOOTTIME` timer that kicks one thread. The kernel fires it, so it depends on no other VMM thread.
 #[derive(Debug)]
 pub struct KickTimer {
     id: libc::timer_t,
@@ -146,9 +147,9 @@ impl KickTimer {
         Ok(Self { id })
     }
 
-    /// Fires once at this time, or at once when it has passed.
+    /// Arms the timer to fire once at the deadline, or immediately if that has passed.
     pub fn arm(&self, deadline_ns: u64) -> io::Result<()> {
-        // All zero would disarm; no deadline of ours is 0, and 1 ns is as much in the past.
+        // Zero would disarm the timer; 1 ns is equally in the past.
         let deadline_ns = deadline_ns.max(1);
         let spec = libc::itimerspec {
             it_interval: libc::timespec { tv_sec: 0, tv_nsec: 0 },
@@ -172,9 +173,9 @@ impl Drop for KickTimer {
     }
 }
 
-/// Takes over a descriptor that the parent left open for us.
+/// Adopts a descriptor inherited from the parent.
 pub fn inherit_fd(number: RawFd) -> io::Result<OwnedFd> {
-    // SAFETY: F_GETFD only asks whether the number is open.
+    // SAFETY: F_GETFD only reads the descriptor's flags.
     let flags = unsafe { libc::fcntl(number, libc::F_GETFD) };
     if flags < 0 {
         return Err(io::Error::last_os_error());
@@ -187,19 +188,19 @@ pub fn inherit_fd(number: RawFd) -> io::Result<OwnedFd> {
     Ok(unsafe { OwnedFd::from_raw_fd(number) })
 }
 
-/// Does what is done once a process, and which the sandbox does not allow later: asks the kernel where the vDSO is, installs the handler
-/// of kicks, and has the allocator open no files.
+/// One-time initialization that the sandbox would forbid later: locates the vDSO, installs the kick handler, and stops
+/// the allocator from opening files.
 pub fn prepare() {
     let _ = boottime_ns();
     install_kick_handler();
     #[cfg(target_env = "gnu")]
-    // SAFETY: sets a number; there is one thread.
+    // SAFETY: sets an allocator parameter while the process is single-threaded.
     unsafe {
         libc::mallopt(libc::M_ARENA_MAX, ALLOCATOR_ARENAS);
     }
 }
 
-/// Raises the calling thread above all ordinary ones. Refused without CAP_SYS_NICE.
+/// Gives the calling thread real-time priority. Fails without CAP_SYS_NICE.
 pub fn raise_priority() -> io::Result<()> {
     let parameters = libc::sched_param { sched_priority: 1 };
     // SAFETY: 0 is the calling thread, and the pointer is valid for the call.

@@ -1,15 +1,15 @@
-//! How fast something may be: a token bucket, pure. Time comes in with each call.
+//! A token bucket rate limiter. It reads no clock; the caller passes the time.
 //!
-//! What costs more than the bucket holds is delayed until it is full and never refused; the debt that is left makes the rate
-//! over time exact. There is no least time between refills, so that a small bucket gives its rate too.
+//! A request larger than the bucket waits until the bucket is full and is never rejected; the resulting debt keeps the
+//! long-term rate exact. There is no minimum refill interval, so a small bucket also reaches its rate.
 
 use std::time::Duration;
 
 const NANOS: i128 = 1_000_000_000;
-/// A bucket without a size of its own holds the share of a second that this divides.
+/// The default burst size is the per-second rate divided by this.
 const DEFAULT_BURST_OF_RATE: u64 = 10;
 
-/// One rate.
+/// A limiter for one rate.
 #[derive(Debug, Clone)]
 pub struct TokenBucket {
     per_second: u64,
@@ -20,14 +20,14 @@ pub struct TokenBucket {
 }
 
 impl TokenBucket {
-    /// Full at the start. `burst` is what it holds.
+    /// Creates a full bucket with capacity `burst`.
     pub fn new(per_second: u64, burst: Option<u64>) -> Self {
         let per_second = per_second.max(1);
         let burst = burst.unwrap_or(per_second / DEFAULT_BURST_OF_RATE).max(1);
         Self { per_second, burst, level: i128::from(burst) * NANOS, filled_at: Duration::ZERO }
     }
 
-    /// Adds what came since the last time. `now` counts from any fixed moment, which is the same in each call.
+    /// Adds the tokens accrued since the last call. `now` must be measured from the same origin in every call.
     pub fn fill(&mut self, now: Duration) {
         let elapsed = now.saturating_sub(self.filled_at).as_nanos() as i128;
         self.filled_at = self.filled_at.max(now);
@@ -35,14 +35,14 @@ impl TokenBucket {
         self.level = (self.level + elapsed * i128::from(self.per_second)).min(full);
     }
 
-    /// Until it holds so much, or is full.
+    /// The time until the bucket holds `tokens`, or is full.
     pub fn wait(&self, tokens: u64) -> Duration {
         let missing = i128::from(tokens.min(self.burst)) * NANOS - self.level;
         let nanos = u128::try_from(missing).unwrap_or(0).div_ceil(u128::from(self.per_second));
         Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX))
     }
 
-    /// Takes the whole price, even where that leaves a debt.
+    /// Deducts `tokens`, even if that leaves a debt.
     pub fn take(&mut self, tokens: u64) {
         self.level -= i128::from(tokens) * NANOS;
     }

@@ -29,7 +29,7 @@ done
 for directory in shim grub; do
     [ ! -e "$packages/usr/lib/$directory" ] || cp -r "$packages/usr/lib/$directory" "$host/root/usr/lib"
 done
-# A guest with a quick timer ends the emulator (docs/operations/lab.md).
+# A guest with a quick timer ends the emulator (docs/development/lab.md).
 cat >"$host/root/init" <<END
 #!/bin/busybox sh
 /bin/busybox --install -s /bin

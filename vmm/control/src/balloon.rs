@@ -1,24 +1,24 @@
-//! How much of its memory a guest is asked to make do with, and what it says about it.
+//! Memory balloon: validation of the target size, counters, and the guest's memory statistics.
 
 use serde::{Deserialize, Serialize};
 
 use crate::host::HugePages;
 
-/// No guest is asked to live with less: Linux would kill its programs one after the other.
+/// Minimum balloon target. Below it, the Linux OOM killer would kill the guest's processes one by one.
 pub const MIN_BALLOON_TARGET_BYTES: u64 = 64 << 20;
 
-/// What a guest says of its memory (virtio 1.2, 5.5.6.4). A guest may say anything: for people and for advice, never for safety.
-/// What it did not say is left out.
+/// Memory statistics from the guest (virtio 1.2, 5.5.6.4). They are untrusted: use them for display and hints, never
+/// for safety. Values that the guest did not report are omitted.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct GuestMemoryStats {
-    /// Unused: not even for caches.
+    /// Unused memory, excluding caches.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub free_bytes: Option<u64>,
-    /// What the guest's kernel knows of.
+    /// Memory visible to the guest kernel.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub total_bytes: Option<u64>,
-    /// What programs could have without swapping.
+    /// Memory available to processes without swapping.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub available_bytes: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -44,47 +44,49 @@ pub struct GuestMemoryStats {
 /// `metrics.balloon`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BalloonCounters {
-    /// What the guest is asked to make do with.
+    /// Requested guest memory size.
     pub target_bytes: u64,
-    /// What it says that it makes do with. Not below the target for long, unless it has no driver or no memory left.
+    /// Memory size that the guest reports. It converges on the target unless the guest has no driver or no free memory.
     pub actual_bytes: u64,
-    /// Pages of 4 KiB that it has given, in all; counted again when given again.
+    /// Cumulative count of 4 KiB pages that the guest put into the balloon.
     pub inflated_pages: u64,
     pub deflated_pages: u64,
-    /// Pages that it wanted to give and that are not its memory, or were too many at once.
+    /// Pages rejected because they are outside guest memory or exceed the limit per request.
     pub refused_pages: u64,
-    /// Free memory that it has reported, and that the host has taken until the guest uses it again.
+    /// Memory reclaimed through free page reporting, until the guest uses it again.
     pub reported_bytes: u64,
-    /// Times that the host did not take memory back.
+    /// Failed attempts to return memory to the host.
     pub discard_failures: u64,
-    /// Times that the driver broke the protocol.
+    /// Protocol violations by the driver.
     pub driver_errors: u64,
-    /// The last answer of the guest, and how old it is.
+    /// The guest's latest statistics and their age.
     pub guest: Option<GuestMemoryStats>,
     pub guest_age_ms: Option<u64>,
 }
 
-/// Why a target cannot be had.
+/// An invalid balloon target.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum BalloonTargetError {
-    #[error("the guest has {memory_bytes} bytes of memory, and a balloon takes memory away: {asked} is more")]
+    #[error("balloon target of {asked} bytes exceeds the guest's memory of {memory_bytes} bytes")]
     TooLarge { asked: u64, memory_bytes: u64 },
-    #[error("a guest is not asked to live with less than {least} bytes, and {asked} is less")]
+    #[error("balloon target of {asked} bytes is below the minimum of {least} bytes")]
     TooSmall { asked: u64, least: u64 },
-    #[error(
-        "the guest's memory is in huge pages, which stay reserved for it: what a balloon takes, nobody else can have"
-    )]
+    #[error("cannot inflate the balloon: guest memory is backed by huge pages, which stay reserved for the guest")]
     Reserved,
 }
 
-/// Whether a guest of so much memory can be asked to make do with `asked` bytes. A guest that is small from the start keeps all.
-pub fn check_target(asked: u64, memory_bytes: u64, huge_pages: Option<HugePages>) -> Result<(), BalloonTargetError> {
-    let least = MIN_BALLOON_TARGET_BYTES.min(memory_bytes);
-    if asked > memory_bytes {
-        Err(BalloonTargetError::TooLarge { asked, memory_bytes })
-    } else if asked < least {
-        Err(BalloonTargetError::TooSmall { asked, least })
-    } else if asked < memory_bytes && huge_pages.is_some() {
+/// Validates a balloon target of `requested` bytes. A guest that is smaller than the minimum keeps all its memory.
+pub fn check_target(
+    requested: u64,
+    memory_bytes: u64,
+    huge_pages: Option<HugePages>,
+) -> Result<(), BalloonTargetError> {
+    let minimum = MIN_BALLOON_TARGET_BYTES.min(memory_bytes);
+    if requested > memory_bytes {
+        Err(BalloonTargetError::TooLarge { asked: requested, memory_bytes })
+    } else if requested < minimum {
+        Err(BalloonTargetError::TooSmall { asked: requested, least: minimum })
+    } else if requested < memory_bytes && huge_pages.is_some() {
         Err(BalloonTargetError::Reserved)
     } else {
         Ok(())
@@ -98,8 +100,8 @@ mod tests {
     const MIB: u64 = 1 << 20;
 
     #[test]
-    fn a_target_lies_between_the_least_and_all_of_memory() {
-        for (asked, memory, fits) in [
+    fn target_is_between_minimum_and_memory_size() {
+        for (requested, memory, fits) in [
             (256, 256, true),
             (64, 256, true),
             (63, 256, false),
@@ -108,15 +110,15 @@ mod tests {
             (31, 32, false),
             (64, 32, false),
         ] {
-            assert_eq!(check_target(asked * MIB, memory * MIB, None).is_ok(), fits, "{asked} of {memory}");
+            assert_eq!(check_target(requested * MIB, memory * MIB, None).is_ok(), fits, "{requested} of {memory}");
         }
-        let huge = |asked| check_target(asked, 256 * MIB, Some(HugePages::Mib2));
+        let huge = |requested| check_target(requested, 256 * MIB, Some(HugePages::Mib2));
         assert_eq!(huge(256 * MIB), Ok(()));
         assert_eq!(huge(128 * MIB), Err(BalloonTargetError::Reserved));
     }
 
     #[test]
-    fn what_a_guest_did_not_say_is_left_out() {
+    fn unreported_statistics_are_omitted() {
         let stats = GuestMemoryStats { free_bytes: Some(5), ..GuestMemoryStats::default() };
         let text = serde_json::to_string(&stats).unwrap();
         assert_eq!(text, r#"{"free_bytes":5}"#);

@@ -1,6 +1,6 @@
-//! The configuration of one vmm process: everything about the guest and its permit, in one file of JSON.
+//! Configuration of one VMM process: the guest and its permit, in one JSON file.
 //!
-//! Unknown fields are refused: a newer hostd that asks for something must not be half understood.
+//! Unknown fields are rejected, so that a setting from a newer hostd is never silently ignored.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -17,34 +17,34 @@ use crate::cpu::{CpuConfig, CpuModel};
 use crate::disk::{DiskConfig, is_default};
 use crate::host::HugePages;
 
-/// Bounds of a configuration. They are far above use, and keep a damaged file from asking for the impossible.
+/// Configuration limits. They are far above normal use and guard against a corrupt file.
 pub const MAX_CONFIG_BYTES: u64 = 256 << 10;
 pub const MAX_VCPUS: u16 = 254;
 pub const MIN_MEMORY_BYTES: u64 = 16 << 20;
 pub const MAX_MEMORY_BYTES: u64 = 16 << 40;
-/// With Secure Boot: less than UEFI takes to start.
+/// Minimum with Secure Boot. This is less than UEFI needs to boot.
 pub const MIN_SECURE_BOOT_BYTES: u64 = 64 << 20;
-/// A guest's RAM is a whole number of these.
+/// Guest RAM is a multiple of this size.
 pub const MEMORY_GRANULE_BYTES: u64 = 2 << 20;
-/// Linux on x86 takes 2047 bytes; the vmm appends nothing.
+/// Linux on x86 accepts 2047 bytes; the VMM appends nothing.
 pub const MAX_CMDLINE_BYTES: usize = 2047;
-/// One root port a disk. As many as there are without network cards.
+/// Each disk needs one root port. This is the limit for a guest without NICs.
 pub const MAX_DISKS: usize = MAX_DISKS_AND_NICS;
 pub const MAX_NICS: usize = 8;
-/// Ports of the controller that they are connected to.
+/// Number of ports on the CD-ROM controller.
 pub const MAX_CDROMS: usize = 6;
-/// Root ports for disks and network cards together; the console has one more.
+/// Root ports shared by disks and NICs; the console has an additional one.
 pub const MAX_DISKS_AND_NICS: usize = 23;
-/// Every IPv6 link carries this much, and virtio asks devices for no less (virtio 1.2, 5.1.4.1).
+/// The minimum MTU of IPv6, which virtio also requires of devices (virtio 1.2, 5.1.4.1).
 pub const MIN_MTU: u16 = 1280;
-/// The most that Linux lets a tap have: 65535 bytes less the Ethernet header.
+/// The maximum MTU of a Linux tap: 65535 bytes minus the Ethernet header.
 pub const MAX_MTU: u16 = 65521;
 pub const DEFAULT_MTU: u16 = 1500;
 pub const MAX_NAME_BYTES: usize = 255;
-/// A virtio-blk serial has room for 20 bytes.
+/// A virtio-blk serial number holds 20 bytes.
 pub const MAX_DISK_SERIAL_BYTES: usize = 20;
 pub const MAX_SMBIOS_STRING_BYTES: usize = 64;
-/// Paths are handed to the kernel: PATH_MAX.
+/// Paths are passed to the kernel, so PATH_MAX applies.
 pub const MAX_PATH_BYTES: usize = 4095;
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -70,18 +70,18 @@ impl LogLevel {
     }
 }
 
-/// One network card of the guest. Its tap is not named here: hostd opens it and hands the descriptor over
-/// (`--tap-fd ID=FD`), so that the vmm needs no right over the host's network.
+/// A NIC of the guest. hostd opens its tap and passes the file descriptor (`--tap-fd ID=FD`), so the VMM needs no
+/// privileges on the host's network.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct NicConfig {
     /// Name in logs, metrics, errors and on the command line.
     pub id: String,
     pub mac: MacAddr,
-    /// Bytes of a frame behind its Ethernet header, as the guest is told. hostd gives the tap the same.
+    /// MTU advertised to the guest, excluding the Ethernet header. hostd sets the same MTU on the tap.
     #[serde(default = "default_mtu")]
     pub mtu: u16,
-    /// Where the guest finds the card ([`slots`](crate::slots)). The last free slot when left out.
+    /// PCI slot of the NIC ([`slots`](crate::slots)). Defaults to the last free slot.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub slot: Option<u8>,
 }
@@ -90,7 +90,7 @@ fn default_mtu() -> u16 {
     DEFAULT_MTU
 }
 
-/// A watchdog that the guest's own software feeds (Linux: i6300esb). One that is not started does nothing.
+/// A watchdog device that guest software pings (Linux: i6300esb). Inactive until the guest starts it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct WatchdogConfig {
@@ -98,7 +98,7 @@ pub struct WatchdogConfig {
     pub action: WatchdogAction,
 }
 
-/// What SMBIOS tells the guest about itself.
+/// The guest's SMBIOS identity.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Identity {
@@ -107,34 +107,34 @@ pub struct Identity {
     pub serial: String,
 }
 
-/// Firmware in place of a kernel: it looks for something to boot on the guest's disks, in their order.
+/// Firmware, used instead of direct kernel boot. It tries the guest's disks in order.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct FirmwareConfig {
-    /// Its image, as the distribution has it.
+    /// Firmware image, as shipped by the distribution.
     pub code: PathBuf,
-    /// Of a BIOS: the part of it that belongs to the screen. Without one the screen has no text.
+    /// BIOS only: the VGA option ROM. Without it, the graphical console shows no text.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub vga_bios: Option<PathBuf>,
-    /// Of a BIOS: the part of it that belongs to network cards. Without one the guest does not boot from the network.
+    /// BIOS only: the NIC option ROM. Without it, the guest cannot boot from the network.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub network_boot: Option<PathBuf>,
-    /// Of UEFI: the file of its variables ([`variables`](crate::variables)), which is opened and given back as a disk is.
+    /// UEFI only: the variable store ([`variables`](crate::variables)), which is opened and closed like a disk.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub variables: Option<DiskConfig>,
-    /// What they are at first, as the distribution has it. Of a guest from elsewhere they come with it.
+    /// Initial variables, as shipped by the distribution. An incoming guest brings its own.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub first_variables: Option<PathBuf>,
-    /// Of UEFI: the program that is the guest's TPM. What that keeps is in the file of the variables.
+    /// UEFI only: the TPM emulator binary. The TPM state is saved in the variable store.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tpm: Option<PathBuf>,
-    /// Of UEFI: `code` is a build that keeps its variables from the guest's system, for Secure Boot. It needs system management mode, which a guest
-    /// has with this alone.
+    /// UEFI only: `code` is a Secure Boot build, which protects its variables from the guest OS. That requires system
+    /// management mode (SMM), which only this setting enables.
     #[serde(default, skip_serializing_if = "is_default")]
     pub secure_boot: bool,
 }
 
-/// A CD-ROM drive, with what is in it.
+/// A CD-ROM drive and its medium.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct CdromConfig {
@@ -148,7 +148,7 @@ pub struct CdromConfig {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct MediumConfig {
-    /// As hostd calls it; told again in the [status](crate::Status).
+    /// Name assigned by hostd; echoed in the [status](crate::Status).
     pub name: String,
     pub path: PathBuf,
 }
@@ -170,14 +170,14 @@ pub struct VmmConfig {
     pub machine: MachineType,
     pub vcpus: u16,
     pub memory_bytes: u64,
-    /// The most that memory can ever grow to: the 64-bit PCI window follows it, so it must not change for a defined guest.
-    /// Equal to `memory_bytes` when left out.
+    /// Maximum memory size. It determines the 64-bit PCI window, so it must not change for a defined guest. Defaults to
+    /// `memory_bytes`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_memory_bytes: Option<u64>,
-    /// Empty where there is firmware.
+    /// Empty if the guest boots from firmware.
     #[serde(default, skip_serializing_if = "is_default")]
     pub kernel: PathBuf,
-    /// Of a machine that has it, and of no other.
+    /// Present if and only if the machine type has firmware.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub firmware: Option<FirmwareConfig>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -188,12 +188,13 @@ pub struct VmmConfig {
     pub disks: Vec<DiskConfig>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub cdroms: Vec<CdromConfig>,
-    /// In the order of their root ports, which are counted from the other end than those of the disks.
+    /// In root port order. NICs are assigned from the last port downward, disks from the first upward.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub nics: Vec<NicConfig>,
     pub identity: Identity,
     pub release: ReleaseClass,
-    /// Created, once, before the guest's first instruction; the name holds the epoch. On a disk that survives a reboot.
+    /// File that is created exactly once, before the guest's first instruction. Its name contains the epoch. It must
+    /// survive a reboot.
     pub started_marker: PathBuf,
     /// Holds `console.log` and `exit.json`.
     pub run_dir: PathBuf,
@@ -204,31 +205,32 @@ pub struct VmmConfig {
     pub log_level: LogLevel,
     #[serde(default, skip_serializing_if = "is_default")]
     pub on_panic: OnPanic,
-    /// The VM generation ID. Another one than when the guest was saved tells it that it was taken back to an earlier moment or copied,
-    /// and must not use its random numbers again; a guest that is migrated keeps its own. Left out, it is the VM's id.
+    /// The VM generation ID. If it differs from the saved one, the guest knows that it was reverted or cloned and must
+    /// reseed its RNG. Migration preserves it. Defaults to the VM's id.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub generation: Option<Uuid>,
-    /// A guest without one has no such device; its address stays free.
+    /// If absent, the guest has no watchdog device and its address stays unused.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub watchdog: Option<WatchdogConfig>,
-    /// What its processors are. Left out, they are the host's, one socket of `vcpus` cores.
+    /// CPU model and topology. Defaults to the host model with one socket of `vcpus` cores.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cpu: Option<CpuConfig>,
-    /// Windows is given what it looks for in a hypervisor. It needs firmware.
+    /// Windows gets the hypervisor features that it expects, and requires firmware.
     #[serde(default, skip_serializing_if = "is_default")]
     pub os: OsKind,
-    /// What the guest's hardware clock is ahead of UTC until the guest sets it. Of a guest from elsewhere it comes with it.
+    /// Offset of the RTC ahead of UTC until the guest sets the clock. An incoming guest brings its own.
     #[serde(default, skip_serializing_if = "is_default")]
     pub clock_offset_minutes: i32,
-    /// Gives the guest a tablet behind a USB controller, so that its pointer is where a viewer's is. It needs firmware. A guest that began
-    /// without one gets it when it starts anew.
+    /// Adds a USB tablet, so that the guest's pointer follows the VNC client's. Requires firmware. A guest that was
+    /// started without one gets it at its next start.
     #[serde(default, skip_serializing_if = "is_default")]
     pub tablet: bool,
-    /// Its virtio devices serve drivers from before virtio 1.0 too, and those that know no messages but interrupt lines. It needs a BIOS.
+    /// Makes virtio devices also support legacy (pre-1.0) drivers and drivers that use INTx instead of MSI. Requires a
+    /// BIOS.
     #[serde(default, skip_serializing_if = "is_default")]
     pub virtio_transitional: bool,
-    /// Puts the guest's memory into pages that the host keeps apart, all of it before the guest starts. A matter of this host: where the
-    /// guest moves to, it may be otherwise.
+    /// Backs guest memory with huge pages, all allocated before the guest starts. This is a per-host setting: the
+    /// migration destination may differ.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub huge_pages: Option<HugePages>,
 }
@@ -241,11 +243,11 @@ pub enum ConfigError {
         #[source]
         source: std::io::Error,
     },
-    #[error("the configuration {path} is longer than {MAX_CONFIG_BYTES} bytes")]
+    #[error("the configuration {path} is larger than {MAX_CONFIG_BYTES} bytes")]
     TooLong { path: PathBuf },
-    #[error("the configuration is not what this version understands")]
+    #[error("cannot parse the configuration: it is malformed or not supported by this version")]
     Parse(#[source] serde_json::Error),
-    #[error("the configuration's {field} is wrong: {why}")]
+    #[error("invalid configuration field {field}: {why}")]
     Invalid { field: String, why: String },
 }
 
@@ -259,7 +261,7 @@ impl VmmConfig {
         Self::parse(&Self::read(path)?)
     }
 
-    /// Reads and checks the configuration of a guest that comes from elsewhere.
+    /// Reads and validates the configuration of an incoming guest.
     pub fn load_incoming(path: &Path) -> Result<Self, ConfigError> {
         Self::parse_incoming(&Self::read(path)?)
     }
@@ -281,15 +283,16 @@ impl VmmConfig {
         Ok(config)
     }
 
-    /// Decodes and checks, for a guest that comes from elsewhere: its epoch, its marker and its first deadline come with
-    /// [`crate::Call::Run`]. Those of the file are not used; `epoch` is in the exit report of a process whose guest never ran.
+    /// Parses and validates the configuration of an incoming guest. Its epoch, marker and first deadline arrive with
+    /// [`crate::Call::Run`]. The values in the file are unused, except that `epoch` appears in the exit report if the
+    /// guest never ran.
     pub fn parse_incoming(text: &[u8]) -> Result<Self, ConfigError> {
         let config: Self = serde_json::from_slice(text).map_err(ConfigError::Parse)?;
         config.check_incoming()?;
         Ok(config)
     }
 
-    /// What memory may grow to.
+    /// The maximum memory size.
     pub fn max_memory_bytes(&self) -> u64 {
         self.max_memory_bytes.unwrap_or(self.memory_bytes)
     }
@@ -299,17 +302,17 @@ impl VmmConfig {
         self.generation.unwrap_or(self.vm)
     }
 
-    /// What its processors are.
+    /// The CPU model and topology.
     pub fn cpu(&self) -> CpuConfig {
         self.cpu.unwrap_or_else(|| CpuConfig::of(CpuModel::Host, self.vcpus))
     }
 
-    /// What UEFI firmware keeps, where there is such.
+    /// The UEFI variable store, if any.
     pub fn variables(&self) -> Option<&DiskConfig> {
         self.firmware.as_ref()?.variables.as_ref()
     }
 
-    /// The program that is its TPM.
+    /// Path of the TPM emulator binary.
     pub fn tpm(&self) -> Option<&Path> {
         self.firmware.as_ref()?.tpm.as_deref()
     }
@@ -319,40 +322,38 @@ impl VmmConfig {
         self.firmware.as_ref().is_some_and(|firmware| firmware.secure_boot)
     }
 
-    /// Everything whose files the process has open.
+    /// The disks and the UEFI variable store.
     pub fn storage(&self) -> impl Iterator<Item = &DiskConfig> {
         self.disks.iter().chain(self.variables())
     }
 
-    /// Every bound of this module.
+    /// Validates all limits.
     pub fn check(&self) -> Result<(), ConfigError> {
         self.check_guest()?;
         match (self.release, self.lease) {
-            (ReleaseClass::Lease, None) => {
-                Err(invalid("lease", "a guest of release class lease needs its first deadline"))
-            }
+            (ReleaseClass::Lease, None) => Err(invalid("lease", "required for release class lease")),
             (ReleaseClass::Lease, Some(_)) | (_, None) => Ok(()),
-            (_, Some(_)) => Err(invalid("lease", "only a guest of release class lease has a deadline")),
+            (_, Some(_)) => Err(invalid("lease", "only allowed for release class lease")),
         }
     }
 
-    /// Every bound of the configuration of a guest that comes from elsewhere.
+    /// Validates the configuration of an incoming guest.
     pub fn check_incoming(&self) -> Result<(), ConfigError> {
         self.check_guest()?;
         match self.lease {
             None => Ok(()),
             Some(_) => Err(invalid(
                 "lease",
-                "the first deadline of a guest that comes from elsewhere is given when it may run",
+                "not allowed for an incoming guest, whose first deadline arrives with the `run` request",
             )),
         }
     }
 
-    /// Everything but the lease, which a guest from elsewhere is given when it may run.
+    /// Validates everything except the lease, which an incoming guest receives with `run`.
     pub fn check_guest(&self) -> Result<(), ConfigError> {
         check_text("name", &self.name, MAX_NAME_BYTES)?;
         if self.epoch == 0 {
-            return Err(invalid("epoch", "no permit has the epoch 0"));
+            return Err(invalid("epoch", "must not be 0"));
         }
         if self.vcpus == 0 || self.vcpus > MAX_VCPUS {
             return Err(invalid("vcpus", format!("must be 1 to {MAX_VCPUS}")));
@@ -360,11 +361,11 @@ impl VmmConfig {
         self.cpu().check(self.vcpus)?;
         self.check_memory()?;
         if self.cmdline.len() > MAX_CMDLINE_BYTES {
-            let why = format!("longer than the {MAX_CMDLINE_BYTES} bytes that Linux takes");
+            let why = format!("longer than the Linux limit of {MAX_CMDLINE_BYTES} bytes");
             return Err(invalid("cmdline", why));
         }
         if self.cmdline.chars().any(|c| c.is_control()) {
-            return Err(invalid("cmdline", "has control characters"));
+            return Err(invalid("cmdline", "contains control characters"));
         }
         check_text("identity.serial", &self.identity.serial, MAX_SMBIOS_STRING_BYTES)?;
         self.check_disks()?;
@@ -372,39 +373,40 @@ impl VmmConfig {
         self.check_cdroms()?;
         crate::slots::check(self.devices())?;
         if self.firmware.is_some() != self.machine.has_firmware() {
-            return Err(invalid(
-                "firmware",
-                format!("it does not go with a machine of type {}", self.machine.as_str()),
-            ));
+            return Err(invalid("firmware", format!("does not match machine type {}", self.machine.as_str())));
         }
         if self.os == OsKind::Windows && !self.machine.has_firmware() {
-            return Err(invalid("os", "Windows needs firmware"));
+            return Err(invalid("os", "Windows requires firmware"));
         }
         if self.tablet && !self.machine.has_firmware() {
-            return Err(invalid("tablet", "it needs firmware"));
+            return Err(invalid("tablet", "requires firmware"));
         }
         if self.virtio_transitional && self.machine != MachineType::QBios1 {
-            return Err(invalid("virtio_transitional", "it needs a BIOS"));
+            return Err(invalid("virtio_transitional", "requires a BIOS"));
         }
         if self.clock_offset_minutes.unsigned_abs() > VmSpec::MAX_CLOCK_OFFSET_MINUTES.unsigned_abs() {
-            return Err(invalid("clock_offset_minutes", "more than a day"));
+            return Err(invalid("clock_offset_minutes", "exceeds one day"));
         }
         if self.variables().is_some() != self.machine.has_variables() {
-            return Err(invalid("firmware.variables", "UEFI needs them, and nobody else"));
+            return Err(invalid("firmware.variables", "required for UEFI and not allowed otherwise"));
         }
         if self.tpm().is_some() && self.variables().is_none() {
-            return Err(invalid("firmware.tpm", "a TPM needs UEFI"));
+            return Err(invalid("firmware.tpm", "requires UEFI"));
         }
         if self.secure_boot() && !self.machine.has_variables() {
-            return Err(invalid("firmware.secure_boot", "only UEFI has it"));
+            return Err(invalid("firmware.secure_boot", "requires UEFI"));
         }
         if self.secure_boot() && self.memory_bytes < MIN_SECURE_BOOT_BYTES {
-            let why =
-                format!("must be at least {MIN_SECURE_BOOT_BYTES} with Secure Boot, whose firmware has its own part");
+            let why = format!(
+                "must be at least {MIN_SECURE_BOOT_BYTES} with Secure Boot, because the firmware reserves memory"
+            );
             return Err(invalid("memory_bytes", why));
         }
         if self.firmware.is_some() && (self.initrd.is_some() || self.kernel != Path::new("")) {
-            return Err(invalid("kernel", "firmware boots what is on the guest's disks"));
+            return Err(invalid(
+                "kernel",
+                "a kernel or initrd is not allowed with firmware, which boots from the guest's disks",
+            ));
         }
         for (field, path) in [
             ("kernel", Some(&self.kernel).filter(|_| self.firmware.is_none())),
@@ -435,12 +437,12 @@ impl VmmConfig {
             }
         }
         if self.max_memory_bytes() < self.memory_bytes {
-            return Err(invalid("max_memory_bytes", "below memory_bytes"));
+            return Err(invalid("max_memory_bytes", "must not be less than memory_bytes"));
         }
         if let Some(pages) = self.huge_pages
             && !self.memory_bytes.is_multiple_of(pages.bytes())
         {
-            let why = format!("must be a multiple of {} where the guest is in pages of that size", pages.bytes());
+            let why = format!("must be a multiple of the huge page size, {}", pages.bytes());
             return Err(invalid("memory_bytes", why));
         }
         Ok(())
@@ -458,7 +460,7 @@ impl VmmConfig {
             };
             disk.check(field)?;
             if disk.id.is_empty() || !ids.insert(&disk.id) {
-                return Err(invalid(field("id"), "empty, or used twice"));
+                return Err(invalid(field("id"), "empty or duplicate"));
             }
         }
         Ok(())
@@ -471,7 +473,7 @@ impl VmmConfig {
         for (at, CdromConfig { id, medium }) in self.cdroms.iter().enumerate() {
             check_text("cdroms.id", id, MAX_NAME_BYTES)?;
             if id.is_empty() || self.cdroms[..at].iter().any(|other| other.id == *id) {
-                return Err(invalid(format!("cdroms[{at}].id"), "empty, or used twice"));
+                return Err(invalid(format!("cdroms[{at}].id"), "empty or duplicate"));
             }
             medium.as_ref().map_or(Ok(()), |medium| check_path("cdroms.medium.path", &medium.path))?;
         }
@@ -482,21 +484,21 @@ impl VmmConfig {
         if self.nics.len() > MAX_NICS {
             return Err(invalid("nics", format!("more than {MAX_NICS}")));
         }
-        let together = self.disks.len() + self.nics.len();
-        if together > MAX_DISKS_AND_NICS {
-            let why = format!("{together} disks and network cards, and there are {MAX_DISKS_AND_NICS} slots for both");
+        let total = self.disks.len() + self.nics.len();
+        if total > MAX_DISKS_AND_NICS {
+            let why = format!("{total} disks and NICs exceed the {MAX_DISKS_AND_NICS} slots that they share");
             return Err(invalid("nics", why));
         }
         let (mut ids, mut macs) = (BTreeSet::new(), BTreeSet::new());
         for (at, nic) in self.nics.iter().enumerate() {
             let field = |name: &str| format!("nics[{at}].{name}");
             check_text(&field("id"), &nic.id, MAX_NAME_BYTES)?;
-            // The command line writes ID=FD.
+            // The command line syntax is ID=FD.
             if nic.id.is_empty() || nic.id.contains('=') || !ids.insert(&nic.id) {
-                return Err(invalid(field("id"), "empty, with a `=`, or used twice"));
+                return Err(invalid(field("id"), "empty, duplicate, or contains `=`"));
             }
             if nic.mac.is_zero() || nic.mac.is_multicast() || !macs.insert(nic.mac) {
-                return Err(invalid(field("mac"), format!("{} is zero, a group address, or used twice", nic.mac)));
+                return Err(invalid(field("mac"), format!("{} is zero, multicast or duplicate", nic.mac)));
             }
             if !(MIN_MTU..=MAX_MTU).contains(&nic.mtu) {
                 return Err(invalid(field("mtu"), format!("must be {MIN_MTU} to {MAX_MTU}")));
@@ -511,7 +513,7 @@ pub(crate) fn check_text(field: &str, text: &str, limit: usize) -> Result<(), Co
         return Err(invalid(field, format!("longer than {limit} bytes")));
     }
     if text.chars().any(char::is_control) {
-        return Err(invalid(field, "has control characters"));
+        return Err(invalid(field, "contains control characters"));
     }
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! The processors of a guest: their model, and how they are arranged in sockets, cores and threads.
+//! A guest's CPU model and topology (sockets, cores and threads).
 
 use std::fmt;
 
@@ -6,30 +6,31 @@ use serde::{Deserialize, Serialize};
 
 use crate::config::{ConfigError, invalid};
 
-/// Local APICs are addressed in 8 bits, and 255 means all of them.
+/// Local APIC IDs have 8 bits, and 255 is the broadcast ID.
 pub const MAX_APIC_ID: u32 = 254;
 
-/// What a guest's processor can do. The named ones are levels of the x86-64 psABI, and versions of each: a version never changes, and has what
-/// the one before it has. The name of a level alone is its first version.
+/// The guest's CPU model. Named models are versioned x86-64 psABI levels. A version never changes and includes all
+/// features of the previous one. A level without a version means version 1.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum CpuModel {
-    /// Everything that this host's KVM offers, but for nested virtualization. The guest moves only where all of that is.
+    /// All features that this host's KVM supports, except nested virtualization. The guest can migrate only to hosts
+    /// with all of them.
     #[default]
     #[serde(rename = "host")]
     Host,
-    /// With nested virtualization: the guest can run guests of its own, and cannot be moved or suspended while its KVM is loaded.
+    /// Adds nested virtualization. The guest cannot be migrated or suspended while its KVM module is loaded.
     #[serde(rename = "host-nested")]
     HostNested,
     /// SSE4.2, SSSE3, POPCNT, CMPXCHG16B.
     #[serde(rename = "x86-64-v2")]
     X86_64V2,
-    /// With instructions for encryption.
+    /// Adds cryptographic instructions.
     #[serde(rename = "x86-64-v2.2")]
     X86_64V2R2,
-    /// With what a kernel needs against speculation.
+    /// Adds mitigations for speculative execution vulnerabilities.
     #[serde(rename = "x86-64-v2.3")]
     X86_64V2R3,
-    /// With processors that are not vulnerable to the first of those attacks, which saves the kernel work.
+    /// Requires CPUs that are immune to the earliest of those attacks, so the kernel can skip their mitigations.
     #[serde(rename = "x86-64-v2.4")]
     X86_64V2R4,
     /// AVX2, BMI, FMA, MOVBE, XSAVE.
@@ -44,7 +45,7 @@ pub enum CpuModel {
 }
 
 impl CpuModel {
-    /// Those that are the same on every host, from the least to the most.
+    /// Host-independent models, in ascending order.
     pub const NAMED: [Self; 8] = [
         Self::X86_64V2,
         Self::X86_64V2R2,
@@ -93,36 +94,36 @@ impl fmt::Display for CpuModel {
     }
 }
 
-/// A guest sees this for life: like its devices, it does not change while it runs or moves.
+/// CPU model and topology. They do not change while the guest runs or migrates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct CpuConfig {
     #[serde(default)]
     pub model: CpuModel,
     pub sockets: u16,
-    /// Of one socket.
+    /// Cores per socket.
     pub cores: u16,
-    /// Of one core.
+    /// Threads per core.
     pub threads: u16,
 }
 
 impl CpuConfig {
-    /// One socket, and a core a vCPU.
+    /// One socket with one core per vCPU.
     pub fn of(model: CpuModel, vcpus: u16) -> Self {
         Self { model, sockets: 1, cores: vcpus, threads: 1 }
     }
 
-    /// The bits of an APIC id that number the threads of a core. A count that is not a power of two leaves ids free.
+    /// Width of the thread field in an APIC ID. A count that is not a power of two leaves gaps.
     pub fn thread_bits(&self) -> u32 {
         bits(self.threads)
     }
 
-    /// The bits that number the cores of a socket, above those.
+    /// Width of the core field, which is above the thread field.
     pub fn core_bits(&self) -> u32 {
         bits(self.cores)
     }
 
-    /// The APIC id of a vCPU. The threads of a core follow each other, and the cores of a socket.
+    /// The APIC ID of a vCPU. Threads of a core are consecutive, as are cores of a socket.
     pub fn apic_id(&self, vcpu: u16) -> u32 {
         let (threads, cores) = (u32::from(self.threads.max(1)), u32::from(self.cores.max(1)));
         let vcpu = u32::from(vcpu);
@@ -130,21 +131,21 @@ impl CpuConfig {
         (socket << (self.core_bits() + self.thread_bits())) | (core << self.thread_bits()) | thread
     }
 
-    /// Whether so many vCPUs can be arranged like this.
+    /// Validates the topology for `vcpus` vCPUs.
     pub(crate) fn check(&self, vcpus: u16) -> Result<(), ConfigError> {
         let Self { sockets, cores, threads, .. } = *self;
         let product = u64::from(sockets) * u64::from(cores) * u64::from(threads);
         if product != u64::from(vcpus) {
             let why = format!(
-                "{sockets} sockets of {cores} cores of {threads} threads are {product} processors, and vcpus is {vcpus}"
+                "{sockets} sockets x {cores} cores x {threads} threads are {product} processors, but vcpus is {vcpus}"
             );
             return Err(invalid("cpu", why));
         }
         let highest = self.apic_id(vcpus.saturating_sub(1));
         if highest > MAX_APIC_ID {
             let why = format!(
-                "the last processor would have the APIC id {highest}, above {MAX_APIC_ID}; \
-                 make cores and threads powers of two, or fewer sockets"
+                "the last vCPU would have APIC id {highest}, above {MAX_APIC_ID}; use powers of two for cores and \
+                 threads, or fewer sockets"
             );
             return Err(invalid("cpu", why));
         }
@@ -162,7 +163,7 @@ mod tests {
 
     use super::*;
 
-    fn arranged(sockets: u16, cores: u16, threads: u16) -> CpuConfig {
+    fn topology(sockets: u16, cores: u16, threads: u16) -> CpuConfig {
         CpuConfig { model: CpuModel::Host, sockets, cores, threads }
     }
 
@@ -181,21 +182,21 @@ mod tests {
     }
 
     #[test]
-    fn a_core_that_is_not_a_power_of_two_leaves_ids_free() {
+    fn non_power_of_two_counts_leave_apic_id_gaps() {
         let ids = |cpu: CpuConfig, vcpus: u16| (0..vcpus).map(|vcpu| cpu.apic_id(vcpu)).collect::<Vec<_>>();
         assert_eq!(ids(CpuConfig::of(CpuModel::Host, 5), 5), [0, 1, 2, 3, 4]);
-        assert_eq!(ids(arranged(2, 3, 1), 6), [0, 1, 2, 4, 5, 6]);
-        assert_eq!(ids(arranged(2, 1, 3), 6), [0, 1, 2, 4, 5, 6]);
-        assert_eq!(ids(arranged(2, 3, 2), 12), [0, 1, 2, 3, 4, 5, 8, 9, 10, 11, 12, 13]);
+        assert_eq!(ids(topology(2, 3, 1), 6), [0, 1, 2, 4, 5, 6]);
+        assert_eq!(ids(topology(2, 1, 3), 6), [0, 1, 2, 4, 5, 6]);
+        assert_eq!(ids(topology(2, 3, 2), 12), [0, 1, 2, 3, 4, 5, 8, 9, 10, 11, 12, 13]);
     }
 
-    /// All small arrangements: whatever shares a socket, a core or nothing is told by the id alone.
+    /// For all small topologies, the APIC ID alone identifies the socket and the core.
     #[test]
     fn ids_are_unique_and_their_levels_nest() {
         for (sockets, cores, threads) in
             (1..=7).flat_map(|s| (1..=9).flat_map(move |c| (1..=5).map(move |t| (s, c, t))))
         {
-            let cpu = arranged(sockets, cores, threads);
+            let cpu = topology(sockets, cores, threads);
             let vcpus = sockets * cores * threads;
             let (core_shift, socket_shift) = (cpu.thread_bits(), cpu.thread_bits() + cpu.core_bits());
             let ids: Vec<u32> = (0..vcpus).map(|vcpu| cpu.apic_id(vcpu)).collect();
@@ -203,7 +204,7 @@ mod tests {
             assert_eq!(count(0), usize::from(vcpus), "{cpu:?}");
             assert_eq!(count(core_shift), usize::from(sockets * cores), "{cpu:?}");
             assert_eq!(count(socket_shift), usize::from(sockets), "{cpu:?}");
-            assert!(ids.is_sorted(), "the boot processor is the first, and has the id 0: {cpu:?}");
+            assert!(ids.is_sorted(), "the boot CPU comes first and has ID 0: {cpu:?}");
             assert_eq!(ids[0], 0);
             for (vcpu, id) in ids.iter().enumerate() {
                 assert_eq!((id >> socket_shift) as usize, vcpu / usize::from(cores * threads), "{cpu:?}");

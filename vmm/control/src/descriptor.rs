@@ -1,8 +1,8 @@
-//! Descriptors that come with a line: how a running vmm is given the tap of a new network card, and the files of disks.
+//! File descriptor passing on the control socket: how a running VMM receives disk files and the tap of a new NIC.
 //!
-//! They are sent with `SCM_RIGHTS` in the message that begins the line, and belong to the line whose bytes that message ends with. So a line
-//! with descriptors is a message of its own, as [`send_line`] makes it. The vmm takes at most [`MAX_DESCRIPTORS`] a line and closes those
-//! that the line does not ask for.
+//! Descriptors are sent with `SCM_RIGHTS` in the message that starts a line, and belong to the line that contains the
+//! last byte of that message. A line with descriptors must therefore be a separate message, as in [`send_line`]. The
+//! VMM accepts at most [`MAX_DESCRIPTORS`] per line and closes those that the request does not use.
 
 use std::io::{self, IoSlice, Write};
 use std::mem::MaybeUninit;
@@ -13,20 +13,22 @@ use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags, sendmsg}
 
 use crate::disk::MAX_BACKING_IMAGES;
 
-/// With one line: the file of a disk, and those under it.
+/// Limit per line: a disk's top file and its backing chain.
 pub const MAX_DESCRIPTORS: usize = 1 + MAX_BACKING_IMAGES;
 
-/// Sends a whole line, with its end, and descriptors with it. Waits for the peer like any write; on a non-blocking socket
-/// `WouldBlock` before the first byte means that nothing was sent.
+/// Sends a newline-terminated line with descriptors. Blocks like any write; on a non-blocking socket, `WouldBlock`
+/// before the first byte means that nothing was sent.
 pub fn send_line(mut stream: &UnixStream, line: &[u8], descriptors: &[BorrowedFd<'_>]) -> io::Result<()> {
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(MAX_DESCRIPTORS))];
     let mut ancillary = SendAncillaryBuffer::new(&mut space);
     if !descriptors.is_empty() && !ancillary.push(SendAncillaryMessage::ScmRights(descriptors)) {
-        return Err(io::Error::other(format!("more than {MAX_DESCRIPTORS} descriptors with a line")));
+        return Err(io::Error::other(format!(
+            "cannot send more than {MAX_DESCRIPTORS} file descriptors with one request"
+        )));
     }
     let sent =
         rustix::io::retry_on_intr(|| sendmsg(stream, &[IoSlice::new(line)], &mut ancillary, SendFlags::NOSIGNAL))?;
-    // The descriptors went with the first bytes.
+    // The descriptors were sent with the first bytes.
     stream.write_all(&line[sent..])
 }
 

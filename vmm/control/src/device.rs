@@ -1,6 +1,7 @@
-//! Devices that have a slot: as they are asked for, and as a running vmm shows them.
+//! Devices that occupy a slot: their configuration, and their status in a running VMM.
 //!
-//! A new kind is a variant of [`DeviceKind`] and of [`DeviceConfig`], a list in [`VmmConfig`], and a line in each function here.
+//! To add a kind, add a variant to [`DeviceKind`] and [`DeviceConfig`], a list to [`VmmConfig`], and a line to each
+//! function here.
 
 use serde::{Deserialize, Serialize};
 
@@ -16,7 +17,7 @@ pub enum DeviceKind {
 }
 
 impl DeviceKind {
-    /// Its list in the configuration.
+    /// Name of the configuration list for this kind.
     pub fn list(self) -> &'static str {
         match self {
             Self::Disk => "disks",
@@ -24,7 +25,8 @@ impl DeviceKind {
         }
     }
 
-    /// Slots for those that name none, in the order of the configuration: hostd writes them in the order of the VM's definition.
+    /// Slot allocation order for devices without an explicit slot. They are assigned in configuration order, which
+    /// hostd takes from the VM's definition.
     pub fn slots(self) -> Box<dyn Iterator<Item = u8>> {
         match self {
             Self::Disk => Box::new(FIRST_SLOT..=LAST_SLOT),
@@ -33,7 +35,7 @@ impl DeviceKind {
     }
 }
 
-/// A device as it was asked for.
+/// The configuration of one device.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum DeviceConfig {
     Disk(DiskConfig),
@@ -62,7 +64,7 @@ impl DeviceConfig {
         }
     }
 
-    /// The same device, wherever it is.
+    /// Clears the slot, to compare devices regardless of their address.
     pub fn without_slot(self) -> Self {
         match self {
             Self::Disk(disk) => Self::Disk(DiskConfig { slot: None, ..disk }),
@@ -81,7 +83,7 @@ impl VmmConfig {
         Self { disks: Vec::new(), nics: Vec::new(), ..self.clone() }
     }
 
-    /// The same with one device more.
+    /// Returns the configuration with `device` added.
     pub fn with(mut self, device: DeviceConfig) -> Self {
         match device {
             DeviceConfig::Disk(disk) => self.disks.push(disk),
@@ -91,14 +93,14 @@ impl VmmConfig {
     }
 }
 
-/// Where a device is on its way into the guest or out of it.
+/// Hot plug state of a device.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum DeviceState {
-    /// Its slot is taken, its storage or tap is being opened.
+    /// The slot is reserved, and the storage or tap is being opened.
     Plugging,
     Present,
-    /// The guest was asked to give it up, or it was taken away and its last I/O has not ended.
+    /// Removal was requested from the guest, or the device was removed and still has I/O in flight.
     Unplugging,
 }
 
@@ -106,12 +108,12 @@ pub enum DeviceState {
 pub struct DeviceStatus {
     pub id: String,
     pub kind: DeviceKind,
-    /// For the definition: a guest that finds the device here again has not moved it.
+    /// Store this in the VM's definition to keep the device's address stable.
     pub slot: u8,
-    /// Bus, device and function as firmware numbers them; a guest may number buses otherwise for itself.
+    /// Bus, device and function as numbered by firmware; the guest may renumber buses.
     pub address: String,
     pub state: DeviceState,
-    /// Of a network card: whether its cable is plugged in.
+    /// NICs only: the link state.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub link_up: Option<bool>,
 }

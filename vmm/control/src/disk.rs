@@ -1,4 +1,4 @@
-//! The disks of a guest, as hostd describes them: what is in the file, what an I/O error does, how fast it may be.
+//! Disk configuration: image format, backing chain, I/O error policy and rate limits.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -9,9 +9,9 @@ pub use guest::{BlockSize, Discard, DiskBus, DiskFormat, OnError, RateLimit};
 
 use crate::config::{ConfigError, MAX_DISK_SERIAL_BYTES, MAX_NAME_BYTES, check_path, check_text, invalid};
 
-/// Images under one disk. Each holds its tables in memory, so a chain costs memory as well as time.
+/// Maximum length of a backing chain. Each image keeps its tables in memory, so a chain costs memory as well as time.
 pub const MAX_BACKING_IMAGES: usize = 32;
-/// An image under a qcow2 disk. It is only read.
+/// A read-only backing image of a qcow2 disk.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct BackingImage {
@@ -19,7 +19,7 @@ pub struct BackingImage {
     pub format: DiskFormat,
 }
 
-/// One disk of the guest, in the order of its root ports.
+/// A disk of the guest. Disks are listed in root port order.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct DiskConfig {
@@ -28,7 +28,7 @@ pub struct DiskConfig {
     pub path: PathBuf,
     #[serde(default)]
     pub read_only: bool,
-    /// What the guest sees as the disk's serial number.
+    /// Serial number visible to the guest.
     #[serde(default)]
     pub serial: String,
     /// Whether another host can open the same storage. Those disks are closed when the lease ends.
@@ -36,17 +36,18 @@ pub struct DiskConfig {
     pub shared: bool,
     #[serde(default, skip_serializing_if = "is_default")]
     pub format: DiskFormat,
-    /// The chain under a qcow2 disk, nearest first. What the image's header names is opened only if it is here.
+    /// Backing chain of a qcow2 disk, nearest first. A backing file named in an image header is opened only if it is
+    /// listed here.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub backing: Vec<BackingImage>,
     #[serde(default, skip_serializing_if = "is_default")]
     pub on_error: OnError,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rate_limit: Option<RateLimit>,
-    /// Where the guest finds the disk ([`slots`](crate::slots)). The first free slot when left out.
+    /// PCI slot of the disk ([`slots`](crate::slots)). Defaults to the first free slot.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub slot: Option<u8>,
-    /// More than one guest may write it. A matter of those who open its files ([`open`](crate::open)).
+    /// Several guests may write to the disk. Enforced when its files are opened ([`open`](crate::open)).
     #[serde(default, skip_serializing_if = "is_default")]
     pub shareable: bool,
     #[serde(default, skip_serializing_if = "is_default")]
@@ -62,7 +63,7 @@ pub(crate) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
 }
 
 impl DiskConfig {
-    /// Every bound of a disk by itself. `field` names a field of it.
+    /// Validates one disk. `field` builds a field's path for error messages.
     pub(crate) fn check(&self, field: impl Fn(&str) -> String) -> Result<(), ConfigError> {
         check_text(&field("id"), &self.id, MAX_NAME_BYTES)?;
         check_text(&field("serial"), &self.serial, MAX_DISK_SERIAL_BYTES)?;
@@ -84,13 +85,13 @@ impl DiskConfig {
             let name = field(&format!("backing[{at}].path"));
             check_path(&name, &image.path)?;
             if !seen.insert(Path::new(&image.path)) {
-                return Err(invalid(name, "the same image is in the chain already"));
+                return Err(invalid(name, "the image is already in the backing chain"));
             }
             formats.push(image.format);
         }
-        // Only the last one may be raw: nothing is ever under a raw image.
+        // Only the last image may be raw, because a raw image has no backing file.
         if formats.split_last().is_some_and(|(_, above)| above.contains(&DiskFormat::Raw)) {
-            return Err(invalid(field("backing"), "a raw image has no backing image"));
+            return Err(invalid(field("backing"), "a raw image cannot have a backing image"));
         }
         Ok(())
     }
@@ -112,7 +113,7 @@ fn check_rate(
 ) -> Result<(), ConfigError> {
     let Some(rate) = rate else {
         return match burst {
-            Some(_) => Err(invalid(field(burst_name), format!("is nothing without {name}"))),
+            Some(_) => Err(invalid(field(burst_name), format!("requires {name}"))),
             None => Ok(()),
         };
     };
@@ -155,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_of_before_formats_is_raw_and_is_written_as_before() {
+    fn disk_without_format_is_raw_and_serializes_unchanged() {
         let disk = check(json!({"id": "root", "path": "/x"})).unwrap();
         assert_eq!((disk.format, disk.on_error), (DiskFormat::Raw, OnError::Stop));
         let written = serde_json::to_value(&disk).unwrap();
@@ -163,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn a_whole_disk_survives_being_written_and_read() {
+    fn disk_config_round_trips() {
         let disk = json!({
             "id": "root", "path": "/x", "format": "qcow2", "on_error": "enospc",
             "backing": [{"path": "/y", "format": "qcow2"}, {"path": "/z", "format": "raw"}],
@@ -174,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn bounds_are_kept() {
+    fn limits_are_enforced() {
         let backing = |images: &[(&str, &str)]| {
             images.iter().map(|(path, format)| json!({"path": path, "format": format})).collect::<Vec<_>>()
         };
@@ -201,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn a_raw_disk_has_nothing_under_it() {
+    fn raw_disk_cannot_have_backing_images() {
         let disk = json!({"id": "root", "path": "/x", "backing": [{"path": "/y", "format": "raw"}]});
         assert!(check(disk).unwrap_err().contains("backing"));
     }

@@ -1,4 +1,4 @@
-//! How a guest ended: the report that the vmm leaves in `exit.json`, and the exit code of the process.
+//! Why a guest stopped: the report that the VMM writes to `exit.json`, and the process exit code.
 
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
@@ -13,7 +13,7 @@ use uuid::Uuid;
 pub const EXIT_REPORT_FILE: &str = "exit.json";
 /// A report with the registers of 254 vCPUs stays below this.
 const MAX_REPORT_BYTES: u64 = 1 << 20;
-/// The part of a fault's description that is kept.
+/// Fault descriptions are truncated to this length.
 pub const MAX_DETAIL_BYTES: usize = 16 << 10;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -23,24 +23,24 @@ pub enum ExitReason {
     GuestPoweredOff,
     /// `power_off` over the control socket, or SIGTERM.
     PoweredOff,
-    /// The epoch's marker was there: this permit has been used. Nothing was started; a new permit is needed.
+    /// The epoch's marker exists, so this permit was already used. Nothing was started; a new permit is needed.
     AlreadyStarted,
-    /// The guest did what this KVM or machine cannot carry out. `detail` holds the registers.
+    /// The guest did something that KVM or the machine model cannot execute. `detail` holds the registers.
     GuestFault,
-    /// The guest's kernel panicked, and its configuration says to end it then.
+    /// The guest kernel panicked, and the configured action is to power off.
     GuestPanicked,
-    /// The guest's watchdog ran out, likewise.
+    /// The guest's watchdog expired, and the configured action is to power off.
     WatchdogExpired,
-    /// The vmm could not start the guest. `detail` says why.
+    /// The VMM could not start the guest. `detail` has the cause.
     StartFailed,
-    /// The vmm itself failed while the guest ran. `detail` says how.
+    /// The VMM failed while the guest was running. `detail` has the cause.
     Internal,
-    /// A guest that came from elsewhere could not be taken over. It never ran here, and no epoch was used. `detail` says why.
+    /// An incoming guest could not be restored. It never ran here, and no epoch was used. `detail` has the cause.
     RestoreFailed,
 }
 
 impl ExitReason {
-    /// The process's exit code. 0 says that the guest wanted to end.
+    /// The process exit code. 0 means an intentional power-off.
     pub fn exit_code(self) -> u8 {
         match self {
             Self::GuestPoweredOff | Self::PoweredOff => 0,
@@ -60,17 +60,17 @@ pub struct ExitReport {
     pub vm: Uuid,
     pub epoch: u64,
     pub reason: ExitReason,
-    /// For people: what happened and why, at most [`MAX_DETAIL_BYTES`].
+    /// Human-readable description and cause, at most [`MAX_DETAIL_BYTES`].
     #[serde(default)]
     pub detail: String,
     /// Whether the guest executed anything under this epoch.
     pub ran: bool,
-    /// Whether all I/O had ended when the process left. False means that a write may still be in the kernel.
+    /// Whether all I/O had completed at exit. If false, a write may still be in flight in the kernel.
     pub drained: bool,
-    /// How often the guest's kernel panicked under this epoch, whatever followed.
+    /// Number of guest kernel panics in this epoch, regardless of the action taken.
     #[serde(default)]
     pub panics: u64,
-    /// Nobody ordered a [`ExitReason::PoweredOff`]: the process got a signal, as when its host shuts down around it.
+    /// The [`ExitReason::PoweredOff`] was caused by a signal rather than a request, for example at host shutdown.
     #[serde(default)]
     pub by_signal: bool,
 }
@@ -89,7 +89,7 @@ pub enum ExitError {
         #[source]
         source: io::Error,
     },
-    #[error("the exit report {path} is damaged")]
+    #[error("the exit report {path} is corrupt")]
     Parse {
         path: PathBuf,
         #[source]
@@ -98,12 +98,12 @@ pub enum ExitError {
 }
 
 impl ExitReport {
-    /// Where the report of a run directory is.
+    /// Path of the report in a run directory.
     pub fn path(run_dir: &Path) -> PathBuf {
         run_dir.join(EXIT_REPORT_FILE)
     }
 
-    /// Writes the report so that it is there whole or not at all: file synced, renamed, directory synced.
+    /// Writes the report atomically: syncs the file, renames it, and syncs the directory.
     pub fn write(&self, run_dir: &Path) -> Result<(), ExitError> {
         let path = Self::path(run_dir);
         self.write_at(run_dir, &path).map_err(|source| ExitError::Write { path, source })
@@ -122,7 +122,7 @@ impl ExitReport {
     /// The report of a run directory; `None` when there is none.
     pub fn read(run_dir: &Path) -> Result<Option<Self>, ExitError> {
         let path = Self::path(run_dir);
-        // Who writes it may have put something else in its place.
+        // The writer may have replaced the file with something else, such as a symlink or FIFO.
         let flags = OFlags::NOFOLLOW | OFlags::NONBLOCK;
         let file = match File::options().read(true).custom_flags(flags.bits() as i32).open(&path) {
             Ok(file) => file,
@@ -142,7 +142,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_report_is_found_by_whoever_looks_after_the_process_is_gone() {
+    fn report_is_readable_after_process_exit() {
         let dir = tempfile::tempdir().unwrap();
         assert_eq!(ExitReport::read(dir.path()).unwrap(), None);
         let report = ExitReport {
@@ -162,6 +162,6 @@ mod tests {
         assert!(matches!(ExitReport::read(dir.path()), Err(ExitError::Parse { .. })));
         fs::rename(&path, dir.path().join("elsewhere")).unwrap();
         std::os::unix::fs::symlink("elsewhere", &path).unwrap();
-        assert!(matches!(ExitReport::read(dir.path()), Err(ExitError::Read { .. })), "it leads elsewhere");
+        assert!(matches!(ExitReport::read(dir.path()), Err(ExitError::Read { .. })), "symlinks are not followed");
     }
 }

@@ -1,4 +1,4 @@
-//! What a host offers to guests, as `vmm processor` tells it. What follows from it for a cluster of hosts is the log's to decide.
+//! Host capabilities, as printed by `vmm processor`. The state machine decides what they mean for the cluster.
 
 use std::collections::BTreeMap;
 
@@ -6,10 +6,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::cpu::CpuModel;
 
-/// The largest difference between two time stamp counters that a guest lives with where KVM cannot scale them: what NTP corrects.
+/// Largest TSC frequency difference that a guest tolerates without TSC scaling. NTP can correct this much.
 pub const TSC_TOLERANCE_PPM: u64 = 250;
 
-/// Pages that the host keeps apart for who asks for them. Guest memory in them is the guest's from its start to its end.
+/// Huge page sizes. Huge pages stay allocated to a guest for as long as it runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum HugePages {
@@ -28,32 +28,32 @@ impl HugePages {
     }
 }
 
-/// A host's processor. A guest keeps the vendor, so it moves only between hosts of one vendor, whatever its model.
+/// A host's CPU. A guest keeps its CPU vendor, so with any model it can migrate only between hosts of the same vendor.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HostProcessor {
-    /// As the processor says it: `GenuineIntel`, `AuthenticAMD`.
+    /// CPUID vendor string: `GenuineIntel`, `AuthenticAMD`.
     pub vendor: String,
-    /// For people.
+    /// For display.
     pub model_name: String,
-    /// Models that a guest can have here: `host` first, then the named ones in rising order.
+    /// Supported CPU models: `host` first, then the named models in ascending order.
     pub models: Vec<CpuModel>,
-    /// Of all that a guest of the model `host` depends on, in hexadecimal digits. Where it is equal such a guest can go, as far as
-    /// its features are concerned; where it is not, the vmm there compares and may still take it.
+    /// Hexadecimal hash of everything that a guest with model `host` depends on. Hosts with equal fingerprints have
+    /// compatible features. Otherwise the destination VMM compares the features and may still accept the guest.
     pub fingerprint: String,
     /// The frequency of the time stamp counter, as KVM measured it at boot.
     pub tsc_khz: u32,
-    /// KVM can give a guest another frequency than this.
+    /// Whether KVM supports TSC scaling.
     pub scales_tsc: bool,
-    /// What a model needs that this KVM does not offer, in words, for each model that is not in `models`.
+    /// For each model that is not in `models`, the names of the features that this KVM lacks.
     pub missing: BTreeMap<CpuModel, Vec<String>>,
-    /// Free huge pages, for each size that this kernel has.
+    /// Free huge pages, for each size that the kernel supports.
     pub huge_pages: BTreeMap<HugePages, u64>,
 }
 
-/// Whether a guest whose time stamp counter counts `guest_khz` can run where it counts `here_khz`.
+/// Whether a guest with TSC frequency `guest_khz` can run on a host with `here_khz`.
 pub fn tsc_fits(guest_khz: u32, here_khz: u32, scales: bool) -> bool {
-    let apart = u64::from(guest_khz.abs_diff(here_khz));
-    scales || apart * 1_000_000 <= u64::from(here_khz) * TSC_TOLERANCE_PPM
+    let difference = u64::from(guest_khz.abs_diff(here_khz));
+    scales || difference * 1_000_000 <= u64::from(here_khz) * TSC_TOLERANCE_PPM
 }
 
 #[cfg(test)]
@@ -75,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn a_guest_goes_where_its_clock_is() {
+    fn tsc_must_be_within_tolerance_or_scalable() {
         for (here_khz, scales, fits) in
             [(2_000_500, false, true), (2_000_600, false, false), (2_000_600, true, true), (0, false, false)]
         {
@@ -84,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn a_report_is_one_object_of_json() {
+    fn report_round_trips_as_json() {
         let report = host(&[Host, X86_64V2]);
         let text = serde_json::to_string(&report).unwrap();
         assert_eq!(serde_json::from_str::<HostProcessor>(&text).unwrap(), report);

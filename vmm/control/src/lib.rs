@@ -1,13 +1,13 @@
-//! What hostd and a vmm process say to each other. Both link this crate, and nothing else of each other.
+//! The interface between hostd and a VMM process. This is the only crate that they share.
 //!
-//! 1. hostd writes a [`VmmConfig`] to a file and runs `vmm run --sandbox --config FILE --control SOCKET --lock-fd N --tap-fd ID=N`,
-//!    with a descriptor for the VM's lock and one for each network card.
-//! 2. They talk over the control socket in lines of JSON: [`Request`], [`Reply`], [`Notice`] ([`protocol`]).
-//!    With `--incoming` it runs a guest that comes from another process, and the permit comes with [`Call::Run`].
-//! 3. When the guest has ended, the vmm leaves an [`ExitReport`] and an exit code that says the same ([`exit`]).
+//! 1. hostd writes a [`VmmConfig`] to a file and runs `vmm run --sandbox --config FILE --control SOCKET --lock-fd N
+//!    --tap-fd ID=N`, with one file descriptor for the VM's lock and one per NIC.
+//! 2. They exchange JSON lines on the control socket: [`Request`], [`Reply`], [`Notice`] ([`protocol`]). With
+//!    `--incoming`, the VMM receives a guest from another process, and the permit arrives with [`Call::Run`].
+//! 3. When the guest has stopped, the VMM writes an [`ExitReport`] and exits with the matching code ([`exit`]).
 //!
-//! Start reading at [`config`]. Everything here is a value or a function between values, but for [`descriptor`] and [`open`]; the socket is
-//! in the vmm.
+//! Start reading at [`config`]. The crate mostly holds data types and pure functions; [`descriptor`] and [`open`] do
+//! I/O. The socket server is in the VMM.
 
 pub mod balloon;
 pub mod config;
@@ -38,8 +38,9 @@ pub use protocol::{
     PauseReason, ProtocolError, Reply, Request, RunState, SaveState, SaveStatus, Status, SwitchState, SwitchStatus,
 };
 
-/// The longest lease that exists: a lease lasts 12 s from the send time of the host's heartbeat, plus half a second
-/// for hostd's own rounding. A later deadline is a mistake, or an echo from before a reboot, and is refused.
+/// Maximum lease duration: 12 s from the send time of the host's heartbeat, plus half a second for hostd's rounding. A
+/// later deadline is a bug or predates a reboot, and is rejected.
 pub const MAX_LEASE_NS: u64 = 12_500_000_000;
-/// From the end of its lease until a guest must be quiet: no vCPU runs, nothing is on its way to a disk. Of one that is not, the host is reset.
+/// Time from lease expiry until a guest must be quiesced (no running vCPU, no disk I/O in flight). Otherwise the host
+/// is reset.
 pub const QUIET_WITHIN_NS: u64 = 5_000_000_000;

@@ -1,12 +1,14 @@
-//! One disk, one writer, among the programs of a host: by what the kernel says that a file is, and not by its path.
+//! Enforces a single writer per disk among the processes of a host, by file identity rather than by path.
 //!
-//! An open file is locked as QEMU locks images (`block/file-posix.c`): a byte for each thing that its user does, another for each that it does
-//! not let others do. So two guests that reach one file by two paths or links find each other, and `qemu-img` finds both. The locks belong to
-//! the open file: they go with its descriptor to a vmm, stay when hostd restarts, and end when nobody has it open any more.
+//! An open file is locked the way QEMU locks images (`block/file-posix.c`): one byte per permission that the process
+//! uses, and one per permission that it denies to others. Two guests that reach a file through different paths or links
+//! therefore conflict, and `qemu-img` detects both. These are open file description locks: they pass to the VMM with
+//! the descriptor, survive a hostd restart, and are released on the last close.
 //!
-//! - Of a **block device** the node is locked that the kernel made for it, whichever was opened.
-//! - On file systems that **several hosts** write there are no locks: the server would keep those of a host that died, and a client that lost
-//!   them gets errors for good. Between hosts the log decides who writes. On this one, whoever has the file open for writing is looked for.
+//! - For a **block device**, the kernel's own device node is locked, whichever node was opened.
+//! - **Shared file systems** are not locked: the server would keep the locks of a failed host, and a client that loses
+//!   its locks gets permanent errors. Across hosts, the log decides which guest may write. On this host, `/proc` is
+//!   scanned for other writers.
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
@@ -19,28 +21,28 @@ use nix::fcntl::{FcntlArg, fcntl};
 use nix::libc;
 use rustix::fs::{OFlags, fstatfs, major, minor};
 
-/// What a guest does with a file, and what it lets others do.
+/// The access that a guest needs to a file, and the access that it allows others.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Claim {
-    /// Nobody may write it meanwhile.
+    /// Read access; no process may write.
     Read,
-    /// Nobody else may write it, or rely on what it holds.
+    /// Exclusive write access; no other process may write or rely on the contents.
     Write,
-    /// Others of this kind may, too.
+    /// Compatible with other `Share` claims.
     Share { write: bool },
 }
 
-/// Bytes that say what somebody does, and those that say what nobody else may do. QEMU's numbers.
-const DOES: i64 = 100;
-const FORBIDS: i64 = 200;
+/// Base offsets of the lock bytes for used and for denied permissions, as in QEMU.
+const USED_BASE: i64 = 100;
+const DENIED_BASE: i64 = 200;
 const READ: i64 = 0;
 const WRITE: i64 = 1;
 const RESIZE: i64 = 3;
-/// Not QEMU's: lets others write, and relies on nothing.
+/// Not in QEMU: allows other writers and does not rely on the contents.
 const SHARE: i64 = 40;
 
 impl Claim {
-    fn does(self) -> &'static [i64] {
+    fn used(self) -> &'static [i64] {
         match self {
             Self::Read => &[READ],
             Self::Write => &[READ, WRITE],
@@ -49,7 +51,7 @@ impl Claim {
         }
     }
 
-    fn forbids(self) -> &'static [i64] {
+    fn denied(self) -> &'static [i64] {
         match self {
             Self::Read => &[WRITE, RESIZE],
             Self::Write => &[WRITE, RESIZE, SHARE],
@@ -58,14 +60,14 @@ impl Claim {
     }
 }
 
-/// Opens a file for a guest. Fails where another program of this host has it open in a way that does not go with this one.
+/// Opens a file for a guest. Fails if another process on this host has it open with a conflicting claim.
 pub fn open(path: &Path, write: bool, claim: Claim) -> io::Result<File> {
     let options = || OpenOptions::new().read(true).write(write).clone();
     let mut file = options().open(path)?;
     if let Some(node) = kernel_node(&file)? {
         file = options().open(node)?;
     }
-    let is_free = match is_written_by_hosts(&file) {
+    let is_free = match is_on_shared_file_system(&file) {
         true => matches!(claim, Claim::Share { .. }) || writer(&file)?.is_none(),
         false => lock(&file, claim)?,
     };
@@ -73,15 +75,15 @@ pub fn open(path: &Path, write: bool, claim: Claim) -> io::Result<File> {
         return Ok(file);
     }
     let holder = holders(&file)?.into_iter().next();
-    let who = holder.map_or("another program".to_owned(), |holder| holder.name());
+    let holder_name = holder.map_or("another process".to_owned(), |holder| holder.name());
     let why = format!(
-        "{who} has the same file or device open on this host, and a disk has one writer; give this guest a disk of its own, or let both \
-         guests say `shareable`, or both `ro`"
+        "{holder_name} has the same file or device open on this host, and a disk can have only one writer; use a separate \
+         disk, or set `shareable` or `ro` on both guests"
     );
     Err(io::Error::new(io::ErrorKind::ResourceBusy, why))
 }
 
-/// The node in /dev that the kernel has for a block device. Others may lead to it, and each has locks of its own.
+/// The kernel's node in /dev for a block device. Other nodes may refer to the same device, and each has separate locks.
 fn kernel_node(file: &File) -> io::Result<Option<PathBuf>> {
     let metadata = file.metadata()?;
     if !metadata.file_type().is_block_device() {
@@ -94,9 +96,10 @@ fn kernel_node(file: &File) -> io::Result<Option<PathBuf>> {
     Ok(node.filter(|node| node.metadata().is_ok_and(|it| it.file_type().is_block_device() && it.rdev() == device)))
 }
 
-/// False when another's locks do not go with `claim`. Those who come at the same time may both be refused, and never both be let in.
+/// Returns false if another process's locks conflict with `claim`. In a race both callers may fail, but they never both
+/// succeed.
 fn lock(file: &File, claim: Claim) -> io::Result<bool> {
-    let bytes = claim.does().iter().map(|it| DOES + it).chain(claim.forbids().iter().map(|it| FORBIDS + it));
+    let bytes = claim.used().iter().map(|it| USED_BASE + it).chain(claim.denied().iter().map(|it| DENIED_BASE + it));
     for byte in bytes {
         match fcntl(file, FcntlArg::F_OFD_SETLK(&one_byte(libc::F_RDLCK, byte))) {
             Ok(_) => {}
@@ -106,7 +109,8 @@ fn lock(file: &File, claim: Claim) -> io::Result<bool> {
             Err(errno) => return Err(errno.into()),
         }
     }
-    let conflicts = claim.does().iter().map(|it| FORBIDS + it).chain(claim.forbids().iter().map(|it| DOES + it));
+    let conflicts =
+        claim.used().iter().map(|it| DENIED_BASE + it).chain(claim.denied().iter().map(|it| USED_BASE + it));
     for byte in conflicts {
         let mut found = one_byte(libc::F_WRLCK, byte);
         fcntl(file, FcntlArg::F_OFD_GETLK(&mut found))?;
@@ -122,7 +126,7 @@ fn one_byte(kind: i32, byte: i64) -> libc::flock {
 }
 
 /// File systems that more than one host can write.
-fn is_written_by_hosts(file: &File) -> bool {
+fn is_on_shared_file_system(file: &File) -> bool {
     const NFS: u32 = 0x6969;
     const CIFS: u32 = 0xff53_4d42;
     const SMB2: u32 = 0xfe53_4d42;
@@ -138,7 +142,7 @@ fn is_written_by_hosts(file: &File) -> bool {
     !is_device && [NFS, CIFS, SMB2, CEPH, GFS2, OCFS2, LUSTRE, FUSE, NINE_P].contains(&kind)
 }
 
-/// A program that has a file open.
+/// A process that has a file open.
 struct Holder {
     pid: u32,
     writes: bool,
@@ -147,9 +151,9 @@ struct Holder {
 impl Holder {
     fn name(&self) -> String {
         let pid = self.pid;
-        let words = fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
-        let mut words = words.split(|byte| *byte == 0).map(String::from_utf8_lossy);
-        let config = words.find(|word| word == "--config").and_then(|_| words.next());
+        let args = fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
+        let mut args = args.split(|byte| *byte == 0).map(String::from_utf8_lossy);
+        let config = args.find(|arg| arg == "--config").and_then(|_| args.next());
         let config = config.and_then(|path| fs::read(&*path).ok());
         let config: Option<serde_json::Value> = config.and_then(|json| serde_json::from_slice(&json).ok());
         match config.as_ref().and_then(|config| config["name"].as_str()) {
@@ -166,7 +170,7 @@ fn writer(file: &File) -> io::Result<Option<Holder>> {
     Ok(holders(file)?.into_iter().find(|holder| holder.writes))
 }
 
-/// Whoever else has the file open, as far as this process may know.
+/// Other holders of the file, as far as they are visible to this process.
 fn holders(file: &File) -> io::Result<Vec<Holder>> {
     let identity = |metadata: fs::Metadata| match metadata.file_type().is_block_device() {
         true => (0, metadata.rdev()),
@@ -190,7 +194,7 @@ fn holders(file: &File) -> io::Result<Vec<Holder>> {
     Ok(holders)
 }
 
-/// By the `flags:` of a descriptor, which are octal.
+/// Parses the octal `flags:` line of a descriptor's fdinfo.
 fn is_writable(facts: &str) -> bool {
     let flags = facts.lines().find_map(|line| line.strip_prefix("flags:"));
     let flags = flags.and_then(|flags| u32::from_str_radix(flags.trim(), 8).ok()).unwrap_or(0);
@@ -204,7 +208,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_has_one_writer_by_whatever_name() {
+    fn file_has_one_writer_across_paths() {
         let dir = tempfile::tempdir().unwrap();
         let path = |name: &str| dir.path().join(name);
         fs::write(path("one.raw"), "data").unwrap();
@@ -220,7 +224,7 @@ mod tests {
                 assert!(error.to_string().contains(&format!("process {}", std::process::id())), "{error}");
             }
         }
-        // As it is sent to a vmm: hostd closes its own.
+        // Simulate passing the descriptor to a VMM, after which hostd closes its copy.
         let sent = first.try_clone().unwrap();
         drop(first);
         assert!(open(&names[2], true, Claim::Write).is_err());
@@ -229,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn those_who_only_read_and_those_who_share_go_together() {
+    fn readers_coexist_and_sharers_coexist() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("disk");
         fs::write(&path, "data").unwrap();
@@ -243,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn who_writes_a_file_is_seen_without_locks() {
+    fn writer_is_detected_without_locks() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("disk");
         fs::write(&path, "data").unwrap();
@@ -255,14 +259,14 @@ mod tests {
     }
 
     #[test]
-    fn qemu_finds_the_locks_and_is_found() {
+    fn qemu_img_respects_the_locks() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("disk");
         fs::write(&path, [0; 4096]).unwrap();
         let resize = || {
             let args = ["resize", "-f", "raw"];
             let tool = std::process::Command::new("qemu-img").args(args).arg(&path).arg("8192").output();
-            tool.expect("qemu-img, of Debian's qemu-utils: `make setup`").status.success()
+            tool.expect("qemu-img (Debian package qemu-utils) is required; run `make setup`").status.success()
         };
         let guest = open(&path, true, Claim::Write).unwrap();
         assert!(!resize());

@@ -1,4 +1,4 @@
-//! Opens the files of a disk, for a process that may not. May wait for storage for any time.
+//! Opens the files of a disk on behalf of a sandboxed process. May block on storage indefinitely.
 
 use std::fs::File;
 use std::io;
@@ -8,16 +8,16 @@ use std::path::Path;
 use crate::lock::{self, Claim};
 use crate::{DiskConfig, DiskFormat};
 
-/// What the files are opened for.
+/// The purpose of opening the files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Access {
-    /// To look at a disk that another process writes.
+    /// Read-only and unlocked, to inspect a disk that another process writes.
     Look,
-    /// As the disk says. They are this guest's as long as somebody has them open ([`lock`]).
+    /// As configured for the disk. The files stay locked for this guest until the last close ([`lock`]).
     Use,
 }
 
-/// The disk's own file, then those under it, nearest first.
+/// Opens the disk's top file, then its backing chain, nearest first.
 pub fn open_files(disk: &DiskConfig, access: Access) -> io::Result<Vec<OwnedFd>> {
     let write = access == Access::Use && !disk.read_only;
     let open = |path: &Path, write: bool, claim: Claim| {
@@ -39,42 +39,45 @@ pub fn open_files(disk: &DiskConfig, access: Access) -> io::Result<Vec<OwnedFd>>
     Ok(files.into_iter().map(OwnedFd::from).collect())
 }
 
-/// What a file lacks to be whole blocks: the guest would not see the rest.
+/// Actual and block-aligned size of a file that ends in a partial block, which the guest would not see.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Rest {
+struct PartialBlock {
     bytes: u64,
-    whole: u64,
+    aligned: u64,
 }
 
-/// Makes the last block of a raw file whole, before a guest sees the disk for the first time. One that runs already keeps the size that it
-/// knows. What cannot be written is refused, with the line that does it.
+/// Pads a raw file to a whole block before a guest first sees the disk. A running guest keeps the size that it knows.
+/// If the file is not writable, the error includes the command that pads it.
 pub fn fill_last_block(disk: &DiskConfig, files: &[OwnedFd]) -> io::Result<()> {
-    let Some(Rest { bytes, whole }) = rest(disk, files)? else {
+    let Some(PartialBlock { bytes, aligned }) = partial_block(disk, files)? else {
         return Ok(());
     };
     let own = files.first().filter(|_| !disk.read_only);
     let filled = match own {
-        Some(file) => file.try_clone().and_then(|file| File::from(file).set_len(whole)),
+        Some(file) => file.try_clone().and_then(|file| File::from(file).set_len(aligned)),
         None => Err(io::ErrorKind::PermissionDenied.into()),
     };
     filled.map_err(|error: io::Error| {
         let path = shell_word(&disk.path);
-        let why = format!("{path} has {bytes} bytes, and its last block is not whole; `truncate -s {whole} {path}` fills it with zeros");
+        let why = format!(
+            "{path} is {bytes} bytes long, which is not a multiple of the block size; run `truncate -s {aligned} \
+             {path}` to pad it with zeros"
+        );
         io::Error::new(error.kind(), why)
     })
 }
 
-fn rest(disk: &DiskConfig, files: &[OwnedFd]) -> io::Result<Option<Rest>> {
+fn partial_block(disk: &DiskConfig, files: &[OwnedFd]) -> io::Result<Option<PartialBlock>> {
     let Some(file) = files.first().filter(|_| disk.format == DiskFormat::Raw) else {
         return Ok(None);
     };
     let metadata = File::from(file.try_clone()?).metadata()?;
-    let whole = metadata.len().next_multiple_of(u64::from(disk.block_size.bytes(512)));
-    let is_cut = metadata.is_file() && metadata.len() > 0 && whole != metadata.len();
-    Ok(is_cut.then_some(Rest { bytes: metadata.len(), whole }))
+    let aligned = metadata.len().next_multiple_of(u64::from(disk.block_size.bytes(512)));
+    let is_cut = metadata.is_file() && metadata.len() > 0 && aligned != metadata.len();
+    Ok(is_cut.then_some(PartialBlock { bytes: metadata.len(), aligned }))
 }
 
-/// A path as a shell takes it.
+/// Quotes a path for a shell.
 pub fn shell_word(path: &Path) -> String {
     let text = path.display().to_string();
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "/._-+:@%,=".contains(c);
@@ -93,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_block_of_a_file_becomes_whole() {
+    fn partial_last_block_is_padded() {
         let (_dir, disk) = disk(1000);
         let files = open_files(&disk, Access::Use).unwrap();
         fill_last_block(&disk, &files).unwrap();
@@ -104,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_only_read_is_left_alone_and_the_line_is_said() {
+    fn read_only_file_is_unchanged_and_error_has_command() {
         let (_dir, disk) = disk(1000);
         let disk = DiskConfig { read_only: true, ..disk };
         let files = open_files(&disk, Access::Use).unwrap();
@@ -114,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn a_path_is_one_word_of_a_shell() {
+    fn paths_are_shell_quoted() {
         for (path, word) in [("/srv/a-1.raw", "/srv/a-1.raw"), ("/srv/a b", "'/srv/a b'"), ("/a'b$", r"'/a'\''b$'")] {
             assert_eq!(shell_word(Path::new(path)), word);
         }

@@ -1,7 +1,8 @@
-//! The control socket: lines of JSON over a Unix stream socket of mode 0600.
+//! The control protocol: JSON lines over a Unix stream socket with mode 0600.
 //!
-//! A client sends [`Request`]s, each with an id of its own; the vmm answers each with one [`Reply`] of that id, in order, and pushes
-//! [`Notice`]s to every client in between. A line that comes from the vmm is a [`Message`]: it has `id` or `notice`.
+//! A client sends [`Request`]s, each with a unique id. The VMM responds to each in order with one [`Reply`] of that id,
+//! and pushes [`Notice`]s to all clients in between. Each line from the VMM is a [`Message`], with either `id` or
+//! `notice`.
 //!
 //! ```text
 //! > {"id":1,"method":"confirm","params":{"epoch":41,"deadline_ns":8123456789}}
@@ -9,33 +10,36 @@
 //! < {"notice":"paused","reason":"lease_expired","quiesced":true}
 //! ```
 //!
-//! After the reply to `console_attach` the same connection carries the guest's console as raw bytes, both ways. After the reply to
-//! `agent_attach` it carries the guest's port `org.qemu.guest_agent.0`: for one client at a time, and nothing is lost while both ends
-//! are there. It ends when the guest closes the port or resets; what a client sends waits until the guest opens it
-//! ([`Status::agent_open`]).
+//! After the reply to `console_attach`, the connection carries the serial console as raw bytes in both directions.
+//! After the reply to `agent_attach`, it carries the guest's port `org.qemu.guest_agent.0`, for one client at a time
+//! and without loss while both ends are connected. That stream ends when the guest closes the port or resets. Client
+//! data is queued until the guest opens the port ([`Status::agent_open`]).
 //!
-//! A guest moves through two more streams. After the reply to `save_attach` the connection carries the saved guest to the client, and ends
-//! with it; the guest stands still from the request on, whatever becomes of the stream, until `resume` or `power_off`:
+//! Migration uses two more streams. After the reply to `save_attach`, the connection carries the guest state to the
+//! client and then closes. The guest is paused from the request until `resume` or `power_off`, even if the stream
+//! fails:
 //!
 //! ```text
 //!              save_attach            all is sent
 //!   (runs) -----------------> saving ------------> saved
-//!      ^                        |  client is gone, disk or KVM fails     | save_attach: once more
+//!      ^                        |  client is gone, disk or KVM fails     | save_attach again
 //!      |                        v                                        v
 //!      +------- resume ------ failed                                   saving
 //! ```
 //!
-//! With `live` it runs on while its memory is copied, and stands from the notice `paused` on, for the last of it. When that does not come
-//! about (the client is gone, or the guest writes faster than it is copied), it goes on running and `saving` says why; then the next
-//! `save_attach` begins anew, and `resume` forgets it.
+//! With `live`, the guest keeps running during the memory copy and is paused for the final round, from the `paused`
+//! notice on. If the copy does not get that far (the client disconnects, or the guest dirties memory too fast), the
+//! guest keeps running and `saving` has the cause. The next `save_attach` then starts over, and `resume` clears the
+//! status.
 //!
-//! A process that was started with `--incoming` runs nothing. After the reply to `restore_attach` the connection carries a saved guest to it.
-//! When all of it is in its place (`loaded` in [`Status::incoming`], and a frame that says so on the connection), `run` names the
-//! permit and starts it. A guest that cannot be taken over ends the process with [`crate::ExitReason::RestoreFailed`].
+//! A process started with `--incoming` waits for a guest. After the reply to `restore_attach`, the connection carries
+//! the guest state to it. Once the state is loaded (`loaded` in [`Status::incoming`], and a confirmation frame on the
+//! connection), `run` supplies the permit and starts the guest. If the restore fails, the process exits with
+//! [`crate::ExitReason::RestoreFailed`].
 //!
-//! Devices come and go while the guest runs. `plug_disk`, `plug_nic` and `unplug` are answered at once, with the device's slot and
-//! address; a notice tells how it went on, for storage and guests may take any time, and [`Status::devices`] shows where it stands.
-//! A client that does not know whether it was heard asks again: the same plug of the same device is answered the same and done once.
+//! Devices can be hot-plugged. `plug_disk`, `plug_nic` and `unplug` return immediately with the device's slot and
+//! address. A notice reports the outcome, because storage and guests can take arbitrarily long, and [`Status::devices`]
+//! shows the current state. Plug requests are idempotent, so a client that missed the reply can retry.
 //!
 //! ```text
 //! > {"id":2,"method":"plug_disk","params":{"config":{"id":"data","path":"/dev/nbd1"}}}
@@ -46,10 +50,11 @@
 //! < {"notice":"unplugged","id":"data"}
 //! ```
 //!
-//! The line of `plug_nic` carries the descriptor of the card's tap, that of `plug_disk` may carry those of the disk's files
-//! ([`descriptor`](crate::descriptor)): a process in its sandbox opens nothing by itself. It lets go of a disk's files when the guest's lease
-//! ends, and at the target of a migration it has none before the guest is its own. When it may have them it says so, in `files_wanted`
-//! and with a notice, and `disk_files` brings them; from nobody else, and at no other time, does it take any.
+//! `plug_nic` carries the file descriptor of the NIC's tap, and `plug_disk` may carry those of the disk's files
+//! ([`descriptor`](crate::descriptor)), because a sandboxed process cannot open files. The VMM closes a disk's files
+//! when the lease expires, and a migration destination has none until it owns the guest. When the VMM may have the
+//! files, it requests them in `files_wanted` and with a notice, and `disk_files` delivers them. It accepts them in no
+//! other way and at no other time.
 //!
 //! ```text
 //! < {"notice":"files_wanted","disk":"root"}
@@ -57,8 +62,9 @@
 //! < {"id":4,"result":{}}
 //! ```
 //!
-//! Nothing is plugged, unplugged or changed from `save_attach` until `resume`, nor saved while a device comes or is taken away: the saved
-//! guest has the devices that its header names. A guest that was asked for a device is saved with it, and still asked where it goes.
+//! Devices cannot be plugged, unplugged or changed between `save_attach` and `resume`, and a guest cannot be saved
+//! while a device is being added or removed, so a saved guest has exactly the devices in its header. A device with a
+//! pending unplug request is saved, and the request stays pending on the destination.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -70,91 +76,99 @@ use uuid::Uuid;
 use crate::config::check_path;
 use crate::{DeviceStatus, DiskConfig, NicConfig};
 
-/// Grows when a method or field is added that an older vmm does not know. A vmm lives as long as its guest, so a newer
-/// hostd meets older ones after each upgrade. 2: `agent_attach`, `taken`, `agent_open`. 3: `save_attach`,
-/// `restore_attach`, `run`, `saving`, `incoming`; `guest_panicked`, `watchdog_expired` and the pauses for them, `panic`, `panics`,
-/// `balloon_set`; `plug_disk`, `plug_nic`, `unplug`, `set_link`, `not_found`, `devices`, and the `slot` of a configuration's disks and
-/// network cards. 4: `live`, which an older one ignores: it stops the guest at once. 5: `disk_files`, `files_wanted`. 6: `set_medium`,
-/// `media`, `ejected`, `screen_attach`, `screen_goes_on`, `picture_attach`. 7: `close_disks`, `stage_disk`, `open_disks`, `switch`,
-/// `written`. 8: `start_dirty_log`, `take_dirty_ranges`, `stop_dirty_log`. 9: `arm_lease`.
+/// Incremented when a method or field is added that an older VMM does not know. A VMM lives as long as its guest, so
+/// hostd talks to older VMMs after each upgrade.
+///
+/// - 2: `agent_attach`, `taken`, `agent_open`.
+/// - 3: `save_attach`, `restore_attach`, `run`, `saving`, `incoming`; `guest_panicked`, `watchdog_expired` and their
+///   pause reasons, `panic`, `panics`, `balloon_set`; `plug_disk`, `plug_nic`, `unplug`, `set_link`, `not_found`,
+///   `devices`, and the `slot` of disks and NICs.
+/// - 4: `live`. An older VMM ignores it and pauses the guest immediately.
+/// - 5: `disk_files`, `files_wanted`.
+/// - 6: `set_medium`, `media`, `ejected`, `screen_attach`, `screen_goes_on`, `picture_attach`.
+/// - 7: `close_disks`, `stage_disk`, `open_disks`, `switch`, `written`.
+/// - 8: `start_dirty_log`, `take_dirty_ranges`, `stop_dirty_log`.
+/// - 9: `arm_lease`.
 pub const PROTOCOL_VERSION: u32 = 9;
 /// The first protocol version with [`Call::ArmLease`].
 pub const ARM_LEASE_VERSION: u32 = 9;
 /// The most ranges in a response to [`Call::TakeDirtyRanges`], so that it fits in a line.
 pub const MAX_DIRTY_RANGES: usize = 1024;
-/// The longest line in either direction, with its end.
+/// Maximum line length in either direction, including the newline.
 pub const MAX_LINE_BYTES: usize = 64 << 10;
-/// Clients that ask and are answered, at one time.
+/// Maximum number of concurrent request/response clients.
 pub const MAX_CLIENTS: usize = 8;
-/// Consoles, screens and pictures at one time.
+/// Maximum number of concurrent serial console, VNC and screenshot streams.
 pub const MAX_STREAMS: usize = 32;
-/// The slowest that a guest may be told to be copied: slower it would not arrive.
+/// Minimum bandwidth limit for live migration. A slower copy would not complete.
 pub const MIN_COPY_BYTES_PER_SECOND: u64 = 64 << 10;
 
-/// What a client asks.
+/// A request's method and parameters.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "method", content = "params", rename_all = "snake_case")]
 pub enum Call {
-    /// Who is there: [`Hello`].
+    /// Identifies the VMM: [`Hello`].
     Hello,
-    /// What the guest does: [`Status`].
+    /// Returns the guest's [`Status`].
     Status,
-    /// Extends the lease, and resumes a guest that was paused by its end. Only for the epoch that this process runs under.
+    /// Extends the lease, and resumes a guest that was paused by lease expiry. Valid only for this process's epoch.
     Confirm {
         epoch: u64,
         deadline_ns: u64,
     },
     /// Stops the vCPUs. Independent of the lease: both must allow the guest to run.
     Pause,
-    /// Ends a pause that was asked for, one that an I/O error caused (the failed requests are tried again), and one that a save left, with
-    /// success or without. Refused as `not_now` while a save is under way: its connection must end first. A guest that stands for a
-    /// migration stands on: its other end may run it by now, and only [`Call::GoOn`] says that it does not.
+    /// Resumes a guest that was paused by a request, an I/O error (the failed requests are retried), or a completed or
+    /// failed save. Rejected with `not_now` during a save: its connection must close first. A guest that is paused for
+    /// a migration stays paused, because the destination may already run it; only [`Call::GoOn`] rules that out.
     Resume,
-    /// The migration for which the guest stands came to nothing: it goes on, if nothing else holds it. For another migration, or none, nothing
-    /// happens.
+    /// The migration for which the guest is paused was aborted: resume the guest unless it has another pause reason. No
+    /// effect if the guest is not paused for this migration.
     GoOn {
         migration: u64,
     },
     /// Presses the ACPI power button.
     PowerButton,
-    /// Ends the guest at once, as pulling the plug would; its disks are drained.
+    /// Powers the guest off immediately, after draining its disks.
     PowerOff,
-    /// Resets the guest. A repeated `id` is answered and does nothing, so a retry is safe.
+    /// Resets the guest. A repeated `id` succeeds without effect, so a retry is safe.
     Reset {
         id: u64,
     },
-    /// Asks the guest to make do with so much of its memory, from [`crate::balloon::MIN_BALLOON_TARGET_BYTES`] to all of it. It gives what
-    /// it can when it can: `metrics.balloon` tells how far it is. Stays through a reset.
+    /// Sets the balloon target, between [`crate::balloon::MIN_BALLOON_TARGET_BYTES`] and the memory size. The guest
+    /// complies on a best-effort basis; `metrics.balloon` shows the progress. Persists across resets.
     BalloonSet {
         bytes: u64,
     },
-    /// Turns this connection into the guest's console.
+    /// Switches this connection to the guest's serial console.
     ConsoleAttach,
-    /// Turns this connection into a viewer's of the guest's screen: RFB 3.8, without a password.
+    /// Switches this connection to the guest's VNC console: RFB 3.8, without a password.
     ScreenAttach,
-    /// The same for a viewer that another vmm has served until the guest moved: it is greeted, and has had pictures.
+    /// Continues a VNC session after migration: the client completed the handshake with the source VMM and has received
+    /// updates.
     ScreenGoesOn,
-    /// Sends the present picture of the screen as PNG, and ends.
+    /// Sends a PNG screenshot and closes the connection.
     PictureAttach,
-    /// Turns this connection into the guest agent's port. Refused as `taken` while another client has it.
+    /// Switches this connection to the guest agent port. Rejected with `taken` while another client is attached.
     AgentAttach,
-    /// Turns this connection into the stream of the guest, which is stopped: at once, or with `live` at the end of the copy. Refused as
-    /// `taken` while another client saves it.
+    /// Switches this connection to the outgoing guest state stream. The guest is paused immediately or, with `live`, at
+    /// the end of the copy. Rejected with `taken` during another client's save.
     SaveAttach {
-        /// The migration that it is for; told again in [`SaveStatus`], so that a client which is new here knows whose it is.
+        /// The migration id. Echoed in [`SaveStatus`], so that a new client can identify the save.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         migration: Option<u64>,
-        /// Copies the guest while it runs. Left out, it is stopped at once.
+        /// Copies memory while the guest runs. If omitted, the guest is paused immediately.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         live: Option<LiveLimits>,
     },
-    /// Turns this connection into the stream of the guest that comes. Once, and only in a process that waits for one.
+    /// Switches this connection to the incoming guest state stream. Allowed once, and only with `--incoming`.
     RestoreAttach,
-    /// Runs the guest that was loaded, under this permit. Refused as `not_now` before that. Answered at once; whether the guest runs is in
-    /// the status and in the notice `resumed`, and a permit that was used or disks that do not open end the process.
+    /// Runs the loaded guest under this permit. Rejected with `not_now` until the guest is loaded. Returns immediately;
+    /// the status and the `resumed` notice show when the guest runs. The process exits if the permit was already used
+    /// or a disk cannot be opened.
     Run {
         epoch: u64,
-        /// The first deadline, for a guest of release class lease, and for no other.
+        /// The first deadline. Only for release class lease.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         deadline_ns: Option<u64>,
         /// As [`crate::VmmConfig::started_marker`], for this epoch.
@@ -162,51 +176,56 @@ pub enum Call {
     },
     /// Counters, as one object.
     Metrics,
-    /// Adds a disk to the running guest: [`DeviceStatus`]; then `plugged` or `plug_failed`. With the line come the disk's files, as
-    /// for `disk_files`; a process that is not in a sandbox can do without.
+    /// Hot-plugs a disk. Returns [`DeviceStatus`], followed by `plugged` or `plug_failed`. The request carries the
+    /// disk's files, as for `disk_files`; they are optional without a sandbox.
     PlugDisk {
         config: Box<DiskConfig>,
     },
-    /// Brings the open files of a disk of [`Status::files_wanted`]: its own, then those under it, nearest first.
+    /// Passes the open files of a disk in [`Status::files_wanted`]: the top file, then the backing chain, nearest
+    /// first.
     DiskFiles {
         epoch: u64,
         disk: String,
     },
-    /// Stops all disks at one moment and closes the files of these; the guest runs on. [`Status::switch`] says when that is done, or has failed.
-    /// Either way they stand until `open_disks`.
+    /// Suspends I/O on all disks at one instant and closes the files of the listed disks; the guest keeps running.
+    /// [`Status::switch`] reports completion or failure. In both cases I/O stays suspended until `open_disks`.
     CloseDisks {
         disks: Vec<String>,
     },
-    /// Brings the files that a closed disk is to have, as for `disk_files`. They read as those before, and may be of a larger disk.
+    /// Passes the new files of a closed disk, as for `disk_files`. They must have the same contents; the disk may be
+    /// larger.
     StageDisk {
         config: Box<DiskConfig>,
     },
-    /// Opens what was staged, and lets the disks go on. [`Status::switch`] is gone then.
+    /// Opens the staged files and resumes disk I/O, which clears [`Status::switch`].
     OpenDisks,
-    /// Puts another ISO image into a CD-ROM drive, whose open file comes with the line, or takes out what is in it. A guest that has locked the
-    /// drive is asked for it first, and the call refused as `not_now` until it has opened it.
+    /// Inserts an ISO image, whose open file is passed with the request, into a CD-ROM drive, or ejects the medium. If
+    /// the guest has locked the drive, it gets an eject request, and the call is rejected with `not_now` until it opens
+    /// the tray.
     SetMedium {
         drive: String,
-        /// What the image is called; `None` without one.
+        /// Name of the image; `None` to eject.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         name: Option<String>,
-        /// Of the image: a thread that answers must not ask its storage.
+        /// Size of the image. The client supplies it because the control thread must not block on storage.
         #[serde(default)]
         bytes: u64,
     },
-    /// Adds a network card, whose tap comes with the line: [`DeviceStatus`]; then `plugged` or `plug_failed`.
+    /// Hot-plugs a NIC, whose tap is passed with the request. Returns [`DeviceStatus`], followed by `plugged` or
+    /// `plug_failed`.
     PlugNic {
         config: Box<NicConfig>,
     },
-    /// Asks the guest to give a device up: [`DeviceStatus`]; then `unplugged` when nothing of it is open any more, or `kept` when the
-    /// guest says no. A guest may never say anything: asked again it is asked again, and `force` takes the device away, as pulling
-    /// a card would. A reset ends the wait too. `not_found` when no device has the id, which is what is left of an unplug that is done.
+    /// Requests that the guest release a device. Returns [`DeviceStatus`], followed by `unplugged` once the device is
+    /// closed, or `kept` if the guest declines. The guest may never respond: repeating the call repeats the request,
+    /// and `force` does a surprise removal. A reset also ends the wait. Returns `not_found` if no device has the id, as
+    /// after a completed unplug.
     Unplug {
         id: String,
         #[serde(default)]
         force: bool,
     },
-    /// Plugs the cable of a network card in, or pulls it. Holds over resets.
+    /// Sets a NIC's link state. Persists across resets.
     SetLink {
         nic: String,
         up: bool,
@@ -236,11 +255,11 @@ pub enum Call {
 }
 
 impl Call {
-    /// What is wrong with the values of a call, each by itself.
+    /// Validates the parameters, independent of the VMM's state.
     fn check(&self) -> Result<(), String> {
         match self {
             Self::SaveAttach { live: Some(limits), .. } => limits.check(),
-            Self::Run { epoch: 0, .. } => Err("no permit has the epoch 0".to_owned()),
+            Self::Run { epoch: 0, .. } => Err("epoch must not be 0".to_owned()),
             Self::Run { started_marker, .. } => {
                 check_path("started_marker", started_marker).map_err(|error| error.to_string())
             }
@@ -249,16 +268,17 @@ impl Call {
     }
 }
 
-/// What it may cost to copy a guest while it runs.
+/// Limits for a live migration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct LiveLimits {
-    /// For how long the guest may stand while the last of its memory is sent: an aim, judged by the bandwidth that was measured.
+    /// Target downtime for the final round, estimated from the measured bandwidth.
     pub downtime_ms: u64,
-    /// While the guest runs. The last of its memory goes as fast as it can. [`MIN_COPY_BYTES_PER_SECOND`] at least.
+    /// Bandwidth limit while the guest runs; the final round is unlimited. At least [`MIN_COPY_BYTES_PER_SECOND`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub bytes_per_second: Option<u64>,
-    /// From the first byte to the stop of the guest, or it is given up. Left out, 800 seconds for each GiB of memory, and 150 at least.
+    /// Timeout from the first byte until the guest is paused. Defaults to 800 seconds per GiB of memory, and at least
+    /// 150 seconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub timeout_ms: Option<u64>,
 }
@@ -272,9 +292,9 @@ impl Default for LiveLimits {
 impl LiveLimits {
     fn check(&self) -> Result<(), String> {
         match self {
-            Self { downtime_ms: 0, .. } => Err("a guest cannot be moved without a downtime".to_owned()),
+            Self { downtime_ms: 0, .. } => Err("downtime_ms must be greater than 0".to_owned()),
             Self { bytes_per_second: Some(rate), .. } if *rate < MIN_COPY_BYTES_PER_SECOND => {
-                Err(format!("bytes_per_second is {rate}, and at least {MIN_COPY_BYTES_PER_SECOND}"))
+                Err(format!("bytes_per_second is {rate}, but must be at least {MIN_COPY_BYTES_PER_SECOND}"))
             }
             _ => Ok(()),
         }
@@ -294,13 +314,13 @@ pub enum ProtocolError {
     TooLong,
     #[error("the line is not a request: {what}")]
     NotARequest {
-        /// The id, when at least that was readable, so that the answer can carry it.
+        /// The request id, if it could be parsed, for the error reply.
         id: Option<u64>,
         what: String,
     },
 }
 
-/// The outer form. `params` may be left out by methods that take none.
+/// The request envelope. `params` is optional for methods without parameters.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct RawRequest {
@@ -311,7 +331,7 @@ struct RawRequest {
 }
 
 impl Request {
-    /// One line, with its end.
+    /// Encodes a newline-terminated line.
     pub fn encode(&self) -> Vec<u8> {
         let mut line = json!(self.call);
         line["id"] = json!(self.id);
@@ -332,7 +352,7 @@ impl Request {
         let not_a_request = |what| ProtocolError::NotARequest { id: Some(raw.id), what };
         let with = |params| serde_json::from_value(json!({ "method": raw.method, "params": params }));
         let call: Result<Call, _> = match no_params {
-            // A method takes none, or all of its own may be left out.
+            // The method has either no parameters or only optional ones.
             true => serde_json::from_value(json!({ "method": raw.method })).or_else(|_| with(json!({}))),
             false => with(raw.params),
         };
@@ -348,20 +368,20 @@ pub enum ErrorCode {
     BadRequest,
     /// `confirm` named another permit.
     WrongEpoch,
-    /// `confirm` named a deadline that no lease can have, or that has passed.
+    /// The deadline in `confirm` exceeds the maximum lease duration or has passed.
     BadDeadline,
     /// The guest's release class has no lease.
     NoLease,
-    /// The guest is ending or restarting.
+    /// The guest is shutting down or restarting.
     NotNow,
-    /// Another client has what can be had once, or another device the slot or the id.
+    /// Another client holds an exclusive resource, or another device has the slot or id.
     Taken,
     /// No device has the id.
     NotFound,
     Failed,
 }
 
-/// Why a request was not carried out.
+/// The error of a failed request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error("{message}")]
 pub struct Fault {
@@ -369,7 +389,7 @@ pub struct Fault {
     pub message: String,
 }
 
-/// The answer to one request.
+/// The response to one request.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Reply {
     pub id: u64,
@@ -379,11 +399,11 @@ pub struct Reply {
     pub error: Option<Fault>,
 }
 
-/// What the vmm tells without being asked.
+/// An asynchronous notification from the VMM.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "notice", rename_all = "snake_case")]
 pub enum Notice {
-    /// The vCPUs stand. For a lease, a second notice follows once the disks are quiet.
+    /// The vCPUs are paused. After lease expiry, a second notice follows once the disks are quiesced.
     Paused {
         reason: PauseReason,
         quiesced: bool,
@@ -391,36 +411,37 @@ pub enum Notice {
     Resumed,
     /// The guest restarts within this process, under the same epoch.
     Reset,
-    /// The guest's kernel says so. What follows is the configuration's to decide. Once of each kind until the guest restarts.
+    /// The guest kernel reported a panic. The configuration determines the action. Sent once per kind until the guest
+    /// restarts.
     GuestPanicked {
         kind: PanicKind,
     },
-    /// The guest has not kept its watchdog from running out. What follows is the configuration's to decide.
+    /// The guest's watchdog expired. The configuration determines the action.
     WatchdogExpired,
-    /// The guest ends; `exit.json` follows.
+    /// The guest is stopping; `exit.json` follows.
     ShuttingDown {
         reason: crate::ExitReason,
     },
-    /// A device is in its slot, and the guest was told.
+    /// A device was plugged in and the guest was notified.
     Plugged {
         id: String,
         slot: u8,
         address: String,
     },
-    /// A device that could not be opened. It is as if it had not been asked for.
+    /// A device could not be opened. The plug request had no effect.
     PlugFailed {
         id: String,
         message: String,
     },
-    /// A device is gone: its disk is closed, its tap given back.
+    /// A device was removed, and its disk or tap is closed.
     Unplugged {
         id: String,
     },
-    /// The guest was asked for a device, and keeps it.
+    /// The guest declined an unplug request.
     Kept {
         id: String,
     },
-    /// A disk cannot be opened before its files are handed over.
+    /// The VMM needs a disk's files to open it.
     FilesWanted {
         disk: String,
     },
@@ -448,7 +469,7 @@ impl Reply {
 }
 
 impl Message {
-    /// One line, with its end.
+    /// Encodes a newline-terminated line.
     pub fn encode(&self) -> Vec<u8> {
         encode_line(self)
     }
@@ -482,43 +503,45 @@ pub struct Hello {
 pub enum PauseReason {
     /// `pause` over the control socket.
     Requested,
-    /// The lease ended. Goes before the others when several hold.
+    /// The lease expired. Takes precedence over all other reasons.
     LeaseExpired,
-    /// A disk whose policy is to stop met an error; [`Status::io_error`] has it. Goes before the following. `resume` tries again.
+    /// A disk with the stop policy had an I/O error ([`Status::io_error`]). Takes precedence over the reasons below.
+    /// `resume` retries.
     IoError,
-    /// The guest is being saved, or was; [`Status::saving`] says which. Goes before the following.
+    /// The guest is being saved or was saved ([`Status::saving`]). Takes precedence over the reasons below.
     Saved,
-    /// The guest has not been given to this process yet, or not been told to run; [`Status::incoming`] says which. Goes before
-    /// the following.
+    /// The incoming guest is not loaded yet, or is waiting for `run` ([`Status::incoming`]). Takes precedence over the
+    /// reasons below.
     Incoming,
-    /// The guest panicked, and the configuration says to pause it then. Goes before `requested`, and ends with `resume`.
+    /// The guest panicked, and the configured action is to pause. Takes precedence over `requested`; cleared by
+    /// `resume`.
     GuestPanicked,
-    /// The guest's watchdog ran out, likewise.
+    /// The guest's watchdog expired. Behaves like `guest_panicked`.
     Watchdog,
 }
 
-/// What a guest's kernel reports at its end.
+/// The kind of panic that a guest kernel reports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum PanicKind {
-    /// It has panicked, and stays where it is or restarts by itself.
+    /// The kernel halts or reboots by itself.
     Panicked,
-    /// It has panicked, and its crash kernel takes over to write a dump. Never a reason to stop it.
+    /// A crash kernel is writing a dump. Never a reason to stop the guest.
     CrashKernel,
 }
 
-/// How far a save is.
+/// State of a save.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum SaveState {
     Saving,
-    /// All of it was handed over.
+    /// The whole state was sent.
     Saved,
-    /// [`SaveStatus::error`] says why.
+    /// [`SaveStatus::error`] has the cause.
     Failed,
 }
 
-/// The save that is under way, or was the last one.
+/// The current or most recent save.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SaveStatus {
     pub state: SaveState,
@@ -527,28 +550,28 @@ pub struct SaveStatus {
     pub migration: Option<u64>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
-    /// Pages of 4 KiB that the guest has, that were looked at, and that had anything in them.
+    /// Counts of 4 KiB pages: in total, scanned, and non-zero.
     pub pages_total: u64,
     pub pages_done: u64,
     pub pages_sent: u64,
     pub bytes_sent: u64,
-    /// Of a live copy: 1 is the pass over all memory. 0 where the guest stood from the beginning.
+    /// Pre-copy round; 1 is the pass over all memory. 0 if the save is not live.
     #[serde(default)]
     pub round: u64,
-    /// Guest memory that is still to be sent, as far as it is known.
+    /// Guest memory known to remain unsent.
     #[serde(default)]
     pub remaining_bytes: u64,
-    /// How fast the guest wrote to its memory in the last round.
+    /// The guest's dirty rate in the last round.
     #[serde(default)]
     pub dirty_bytes_per_second: u64,
-    /// The share of time for which the vCPUs are kept from running, so that the copy can catch up; at last, for a guest that stands.
+    /// vCPU throttling that lets the copy converge. Keeps its last value once the guest is paused.
     #[serde(default)]
     pub throttle_percent: u8,
-    /// Of a live copy: from the order to stop until the guest stood, its disks were flushed and its devices read. The last of its memory
-    /// follows. 0 before that.
+    /// Live migration only: time from the stop request until the vCPUs were paused, the disks flushed and the device
+    /// state read. The remaining memory follows. 0 until then.
     #[serde(default)]
     pub settled_us: u64,
-    /// From the order to stop to the last byte. 0 before that.
+    /// Time from the stop request to the last byte. 0 until then.
     #[serde(default)]
     pub downtime_us: u64,
 }
@@ -556,28 +579,28 @@ pub struct SaveStatus {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum IncomingState {
-    /// For `restore_attach`.
+    /// Waiting for `restore_attach`.
     Waiting,
     Loading,
-    /// For `run`.
+    /// Waiting for `run`.
     Loaded,
 }
 
-/// The guest that comes. Gone once it runs.
+/// Progress of an incoming guest. Absent once it runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IncomingStatus {
     pub state: IncomingState,
     pub bytes_received: u64,
 }
 
-/// What a guest was paused for by a disk.
+/// The disk error that paused a guest.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DiskFault {
     /// The disk's id.
     pub disk: String,
-    /// The request and the error, in words.
+    /// Description of the request and the error.
     pub what: String,
-    /// There is no space left: the usual reason, and one that more space ends.
+    /// The storage is full. This is the usual cause, and adding space fixes it.
     pub no_space: bool,
 }
 
@@ -600,17 +623,17 @@ pub struct Status {
     pub vcpus: u16,
     /// From the start of the process to the guest's write to the boot-timer port.
     pub boot_time_us: Option<u64>,
-    /// Resident memory of this process that is not guest RAM; measured at most every half minute.
+    /// Resident memory of this process, excluding guest RAM. Measured at most every 30 seconds.
     pub overhead_bytes: Option<u64>,
-    /// How often the guest was reset in this process.
+    /// Number of guest resets in this process.
     pub resets: u64,
-    /// The guest has not run yet: its machine is being made, and may turn out to be impossible.
+    /// The guest has not run yet: the machine is being built, which may still fail.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub starting: bool,
-    /// A program in the guest has the agent's port open. False from a vmm of protocol version 1.
+    /// A guest process has the agent port open. Always false in protocol version 1.
     #[serde(default)]
     pub agent_open: bool,
-    /// Present while an I/O error holds the guest.
+    /// Present while the guest is paused by an I/O error.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub io_error: Option<DiskFault>,
     /// Present from `save_attach` to `resume`.
@@ -622,28 +645,29 @@ pub struct Status {
     /// Present when the guest's kernel has panicked since it last started.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub panic: Option<PanicKind>,
-    /// How often it panicked in this process.
+    /// Number of guest panics in this process.
     #[serde(default)]
     pub panics: u64,
-    /// How often its watchdog ran out in this process.
+    /// Number of watchdog expirations in this process.
     #[serde(default)]
     pub watchdog_expired: u64,
-    /// Disks and network cards, by slot. Empty from a vmm of protocol version 2.
+    /// Disks and NICs, by slot. Empty in protocol version 2.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub devices: Vec<DeviceStatus>,
-    /// Disks that cannot be opened before their files are handed over.
+    /// Disks that are waiting for `disk_files`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub files_wanted: Vec<String>,
-    /// What was put into the CD-ROM drives last, by their ids. A guest may have ejected it since.
+    /// The medium last inserted into each CD-ROM drive, by drive id. The guest may have ejected it since.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub media: BTreeMap<String, Option<String>>,
-    /// Drives that are empty because the guest has ejected what was put into them.
+    /// Drives whose medium the guest has ejected.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub ejected: BTreeSet<String>,
     /// Present from `close_disks` until they are open again.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub switch: Option<SwitchStatus>,
-    /// How far each qcow2 image was written since it was opened, or was to be: one on a device has to grow in time.
+    /// Highest offset written or attempted in each qcow2 image since it was opened. Used to extend images on block
+    /// devices in time.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub written: BTreeMap<String, u64>,
 }
@@ -651,9 +675,9 @@ pub struct Status {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SwitchStatus {
     pub state: SwitchState,
-    /// Those that need files.
+    /// Disks that need files.
     pub disks: Vec<String>,
-    /// Of the last closing or opening.
+    /// Error of the last close or open.
     pub failure: Option<String>,
 }
 

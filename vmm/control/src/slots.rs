@@ -1,18 +1,18 @@
-//! The slots of a guest that disks and network cards may name for themselves.
+//! PCI slots for disks and NICs.
 //!
-//! A slot is a PCI address that the guest sees. Disks without a slot of their own take the first that are free, network cards the last;
-//! so a definition that never changes needs no slots, and one whose devices come and go keeps those that the vmm has answered.
+//! A slot is a guest-visible PCI address. Disks without an explicit slot get the first free slots, NICs the last. A
+//! definition that never changes therefore needs no slots; with hot plug, it stores the slots that the VMM returned.
 
 use std::collections::BTreeMap;
 
 use crate::config::{ConfigError, MAX_DISKS_AND_NICS, invalid};
 use crate::device::DeviceConfig;
 
-/// Slot 0 is the console's.
+/// Slot 0 is reserved for the console.
 pub const FIRST_SLOT: u8 = 1;
 pub const LAST_SLOT: u8 = MAX_DISKS_AND_NICS as u8;
 
-/// Ranges and collisions of the slots that are named.
+/// Checks that explicit slots are in range and unique.
 pub(crate) fn check(devices: impl Iterator<Item = DeviceConfig>) -> Result<(), ConfigError> {
     let (mut taken, mut counts) = (BTreeMap::new(), BTreeMap::new());
     for device in devices {
@@ -26,7 +26,7 @@ pub(crate) fn check(devices: impl Iterator<Item = DeviceConfig>) -> Result<(), C
             return Err(invalid(field, format!("must be {FIRST_SLOT} to {LAST_SLOT}")));
         }
         if let Some(other) = taken.get(&slot) {
-            return Err(invalid(field, format!("slot {slot} is that of {other} already")));
+            return Err(invalid(field, format!("slot {slot} is already used by {other}")));
         }
         taken.insert(slot, field);
     }
@@ -67,7 +67,7 @@ mod tests {
     }
 
     #[test]
-    fn a_configuration_without_slots_is_written_as_before() {
+    fn unset_slots_are_not_serialized() {
         assert!(!serde_json::to_string(&(disk(None), nic(None))).unwrap().contains("slot"));
     }
 }

@@ -1,19 +1,20 @@
-//! What UEFI firmware keeps of a guest: boot entries and other variables, in a file or device of their own.
+//! The UEFI variable store: a guest's boot entries and other variables, in a dedicated file or device.
 //!
-//! The firmware writes them as into flash memory, byte after byte, and repairs on its next start what it had to leave half done. So a host that loses
-//! its power may leave any whole state of that memory, and no mixture of two. The file has room for two images, each with a seal behind it, and the
-//! older one is written over:
+//! The firmware writes the store like flash memory, byte by byte, and repairs incomplete updates at its next start.
+//! After a host power failure, any past state of the flash is therefore valid, but a mixture of two states is not. The
+//! file holds two images, each followed by a trailer, and a write replaces the older one:
 //!
 //! ```text
 //! 0x00_0000  image of even generations, 528 KiB      0x08_5000  image of odd generations
-//! 0x08_4000  its seal, 4 KiB                         0x10_9000  its seal
-//! seal: "QUORVARS" | generation u64 | xxh64 of the image and the generation u64, little endian
+//! 0x08_4000  its trailer, 4 KiB                      0x10_9000  its trailer
+//! trailer: "QUORVARS" | generation u64 | xxh64 of the image and the generation u64, little endian
 //! ```
 //!
-//! Behind them is what the guest's TPM keeps, where it has one ([`tpm`]).
+//! The TPM state follows, if the guest has a TPM ([`tpm`]).
 //!
-//! A first image without a seal is generation 0. So a file of QEMU, libvirt or Proxmox VE is taken as it is, and grows with the first change. An empty
-//! file, or a device with nothing but zeros in that place, is a guest's that has no variables yet.
+//! A first image without a trailer is generation 0, so a file from QEMU, libvirt or Proxmox VE works unmodified and
+//! grows on the first change. An empty file, or a device with only zeros in this area, means that the guest has no
+//! variables yet.
 
 mod tpm;
 
@@ -26,20 +27,20 @@ use xxhash_rust::xxh64::Xxh64;
 
 pub use tpm::MAX_TPM_BYTES;
 
-/// The variables of OVMF's builds of 4 MiB.
+/// Size of the variable store in 4 MiB builds of OVMF.
 pub const IMAGE_BYTES: usize = 0x8_4000;
 pub const BLOCK_BYTES: usize = 4096;
 pub const BLOCKS: usize = IMAGE_BYTES / BLOCK_BYTES;
 const SLOT_BYTES: u64 = IMAGE_BYTES as u64 + BLOCK_BYTES as u64;
-/// That a device must have.
+/// Minimum size of a block device.
 pub const FILE_BYTES: u64 = 2 * SLOT_BYTES;
 
-const SEAL: &[u8; 8] = b"QUORVARS";
-const SEAL_BYTES: usize = 24;
-/// In the header of a firmware volume (UEFI Platform Initialization, volume 3): its length, and its signature.
+const TRAILER_MAGIC: &[u8; 8] = b"QUORVARS";
+const TRAILER_BYTES: usize = 24;
+/// Offsets of the length and the signature in a firmware volume header (UEFI Platform Initialization, volume 3).
 const VOLUME_LENGTH: usize = 0x20;
 const VOLUME_SIGNATURE: (usize, &[u8]) = (0x28, b"_FVH");
-/// Of builds of 2 MiB.
+/// Size of the variable store in 2 MiB builds.
 const OLD_VOLUME_BYTES: u64 = 0x2_0000;
 const QCOW2: &[u8] = b"QFI\xfb";
 
@@ -47,66 +48,71 @@ const QCOW2: &[u8] = b"QFI\xfb";
 pub enum VariablesError {
     #[error("cannot read or write the UEFI variables")]
     Io(#[from] io::Error),
-    #[error("it holds something else than UEFI variables; name another place")]
+    #[error("it does not contain UEFI variables; specify another path")]
     NotThey,
     #[error(
-        "it holds something else than UEFI variables; if nobody needs that any more, clear the device with `blkdiscard -z` or `dd if=/dev/zero bs=1M count=2`, and start the guest again"
+        "it does not contain UEFI variables; if its data is no longer needed, clear the device with `blkdiscard -z` \
+         or `dd if=/dev/zero bs=1M count=2`, and start the guest again"
     )]
     NotTheyOnDevice,
-    #[error("it is a qcow2 image, and UEFI variables are kept raw; `qemu-img convert -O raw` makes that of it")]
+    #[error("it is a qcow2 image, but UEFI variables must be raw; convert it with `qemu-img convert -O raw`")]
     Qcow2,
     #[error(
-        "it holds variables of firmware of 2 MiB, which that of 4 MiB cannot read; empty the file (`truncate -s 0`), and the guest starts with new ones"
+        "it contains variables for 2 MiB firmware, which 4 MiB firmware cannot read; empty the file (`truncate -s \
+         0`) to start the guest with new variables"
     )]
     OldFirmware,
     #[error(
-        "both of its copies are damaged; clear them (`dd if=/dev/zero bs=4k count=266 conv=notrunc of=` and its path), and the guest starts with new ones, and with the TPM that it had"
+        "both copies of the UEFI variables are damaged; clear them (`dd if=/dev/zero bs=4k count=266 conv=notrunc \
+         of=PATH`) to start the guest with new variables and its existing TPM state"
     )]
     Damaged,
-    #[error("it has {bytes} bytes, and {needed} are needed")]
+    #[error("its size is {bytes} bytes, but {needed} are required")]
     TooSmall { bytes: u64, needed: u64 },
     #[error(
-        "both copies of what the guest's TPM keeps are damaged; bring the file back from a backup, or clear them (`dd if=/dev/zero bs=4k seek=266 count=128 conv=notrunc of=` and its path), and the guest starts with a new TPM, which opens no disk that was locked with the old one"
+        "both copies of the TPM state are damaged; restore the file from a backup, or clear them (`dd if=/dev/zero \
+         bs=4k seek=266 count=128 conv=notrunc of=PATH`) to start the guest with a new TPM, which cannot unlock \
+         disks encrypted with the old one"
     )]
     DamagedTpm,
 }
 
-/// The file, and which of its images is the newest.
+/// An open variable store and its current generation.
 #[derive(Debug)]
 pub struct VariableFile {
     file: File,
     generation: u64,
-    /// Of what the TPM keeps, once somebody has asked.
+    /// Generation of the TPM state, once it has been read.
     tpm_generation: Option<u64>,
 }
 
-/// One of the two images, as it is found.
+/// One of the two images, as read from the file.
 enum Copy {
-    Sealed((u64, Vec<u8>)),
-    /// Its seal is that of another image.
+    Valid((u64, Vec<u8>)),
+    /// The trailer does not match the image.
     Damaged,
-    /// It never had a seal.
+    /// The image has no trailer.
     Other(Vec<u8>),
 }
 
 impl Copy {
     fn read(file: &File, number: u64) -> io::Result<Copy> {
-        let mut image = vec![0; IMAGE_BYTES + SEAL_BYTES];
+        let mut image = vec![0; IMAGE_BYTES + TRAILER_BYTES];
         let read = read_at(file, number * SLOT_BYTES, &mut image)?;
-        let seal = image.split_off(IMAGE_BYTES);
-        if !seal.starts_with(SEAL) {
+        let trailer = image.split_off(IMAGE_BYTES);
+        if !trailer.starts_with(TRAILER_MAGIC) {
             image.truncate(read);
             return Ok(Copy::Other(image));
         }
-        let word = |at: usize| u64::from_le_bytes(std::array::from_fn(|byte| seal[at + byte]));
-        let generation = word(8);
-        // The next one has a number too.
-        let is_whole = word(16) == sum(&image, generation) && generation % 2 == number && generation < u64::MAX;
-        Ok(if is_whole { Copy::Sealed((generation, image)) } else { Copy::Damaged })
+        let field_at = |at: usize| u64::from_le_bytes(std::array::from_fn(|byte| trailer[at + byte]));
+        let generation = field_at(8);
+        // The next generation must not overflow.
+        let is_valid = field_at(16) == sum(&image, generation) && generation % 2 == number && generation < u64::MAX;
+        Ok(if is_valid { Copy::Valid((generation, image)) } else { Copy::Damaged })
     }
 }
 
-/// The sum that a seal has.
+/// The checksum stored in a trailer.
 pub fn sum(image: &[u8], generation: u64) -> u64 {
     let mut sum = Xxh64::new(0);
     sum.update(image);
@@ -118,12 +124,12 @@ fn slot_of(generation: u64) -> u64 {
     generation % 2 * SLOT_BYTES
 }
 
-/// Where a disk or a regular file ends.
+/// Size of a block device or regular file.
 fn length(mut file: &File) -> io::Result<u64> {
     file.seek(SeekFrom::End(0))
 }
 
-/// As much as there is.
+/// Reads until the buffer is full or the file ends.
 fn read_at(file: &File, mut at: u64, bytes: &mut [u8]) -> io::Result<usize> {
     let mut done = 0;
     while done < bytes.len() {
@@ -137,7 +143,7 @@ fn read_at(file: &File, mut at: u64, bytes: &mut [u8]) -> io::Result<usize> {
     Ok(done)
 }
 
-/// Whether this is the beginning of the variables of a guest.
+/// Checks that `start` is the beginning of a supported variable store.
 fn check(start: &[u8]) -> Result<(), VariablesError> {
     let (at, signature) = VOLUME_SIGNATURE;
     let field = |at: usize, len: usize| start.get(at..at + len).unwrap_or_default();
@@ -155,7 +161,7 @@ fn check(start: &[u8]) -> Result<(), VariablesError> {
 }
 
 impl VariableFile {
-    /// Finds the newest whole image. `None`: there are no variables yet.
+    /// Loads the newest intact image. Returns `None` for it if there are no variables yet.
     pub fn open(file: File) -> Result<(Self, Option<Vec<u8>>), VariablesError> {
         let bytes = length(&file)?;
         let is_device = !file.metadata()?.is_file();
@@ -173,11 +179,9 @@ impl VariableFile {
     fn newest(file: &File) -> Result<Option<(u64, Vec<u8>)>, VariablesError> {
         let first = Copy::read(file, 0)?;
         let (newest, is_damaged) = match (first, Copy::read(file, 1)?) {
-            (Copy::Sealed(first), Copy::Sealed(second)) => {
-                (Some(if first.0 > second.0 { first } else { second }), false)
-            }
-            (Copy::Sealed(whole), _) | (_, Copy::Sealed(whole)) => (Some(whole), false),
-            // The second was begun, and never finished.
+            (Copy::Valid(first), Copy::Valid(second)) => (Some(if first.0 > second.0 { first } else { second }), false),
+            (Copy::Valid(whole), _) | (_, Copy::Valid(whole)) => (Some(whole), false),
+            // A write of the second image may have been interrupted.
             (Copy::Other(image), other) => match image.iter().all(|byte| *byte == 0) {
                 true => return Ok(None),
                 false => {
@@ -187,41 +191,41 @@ impl VariableFile {
             },
             (Copy::Damaged, _) => (None, true),
         };
-        let refusal = if is_damaged { VariablesError::Damaged } else { VariablesError::NotThey };
-        newest.ok_or(refusal).map(Some)
+        let rejection = if is_damaged { VariablesError::Damaged } else { VariablesError::NotThey };
+        newest.ok_or(rejection).map(Some)
     }
 
-    /// That of the next [`write`](Self::write). Its image has its own place, in turns.
+    /// Generation of the next [`write`](Self::write). Generations alternate between the two slots.
     pub fn next(&self) -> u64 {
         self.generation + 1
     }
 
-    /// Writes an image over the older one: the blocks that differ from what was written two generations before, and the sum of all. When it returns,
-    /// the image stays.
+    /// Overwrites the older image, given the blocks that differ from two generations ago and the checksum of the whole
+    /// image. The image is durable on return.
     pub fn write(&mut self, blocks: &[(usize, Vec<u8>)], sum: u64) -> io::Result<()> {
         let generation = self.next();
         let slot = slot_of(generation);
         for (number, block) in blocks {
             self.file.write_all_at(block, slot + (number * BLOCK_BYTES) as u64)?;
         }
-        let mut seal = vec![0; BLOCK_BYTES];
-        seal[..8].copy_from_slice(SEAL);
-        seal[8..16].copy_from_slice(&generation.to_le_bytes());
-        seal[16..24].copy_from_slice(&sum.to_le_bytes());
-        self.file.write_all_at(&seal, slot + IMAGE_BYTES as u64)?;
+        let mut trailer = vec![0; BLOCK_BYTES];
+        trailer[..8].copy_from_slice(TRAILER_MAGIC);
+        trailer[8..16].copy_from_slice(&generation.to_le_bytes());
+        trailer[16..24].copy_from_slice(&sum.to_le_bytes());
+        self.file.write_all_at(&trailer, slot + IMAGE_BYTES as u64)?;
         self.file.sync_data()?;
         self.generation = generation;
         Ok(())
     }
 
-    /// What the guest's TPM has kept. `None`: it had none so far.
+    /// Reads the TPM state. Returns `None` if none has been written.
     pub fn read_tpm(&mut self) -> Result<Option<Vec<u8>>, VariablesError> {
         let (generation, secrets) = tpm::newest(&self.file)?.unzip();
         self.tpm_generation = Some(generation.unwrap_or(0));
         Ok(secrets)
     }
 
-    /// Writes that over the older copy. When it returns, it stays.
+    /// Overwrites the older copy of the TPM state. It is durable on return.
     pub fn write_tpm(&mut self, secrets: &[u8]) -> io::Result<()> {
         if self.tpm_generation.is_none() {
             self.read_tpm().map_err(io::Error::other)?;
@@ -233,7 +237,7 @@ impl VariableFile {
     }
 }
 
-/// Makes the file of a guest that has none. Whatever is there stays, however late this comes.
+/// Creates the file if it does not exist. Never modifies an existing file, so a delayed call is safe.
 pub fn provide(path: &Path) -> io::Result<()> {
     match OpenOptions::new().write(true).create_new(true).mode(0o600).open(path) {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => Err(error),
@@ -257,13 +261,13 @@ mod tests {
         image
     }
 
-    struct Place(tempfile::TempDir);
+    struct TestStore(tempfile::TempDir);
 
-    impl Place {
+    impl TestStore {
         fn new(content: &[u8]) -> Self {
-            let place = Self(tempfile::tempdir().unwrap());
-            place.fill(content);
-            place
+            let store = Self(tempfile::tempdir().unwrap());
+            store.fill(content);
+            store
         }
 
         fn path(&self) -> PathBuf {
@@ -288,64 +292,65 @@ mod tests {
 
     #[test]
     fn the_newest_variables_are_found() {
-        // A file that was just made, one of another program, a device.
+        // A new file, a file from another hypervisor, and a zeroed device.
         for (content, found) in [(vec![], None), (image(0), Some(image(0))), (vec![0; FILE_BYTES as usize], None)] {
-            let place = Place::new(&content);
-            provide(&place.path()).unwrap();
-            assert!(place.open().unwrap().1 == found, "what is there stays");
+            let store = TestStore::new(&content);
+            provide(&store.path()).unwrap();
+            assert!(store.open().unwrap().1 == found, "existing contents are preserved");
             for mark in 1..5 {
-                place.write(mark);
-                assert!(place.open().unwrap().1 == Some(image(mark)));
+                store.write(mark);
+                assert!(store.open().unwrap().1 == Some(image(mark)));
             }
-            assert_eq!(fs::metadata(place.path()).unwrap().len(), FILE_BYTES);
+            assert_eq!(fs::metadata(store.path()).unwrap().len(), FILE_BYTES);
         }
-        let place = Place::new(&[]);
-        fs::remove_file(place.path()).unwrap();
-        provide(&place.path()).unwrap();
-        assert!(place.open().unwrap().1.is_none());
+        let store = TestStore::new(&[]);
+        fs::remove_file(store.path()).unwrap();
+        provide(&store.path()).unwrap();
+        assert!(store.open().unwrap().1.is_none());
     }
 
-    /// Whatever part of a write has reached the storage: the image before, or this one.
+    /// After any partial write, the file holds the previous image or the new one.
     #[test]
-    fn a_write_that_breaks_off_leaves_a_whole_image() {
+    fn torn_write_leaves_an_intact_image() {
         for (content, former) in [(image(0), 0), (image(0), 1), (image(0), 2), (vec![], 3), (vec![], 4)] {
-            let place = Place::new(&content);
-            (1..=former).for_each(|mark| place.write(mark));
-            let before = fs::read(place.path()).unwrap();
-            place.write(9);
-            let after = fs::read(place.path()).unwrap();
+            let store = TestStore::new(&content);
+            (1..=former).for_each(|mark| store.write(mark));
+            let before = fs::read(store.path()).unwrap();
+            store.write(9);
+            let after = fs::read(store.path()).unwrap();
             let old = |at: usize| before.get(at..at + BLOCK_BYTES).unwrap_or(&[0; BLOCK_BYTES]);
             let changed = |at: &usize| *old(*at) != after[*at..at + BLOCK_BYTES];
             let pieces: Vec<usize> = (0..after.len()).step_by(BLOCK_BYTES).filter(changed).collect();
             for missing in &pieces {
                 let mut torn = after.clone();
                 torn[*missing..missing + BLOCK_BYTES].copy_from_slice(old(*missing));
-                place.fill(&torn);
-                assert!(place.open().unwrap().1 == Some(image(former)), "after {former}, without {missing:#x}");
+                store.fill(&torn);
+                assert!(store.open().unwrap().1 == Some(image(former)), "after {former}, without {missing:#x}");
             }
             assert!(!pieces.is_empty());
         }
     }
 
     #[test]
-    fn what_is_no_variables_is_refused_in_words() {
-        let refusal = |content: &[u8]| Place::new(content).open().expect_err("it is not ours").to_string();
-        assert!(refusal(&[7; 9000]).contains("something else than UEFI variables"));
-        assert!(refusal(b"QFI\xfb and more").contains("qemu-img convert"));
-        assert!(refusal(&image(0)[..9000]).contains("something else than UEFI variables"), "it is cut off");
+    fn invalid_store_is_rejected_with_a_reason() {
+        let rejection =
+            |content: &[u8]| TestStore::new(content).open().expect_err("not a valid variable store").to_string();
+        assert!(rejection(&[7; 9000]).contains("does not contain UEFI variables"));
+        assert!(rejection(b"QFI\xfb and more").contains("qemu-img convert"));
+        assert!(rejection(&image(0)[..9000]).contains("does not contain UEFI variables"), "truncated image");
         let mut old = image(0);
         old.truncate(OLD_VOLUME_BYTES as usize);
         old[VOLUME_LENGTH..][..8].copy_from_slice(&OLD_VOLUME_BYTES.to_le_bytes());
-        assert!(refusal(&old).contains("2 MiB"));
+        assert!(rejection(&old).contains("2 MiB"));
         let mut damaged = vec![0xff; FILE_BYTES as usize];
         for slot in [0, SLOT_BYTES as usize] {
-            damaged[slot + IMAGE_BYTES..][..8].copy_from_slice(SEAL);
+            damaged[slot + IMAGE_BYTES..][..8].copy_from_slice(TRAILER_MAGIC);
         }
-        assert!(refusal(&damaged).contains("damaged"));
-        // No generation comes after this one.
+        assert!(rejection(&damaged).contains("damaged"));
+        // The maximum generation has no successor.
         let image = image(0);
-        let last = [&image[..], SEAL, &u64::MAX.to_le_bytes(), &sum(&image, u64::MAX).to_le_bytes()].concat();
+        let last = [&image[..], TRAILER_MAGIC, &u64::MAX.to_le_bytes(), &sum(&image, u64::MAX).to_le_bytes()].concat();
         let second = [&vec![0; SLOT_BYTES as usize][..], &last].concat();
-        assert!(Place::new(&second).open().unwrap().1.is_none());
+        assert!(TestStore::new(&second).open().unwrap().1.is_none());
     }
 }

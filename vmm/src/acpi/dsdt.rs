@@ -18,7 +18,7 @@ use crate::pci::intx;
 
 /// The interface of _OSC for PCI host bridges (PCI Firmware Specification 4.5.1).
 const OSC_PCI_UUID: &str = "33db4d5b-1ff7-401c-9657-7441c03dd766";
-/// "Unrecognized UUID" in the first word of its answer.
+/// The "Unrecognized UUID" bit in the first DWORD of the result.
 const OSC_UNRECOGNIZED: u8 = 4;
 
 pub(super) fn build(machine: &Machine) -> Vec<u8> {
@@ -48,7 +48,8 @@ fn system_bus(machine: &Machine) -> Vec<u8> {
     let windows = ports.into_iter().chain(memory.iter().map(|window| &**window)).collect();
     let windows = bytes_of(&ResourceTemplate::new(windows));
 
-    // Whatever control the guest asks for is its own: hot plug, PME, AER, the capability structures. So the answer is the question.
+    // Grant every control that the guest requests (hot plug, PME, AER, capability structures) by returning the request
+    // unchanged.
     let osc = bytes_of(&Method::new(
         "_OSC".into(),
         4,
@@ -85,7 +86,7 @@ fn system_bus(machine: &Machine) -> Vec<u8> {
         "RTC0".into(),
         vec![&Name::new("_HID".into(), &hid("PNP0B00")), &Name::new("_CRS".into(), &ResourceTemplate::new(resources))],
     ));
-    // The name by which Linux and Windows know the panic port.
+    // The hardware ID that Linux and Windows use for pvpanic.
     let panic = bytes_of(&Device::new(
         "PEVT".into(),
         vec![
@@ -101,7 +102,8 @@ fn system_bus(machine: &Machine) -> Vec<u8> {
     }
     let bridge = bytes_of(&Device::new("ISA_".into(), devices));
 
-    // Ports and memory that no PCI device may be given. Linux trusts ECAM only when something like this holds it.
+    // Motherboard resources, which must not be assigned to PCI devices. Linux uses ECAM only if it is reserved like
+    // this.
     let board = bytes_of(&Device::new(
         "MBRD".into(),
         vec![
@@ -138,7 +140,7 @@ fn system_bus(machine: &Machine) -> Vec<u8> {
     bytes_of(&Scope::new("_SB_".into(), vec![&Raw(host_bridge), &Raw(board), &tpm]))
 }
 
-/// Pin A of every function on bus 0. That of a device behind a port is the port's.
+/// Routes pin A of every function on bus 0. A device behind a root port uses the port's pin.
 fn interrupt_lines() -> Vec<u8> {
     const PIN_A: u8 = 0;
     let routes = (0..32u8).map(|device| {
@@ -162,7 +164,7 @@ fn tpm() -> Vec<u8> {
     ))
 }
 
-/// The controller belongs to the keyboard, and the mouse has only its interrupt, as on a PC.
+/// As on a PC, the keyboard owns the controller's ports and the mouse has only an interrupt.
 fn keyboard_and_mouse() -> Vec<u8> {
     let device = |name: &str, hid: &str, resources: Vec<&dyn Aml>| {
         let (hid, resources) = (EISAName::new(hid), ResourceTemplate::new(resources));
@@ -177,8 +179,8 @@ fn keyboard_and_mouse() -> Vec<u8> {
     [keyboard, device("MOU_", "PNP0F13", vec![&interrupt(GSI_MOUSE)])].concat()
 }
 
-/// Where the generation of the VM is, and the event that says that it changed (Microsoft, "Virtual Machine Generation ID"): guests know
-/// the device by its compatible id.
+/// The VM generation ID device and its change event (Microsoft, "Virtual Machine Generation ID"). Guests match the
+/// device by its compatible ID.
 fn generation(page: u64) -> Vec<u8> {
     let device = bytes_of(&Device::new(
         "VGEN".into(),

@@ -1,8 +1,8 @@
-//! The ACPI tables: full hardware ACPI as on Q35, with the fixed power button and the PM timer at PMBASE and the SCI on GSI 9, so that a stock
-//! kernel's button driver works and firmware finds what it expects.
+//! ACPI tables: full hardware ACPI as on Q35, with the fixed power button, the PM timer at PMBASE and the SCI on GSI 9,
+//! so that a stock kernel's button driver and stock firmware work.
 //!
-//! [`Tables`] are in one piece that can lie anywhere. [`write`] lays them out from [`TABLES_START`] for a kernel that is loaded directly, and returns
-//! where the RSDP is; firmware places them itself (`crate::firmware`). [`dsdt`] holds the AML.
+//! [`Tables`] is one relocatable blob. For direct kernel boot, [`write`] places it at [`TABLES_START`] and returns the
+//! RSDP address; firmware places it itself (`crate::firmware`). [`dsdt`] holds the AML.
 
 mod dsdt;
 mod tables;
@@ -22,7 +22,7 @@ use crate::memory::GuestMemory;
 const OEM_ID: [u8; 6] = *b"QUORAT";
 const OEM_TABLE_ID: [u8; 8] = *b"QDIRECT1";
 const OEM_REVISION: u32 = 1;
-/// What Linux asks of the FACS; good for the others.
+/// The alignment that Linux requires of the FACS; used for all tables.
 const ALIGN: usize = 64;
 
 #[derive(Debug, thiserror::Error)]
@@ -39,28 +39,28 @@ fn bytes_of(table: &dyn Aml) -> Vec<u8> {
     bytes
 }
 
-/// What the tables say about this guest's machine.
+/// The machine properties that the tables describe.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Machine {
     pub vcpus: u16,
     pub cpu: CpuConfig,
-    /// The highest PCI bus, behind the last root port. Linux probes every bus up to it, device by device: naming all 256 costs
-    /// 8000 exits, which was a third of the boot time in the lab.
+    /// The highest PCI bus, behind the last root port. Linux probes every device on every bus up to this one: declaring
+    /// all 256 costs 8000 exits, which was a third of the measured boot time.
     pub last_bus: u8,
     pub ecam: u64,
-    /// Where PCI devices may be.
+    /// Memory windows for PCI devices.
     pub windows: Vec<Window>,
-    /// The page of the VM's generation.
+    /// Address of the VM generation ID page.
     pub generation: u64,
-    /// Keyboard, mouse and VGA; and a clock that interrupts.
+    /// The machine has a keyboard, a mouse, VGA and an RTC interrupt.
     pub has_screen: bool,
     pub has_tpm: bool,
-    /// PCI functions with interrupt lines.
+    /// PCI functions use INTx lines.
     pub has_lines: bool,
 }
 
 impl Machine {
-    /// Of a guest whose PCI bus is as the machine type has it.
+    /// The machine for direct kernel boot, with the machine type's fixed PCI layout.
     pub fn direct(layout: &Layout, vcpus: u16, cpu: CpuConfig, last_bus: u8) -> Self {
         let windows = vec![layout.mmio32(), layout.mmio64()];
         let (ecam, generation) = (ECAM_BASE, layout.generation());
@@ -68,7 +68,7 @@ impl Machine {
     }
 }
 
-/// Where a table names another one, by its place in [`Tables::bytes`].
+/// A pointer to another table, located by its offset in [`Tables::bytes`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Pointer {
     pub at: usize,
@@ -76,21 +76,21 @@ pub struct Pointer {
     pub bytes: u8,
 }
 
-/// All tables but the RSDP, one after the other.
+/// All tables except the RSDP, concatenated.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Tables {
     pub bytes: Vec<u8>,
     pub pointers: Vec<Pointer>,
-    /// Those that have a checksum, which is zero here.
+    /// Ranges of the tables that have a checksum. The checksum fields are zero until relocation.
     pub summed: Vec<Range<usize>>,
     pub xsdt: u64,
-    /// The tables that the XSDT names.
-    named: Vec<u64>,
+    /// Offsets of the tables that the XSDT lists.
+    xsdt_entries: Vec<u64>,
 }
 
-/// Of every table that has one.
+/// Offset of the checksum in a table header.
 pub const CHECKSUM: usize = 9;
-/// Of the RSDP: its pointers, and its two checksums with what they are over.
+/// The RSDP's pointers, and the offset and covered length of its two checksums.
 pub const RSDP_RSDT: Pointer = Pointer { at: 16, bytes: 4 };
 pub const RSDP_XSDT: Pointer = Pointer { at: 24, bytes: 8 };
 pub const RSDP_SUMS: [(usize, usize); 2] = [(8, 20), (32, 36)];
@@ -110,7 +110,7 @@ impl Tables {
         for (table, pointers) in always.into_iter().chain(tpm) {
             let at = tables.add(&table, pointers);
             xsdt.add_entry(at);
-            tables.named.push(at);
+            tables.xsdt_entries.push(at);
         }
         let xsdt = bytes_of(&xsdt);
         let entries: Vec<Pointer> = (36..xsdt.len()).step_by(8).map(|at| Pointer { at, bytes: 8 }).collect();
@@ -118,12 +118,12 @@ impl Tables {
         tables
     }
 
-    /// Adds the list that old systems read, and boot loaders. Returns its place.
+    /// Adds the RSDT, for older systems and boot loaders. Returns its offset.
     pub fn add_rsdt(&mut self) -> u64 {
         let mut table = Sdt::new(*b"RSDT", 36, 1, OEM_ID, OEM_TABLE_ID, OEM_REVISION);
-        self.named.iter().for_each(|at| table.append_slice(&(*at as u32).to_le_bytes()));
+        self.xsdt_entries.iter().for_each(|at| table.append_slice(&(*at as u32).to_le_bytes()));
         let entries: Vec<Pointer> =
-            (0..self.named.len()).map(|entry| Pointer { at: 36 + 4 * entry, bytes: 4 }).collect();
+            (0..self.xsdt_entries.len()).map(|entry| Pointer { at: 36 + 4 * entry, bytes: 4 }).collect();
         self.add(table.as_slice(), &entries)
     }
 
@@ -143,7 +143,7 @@ impl Tables {
         at
     }
 
-    /// As they are at an address.
+    /// Relocates the tables to `address` and computes their checksums.
     fn at(mut self, address: u64) -> Vec<u8> {
         for Pointer { at, bytes } in self.pointers {
             let field = &mut self.bytes[at..at + usize::from(bytes)];
@@ -160,7 +160,7 @@ impl Tables {
     }
 }
 
-/// What leads to all tables.
+/// Builds the RSDP, which points to the XSDT.
 pub fn rsdp(xsdt: u64) -> Vec<u8> {
     bytes_of(&Rsdp::new(OEM_ID, xsdt))
 }
@@ -208,7 +208,7 @@ mod tests {
         bytes
     }
 
-    /// Guests of `q-direct-1` have these bytes for good.
+    /// These bytes are part of the `q-direct-1` guest ABI.
     #[test]
     fn the_tables_of_a_machine_type_never_change() {
         let layout = Layout::new(3 << 30, 64 << 30);
@@ -248,7 +248,7 @@ mod tests {
         let has = |bytes: &[u8]| dsdt.windows(bytes.len()).any(|window| window == bytes);
         assert!(has(b"_HID\x0dQEMU0001\0"), "the panic port");
         assert!(has(b"_CID\x0dVM_Gen_Counter\0") && has(b"_E05"));
-        // Name ADDR, a package of two: a double word, and zero.
+        // Name ADDR, a package of a DWORD and zero.
         assert!(has(b"\x08ADDR\x12\x08\x02\x0c\x00\xf0\x0e\x00\x00"));
         // Notify(\\_SB.VGEN, 0x80).
         assert!(has(b"\x86\\\x2e_SB_VGEN\x0a\x80"));

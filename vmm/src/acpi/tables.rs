@@ -13,7 +13,8 @@ use crate::devices::legacy::reset::RESET_VALUE;
 use crate::devices::tpm;
 use crate::machine::layout::{GSI_SCI, IOAPIC_BASE, LAPIC_BASE, PORT_PM_BASE, PORT_RESET};
 
-/// There are legacy devices (COM1), and PCIe has no ASPM to switch. Without a screen there is no keyboard controller to wait for: it only resets.
+/// IA-PC boot flags: legacy devices exist (COM1), and ASPM is unsupported. Without a graphical console, the keyboard
+/// controller only implements reset and must not be probed.
 const BOOT_ARCH_LEGACY_DEVICES: u16 = 1 << 0;
 const BOOT_ARCH_8042: u16 = 1 << 1;
 const BOOT_ARCH_NO_VGA: u16 = 1 << 2;
@@ -27,7 +28,7 @@ fn io_block(port: u16, bytes: u8, access: AccessSize) -> GAS {
     GAS::new(AddressSpace::SystemIo, bytes * 8, 0, access, u64::from(port))
 }
 
-/// The FACS, and the DSDT in both forms.
+/// Pointers to the FACS and to the DSDT (32-bit and 64-bit).
 pub(super) const FADT_POINTERS: [Pointer; 3] =
     [Pointer { at: 36, bytes: 4 }, Pointer { at: 40, bytes: 4 }, Pointer { at: 140, bytes: 8 }];
 
@@ -37,7 +38,8 @@ pub(super) fn fadt(facs: u64, dsdt: u64, has_screen: bool) -> Vec<u8> {
     let timer = PORT_PM_BASE + pm::PM_TIMER;
     let gpe = PORT_PM_BASE + pm::GPE0;
 
-    // The fixed power button is there because its flag is *not* set; a sleep button is not there because its flag is.
+    // The flags are inverted: a clear flag means that the fixed power button exists, and the set flag means no fixed
+    // sleep button.
     let mut table = FADTBuilder::new(OEM_ID, OEM_TABLE_ID, OEM_REVISION)
         .preferred_pm_profile(PmProfile::EnterpriseServer)
         .flag(Flags::Wbinvd)
@@ -45,7 +47,7 @@ pub(super) fn fadt(facs: u64, dsdt: u64, has_screen: bool) -> Vec<u8> {
         .flag(Flags::SlpButton)
         .flag(Flags::TmrValExt)
         .flag(Flags::ResetRegSup);
-    // Both forms of each address, equal: ACPICA warns when they differ.
+    // The 32-bit and 64-bit addresses must match, or ACPICA warns.
     table.firmware_ctrl = (facs as u32).into();
     table.dsdt = (dsdt as u32).into();
     table.x_dsdt = dsdt.into();
@@ -62,7 +64,7 @@ pub(super) fn fadt(facs: u64, dsdt: u64, has_screen: bool) -> Vec<u8> {
     table.gpe0_blk = u32::from(gpe).into();
     table.gpe0_blk_len = pm::GPE0_LEN;
     table.x_gpe0_blk = io_block(gpe, pm::GPE0_LEN, AccessSize::ByteAccess);
-    // Above these the processor has no such C-state.
+    // These latencies mark C2 and C3 as unsupported.
     table.p_lvl2_lat = 0xfff.into();
     table.p_lvl3_lat = 0xfff.into();
     table.century = crate::devices::legacy::rtc::CENTURY;
@@ -80,17 +82,17 @@ const TYPE_OVERRIDE: u8 = 2;
 const TYPE_LOCAL_NMI: u8 = 4;
 const ENABLED: u32 = 1;
 /// Interrupt flags: polarity in bits 0-1, trigger in bits 2-3.
-const AS_THE_BUS: u16 = 0;
+const CONFORMS_TO_BUS: u16 = 0;
 const LEVEL_HIGH: u16 = 0b1101;
-const ALL_PROCESSORS: u8 = 0xff;
+const ALL_CPUS: u8 = 0xff;
 
-/// Processors, the I/O APIC, and the two lines that are not as on an ISA bus: the timer on pin 2, the SCI level triggered.
+/// CPUs, the I/O APIC, and two ISA overrides: the timer is on pin 2, and the SCI is level-triggered.
 pub(super) fn madt(vcpus: u16, cpu: CpuConfig) -> Vec<u8> {
     let mut table = Sdt::new(*b"APIC", 36, 5, OEM_ID, OEM_TABLE_ID, OEM_REVISION);
     let mut body = Vec::new();
     body.extend((LAPIC_BASE as u32).to_le_bytes());
     body.extend(MADT_PCAT_COMPAT.to_le_bytes());
-    // MAX_VCPUS and MAX_APIC_ID are 254, so that each has an 8-bit APIC id and 255 stays the broadcast.
+    // MAX_VCPUS and MAX_APIC_ID are 254, so every vCPU has an 8-bit APIC ID and 255 remains the broadcast ID.
     for vcpu in 0..vcpus {
         body.extend([TYPE_LOCAL_APIC, 8, vcpu as u8, cpu.apic_id(vcpu) as u8]);
         body.extend(ENABLED.to_le_bytes());
@@ -98,12 +100,12 @@ pub(super) fn madt(vcpus: u16, cpu: CpuConfig) -> Vec<u8> {
     body.extend([TYPE_IO_APIC, 12, 0, 0]);
     body.extend((IOAPIC_BASE as u32).to_le_bytes());
     body.extend(0u32.to_le_bytes());
-    for (source, gsi, flags) in [(0u8, 2u32, AS_THE_BUS), (GSI_SCI as u8, GSI_SCI, LEVEL_HIGH)] {
+    for (source, gsi, flags) in [(0u8, 2u32, CONFORMS_TO_BUS), (GSI_SCI as u8, GSI_SCI, LEVEL_HIGH)] {
         body.extend([TYPE_OVERRIDE, 10, 0, source]);
         body.extend(gsi.to_le_bytes());
         body.extend(flags.to_le_bytes());
     }
-    body.extend([TYPE_LOCAL_NMI, 6, ALL_PROCESSORS, 0, 0, 1]);
+    body.extend([TYPE_LOCAL_NMI, 6, ALL_CPUS, 0, 0, 1]);
     table.append_slice(&body);
     table.as_slice().to_vec()
 }
@@ -114,13 +116,13 @@ pub(super) fn mcfg(ecam: u64, last_bus: u8) -> Vec<u8> {
     bytes_of(&table)
 }
 
-/// "Through the command response buffer", to which no more words belong.
+/// Start method "Command Response Buffer", which has no parameters.
 const TPM_START_BY_CRB: u32 = 7;
 
-/// Where drivers find the TPM (TCG ACPI Specification, 8.3).
+/// The TPM2 table (TCG ACPI Specification, 8.3).
 pub(super) fn tpm2() -> Vec<u8> {
     let mut table = Sdt::new(*b"TPM2", 36, 4, OEM_ID, OEM_TABLE_ID, OEM_REVISION);
-    // Of a client, not of a server; then what is reserved.
+    // Platform class (client) and a reserved field.
     table.append_slice(&[0; 4]);
     table.append_slice(&tpm::CONTROL_AREA.to_le_bytes());
     table.append_slice(&TPM_START_BY_CRB.to_le_bytes());
@@ -135,13 +137,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn processors_have_the_ids_of_their_places() {
+    fn apic_ids_follow_the_topology() {
         let table = madt(6, CpuConfig { model: CpuModel::Host, sockets: 2, cores: 3, threads: 1 });
-        let processors: Vec<_> = table[44..]
+        let cpus: Vec<_> = table[44..]
             .chunks(8)
             .take_while(|entry| entry[0] == TYPE_LOCAL_APIC)
             .map(|entry| (entry[2], entry[3]))
             .collect();
-        assert_eq!(processors, [(0, 0), (1, 1), (2, 2), (3, 4), (4, 5), (5, 6)]);
+        assert_eq!(cpus, [(0, 0), (1, 1), (2, 2), (3, 4), (4, 5), (5, 6)]);
     }
 }

@@ -1,5 +1,5 @@
-//! The Linux boot protocol in its 64-bit form: a bzImage's protected-mode part is placed where it wants to be, and
-//! the zero page tells the rest (Documentation/arch/x86/boot.rst, zero-page.rst).
+//! The 64-bit Linux boot protocol: loads a bzImage's protected-mode kernel at its preferred address and fills in the
+//! zero page (Documentation/arch/x86/boot.rst, zero-page.rst).
 
 use std::os::unix::fs::FileExt;
 
@@ -12,19 +12,19 @@ use crate::memory::GuestMemory;
 
 const HEADER_OFFSET: u64 = 0x1f1;
 const HEADER_MAGIC: u32 = 0x5372_6448;
-/// 2.12 added `xloadflags`, which says whether there is a 64-bit entry. Linux 3.8.
+/// Protocol 2.12 (Linux 3.8) added `xloadflags`, which indicates a 64-bit entry point.
 const MIN_VERSION: u16 = 0x020c;
 const XLF_KERNEL_64: u16 = 1;
 /// The 64-bit entry is this far into the protected-mode part.
 const ENTRY_64_OFFSET: u64 = 0x200;
-/// No loader of the registry's.
+/// The loader type for a boot loader without an assigned ID.
 const LOADER_UNDEFINED: u8 = 0xff;
 const BOOT_FLAG: u16 = 0xaa55;
 
 /// A bzImage in guest memory.
 pub(super) struct BzImage {
     pub entry: u64,
-    /// End of what the kernel uses until it has its own memory map.
+    /// End of the memory that the kernel uses before it has read the memory map.
     pub end: u64,
     /// Last address that an initrd may use.
     pub initrd_max: u64,
@@ -32,17 +32,17 @@ pub(super) struct BzImage {
 }
 
 pub(super) fn load_bzimage(memory: &GuestMemory, layout: &Layout, kernel: &BootFile) -> Result<BzImage, BootError> {
-    let refuse = |why: &str| BootError::NotAKernel { path: kernel.path.clone(), why: why.to_owned() };
+    let reject = |why: &str| BootError::NotAKernel { path: kernel.path.clone(), why: why.to_owned() };
     let mut header = setup_header::default();
     kernel
         .file
         .read_exact_at(header.as_mut_slice(), HEADER_OFFSET)
-        .map_err(|_| refuse("it is shorter than a boot sector"))?;
+        .map_err(|_| reject("it is shorter than a boot sector"))?;
     if header.boot_flag != BOOT_FLAG || header.header != HEADER_MAGIC {
-        return Err(refuse("it is neither a bzImage nor an ELF file"));
+        return Err(reject("it is neither a bzImage nor an ELF file"));
     }
     if header.version < MIN_VERSION || header.xloadflags & XLF_KERNEL_64 == 0 {
-        return Err(refuse("it has no 64-bit entry point"));
+        return Err(reject("it has no 64-bit entry point"));
     }
     let setup_sectors = match header.setup_sects {
         0 => 4,
@@ -53,7 +53,7 @@ pub(super) fn load_bzimage(memory: &GuestMemory, layout: &Layout, kernel: &BootF
         .bytes
         .checked_sub(setup_bytes)
         .filter(|bytes| *bytes > ENTRY_64_OFFSET)
-        .ok_or_else(|| refuse("it ends before its protected-mode part"))?;
+        .ok_or_else(|| reject("it ends before its protected-mode part"))?;
     let needed = u64::from(header.init_size).max(image_bytes);
     let address = choose_address(layout, &header, needed)?;
     read_into(memory, kernel, setup_bytes, GuestAddress(address), image_bytes)?;
@@ -65,7 +65,8 @@ pub(super) fn load_bzimage(memory: &GuestMemory, layout: &Layout, kernel: &BootF
     })
 }
 
-/// The preferred address saves the kernel from moving itself; 1 MiB will do for a small guest.
+/// The preferred address spares the kernel a relocation. A small guest falls back to the lowest aligned address from 1
+/// MiB.
 fn choose_address(layout: &Layout, header: &setup_header, needed: u64) -> Result<u64, BootError> {
     let limit = layout.low_ram_end();
     let fits =
@@ -82,7 +83,7 @@ fn choose_address(layout: &Layout, header: &setup_header, needed: u64) -> Result
     }
 }
 
-/// The header that a boot loader makes up for a kernel that has none.
+/// Synthesizes a setup header for an ELF kernel.
 pub(super) fn header_for_elf() -> setup_header {
     setup_header { boot_flag: BOOT_FLAG, header: HEADER_MAGIC, kernel_alignment: 0x100_0000, ..Default::default() }
 }
@@ -123,7 +124,7 @@ mod tests {
 
     const MIB: u64 = 1 << 20;
 
-    /// A file that has a bzImage's header and whose code is recognisable.
+    /// A file with a bzImage header and a recognizable payload.
     fn bzimage(change: impl FnOnce(&mut setup_header)) -> tempfile::NamedTempFile {
         let mut header = setup_header {
             setup_sects: 1,
@@ -160,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn a_kernel_goes_where_it_prefers_and_the_zero_page_tells_the_rest() {
+    fn kernel_loads_at_preferred_address_with_zero_page() {
         let mut initrd = tempfile::NamedTempFile::new().unwrap();
         initrd.write_all(&[7; 5000]).unwrap();
         let (entry, memory) = boot(&bzimage(|_| {}), 64 * MIB, Some(&initrd)).unwrap();
@@ -180,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn a_small_guest_takes_a_relocatable_kernel_at_its_lowest_place() {
+    fn small_guest_loads_relocatable_kernel_at_lowest_address() {
         let (entry, _) = boot(&bzimage(|_| {}), 16 * MIB, None).unwrap();
         assert_eq!(entry, Entry::Long { rip: 2 * MIB + 0x200, zero_page: ZERO_PAGE.0 });
         let fixed = bzimage(|h| h.relocatable_kernel = 0);
@@ -188,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_kernel_is_refused_in_words() {
+    fn invalid_kernel_is_rejected() {
         let mut text = tempfile::NamedTempFile::new().unwrap();
         text.write_all(&[b'x'; 4096]).unwrap();
         let old = bzimage(|h| h.version = 0x0200);

@@ -1,10 +1,11 @@
-//! What a guest begins with: [`Boot`] is firmware of its own ([`crate::firmware`]), or a kernel that is put into its RAM, as a boot loader would.
+//! Guest boot: [`Boot`] is either firmware ([`crate::firmware`]) or a kernel that is loaded directly into guest RAM.
 //!
-//! A bzImage is entered in 64-bit mode with a zero page ([`linux`]), an ELF kernel with a PVH note in 32-bit mode with a start info
-//! ([`pvh`]), and an ELF kernel without one in 64-bit mode with a zero page. [`load`] tells which, as an [`Entry`].
+//! A bzImage is entered in 64-bit mode with a zero page ([`linux`]), an ELF kernel with a PVH note in 32-bit mode with
+//! a start info ([`pvh`]), and any other ELF kernel in 64-bit mode with a zero page. [`load`] returns the [`Entry`] to
+//! use.
 //!
-//! All of it goes to fixed places below 1 MiB and to the places that the kernel asks for above; nothing here is kept once
-//! the guest runs. Files are read through descriptors that stay open, so a reset loads what the start has loaded.
+//! Boot data goes to fixed addresses below 1 MiB and to the addresses that the kernel requires above; none of it is
+//! needed once the guest runs. The files stay open, so a reset loads the same files as the first start.
 
 pub mod linux;
 pub mod pvh;
@@ -22,14 +23,14 @@ use crate::firmware::{Firmware, FirmwareError};
 use crate::machine::layout::{HIGH_MEMORY_START, Layout};
 use crate::memory::GuestMemory;
 
-/// Where the pieces go, below the legacy hole. The processor's own tables are in `cpu::regs`.
+/// Boot data addresses, below the legacy hole. The CPU's tables are in `cpu::regs`.
 pub const PVH_START_INFO: GuestAddress = GuestAddress(0x6000);
 pub const PVH_MODULES: GuestAddress = GuestAddress(0x6100);
 pub const PVH_MEMORY_MAP: GuestAddress = GuestAddress(0x6200);
 pub const ZERO_PAGE: GuestAddress = GuestAddress(0x7000);
 pub const CMDLINE: GuestAddress = GuestAddress(0x2_0000);
 
-/// Far above any kernel and initrd in use; a wrong path (a disk, a device) is refused instead of read.
+/// Far above any real kernel or initrd, so that a wrong path (a disk, a device) is rejected instead of read.
 const MAX_KERNEL_BYTES: u64 = 512 << 20;
 const MAX_INITRD_BYTES: u64 = 2 << 30;
 const ELF_MAGIC: [u8; 4] = [0x7f, b'E', b'L', b'F'];
@@ -55,7 +56,7 @@ pub enum BootError {
     Size { what: &'static str, path: PathBuf, bytes: u64, limit: u64 },
     #[error("the kernel {path} cannot be booted: {why}")]
     NotAKernel { path: PathBuf, why: String },
-    #[error("the kernel {path} does not load")]
+    #[error("cannot load the kernel {path}")]
     Load {
         path: PathBuf,
         #[source]
@@ -73,7 +74,7 @@ pub enum BootError {
     },
 }
 
-/// How the boot processor enters the kernel.
+/// How the boot CPU enters the kernel.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Entry {
     /// 64-bit mode, RSI = zero page.
@@ -98,7 +99,7 @@ impl Boot {
     }
 }
 
-/// What to boot directly.
+/// The inputs of a direct kernel boot.
 #[derive(Debug)]
 pub struct BootFiles {
     kernel: BootFile,
@@ -148,7 +149,7 @@ pub struct Initrd {
     pub bytes: u64,
 }
 
-/// Loads everything and returns how to enter it. `rsdp` is where the ACPI tables start.
+/// Loads the kernel, initrd and command line, and returns the entry point. `rsdp` is the address of the ACPI RSDP.
 pub fn load(memory: &GuestMemory, layout: &Layout, files: &BootFiles, rsdp: u64) -> Result<Entry, BootError> {
     let mut magic = [0; 4];
     files.kernel.file.read_exact_at(&mut magic, 0).map_err(files.kernel.read_error())?;
@@ -166,7 +167,7 @@ pub fn load(memory: &GuestMemory, layout: &Layout, files: &BootFiles, rsdp: u64)
 fn load_elf(memory: &GuestMemory, layout: &Layout, files: &BootFiles, rsdp: u64) -> Result<Entry, BootError> {
     let kernel = &files.kernel;
     let mut file = &kernel.file;
-    // The loader checks no segment against the end of RAM but fails to write there, so the guest's memory bounds it.
+    // The loader does not check segments against the end of RAM, but writes beyond it fail.
     let loaded = Elf::load(memory, None, &mut ElfFile(&mut file), Some(GuestAddress(HIGH_MEMORY_START)))
         .map_err(|source| BootError::Load { path: kernel.path.clone(), source })?;
     let initrd = load_initrd(memory, layout, files, loaded.kernel_end, u64::from(u32::MAX))?;
@@ -183,7 +184,7 @@ fn load_elf(memory: &GuestMemory, layout: &Layout, files: &BootFiles, rsdp: u64)
     }
 }
 
-/// The loader wants one value that reads, seeks and reads into guest memory.
+/// The loader needs one type that implements `Read`, `Seek` and `ReadVolatile`.
 struct ElfFile<'a, 'f>(&'a mut &'f File);
 
 impl Read for ElfFile<'_, '_> {
@@ -207,7 +208,7 @@ impl vm_memory::ReadVolatile for ElfFile<'_, '_> {
     }
 }
 
-/// As high as the kernel allows, below 4 GiB, above the kernel.
+/// Loads the initrd above the kernel, at the highest address below 4 GiB that the kernel allows.
 fn load_initrd(
     memory: &GuestMemory,
     layout: &Layout,

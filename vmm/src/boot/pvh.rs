@@ -1,5 +1,5 @@
-//! The PVH boot protocol: an ELF kernel that says so in a note is entered in 32-bit mode with a start info, which lists the
-//! modules (the initrd), the memory map, the command line and ACPI (Xen's docs/misc/pvh).
+//! The PVH boot protocol: an ELF kernel with a PVH note is entered in 32-bit mode with a start info, which lists the
+//! modules (the initrd), the memory map, the command line and the RSDP (Xen's docs/misc/pvh).
 
 use linux_loader::loader::elf::start_info::{hvm_memmap_table_entry, hvm_modlist_entry, hvm_start_info};
 

@@ -1,4 +1,4 @@
-//! `console.log`: written by a thread of its own, so that a log disk that hangs costs log lines and never the guest's time.
+//! Writes `console.log` on a dedicated thread, so that a hung log disk loses output but never delays the guest.
 
 use std::collections::VecDeque;
 use std::fs::{File, OpenOptions};
@@ -33,10 +33,9 @@ impl LogThread {
     pub(super) fn finish(self, shared: &Shared) {
         locked(&shared.log).closing = true;
         shared.log_wake.notify_one();
-        // The buffer is bounded, so the rest is written soon; a hung disk is the only exception, and the process
-        // is about to end then, with or without this thread.
+        // The buffer is bounded, so the join is quick unless the disk hangs, and the process is about to exit anyway.
         if self.thread.join().is_err() {
-            tracing::warn!("the console log's thread ended badly");
+            tracing::warn!("the console log thread panicked");
         }
     }
 }

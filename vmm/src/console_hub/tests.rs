@@ -1,3 +1,5 @@
+//! Tests of console scrollback, slow clients, input focus and log rotation.
+
 use super::*;
 use crate::sync::locked;
 
@@ -11,7 +13,7 @@ fn read_all(client: &ConsoleClient) -> Vec<u8> {
 }
 
 #[test]
-fn a_client_that_attaches_late_sees_the_last_64_kib_and_then_the_rest() {
+fn late_client_gets_scrollback_then_new_output() {
     let hub = ConsoleHub::new();
     let serial = hub.device().unwrap();
     for line in 0..20_000 {
@@ -25,7 +27,7 @@ fn a_client_that_attaches_late_sees_the_last_64_kib_and_then_the_rest() {
 }
 
 #[test]
-fn a_client_that_reads_too_late_goes_on_with_a_whole_line_and_is_told_what_it_missed() {
+fn slow_client_gets_a_drop_count_and_resumes_at_a_line_start() {
     let hub = ConsoleHub::new();
     let serial = hub.device().unwrap();
     let slow = hub.attach().unwrap();
@@ -36,11 +38,11 @@ fn a_client_that_reads_too_late_goes_on_with_a_whole_line_and_is_told_what_it_mi
         serial.write(line(number).as_bytes());
         assert_eq!(read_all(&fast), line(number).as_bytes());
     }
-    let ClientRead::LeftOut(missed) = slow.read(&mut [0; 10]) else { panic!("nothing was left out") };
-    let rest = read_all(&slow);
-    assert_eq!(missed as usize + rest.len(), lines * line(0).len());
-    assert!(rest.len() > SCROLLBACK_BYTES - line(0).len(), "the newest output is kept");
-    assert!(rest.starts_with(line(lines - rest.len() / line(0).len()).as_bytes()));
+    let ClientRead::LeftOut(missed) = slow.read(&mut [0; 10]) else { panic!("expected dropped output") };
+    let remaining = read_all(&slow);
+    assert_eq!(missed as usize + remaining.len(), lines * line(0).len());
+    assert!(remaining.len() > SCROLLBACK_BYTES - line(0).len(), "the newest output is kept");
+    assert!(remaining.starts_with(line(lines - remaining.len() / line(0).len()).as_bytes()));
     assert_eq!(hub.counters().1, missed);
 
     serial.write(b"after\n");
@@ -48,13 +50,13 @@ fn a_client_that_reads_too_late_goes_on_with_a_whole_line_and_is_told_what_it_mi
 }
 
 #[test]
-fn a_reader_who_pauses_under_a_guest_that_prints_without_end_goes_on() {
+fn stalled_client_recovers_under_continuous_output() {
     let hub = ConsoleHub::new();
     let serial = hub.device().unwrap();
     let client = hub.attach().unwrap();
     let (mut near, far) = UnixStream::pair().unwrap();
     let server = std::thread::spawn(move || serve_client(&client, far));
-    // Until the socket and the buffer are full, and more.
+    // Write until the socket and the client buffer overflow.
     while hub.counters().1 == 0 {
         serial.write(&[b'x'; 1000]);
     }
@@ -66,8 +68,8 @@ fn a_reader_who_pauses_under_a_guest_that_prints_without_end_goes_on() {
         assert!(n > 0, "the console was closed");
         seen.extend_from_slice(&buffer[..n]);
     }
-    let words = format!("[{} bytes of console output left out: slow reader]", hub.counters().1);
-    assert!(seen.windows(words.len()).any(|part| part == words.as_bytes()), "{words}");
+    let notice = format!("[{} bytes of console output left out: slow reader]", hub.counters().1);
+    assert!(seen.windows(notice.len()).any(|part| part == notice.as_bytes()), "{notice}");
     drop(near);
     server.join().unwrap().unwrap();
 }
@@ -95,7 +97,7 @@ fn input_reaches_the_device_in_focus_and_is_bounded() {
 }
 
 #[test]
-fn the_keyboard_is_where_the_last_console_is() {
+fn last_console_argument_selects_the_input_device() {
     for (cmdline, is_virtio) in [
         ("", false),
         ("quiet console=ttyS0", false),
@@ -108,7 +110,7 @@ fn the_keyboard_is_where_the_last_console_is() {
 }
 
 #[test]
-fn the_seventeenth_client_is_refused_until_one_leaves() {
+fn seventeenth_client_is_rejected_until_one_leaves() {
     let hub = ConsoleHub::new();
     let mut clients: Vec<_> = (0..MAX_CLIENTS).map(|_| hub.attach().unwrap()).collect();
     assert!(matches!(hub.attach(), Err(ConsoleError::TooManyClients)));
@@ -127,7 +129,7 @@ fn the_log_holds_everything_and_rotates() {
     while written <= LOG_ROTATE_BYTES {
         serial.write(&chunk);
         written += chunk.len() as u64;
-        // The log's buffer is smaller than what is written here: wait until it has taken this part.
+        // The log buffer is smaller than the total written, so wait until it has drained.
         while !locked(&hub.shared.log).bytes.is_empty() {
             std::thread::yield_now();
         }

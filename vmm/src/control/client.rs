@@ -1,5 +1,5 @@
-//! One connection to the control socket: bytes in, lines out, both bounded. Descriptors may come with a line
-//! ([`vmm_control::descriptor`]).
+//! One connection to the control socket, with line framing and bounded buffers in both directions. File descriptors may
+//! accompany a line ([`vmm_control::descriptor`]).
 
 use std::collections::VecDeque;
 use std::io::{self, IoSliceMut, Write};
@@ -11,34 +11,34 @@ use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, ReturnFl
 use vmm_control::descriptor::MAX_DESCRIPTORS;
 use vmm_control::protocol::MAX_LINE_BYTES;
 
-/// Messages with descriptors for lines that are not whole yet: of one that was begun, and of the next one, whose beginning came with the
-/// end of it.
+/// Maximum of descriptor-carrying messages for incomplete lines: one for the current line, and one for the next line,
+/// whose start may be read together with the end of the current one.
 const MAX_MESSAGES: usize = 2;
 
-/// Answers that a client may leave unread. A client that asks and does not read is closed.
+/// Maximum of response bytes that a client may leave unread before it is disconnected.
 const MAX_UNSENT_BYTES: usize = 4 * MAX_LINE_BYTES;
 
 pub(super) struct Client {
     stream: UnixStream,
     received: Vec<u8>,
-    /// Those of a message belong to the line that holds this byte of `received`.
+    /// The descriptors of each message, with the offset in `received` that identifies their line.
     descriptors: VecDeque<(usize, Vec<OwnedFd>)>,
     unsent: Vec<u8>,
 }
 
-/// A line without its end, and what came with it.
+/// A line without its newline, and the descriptors that arrived with it.
 pub(super) type Line = (Vec<u8>, Vec<OwnedFd>);
 
-/// Why a connection ends.
+/// The reason for closing a connection.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ClientError {
     #[error("closed by the peer")]
     HungUp,
     #[error("sent a line longer than {MAX_LINE_BYTES} bytes")]
     LongLine,
-    #[error("sent more descriptors with a line than it can ask for")]
+    #[error("sent more file descriptors than a request can use")]
     Descriptors,
-    #[error("does not read its answers")]
+    #[error("does not read its responses")]
     TooSlow,
     #[error(transparent)]
     Io(#[from] io::Error),
@@ -58,10 +58,10 @@ impl Client {
         !self.unsent.is_empty()
     }
 
-    /// Reads what is there. The kernel ends a read behind the bytes that descriptors came with.
+    /// Reads the available bytes. The kernel ends a read after the bytes that carry descriptors.
     pub(super) fn receive(&mut self) -> Result<(), ClientError> {
         let mut buffer = [0; 4096];
-        // The kernel rounds the room up to that for an even number.
+        // The kernel rounds the buffer size up to an even number of descriptors.
         let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(MAX_DESCRIPTORS))];
         let mut ancillary = RecvAncillaryBuffer::new(&mut space);
         let mut slices = [IoSliceMut::new(&mut buffer)];
@@ -70,36 +70,36 @@ impl Client {
             Err(rustix::io::Errno::WOULDBLOCK | rustix::io::Errno::INTR) => return Ok(()),
             Err(error) => return Err(io::Error::from(error).into()),
         };
-        let came = ancillary.drain().filter_map(|message| match message {
+        let attached = ancillary.drain().filter_map(|message| match message {
             RecvAncillaryMessage::ScmRights(descriptors) => Some(descriptors),
             _ => None,
         });
-        let came: Vec<OwnedFd> = came.flatten().collect();
-        if came.len() > MAX_DESCRIPTORS || got.flags.contains(ReturnFlags::CTRUNC) {
+        let attached: Vec<OwnedFd> = attached.flatten().collect();
+        if attached.len() > MAX_DESCRIPTORS || got.flags.contains(ReturnFlags::CTRUNC) {
             return Err(ClientError::Descriptors);
         }
         if got.bytes == 0 {
             return Err(ClientError::HungUp);
         }
         self.received.extend_from_slice(&buffer[..got.bytes]);
-        if !came.is_empty() {
+        if !attached.is_empty() {
             if self.descriptors.len() == MAX_MESSAGES {
                 return Err(ClientError::Descriptors);
             }
-            self.descriptors.push_back((self.received.len() - 1, came));
+            self.descriptors.push_back((self.received.len() - 1, attached));
         }
         Ok(())
     }
 
-    /// The next whole line.
+    /// Returns the next complete line.
     pub(super) fn next_line(&mut self) -> Result<Option<Line>, ClientError> {
         match self.received.iter().position(|b| *b == b'\n') {
             Some(end) if end <= MAX_LINE_BYTES => {
-                let rest = self.received.split_off(end + 1);
-                let mut line = std::mem::replace(&mut self.received, rest);
+                let remainder = self.received.split_off(end + 1);
+                let mut line = std::mem::replace(&mut self.received, remainder);
                 line.truncate(end);
-                let came = self.descriptors.pop_front_if(|(at, _)| *at <= end);
-                let descriptors = came.map(|(_, descriptors)| descriptors).unwrap_or_default();
+                let attached = self.descriptors.pop_front_if(|(at, _)| *at <= end);
+                let descriptors = attached.map(|(_, descriptors)| descriptors).unwrap_or_default();
                 if self.descriptors.front().is_some_and(|(at, _)| *at <= end) {
                     return Err(ClientError::Descriptors);
                 }
@@ -113,7 +113,7 @@ impl Client {
         }
     }
 
-    /// Queues a line and sends what the socket takes.
+    /// Queues a line and sends as much as the socket accepts.
     pub(super) fn send(&mut self, line: &[u8]) -> Result<(), ClientError> {
         if self.unsent.len() + line.len() > MAX_UNSENT_BYTES {
             return Err(ClientError::TooSlow);
@@ -135,7 +135,7 @@ impl Client {
         Ok(())
     }
 
-    /// The connection, and what was read from it and not used. Only when everything was sent.
+    /// Returns the socket, the unconsumed input and the unsent output.
     pub(super) fn into_stream(self) -> (UnixStream, Vec<u8>, Vec<u8>) {
         (self.stream, self.received, self.unsent)
     }
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_come_out_whole_however_they_arrive() {
+    fn lines_are_reassembled_across_reads() {
         let (mut near, far) = UnixStream::pair().unwrap();
         let mut client = Client::new(far).unwrap();
         near.write_all(b"one\ntw").unwrap();
@@ -173,7 +173,7 @@ mod tests {
         assert!(matches!(client.receive(), Err(ClientError::HungUp)));
     }
 
-    /// A descriptor that is known again: its other end reads the end of file once it is closed here.
+    /// A pipe makes closing observable: the reader gets EOF once all copies of the writer are closed.
     fn pipe() -> (std::io::PipeReader, std::io::PipeWriter) {
         std::io::pipe().unwrap()
     }
@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_line_keeps_its_descriptor_until_it_is_whole() {
+    fn long_line_keeps_its_descriptor_until_complete() {
         let (near, far) = UnixStream::pair().unwrap();
         let mut client = Client::new(far).unwrap();
         let (mut reader, writer) = pipe();
@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn more_descriptors_than_lines_cost_the_connection() {
+    fn excess_descriptors_close_the_connection() {
         let (mut near, far) = UnixStream::pair().unwrap();
         let mut client = Client::new(far).unwrap();
         let (mut reader, writer) = pipe();
@@ -268,12 +268,12 @@ mod tests {
     }
 
     #[test]
-    fn a_client_without_bounds_is_cut_off() {
+    fn client_exceeding_buffer_limits_is_disconnected() {
         let (mut near, far) = UnixStream::pair().unwrap();
         let mut client = Client::new(far).unwrap();
         near.set_nonblocking(true).unwrap();
         let end = loop {
-            // The pair's buffer may be full; the client reads on.
+            // The socket buffer may be full; the client keeps reading.
             let _ = near.write(&[b'x'; 4096]);
             client.receive().unwrap();
             if let Err(end) = client.next_line() {

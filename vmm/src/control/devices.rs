@@ -1,4 +1,4 @@
-//! What hostd may ask of the guest's disks and network cards.
+//! Control requests for the guest's disks, NICs and CD-ROM drives.
 
 use std::fs::File;
 use std::os::fd::OwnedFd;
@@ -11,8 +11,13 @@ use crate::devices::block::dirty::DirtyLog;
 use crate::machine::cdroms::Cdroms;
 use crate::machine::device_manager::DeviceManager;
 
-/// Answers a call that concerns devices, at once: storage and the guest are waited for by others, and notices tell of them.
-pub(super) fn answer(devices: &Arc<DeviceManager>, id: u64, call: Call, mut descriptors: Vec<OwnedFd>) -> Reply {
+/// Handles a device request without blocking. Other threads wait for storage and the guest, and report by notice.
+pub(super) fn handle_request(
+    devices: &Arc<DeviceManager>,
+    id: u64,
+    call: Call,
+    mut descriptors: Vec<OwnedFd>,
+) -> Reply {
     let done = match call {
         Call::PlugDisk { config } => devices.plug_disk(*config, descriptors).map(|device| json!(device)),
         Call::PlugNic { config } => {
@@ -25,11 +30,11 @@ pub(super) fn answer(devices: &Arc<DeviceManager>, id: u64, call: Call, mut desc
         Call::CloseDisks { disks } => devices.close_disks(disks).map(|()| json!({})),
         Call::StageDisk { config } => devices.stage_disk(*config, descriptors).map(|()| json!({})),
         Call::OpenDisks => devices.open_staged().map(|()| json!({})),
-        _ => return Reply::error(id, ErrorCode::BadRequest, "the request is not about a device"),
+        _ => return Reply::error(id, ErrorCode::BadRequest, "not a device request"),
     };
     match done {
         Ok(result) => Reply::ok(id, result),
-        Err(refusal) => Reply { id, result: None, error: Some(refusal.fault()) },
+        Err(rejection) => Reply { id, result: None, error: Some(rejection.fault()) },
     }
 }
 
@@ -46,12 +51,12 @@ pub(super) fn with_dirty_log(
         None => Reply::error(
             id,
             ErrorCode::NotFound,
-            format!("the writes to disk {disk} are not recorded for this session"),
+            format!("dirty tracking of disk {disk} is not active for this session"),
         ),
     }
 }
 
-/// `image` is the name and the length of one; without it the drive is emptied.
+/// Changes the medium of a CD-ROM drive. `image` is its name and size in bytes; `None` ejects it.
 pub(super) fn change_medium(
     cdroms: &Cdroms,
     id: u64,
@@ -61,7 +66,11 @@ pub(super) fn change_medium(
 ) -> Reply {
     let file = descriptors.pop().filter(|_| descriptors.is_empty());
     if image.is_some() != file.is_some() {
-        return Reply::error(id, ErrorCode::BadRequest, "an image comes with its name and its open file");
+        return Reply::error(
+            id,
+            ErrorCode::BadRequest,
+            "an image requires both a name and exactly one file descriptor",
+        );
     }
     let medium = image.zip(file).map(|((name, bytes), file)| (name, File::from(file), bytes));
     match cdroms.change(drive, medium) {

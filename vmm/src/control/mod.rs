@@ -1,7 +1,7 @@
-//! The control side of the process: what hostd may ask ([`Control::answer`]) and the socket that it asks over ([`server`]).
+//! The VMM's control plane: the handler of hostd's requests ([`Control`]) and the control socket ([`server`]).
 //!
-//! The control thread does no disk I/O and waits for nobody, so it answers while storage hangs. Nothing depends on it: without it
-//! leases end and vCPUs stop all the same.
+//! The control thread does no disk I/O and never blocks on other threads, so it responds even while storage hangs.
+//! Safety does not depend on it: leases expire and vCPUs stop without it.
 
 pub mod client;
 mod devices;
@@ -47,14 +47,15 @@ use crate::sync::locked;
 
 pub use server::ControlServer;
 
-/// Notices that wait for the control thread. The oldest go first: a client that cares asks for the status.
+/// Maximum of notices queued for the control thread. The oldest are dropped first; a client can query the status
+/// instead.
 const MAX_NOTICES: usize = 64;
-/// How old the figure of resident memory may be.
-const OVERHEAD_AGE: Duration = Duration::from_secs(30);
+/// Maximum age of the cached resident memory figure.
+const OVERHEAD_MAX_AGE: Duration = Duration::from_secs(30);
 
-const NOT_HERE_YET: &str = "the guest does not run here yet";
+const STILL_INCOMING: &str = "the incoming guest is not running on this host yet";
 
-/// What the control thread needs of the rest.
+/// State that the control thread shares with the other threads.
 pub struct Control {
     hello: Hello,
     vcpus: u16,
@@ -65,22 +66,22 @@ pub struct Control {
     running: OnceLock<Running>,
     machine: Mutex<Option<MachineHandle>>,
     notices: Mutex<VecDeque<Notice>>,
-    /// For the control thread.
+    /// Wakes the control thread.
     wake: EventNotifier,
     ending: AtomicBool,
     by_signal: AtomicBool,
-    /// A machine of this process has run.
+    /// Whether any machine has run in this process.
     ran: AtomicBool,
     resets: AtomicU64,
     last_reset_id: Mutex<Option<u64>>,
     memory_bytes: u64,
     huge_pages: Option<HugePages>,
-    /// What the guest was asked to make do with.
+    /// The requested guest memory size, in bytes.
     balloon_target: Mutex<Option<u64>>,
     overhead: Mutex<Option<(Instant, u64)>>,
 }
 
-/// What lives as long as the process.
+/// Components that live as long as the process.
 pub struct Running {
     pub lease: Arc<Lease>,
     pub gate: Arc<RunGate>,
@@ -89,15 +90,15 @@ pub struct Running {
     pub boot_time: Arc<BootTime>,
     pub exits: Arc<ExitCounters>,
     pub saves: Arc<Saves>,
-    /// In a process that waits for its guest to come from elsewhere.
+    /// Set if the process was started to receive a migrated or restored guest.
     pub incoming: Option<Arc<Incoming>>,
     pub devices: Arc<DeviceManager>,
     pub cdroms: Arc<Cdroms>,
-    /// Of a machine with firmware.
+    /// Set if the machine boots firmware.
     pub screen: Option<Arc<Screen>>,
 }
 
-/// What belongs to the machine of now.
+/// Handles to the current machine, which a reset replaces.
 #[derive(Clone)]
 struct MachineHandle {
     parts: Arc<Parts>,
@@ -107,14 +108,14 @@ struct MachineHandle {
     fixed: FixedHandles,
 }
 
-/// An answer, and what happens to the connection.
-pub(crate) enum Answer {
+/// The response to a request, and its effect on the connection.
+pub(crate) enum Response {
     Reply(Reply),
     /// The connection becomes a stream of raw bytes after the reply.
     Stream(Stream, Reply),
 }
 
-/// What a connection can become.
+/// The kinds of stream that a connection can be upgraded to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Stream {
     Console,
@@ -161,12 +162,12 @@ impl Control {
         }))
     }
 
-    /// Called once, when the rest of the process is there.
+    /// Called once, after the other components are initialized.
     pub fn connect(&self, running: Running) {
         let _ = self.running.set(running);
     }
 
-    /// Tells every client. From any thread; does not wait.
+    /// Queues a notice for all clients. Callable from any thread; does not block.
     pub fn notify(&self, notice: Notice) {
         if matches!(notice, Notice::ShuttingDown { .. }) {
             self.ending.store(true, Ordering::SeqCst);
@@ -193,25 +194,25 @@ impl Control {
             fixed: machine.fixed(),
         });
         let balloon = machine.fixed().balloon;
-        // A guest from elsewhere was asked for something there.
+        // An incoming guest keeps the balloon target that was set on the source.
         let mut target = locked(&self.balloon_target);
         balloon.set_target(*target.get_or_insert_with(|| balloon.counters().target_bytes));
         drop(target);
         self.wake.notify();
     }
 
-    /// Its vCPUs have begun.
+    /// Called when the machine's vCPUs have started.
     pub fn machine_runs(&self) {
         let is_first = !self.ran.swap(true, Ordering::SeqCst);
-        // Of a guest that came from elsewhere it is told when it goes on.
-        let came = self.running.get().is_some_and(|running| running.incoming.is_some());
-        if is_first && !came {
+        // For an incoming guest, the notice is sent when it resumes.
+        let is_incoming = self.running.get().is_some_and(|running| running.incoming.is_some());
+        if is_first && !is_incoming {
             self.notify(Notice::Resumed);
         }
     }
 
     pub fn machine_was_reset(&self) {
-        // Its memory goes with it: the next machine has its own.
+        // Drop the handle to free the guest memory; the next machine allocates new memory.
         *locked(&self.machine) = None;
         self.resets.fetch_add(1, Ordering::Relaxed);
         self.notify(Notice::Reset);
@@ -226,7 +227,7 @@ impl Control {
         locked(&self.machine).clone()
     }
 
-    /// A signal asks for the end.
+    /// Powers the guest off in response to a signal.
     pub(crate) fn end_by_signal(&self) {
         self.by_signal.store(true, Ordering::SeqCst);
         self.terminate();
@@ -243,12 +244,12 @@ impl Control {
         }
     }
 
-    /// `descriptors` came with the request; what does not ask for them closes them.
-    pub(crate) fn answer(&self, request: Request, descriptors: Vec<OwnedFd>) -> Answer {
+    /// Handles a request. `descriptors` arrived with it, and are closed if the call does not use them.
+    pub(crate) fn handle_request(&self, request: Request, descriptors: Vec<OwnedFd>) -> Response {
         let id = request.id;
         let Some(running) = self.running.get() else {
-            let reply = Reply::error(id, ErrorCode::NotNow, "the process is starting");
-            return Answer::Reply(reply);
+            let reply = Reply::error(id, ErrorCode::NotNow, "the VMM is still starting");
+            return Response::Reply(reply);
         };
         let reply = match request.call {
             Call::Hello => Reply::ok(id, Hello { epoch: running.lease.epoch(), ..self.hello.clone() }),
@@ -267,8 +268,8 @@ impl Control {
                 Reply::ok(id, json!({}))
             }
             Call::Resume => {
-                if let Err(refusal) = running.saves.resume(None) {
-                    return Answer::Reply(Reply::error(id, ErrorCode::NotNow, refusal.to_string()));
+                if let Err(rejection) = running.saves.resume(None) {
+                    return Response::Reply(Reply::error(id, ErrorCode::NotNow, rejection.to_string()));
                 }
                 running.gate.open(Stop::Requested);
                 if running.gate.holds(Stop::IoError) {
@@ -281,57 +282,57 @@ impl Control {
                 Reply::ok(id, json!({}))
             }
             Call::GoOn { migration } => match running.saves.resume(Some(migration)) {
-                Ok(went) => {
-                    if went && running.gate.is_open() {
+                Ok(resumed) => {
+                    if resumed && running.gate.is_open() {
                         self.notify(Notice::Resumed);
                     }
                     Reply::ok(id, json!({}))
                 }
-                Err(refusal) => Reply::error(id, ErrorCode::NotNow, refusal.to_string()),
+                Err(rejection) => Reply::error(id, ErrorCode::NotNow, rejection.to_string()),
             },
             Call::PowerButton => match self.machine() {
                 Some(machine) => {
                     locked(&machine.pm).press_power_button();
                     Reply::ok(id, json!({}))
                 }
-                None => Reply::error(id, ErrorCode::NotNow, "the guest is restarting or ending"),
+                None => Reply::error(id, ErrorCode::NotNow, "the guest is restarting or shutting down"),
             },
             Call::PowerOff => {
                 self.terminate();
                 Reply::ok(id, json!({}))
             }
             Call::Reset { .. } if running.incoming.as_ref().is_some_and(|incoming| incoming.status().is_some()) => {
-                Reply::error(id, ErrorCode::NotNow, NOT_HERE_YET)
+                Reply::error(id, ErrorCode::NotNow, STILL_INCOMING)
             }
             Call::Reset { id: reset_id } => {
                 self.reset_once(reset_id);
                 Reply::ok(id, json!({}))
             }
-            Call::BalloonSet { bytes } => match self.may_change(running) {
+            Call::BalloonSet { bytes } => match self.check_devices_mutable(running) {
                 Ok(()) => self.set_balloon(id, bytes),
-                Err(words) => Reply::error(id, ErrorCode::NotNow, words),
+                Err(error_text) => Reply::error(id, ErrorCode::NotNow, error_text),
             },
-            Call::ConsoleAttach => return Answer::Stream(Stream::Console, Reply::ok(id, json!({}))),
-            Call::AgentAttach => return Answer::Stream(Stream::Agent, Reply::ok(id, json!({}))),
-            Call::ScreenAttach => return Answer::Stream(Stream::Screen(Since::Now), Reply::ok(id, json!({}))),
-            Call::ScreenGoesOn => return Answer::Stream(Stream::Screen(Since::Before), Reply::ok(id, json!({}))),
-            Call::PictureAttach => return Answer::Stream(Stream::Picture, Reply::ok(id, json!({}))),
+            Call::ConsoleAttach => return Response::Stream(Stream::Console, Reply::ok(id, json!({}))),
+            Call::AgentAttach => return Response::Stream(Stream::Agent, Reply::ok(id, json!({}))),
+            Call::ScreenAttach => return Response::Stream(Stream::Screen(Since::Now), Reply::ok(id, json!({}))),
+            Call::ScreenGoesOn => return Response::Stream(Stream::Screen(Since::Before), Reply::ok(id, json!({}))),
+            Call::PictureAttach => return Response::Stream(Stream::Picture, Reply::ok(id, json!({}))),
             Call::SaveAttach { migration, live } => {
-                return Answer::Stream(Stream::Save { migration, live }, Reply::ok(id, json!({})));
+                return Response::Stream(Stream::Save { migration, live }, Reply::ok(id, json!({})));
             }
-            Call::RestoreAttach => return Answer::Stream(Stream::Restore, Reply::ok(id, json!({}))),
+            Call::RestoreAttach => return Response::Stream(Stream::Restore, Reply::ok(id, json!({}))),
             Call::Run { epoch, deadline_ns, started_marker } => {
-                match self.order(running, RunOrder { epoch, deadline_ns, started_marker }) {
+                match self.run_order(running, RunOrder { epoch, deadline_ns, started_marker }) {
                     Ok(()) => Reply::ok(id, json!({})),
-                    Err((code, words)) => Reply::error(id, code, words),
+                    Err((code, error_text)) => Reply::error(id, code, error_text),
                 }
             }
             Call::Metrics => Reply::ok(id, self.metrics(running)),
-            Call::SetMedium { drive, name, bytes } => match self.may_change(running) {
+            Call::SetMedium { drive, name, bytes } => match self.check_devices_mutable(running) {
                 Ok(()) => {
                     devices::change_medium(&running.cdroms, id, &drive, name.map(|name| (name, bytes)), descriptors)
                 }
-                Err(words) => Reply::error(id, ErrorCode::NotNow, words),
+                Err(error_text) => Reply::error(id, ErrorCode::NotNow, error_text),
             },
             Call::DiskFiles { epoch, .. } if epoch != running.lease.epoch() => {
                 let wrong = ConfirmError::WrongEpoch { mine: running.lease.epoch(), asked: epoch };
@@ -349,108 +350,116 @@ impl Control {
                 Some(json!({}))
             }),
             call @ (Call::DiskFiles { .. } | Call::StageDisk { .. } | Call::OpenDisks) => {
-                devices::answer(&running.devices, id, call, descriptors)
+                devices::handle_request(&running.devices, id, call, descriptors)
             }
             call @ (Call::PlugDisk { .. }
             | Call::PlugNic { .. }
             | Call::Unplug { .. }
             | Call::SetLink { .. }
-            | Call::CloseDisks { .. }) => match self.may_change(running) {
-                Ok(()) => devices::answer(&running.devices, id, call, descriptors),
-                Err(words) => Reply::error(id, ErrorCode::NotNow, words),
+            | Call::CloseDisks { .. }) => match self.check_devices_mutable(running) {
+                Ok(()) => devices::handle_request(&running.devices, id, call, descriptors),
+                Err(error_text) => Reply::error(id, ErrorCode::NotNow, error_text),
             },
         };
-        Answer::Reply(reply)
+        Response::Reply(reply)
     }
 
     fn arm_lease(&self, running: &Running, epoch: u64, deadline_ns: u64) -> Result<u64, (ErrorCode, String)> {
-        self.may_change(running).map_err(|message| (ErrorCode::NotNow, message.to_owned()))?;
+        self.check_devices_mutable(running).map_err(|message| (ErrorCode::NotNow, message.to_owned()))?;
         running.lease.arm(epoch, deadline_ns).map_err(|error| match error {
             GrantError::Deadline(error) => (code_of(error), error.to_string()),
             GrantError::Timer(error) => (ErrorCode::Failed, format!("cannot arm the lease timers: {error}")),
         })
     }
 
-    fn order(&self, running: &Running, order: RunOrder) -> Result<(), (ErrorCode, String)> {
-        match (self.release, order.deadline_ns) {
+    fn run_order(&self, running: &Running, run_order: RunOrder) -> Result<(), (ErrorCode, String)> {
+        match (self.release, run_order.deadline_ns) {
             (ReleaseClass::Lease, Some(deadline_ns)) => {
                 lease::check_deadline(deadline_ns).map_err(|error| (code_of(error), error.to_string()))?;
             }
             (ReleaseClass::Lease, None) => {
-                let words = "a guest of release class lease needs its first deadline";
-                return Err((ErrorCode::BadDeadline, words.to_owned()));
+                let error_text = "a guest of release class lease requires an initial lease deadline";
+                return Err((ErrorCode::BadDeadline, error_text.to_owned()));
             }
             (_, Some(_)) => return Err((ErrorCode::NoLease, ConfirmError::NoLease.to_string())),
             (_, None) => {}
         }
         let incoming = running.incoming.as_ref().ok_or(IncomingRefusal::NotIncoming);
-        incoming.and_then(|incoming| incoming.order(order)).map_err(|refusal| (ErrorCode::NotNow, refusal.to_string()))
+        incoming
+            .and_then(|incoming| incoming.order(run_order))
+            .map_err(|rejection| (ErrorCode::NotNow, rejection.to_string()))
     }
 
     pub(crate) fn screen(&self) -> Result<&Arc<Screen>, (ErrorCode, String)> {
-        let running = self.running.get().ok_or((ErrorCode::NotNow, "the process is starting".to_owned()))?;
-        let none = || (ErrorCode::NotFound, "a machine without firmware has no screen, only its console".to_owned());
+        let running = self.running.get().ok_or((ErrorCode::NotNow, "the VMM is still starting".to_owned()))?;
+        let none = || {
+            (
+                ErrorCode::NotFound,
+                "a machine without firmware has no graphical console; use the serial console".to_owned(),
+            )
+        };
         running.screen.as_ref().ok_or_else(none)
     }
 
-    /// Begins a save over the connection that asks for it: the guest is stopped, or with `live` copied first.
+    /// Starts a save on the requesting connection. The guest is paused at once or, with `live`, after pre-copy.
     pub(crate) fn begin_save(
         &self,
         migration: Option<u64>,
         live: Option<LiveLimits>,
     ) -> Result<(Session, Arc<Parts>), (ErrorCode, String)> {
-        let not_now = |words: &str| (ErrorCode::NotNow, words.to_owned());
-        let running = self.running.get().ok_or_else(|| not_now("the process is starting"))?;
+        let not_now = |error_text: &str| (ErrorCode::NotNow, error_text.to_owned());
+        let running = self.running.get().ok_or_else(|| not_now("the VMM is still starting"))?;
         if running.incoming.as_ref().is_some_and(|incoming| incoming.status().is_some()) {
-            return Err(not_now(NOT_HERE_YET));
+            return Err(not_now(STILL_INCOMING));
         }
         if migration.is_some() && running.devices.switch_status().is_some() {
-            return Err(not_now("its disks are getting other files"));
+            return Err(not_now("the guest's disks are being switched to other files"));
         }
-        running.devices.check_settled().map_err(|refusal| not_now(&refusal.to_string()))?;
-        let machine = self.machine().ok_or_else(|| not_now("the guest is restarting or ending"))?;
+        running.devices.check_settled().map_err(|rejection| not_now(&rejection.to_string()))?;
+        let machine = self.machine().ok_or_else(|| not_now("the guest is restarting or shutting down"))?;
         let session =
-            running.saves.begin(migration, live).map_err(|refusal| (ErrorCode::Taken, refusal.to_string()))?;
+            running.saves.begin(migration, live).map_err(|rejection| (ErrorCode::Taken, rejection.to_string()))?;
         if live.is_none() {
-            self.stands_for_a_save();
+            self.notify_paused_for_save();
         }
         Ok((session, machine.parts))
     }
 
-    /// The guest was stopped by a save.
-    pub(crate) fn stands_for_a_save(&self) {
+    /// Notifies clients that a save has paused the guest.
+    pub(crate) fn notify_paused_for_save(&self) {
         self.notify(Notice::Paused { reason: PauseReason::Saved, quiesced: false });
     }
 
-    /// Promises the guest's place to the connection that asks for it.
+    /// Reserves the incoming guest's slot for the requesting connection.
     pub(crate) fn reserve_incoming(&self) -> Result<Arc<Incoming>, (ErrorCode, String)> {
         let incoming = self.running.get().and_then(|running| running.incoming.clone());
-        let refused = |refusal: IncomingRefusal| {
-            let code = if refusal == IncomingRefusal::Taken { ErrorCode::Taken } else { ErrorCode::NotNow };
-            (code, refusal.to_string())
+        let to_fault = |rejection: IncomingRefusal| {
+            let code = if rejection == IncomingRefusal::Taken { ErrorCode::Taken } else { ErrorCode::NotNow };
+            (code, rejection.to_string())
         };
-        let incoming = incoming.ok_or_else(|| refused(IncomingRefusal::NotIncoming))?;
-        incoming.reserve().map_err(refused)?;
+        let incoming = incoming.ok_or_else(|| to_fault(IncomingRefusal::NotIncoming))?;
+        incoming.reserve().map_err(to_fault)?;
         Ok(incoming)
     }
 
-    /// Whether the guest's devices may change: what is saved, or on its way here, stays what it is.
-    fn may_change(&self, running: &Running) -> Result<(), &'static str> {
+    /// Checks that devices may change. They must not while the guest is saved, being saved or incoming.
+    fn check_devices_mutable(&self, running: &Running) -> Result<(), &'static str> {
         if running.incoming.as_ref().is_some_and(|incoming| incoming.status().is_some()) {
-            return Err(NOT_HERE_YET);
+            return Err(STILL_INCOMING);
         }
         match running.saves.status() {
             None => Ok(()),
-            Some(_) => Err("the guest is being saved, or was; resume it first"),
+            Some(_) => Err("the guest is saved or being saved; resume it first"),
         }
     }
 
-    /// A guest that resets is asked for the same afterwards.
+    /// Sets the balloon target, which persists across guest resets.
     fn set_balloon(&self, id: u64, bytes: u64) -> Reply {
         if let Err(error) = check_target(bytes, self.memory_bytes, self.huge_pages) {
             return Reply::error(id, ErrorCode::BadRequest, error.to_string());
         }
-        // Held until the machine knows: a machine that comes now finds either the target here, or itself asked.
+        // Hold the lock until the balloon is updated, so that a concurrently created machine cannot miss the new
+        // target.
         let mut target = locked(&self.balloon_target);
         *target = Some(bytes);
         if let Some(machine) = self.machine() {
@@ -515,14 +524,14 @@ impl Control {
 
     fn overhead(&self) -> Option<u64> {
         let ram = self.machine()?.ram;
-        let mut known = locked(&self.overhead);
-        if let Some((when, bytes)) = *known
-            && when.elapsed() < OVERHEAD_AGE
+        let mut cached = locked(&self.overhead);
+        if let Some((when, bytes)) = *cached
+            && when.elapsed() < OVERHEAD_MAX_AGE
         {
             return Some(bytes);
         }
         let bytes = metrics::overhead_bytes(&ram).ok()?;
-        *known = Some((Instant::now(), bytes));
+        *cached = Some((Instant::now(), bytes));
         Some(bytes)
     }
 

@@ -1,4 +1,4 @@
-//! The control thread: one poll loop over the socket, its clients, signals, and what is typed on the console.
+//! The control thread: one poll loop over the control socket, its clients, signals and serial console input.
 
 use std::io::Write;
 use std::os::fd::AsFd;
@@ -18,7 +18,7 @@ use vmm_control::protocol::{MAX_CLIENTS, MAX_STREAMS, ProtocolError};
 use vmm_control::{ErrorCode, Message, Notice, Reply, Request};
 
 use super::client::{Client, ClientError};
-use super::{Answer, Control, Stream};
+use super::{Control, Response, Stream};
 use crate::agent_channel::{self, AgentChannelError, AgentClient};
 use crate::console_hub::{self, ConsoleClient, ConsoleSource};
 use crate::event_notifier::readable;
@@ -30,8 +30,8 @@ use crate::saved::session::Session;
 use crate::screen::{self, Screen, Viewer};
 use crate::sync::locked;
 
-/// What a stream may wait for its peer to take the last words of the line protocol.
-const HAND_OVER: Duration = Duration::from_secs(2);
+/// Timeout for sending the last line-protocol bytes before a connection becomes a stream.
+const UPGRADE_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Debug, thiserror::Error)]
 pub enum ServerError {
@@ -41,13 +41,14 @@ pub enum ServerError {
         #[source]
         source: io::Error,
     },
-    #[error("cannot receive signals")]
+    #[error("cannot set up signal handling")]
     Signals(#[source] io::Error),
     #[error("cannot start the control thread")]
     Thread(#[source] io::Error),
 }
 
-/// SIGTERM and SIGINT are for the control thread. Called before any other thread starts, so that all inherit it.
+/// Blocks SIGTERM and SIGINT, which the control thread handles. Call before starting any thread, so that all inherit
+/// the mask.
 pub fn block_signals() -> io::Result<()> {
     signals().thread_block()?;
     Ok(())
@@ -66,7 +67,7 @@ pub struct ControlServer {
 }
 
 impl ControlServer {
-    /// Listens at `path`, which only our own user may use.
+    /// Listens at `path`, accessible only to the VMM's user.
     pub fn start(path: &Path, control: Arc<Control>) -> Result<Self, ServerError> {
         let listener = listen(path).map_err(|source| ServerError::Listen { path: path.to_owned(), source })?;
         let flags = SfdFlags::SFD_NONBLOCK | SfdFlags::SFD_CLOEXEC;
@@ -79,7 +80,7 @@ impl ControlServer {
             signals,
             clients: Vec::new(),
             streams: Arc::new(AtomicUsize::new(0)),
-            has_talked: false,
+            served_client: false,
         };
         let thread = Role::Control.spawn("", move || server.run()).map_err(ServerError::Thread)?;
         Ok(Self { control, finish, thread, path: path.to_owned() })
@@ -90,7 +91,7 @@ impl ControlServer {
         self.finish.store(true, Ordering::SeqCst);
         self.control.wake.notify();
         if self.thread.join().is_err() {
-            tracing::error!("the control thread ended by a panic");
+            tracing::error!("the control thread panicked");
         }
         if let Err(error) = fs::remove_file(&self.path) {
             tracing::debug!(%error, "cannot remove the control socket");
@@ -98,7 +99,7 @@ impl ControlServer {
     }
 }
 
-/// We hold the VM's lock, so a socket that is there belongs to a process that is gone.
+/// Replaces any existing socket: this process holds the VM's lock, so such a socket is stale.
 fn listen(path: &Path) -> io::Result<UnixListener> {
     match fs::remove_file(path) {
         Ok(()) => {}
@@ -117,10 +118,10 @@ struct Loop {
     listener: UnixListener,
     signals: SignalFd,
     clients: Vec<Client>,
-    /// Connections that became streams of bytes, which have a thread each.
+    /// Number of connections upgraded to byte streams. Each has a thread.
     streams: Arc<AtomicUsize>,
-    /// Since it waited last.
-    has_talked: bool,
+    /// Whether a client was served since the last poll.
+    served_client: bool,
 }
 
 /// The guest's end of a connection that became a stream.
@@ -128,15 +129,15 @@ enum GuestEnd {
     Console(ConsoleClient),
     Agent(AgentClient),
     Save(Session, Arc<Parts>, Arc<Control>),
-    Restore(IncomingPlace),
+    Restore(IncomingSlot),
     Screen(Box<Viewer>),
     Picture(Arc<Screen>),
 }
 
-/// The place that was promised to a connection. It is given back when the connection is lost before a byte.
-struct IncomingPlace(Option<Arc<Incoming>>);
+/// The incoming guest's slot, reserved for a connection. Released if the connection is lost before the stream starts.
+struct IncomingSlot(Option<Arc<Incoming>>);
 
-impl IncomingPlace {
+impl IncomingSlot {
     fn deliver(mut self, socket: UnixStream, received: Vec<u8>) {
         if let Some(incoming) = self.0.take() {
             incoming.deliver(Some(Source { socket, received }));
@@ -144,7 +145,7 @@ impl IncomingPlace {
     }
 }
 
-impl Drop for IncomingPlace {
+impl Drop for IncomingSlot {
     fn drop(&mut self) {
         if let Some(incoming) = self.0.take() {
             incoming.deliver(None);
@@ -152,10 +153,10 @@ impl Drop for IncomingPlace {
     }
 }
 
-/// After the last answer: what only answers need is let go.
-const TALK_IS_OVER_MS: u8 = 100;
+/// Idle time after the last response, after which the pages used for requests are released.
+const IDLE_DELAY_MS: u8 = 100;
 
-/// What the poll found.
+/// The result of a poll.
 #[derive(Default)]
 struct Ready {
     listener: bool,
@@ -167,22 +168,22 @@ struct Ready {
 impl Loop {
     fn run(&mut self) {
         loop {
-            // Read before the notices: what was queued before the order to finish is sent.
+            // Read before sending, so that all notices queued before `finish` was set are sent.
             let finish = self.finish.load(Ordering::SeqCst);
             self.send_notices();
             if finish {
                 return;
             }
-            let has_talked = std::mem::take(&mut self.has_talked);
-            let ready = match self.wait(has_talked) {
+            let served_client = std::mem::take(&mut self.served_client);
+            let ready = match self.wait(served_client) {
                 Ok(ready) => ready,
                 Err(error) => {
-                    tracing::error!(%error, "the control thread cannot poll");
+                    tracing::error!(%error, "control thread: poll failed");
                     return;
                 }
             };
             if ready.signals {
-                self.take_signals();
+                self.handle_signals();
             }
             if ready.input
                 && let Some(machine) = self.control.machine()
@@ -196,7 +197,7 @@ impl Loop {
         }
     }
 
-    fn wait(&self, has_talked: bool) -> io::Result<Ready> {
+    fn wait(&self, served_client: bool) -> io::Result<Ready> {
         let machine = self.control.machine();
         let input = machine.as_ref().map(|m| locked(&m.serial).input_ready());
         let mut fds = vec![
@@ -212,10 +213,11 @@ impl Loop {
         if let Some(console) = &input {
             fds.push(readable(console.ready()));
         }
-        let mut found = poll(&mut fds, if has_talked { TALK_IS_OVER_MS.into() } else { PollTimeout::NONE });
+        let mut found = poll(&mut fds, if served_client { IDLE_DELAY_MS.into() } else { PollTimeout::NONE });
         if found == Ok(0) {
-            // An answer touches code all over the program, and the kernel maps 64 KiB around each place. Here little follows. What a boot
-            // has needed goes with it, the firmware too.
+            // Handling a request touches code all over the binary, and the kernel maps 64 KiB around each fault.
+            // Release those pages now that the thread is idle, along with those used during boot, including the
+            // firmware.
             program_pages::let_go();
             if let Some(machine) = &machine {
                 machine.parts.vm.let_go_of_rom();
@@ -235,7 +237,7 @@ impl Loop {
         }
         let input_ready = input.is_some() && !found(after_clients).is_empty();
         if input_ready && let Some(console) = &input {
-            // Cleared before the bytes are taken: what comes later notifies again.
+            // Clear before reading the input, so that later input notifies again.
             console.ready().clear();
         }
         Ok(Ready {
@@ -246,9 +248,9 @@ impl Loop {
         })
     }
 
-    fn take_signals(&mut self) {
+    fn handle_signals(&mut self) {
         while let Ok(Some(signal)) = self.signals.read_signal() {
-            tracing::info!(signal = signal.ssi_signo, "a signal ends the guest");
+            tracing::info!(signal = signal.ssi_signo, "powering off the guest on signal");
             self.control.end_by_signal();
         }
     }
@@ -258,7 +260,7 @@ impl Loop {
         for notice in notices {
             let line = Message::Notice(notice).encode();
             self.clients.retain_mut(|client| {
-                client.send(&line).inspect_err(|error| tracing::debug!(%error, "a control client is dropped")).is_ok()
+                client.send(&line).inspect_err(|error| tracing::debug!(%error, "dropping control client")).is_ok()
             });
         }
     }
@@ -266,12 +268,12 @@ impl Loop {
     fn accept(&mut self) {
         while let Ok((stream, _)) = self.listener.accept() {
             if self.clients.len() >= MAX_CLIENTS {
-                tracing::warn!(limit = MAX_CLIENTS, "a control client is refused");
+                tracing::warn!(limit = MAX_CLIENTS, "control client rejected: too many connections");
                 continue;
             }
             match Client::new(stream) {
                 Ok(client) => self.clients.push(client),
-                Err(error) => tracing::warn!(%error, "a control client is lost"),
+                Err(error) => tracing::warn!(%error, "cannot set up control client connection"),
             }
         }
     }
@@ -282,13 +284,13 @@ impl Loop {
             let flags = ready.get(at).copied().unwrap_or(PollFlags::empty());
             match self.serve(&mut client, flags) {
                 Ok(None) => self.clients.push(client),
-                Ok(Some((stream, reply))) => self.become_stream(client, stream, reply),
-                Err(error) => tracing::debug!(%error, "a control client is gone"),
+                Ok(Some((stream, reply))) => self.upgrade_to_stream(client, stream, reply),
+                Err(error) => tracing::debug!(%error, "control client disconnected"),
             }
         }
     }
 
-    /// Reads and answers. A reply is returned when the connection becomes a stream of bytes with it.
+    /// Reads and handles requests. Returns the reply if it upgrades the connection to a byte stream.
     fn serve(&mut self, client: &mut Client, flags: PollFlags) -> Result<Option<(Stream, Reply)>, ClientError> {
         if flags.contains(PollFlags::POLLOUT) {
             client.flush()?;
@@ -296,13 +298,13 @@ impl Loop {
         if !flags.intersects(PollFlags::POLLIN | PollFlags::POLLHUP | PollFlags::POLLERR) {
             return Ok(None);
         }
-        self.has_talked = true;
+        self.served_client = true;
         client.receive()?;
         while let Some((line, descriptors)) = client.next_line()? {
             let reply = match Request::decode(&line) {
-                Ok(request) => match self.control.answer(request, descriptors) {
-                    Answer::Reply(reply) => reply,
-                    Answer::Stream(stream, reply) => return Ok(Some((stream, reply))),
+                Ok(request) => match self.control.handle_request(request, descriptors) {
+                    Response::Reply(reply) => reply,
+                    Response::Stream(stream, reply) => return Ok(Some((stream, reply))),
                 },
                 Err(error) => {
                     let id = match &error {
@@ -317,12 +319,12 @@ impl Loop {
         Ok(None)
     }
 
-    fn become_stream(&mut self, mut client: Client, stream: Stream, reply: Reply) {
+    fn upgrade_to_stream(&mut self, mut client: Client, stream: Stream, reply: Reply) {
         let guest_end = match self.attach(stream) {
             Ok(guest_end) => guest_end,
-            Err((code, words)) => {
-                let refusal = Reply::error(reply.id, code, words);
-                if client.send(&Message::Reply(refusal).encode()).is_ok() {
+            Err((code, message)) => {
+                let rejection = Reply::error(reply.id, code, message);
+                if client.send(&Message::Reply(rejection).encode()).is_ok() {
                     self.clients.push(client);
                 }
                 return;
@@ -330,29 +332,32 @@ impl Loop {
         };
         let streams = Arc::clone(&self.streams);
         streams.fetch_add(1, Ordering::SeqCst);
-        let counted = Counted(streams);
+        let counted = StreamCountGuard(streams);
         let spawned = Role::Stream.spawn("", move || {
             let _counted = counted;
             let (socket, received, mut unsent) = client.into_stream();
             unsent.extend(Message::Reply(reply).encode());
-            if let Err(error) = hand_over(&socket, &unsent) {
-                tracing::debug!(?stream, %error, "a client is lost");
+            if let Err(error) = finish_line_protocol(&socket, &unsent) {
+                tracing::debug!(?stream, %error, "cannot send the reply to a stream client");
                 return;
             }
             match guest_end.serve(socket, received) {
-                Ok(end) => tracing::debug!(?stream, end, "a client is gone"),
-                Err(error) => tracing::debug!(?stream, %error, "a client is lost"),
+                Ok(end) => tracing::debug!(?stream, end, "stream closed"),
+                Err(error) => tracing::debug!(?stream, %error, "stream failed"),
             }
         });
         if let Err(error) = spawned {
-            tracing::warn!(?stream, %error, "cannot start a thread for a client");
+            tracing::warn!(?stream, %error, "cannot start a stream thread");
         }
     }
 
     fn attach(&self, stream: Stream) -> Result<GuestEnd, (ErrorCode, String)> {
         let is_watcher = matches!(stream, Stream::Console | Stream::Screen(_) | Stream::Picture);
         if is_watcher && self.streams.load(Ordering::SeqCst) >= MAX_STREAMS {
-            return Err((ErrorCode::Taken, format!("{MAX_STREAMS} others watch this guest already; close one")));
+            return Err((
+                ErrorCode::Taken,
+                format!("the guest already has the maximum of {MAX_STREAMS} console connections; close one"),
+            ));
         }
         match stream {
             Stream::Console => {
@@ -372,60 +377,58 @@ impl Loop {
             }
             Stream::Picture => self.control.screen().map(Arc::clone).map(GuestEnd::Picture),
             Stream::Save { migration, live } => {
-                let begun = self.control.begin_save(migration, live);
-                begun.map(|(session, parts)| GuestEnd::Save(session, parts, Arc::clone(&self.control)))
+                let started = self.control.begin_save(migration, live);
+                started.map(|(session, parts)| GuestEnd::Save(session, parts, Arc::clone(&self.control)))
             }
             Stream::Restore => {
-                self.control.reserve_incoming().map(|incoming| GuestEnd::Restore(IncomingPlace(Some(incoming))))
+                self.control.reserve_incoming().map(|incoming| GuestEnd::Restore(IncomingSlot(Some(incoming))))
             }
         }
     }
 }
 
 impl GuestEnd {
-    /// Copies bytes until one end is gone, and says which. `received` came together with the request.
+    /// Copies bytes until one end closes, and returns the reason. `received` was read together with the request.
     fn serve(self, socket: UnixStream, received: Vec<u8>) -> io::Result<String> {
         match self {
             GuestEnd::Console(console) => {
                 console.send_input(&received);
-                console_hub::serve_client(&console, socket).map(|()| "it hung up".to_owned())
+                console_hub::serve_client(&console, socket).map(|()| "client disconnected".to_owned())
             }
             GuestEnd::Agent(agent) => {
                 agent_channel::serve_client(&agent, socket, received).map(|end| format!("{end:?}"))
             }
             GuestEnd::Screen(viewer) => {
                 let served = screen::serve_viewer(*viewer, socket, &received);
-                served.map(|()| "it hung up".to_owned()).map_err(io::Error::other)
+                served.map(|()| "client disconnected".to_owned()).map_err(io::Error::other)
             }
-            GuestEnd::Picture(screen) => {
-                (&socket).write_all(&screen.picture()).map(|()| "it has its picture".to_owned())
-            }
-            // Only the guest travels this way.
+            GuestEnd::Picture(screen) => (&socket).write_all(&screen.picture()).map(|()| "screenshot sent".to_owned()),
+            // A save stream carries only guest state, so `received` is ignored.
             GuestEnd::Save(session, parts, control) => {
-                match session.run(&parts, &socket, || control.stands_for_a_save()) {
-                    Ok(()) => Ok("the guest is saved".to_owned()),
+                match session.run(&parts, &socket, || control.notify_paused_for_save()) {
+                    Ok(()) => Ok("guest saved".to_owned()),
                     Err(error) => Err(io::Error::other(error)),
                 }
             }
-            GuestEnd::Restore(place) => {
-                place.deliver(socket, received);
-                Ok("the guest comes".to_owned())
+            GuestEnd::Restore(slot) => {
+                slot.deliver(socket, received);
+                Ok("receiving guest state".to_owned())
             }
         }
     }
 }
 
-/// Sends what belongs to the line protocol, before the first raw byte.
-fn hand_over(mut stream: &UnixStream, unsent: &[u8]) -> io::Result<()> {
+/// Sends the remaining line-protocol bytes before the first raw byte.
+fn finish_line_protocol(mut stream: &UnixStream, unsent: &[u8]) -> io::Result<()> {
     stream.set_nonblocking(false)?;
-    stream.set_write_timeout(Some(HAND_OVER))?;
+    stream.set_write_timeout(Some(UPGRADE_TIMEOUT))?;
     io::Write::write_all(&mut stream, unsent)
 }
 
-/// Counts a stream's thread while it lives.
-struct Counted(Arc<AtomicUsize>);
+/// Guard that keeps a stream thread counted until it is dropped.
+struct StreamCountGuard(Arc<AtomicUsize>);
 
-impl Drop for Counted {
+impl Drop for StreamCountGuard {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::SeqCst);
     }

@@ -1,4 +1,5 @@
-//! Work for the threads of vCPUs while they stand: KVM wants a vCPU's state to be read by the thread that runs it.
+//! Work items for parked vCPU threads, like QEMU's `run_on_cpu`. KVM expects a vCPU's state to be read by the thread
+//! that runs it.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -8,17 +9,18 @@ use kvm_ioctls::VcpuFd;
 
 use crate::sync::locked;
 
-/// What a vCPU's thread does once, with its vCPU and the CPUID that it was made with. KVM has finished the guest's last access.
+/// A closure that a vCPU thread runs once, with its vCPU and the CPUID it was created with. KVM has completed the
+/// guest's last access by then.
 pub type Errand = Box<dyn FnOnce(&VcpuFd, &CpuId) + Send>;
 
-/// One errand a vCPU at a time. Who puts some here sends the threads to look (`RunGate::send_on_errands`).
+/// At most one pending work item per vCPU. After queueing, wake the threads with `RunGate::send_on_errands`.
 #[derive(Default)]
 pub struct Errands {
     waiting: Mutex<BTreeMap<u16, Errand>>,
 }
 
 impl Errands {
-    /// Takes the place of one that was not carried out.
+    /// Queues a work item, replacing any that is still pending.
     pub fn put(&self, vcpu: u16, errand: Errand) {
         locked(&self.waiting).insert(vcpu, errand);
     }

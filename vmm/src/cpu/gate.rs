@@ -1,10 +1,11 @@
-//! The gate that every vCPU passes before it enters the guest. It is shut while at least one reason to stop holds.
+//! The run gate, which every vCPU passes before it enters the guest. It is closed while at least one stop reason is
+//! set.
 //!
-//! Whoever writes to the guest's memory on its own account, as a network card does when a frame arrives, passes it too
-//! ([`RunGate::try_enter`]): a guest that stands still changes in nothing.
+//! Device threads that write guest memory spontaneously, such as a NIC receiving a frame, pass it too
+//! ([`RunGate::try_enter`]), so that the state of a paused guest does not change.
 //!
-//! Open, it costs one atomic load. Shut, the vCPU parks on it. Who shuts it also kicks the vCPUs out of the guest; that a kick between
-//! the load and `KVM_RUN` is not lost is `sys::ImmediateExit`'s part.
+//! An open gate costs one atomic load; a closed one parks the vCPU. Closing it also kicks the vCPUs out of the guest.
+//! `sys::ImmediateExit` ensures that a kick between the load and `KVM_RUN` is not lost.
 
 use std::cell::Cell;
 use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
@@ -15,25 +16,25 @@ use crate::event_notifier::EventNotifier;
 use crate::sync::locked;
 use crate::sys::ThreadId;
 
-/// Why vCPUs must not run. Independent of each other: all must be gone.
+/// Reasons why vCPUs must not run. They are independent: all must be cleared.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Stop {
-    /// Asked for over the control socket.
+    /// A pause was requested over the control socket.
     Requested,
-    /// The lease ended.
+    /// The lease expired.
     Lease,
-    /// The machine is being taken down, for a reset or for good: vCPU threads end.
+    /// The machine is being torn down for a reset or power-off; vCPU threads exit.
     End,
-    /// A disk met an error that stops the guest.
+    /// A disk I/O error paused the guest.
     IoError,
-    /// The guest is being saved, or was.
+    /// The guest is saved or being saved.
     Saved,
-    /// The guest is one that comes from elsewhere, and nobody has said yet that it may run here.
+    /// The guest is incoming and has not yet been allowed to run on this host.
     Incoming,
-    /// The guest panicked, or its watchdog ran out, and somebody is to look at it.
+    /// The guest panicked or its watchdog expired, and it is paused for inspection.
     Incident,
-    /// The guest is copied while it runs, and writes too fast: for a part of each tenth of a second. Only vCPUs heed it; for all others the
-    /// gate is as open as it is without it.
+    /// Auto-converge: set for part of every 100 ms while the guest dirties memory too fast during pre-copy. Affects
+    /// only vCPUs; device threads ignore it.
     Throttled,
 }
 
@@ -57,14 +58,14 @@ impl Stop {
 pub enum Passage {
     Enter,
     End,
-    /// The gate is shut, and somebody has work for the threads that stand at it.
+    /// The gate is closed and work is queued for the parked threads.
     Errand,
 }
 
 #[derive(Debug, Default)]
 pub struct RunGate {
     reasons: AtomicU32,
-    /// Device threads that are at work in the guest's memory.
+    /// Number of device threads currently accessing guest memory.
     inside: AtomicUsize,
     threads: Mutex<Threads>,
     changed: Condvar,
@@ -74,14 +75,14 @@ pub struct RunGate {
 struct Threads {
     running: Vec<ThreadId>,
     parked: usize,
-    /// How often the threads were sent on errands.
+    /// Generation counter, incremented each time work is queued for the vCPU threads.
     errands: u64,
-    /// Of device threads that wait for the gate.
+    /// Notifiers of the device threads that wait for the gate to open.
     notifiers: Vec<Weak<EventNotifier>>,
     clock: RunClock,
 }
 
-/// How long the gate was open.
+/// Measures the total time that the gate has been open.
 #[derive(Debug, Default)]
 struct RunClock {
     before: Duration,
@@ -89,7 +90,7 @@ struct RunClock {
 }
 
 impl RunClock {
-    fn gate_is(&mut self, open: bool) {
+    fn set_open(&mut self, open: bool) {
         match self.open_since {
             None if open => self.open_since = Some(Instant::now()),
             Some(since) if !open => {
@@ -105,18 +106,18 @@ impl RunClock {
     }
 }
 
-/// A vCPU thread's place at the gate; given back when it is dropped.
+/// A vCPU thread's registration at the gate, removed on drop.
 #[derive(Debug)]
 pub struct Ticket<'a> {
     gate: &'a RunGate,
     thread: ThreadId,
-    /// Errands that this thread has been sent on.
+    /// The last work generation that this thread has seen.
     errands: Cell<u64>,
-    /// It has waited while the guest stood still.
-    stood: Cell<bool>,
+    /// Whether this thread has been parked while the guest was paused.
+    was_paused: Cell<bool>,
 }
 
-/// Held by a device thread while it works in the guest's memory: for a bounded time, and never while it sleeps.
+/// Guard that a device thread holds while it accesses guest memory: for a bounded time, and never while sleeping.
 #[derive(Debug)]
 #[must_use = "the guest counts as stopped when this is dropped"]
 pub struct Inside<'a> {
@@ -124,10 +125,10 @@ pub struct Inside<'a> {
 }
 
 impl RunGate {
-    /// A gate that is open.
+    /// Creates an open gate.
     pub fn new() -> Arc<Self> {
         let gate = Self::default();
-        gate.threads().clock.gate_is(true);
+        gate.threads().clock.set_open(true);
         Arc::new(gate)
     }
 
@@ -135,56 +136,57 @@ impl RunGate {
         locked(&self.threads)
     }
 
-    /// Announces the calling thread as one that will run a vCPU.
+    /// Registers the calling thread as a vCPU thread.
     pub fn enlist(&self) -> Ticket<'_> {
         let thread = ThreadId::current();
         let mut threads = self.threads();
         threads.running.push(thread);
-        Ticket { gate: self, thread, errands: Cell::new(threads.errands), stood: Cell::new(false) }
+        Ticket { gate: self, thread, errands: Cell::new(threads.errands), was_paused: Cell::new(false) }
     }
 
-    /// Sends each thread that stands at the gate, or comes to it while it is shut, on one errand.
+    /// Makes each thread that is parked, or that arrives while the gate is closed, run its queued work once.
     pub fn send_on_errands(&self) {
         self.threads().errands += 1;
         self.changed.notify_all();
     }
 
-    /// Adds a reason to stop and interrupts the vCPUs. Does not wait.
+    /// Sets a stop reason and kicks the vCPUs. Does not block.
     pub fn shut(&self, reason: Stop) {
         self.reasons.fetch_or(reason.bit(), Ordering::SeqCst);
         let mut threads = self.threads();
-        threads.clock.gate_is(self.is_open());
+        threads.clock.set_open(self.is_open());
         for thread in &threads.running {
             thread.kick();
         }
         self.changed.notify_all();
     }
 
-    /// Takes a reason away.
+    /// Clears a stop reason.
     pub fn open(&self, reason: Stop) {
         self.reasons.fetch_and(!reason.bit(), Ordering::SeqCst);
         // Under the lock, so that a vCPU that is about to park sees the change or the wake-up.
         let mut threads = self.threads();
-        threads.clock.gate_is(self.is_open());
+        threads.clock.set_open(self.is_open());
         self.changed.notify_all();
         threads.notifiers.retain(|event| event.upgrade().inspect(|event| event.notify()).is_some());
     }
 
-    /// Lets a device thread work in the guest's memory. `None` while the gate is shut: it sleeps until it is notified.
+    /// Admits a device thread to guest memory. Returns `None` while the gate is closed; the thread should then sleep
+    /// until notified.
     pub fn try_enter(&self) -> Option<Inside<'_>> {
-        // Counted before the look: who shuts the gate either is seen here, or sees the count.
+        // Increment before checking: either this thread sees the closed gate, or the closing thread sees the count.
         self.inside.fetch_add(1, Ordering::SeqCst);
         let inside = Inside { gate: self };
         self.is_open().then_some(inside)
     }
 
-    /// Notifies `event`, for as long as somebody holds it, whenever a reason to stop is gone.
+    /// Notifies `event` whenever a stop reason is cleared, until `event` is dropped.
     pub fn notify_when_open(&self, event: &Arc<EventNotifier>) {
         self.threads().notifiers.push(Arc::downgrade(event));
     }
 
-    /// How long the guest was let run, as far as this gate goes: the clock of what counts the guest's time.
-    /// It stands while the gate is shut, and while the host sleeps.
+    /// Total time that the gate has allowed the guest to run; the clock for timers that count guest time. It stops
+    /// while the gate is closed and while the host is suspended.
     pub fn ran_for(&self) -> Duration {
         self.threads().clock.read()
     }
@@ -201,8 +203,8 @@ impl RunGate {
         self.reasons.load(Ordering::SeqCst) == 0
     }
 
-    /// Waits until no vCPU can be in the guest, and no device thread in its memory, while the gate stays shut. False when
-    /// that takes longer than `until`.
+    /// Waits until all vCPUs are parked and no device thread accesses guest memory, which then holds while the gate
+    /// stays closed. Returns false if `until` passes first.
     pub fn wait_parked(&self, until: Instant) -> bool {
         let mut threads = self.threads();
         while threads.parked < threads.running.len() || self.inside.load(Ordering::SeqCst) > 0 {
@@ -216,7 +218,7 @@ impl RunGate {
 }
 
 impl Ticket<'_> {
-    /// Returns when the vCPU may enter the guest, or must end.
+    /// Blocks until the vCPU may enter the guest, has queued work, or must exit.
     pub fn pass(&self) -> Passage {
         if self.gate.lets_vcpus_pass() {
             return Passage::Enter;
@@ -225,8 +227,8 @@ impl Ticket<'_> {
         threads.parked += 1;
         self.gate.changed.notify_all();
         let passage = loop {
-            // Whoever holds it back for a moment lets the guest's time go on.
-            self.stood.set(self.stood.get() || !self.gate.is_open());
+            // Throttling is not a pause: guest time keeps running.
+            self.was_paused.set(self.was_paused.get() || !self.gate.is_open());
             if self.gate.holds(Stop::End) {
                 break Passage::End;
             }
@@ -242,9 +244,9 @@ impl Ticket<'_> {
         passage
     }
 
-    /// Whether the guest has stood still since this was asked last, as far as this vCPU goes.
+    /// Returns whether this vCPU has seen the guest paused since the last call.
     pub fn take_standstill(&self) -> bool {
-        self.stood.take()
+        self.was_paused.take()
     }
 }
 
@@ -262,7 +264,7 @@ impl Drop for Inside<'_> {
     fn drop(&mut self) {
         self.gate.inside.fetch_sub(1, Ordering::SeqCst);
         if !self.gate.is_open() {
-            // Under the lock, so that who waits sees the count or the wake-up.
+            // Notify under the lock, so that a waiter sees either the count or the wake-up.
             let _threads = self.gate.threads();
             self.gate.changed.notify_all();
         }
@@ -294,7 +296,7 @@ mod tests {
             move || {
                 let ticket = gate.enlist();
                 passed.send(ticket.pass()).unwrap();
-                // Ends when the gate says so.
+                // Exits on `Stop::End`.
                 while ticket.pass() == Passage::Enter {
                     std::thread::yield_now();
                 }
@@ -311,21 +313,21 @@ mod tests {
         assert_eq!(has_passed.recv().unwrap(), Passage::Enter);
         gate.shut(Stop::End);
         vcpu.join().unwrap();
-        assert!(gate.wait_parked(soon()), "nobody is left");
+        assert!(gate.wait_parked(soon()), "no thread is registered");
     }
 
     #[test]
-    fn who_stands_at_the_gate_goes_on_each_errand_once() {
+    fn parked_thread_runs_each_work_item_once() {
         let gate = RunGate::new();
         gate.shut(Stop::Saved);
-        let (went, has_gone) = std::sync::mpsc::channel();
+        let (passage_tx, passage_rx) = std::sync::mpsc::channel();
         let vcpu = std::thread::spawn({
             let gate = gate.clone();
             move || {
                 let ticket = gate.enlist();
                 loop {
                     let passage = ticket.pass();
-                    went.send(passage).unwrap();
+                    passage_tx.send(passage).unwrap();
                     if passage == Passage::End {
                         return;
                     }
@@ -337,12 +339,12 @@ mod tests {
         }
         for _ in 0..3 {
             gate.send_on_errands();
-            assert_eq!(has_gone.recv().unwrap(), Passage::Errand);
+            assert_eq!(passage_rx.recv().unwrap(), Passage::Errand);
             assert!(gate.wait_parked(Instant::now() + Duration::from_secs(20)));
-            assert!(has_gone.try_recv().is_err());
+            assert!(passage_rx.try_recv().is_err());
         }
         gate.shut(Stop::End);
-        assert_eq!(has_gone.recv().unwrap(), Passage::End);
+        assert_eq!(passage_rx.recv().unwrap(), Passage::End);
         vcpu.join().unwrap();
     }
 
@@ -364,8 +366,8 @@ mod tests {
     }
 
     #[test]
-    fn a_vcpu_knows_that_the_guest_stood_still_and_not_that_it_was_held_back() {
-        for (reason, stood) in [(Stop::Lease, true), (Stop::Requested, true), (Stop::Throttled, false)] {
+    fn vcpu_reports_pauses_but_not_throttling() {
+        for (reason, was_paused) in [(Stop::Lease, true), (Stop::Requested, true), (Stop::Throttled, false)] {
             let gate = RunGate::new();
             gate.shut(reason);
             let vcpu = std::thread::spawn({
@@ -380,14 +382,14 @@ mod tests {
                 std::thread::yield_now();
             }
             gate.open(reason);
-            assert_eq!(vcpu.join().unwrap(), (stood, false), "{reason:?}");
+            assert_eq!(vcpu.join().unwrap(), (was_paused, false), "{reason:?}");
         }
     }
 
     #[test]
     fn a_device_thread_is_waited_for_and_kept_out() {
         let gate = RunGate::new();
-        let inside = gate.try_enter().expect("open at first");
+        let inside = gate.try_enter().expect("a new gate is open");
         gate.shut(Stop::Requested);
         assert!(gate.try_enter().is_none());
         assert!(!gate.wait_parked(Instant::now()));
@@ -400,26 +402,26 @@ mod tests {
     }
 
     #[test]
-    fn the_guests_time_stands_while_any_reason_holds() {
+    fn run_clock_stops_while_any_reason_is_set() {
         let gate = RunGate::new();
         let first = gate.ran_for();
         while gate.ran_for() == first {}
         gate.shut(Stop::Requested);
-        let stood = gate.ran_for();
-        assert!(stood > first);
+        let at_pause = gate.ran_for();
+        assert!(at_pause > first);
         gate.shut(Stop::Lease);
         gate.open(Stop::Requested);
         let until = Instant::now() + Duration::from_millis(20);
         while Instant::now() < until {
-            assert_eq!(gate.ran_for(), stood);
+            assert_eq!(gate.ran_for(), at_pause);
         }
         gate.open(Stop::Lease);
-        while gate.ran_for() == stood {}
-        assert!(gate.ran_for() - stood < Duration::from_millis(20));
+        while gate.ran_for() == at_pause {}
+        assert!(gate.ran_for() - at_pause < Duration::from_millis(20));
     }
 
     #[test]
-    fn who_waits_is_notified_when_a_reason_is_gone() {
+    fn waiter_is_notified_when_a_reason_is_cleared() {
         let gate = RunGate::new();
         let event = Arc::new(EventNotifier::new().unwrap());
         gate.notify_when_open(&event);
@@ -432,6 +434,6 @@ mod tests {
         assert!(event.clear());
         drop(event);
         gate.open(Stop::Requested);
-        assert!(gate.threads().notifiers.is_empty(), "one that nobody holds is forgotten");
+        assert!(gate.threads().notifiers.is_empty(), "a dropped notifier is removed");
     }
 }

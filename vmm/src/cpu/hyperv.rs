@@ -1,11 +1,12 @@
-//! What Windows looks for in a hypervisor: leaves of CPUID and registers as Hyper-V has them, which KVM answers too (Microsoft, "Hypervisor
+//! Hyper-V enlightenments for Windows: the CPUID leaves and synthetic MSRs that KVM emulates (Microsoft, "Hypervisor
 //! Top Level Functional Specification"; Linux, `arch/x86/kvm/hyperv.c`).
 //!
-//! Without them Windows counts its time in interrupts of the CMOS clock and leaves the guest each time that it reads it, which can be millions
-//! of times a second. It looks for them from 0x4000_0000 on, where guests of other systems find KVM's own leaves. Those are 0x100 higher
-//! then: Linux finds them there too.
+//! Without them Windows keeps time with RTC interrupts and causes a VM exit on every clock read, up to millions per
+//! second. Windows expects the leaves at 0x4000_0000, where other guests find KVM's leaves. KVM's leaves then move up
+//! by 0x100, where Linux also finds them.
 //!
-//! A guest keeps what it was told when it started, as it keeps all of its CPUID: [`missing`] names what another host's KVM does not have.
+//! Like all CPUID, the enlightenments are fixed when the guest starts. [`missing`] lists those that another host's KVM
+//! lacks.
 
 use std::ops::RangeInclusive;
 
@@ -20,34 +21,34 @@ use vmm_sys_util::ioctl_iowr_nr;
 use super::leaves::{HYPERV, Leaf, Leaves, Register};
 use super::model::Feature;
 use super::msr;
-use crate::machine::kvm::{KvmError, refused};
+use crate::machine::kvm::{KvmError, ioctl_failed};
 use crate::machine::layout::Window;
 
 use Register::{Eax, Edx};
 
 ioctl_iowr_nr!(KVM_GET_SUPPORTED_HV_CPUID, KVMIO, 0xc1, kvm_cpuid2);
 
-/// The last leaf of all that call themselves "Hv#1". A leaf up to here that is not there tells zero.
+/// The highest leaf of the "Hv#1" interface. Absent leaves up to this one read as zero.
 const LAST: u32 = 0x4000_000a;
 const VENDOR: u32 = 0x4000_0000;
 const INTERFACE: u32 = 0x4000_0001;
 const VERSION: u32 = 0x4000_0002;
 const FEATURES: u32 = 0x4000_0003;
-/// What a guest should make use of.
-const ADVICE: u32 = 0x4000_0004;
-/// KVM's own leaves, for guests that are told of Hyper-V, are so much higher.
-const MOVED_BY: u32 = 0x100;
+/// Implementation recommendations for the guest.
+const RECOMMENDATIONS: u32 = 0x4000_0004;
+/// Offset of KVM's leaves in a guest with Hyper-V enlightenments.
+const KVM_LEAF_OFFSET: u32 = 0x100;
 
 const IS_HV1: u32 = u32::from_le_bytes(*b"Hv#1");
-/// A guest tries so often to take a lock before it tells the hypervisor.
-const SPINS: u32 = 0xfff;
+/// Number of spinlock retries before the guest notifies the hypervisor.
+const SPINLOCK_RETRIES: u32 = 0xfff;
 
 const SYNIC: Feature = ("hv_synic", FEATURES, Eax, 2);
 const CRASH: Feature = ("hv_crash", FEATURES, Edx, 10);
 
-/// What a guest is told of, as far as its host has it. Windows takes the reference TSC page, by which it reads its time without leaving the
-/// guest, only with the counters, timers and registers before it.
-const TOLD: &[Feature] = &[
+/// The enlightenments exposed to a guest, where the host supports them. Windows uses the reference TSC page, which
+/// gives it the time without a VM exit, only if the counters, timers and MSRs listed before it are present.
+const ENLIGHTENMENTS: &[Feature] = &[
     ("hv_runtime", FEATURES, Eax, 0),
     ("hv_reference_counter", FEATURES, Eax, 1),
     SYNIC,
@@ -59,25 +60,26 @@ const TOLD: &[Feature] = &[
     ("hv_frequencies", FEATURES, Eax, 11),
     ("hv_frequency_registers", FEATURES, Edx, 8),
     CRASH,
-    ("hv_tlb_flush", ADVICE, Eax, 2),
-    // A processor that does not run for a while is no fault.
-    ("hv_relaxed_timing", ADVICE, Eax, 5),
-    ("hv_cluster_ipi", ADVICE, Eax, 10),
-    // Both for more than 64 processors.
-    ("hv_processor_sets", ADVICE, Eax, 11),
+    ("hv_tlb_flush", RECOMMENDATIONS, Eax, 2),
+    // A vCPU that is descheduled for a while is not treated as a fault.
+    ("hv_relaxed_timing", RECOMMENDATIONS, Eax, 5),
+    ("hv_cluster_ipi", RECOMMENDATIONS, Eax, 10),
+    // Extends both hypercalls to more than 64 vCPUs.
+    ("hv_processor_sets", RECOMMENDATIONS, Eax, 11),
 ];
 
-/// What this host's KVM has of Hyper-V, at a place of its own among the leaves: none where it is older than Linux 5.11, or built without
-/// CONFIG_KVM_HYPERV.
+/// Returns the Hyper-V leaves that this host's KVM supports, relocated to a private leaf range. Empty before Linux 5.11
+/// or without CONFIG_KVM_HYPERV.
 pub fn supported(kvm: &Kvm) -> Result<Vec<Leaf>, KvmError> {
     if kvm.check_extension_raw(KVM_CAP_SYS_HYPERV_CPUID.into()) <= 0 {
         return Ok(Vec::new());
     }
-    let mut cpuid = CpuId::new(KVM_MAX_CPUID_ENTRIES).map_err(|_| KvmError::Missing("room for Hyper-V's leaves"))?;
-    // SAFETY: the request fills as many entries as the struct says that it has.
+    let mut cpuid =
+        CpuId::new(KVM_MAX_CPUID_ENTRIES).map_err(|_| KvmError::Missing("a buffer for the Hyper-V CPUID leaves"))?;
+    // SAFETY: the ioctl writes at most as many entries as the struct's header declares.
     if unsafe { ioctl_with_mut_ptr(kvm, KVM_GET_SUPPORTED_HV_CPUID(), cpuid.as_mut_fam_struct_ptr()) } != 0 {
-        // Most guests need nothing of it.
-        tracing::warn!(error = %kvm_ioctls::Error::last(), "KVM does not list what it has of Hyper-V");
+        // Not fatal: most guests need no enlightenments.
+        tracing::warn!(error = %kvm_ioctls::Error::last(), "cannot query the Hyper-V features that KVM supports");
         return Ok(Vec::new());
     }
     let leaves = Leaves::from(&cpuid).0.into_iter().filter(|leaf| leaf.function <= LAST);
@@ -88,105 +90,109 @@ fn has(supported: &Leaves, (_, function, register, bit): &Feature) -> bool {
     supported.value(HYPERV | function & 0xff, 0, *register) >> bit & 1 == 1
 }
 
-fn tells(told: &Leaves, (_, function, register, bit): &Feature) -> bool {
-    is_told(told) && told.value(*function, 0, *register) >> bit & 1 == 1
+fn advertises(guest_cpuid: &Leaves, (_, function, register, bit): &Feature) -> bool {
+    is_told(guest_cpuid) && guest_cpuid.value(*function, 0, *register) >> bit & 1 == 1
 }
 
-/// Whether a guest that is told this finds Hyper-V.
-pub fn is_told(told: &Leaves) -> bool {
-    told.value(INTERFACE, 0, Eax) == IS_HV1
+/// Whether this guest CPUID advertises Hyper-V.
+pub fn is_told(guest_cpuid: &Leaves) -> bool {
+    guest_cpuid.value(INTERFACE, 0, Eax) == IS_HV1
 }
 
-/// `told` with what KVM supports of Hyper-V. The same where that is nothing.
-pub fn tell(told: Leaves, supported: &Leaves) -> Leaves {
-    let features: Vec<&Feature> = TOLD.iter().filter(|feature| has(supported, feature)).collect();
+/// Adds the enlightenments that KVM supports to a guest's CPUID. Returns it unchanged if there are none.
+pub fn tell(guest_cpuid: Leaves, supported: &Leaves) -> Leaves {
+    let features: Vec<&Feature> = ENLIGHTENMENTS.iter().filter(|feature| has(supported, feature)).collect();
     if features.is_empty() {
-        return told;
+        return guest_cpuid;
     }
-    let mut leaves = told;
-    for leaf in leaves.0.iter_mut().filter(|leaf| (VENDOR..VENDOR + MOVED_BY).contains(&leaf.function)) {
+    let mut leaves = guest_cpuid;
+    for leaf in leaves.0.iter_mut().filter(|leaf| (VENDOR..VENDOR + KVM_LEAF_OFFSET).contains(&leaf.function)) {
         if leaf.function == VENDOR {
-            // The last of them: KVM's features.
-            leaf.eax = INTERFACE + MOVED_BY;
+            // The highest KVM leaf, which holds its features.
+            leaf.eax = INTERFACE + KVM_LEAF_OFFSET;
         }
-        leaf.function += MOVED_BY;
+        leaf.function += KVM_LEAF_OFFSET;
     }
-    let word = |text: &[u8; 4]| u32::from_le_bytes(*text);
+    let dword = |text: &[u8; 4]| u32::from_le_bytes(*text);
     *leaves.entry(VENDOR, 0) =
-        Leaf { eax: LAST, ebx: word(b"Linu"), ecx: word(b"x KV"), edx: word(b"M Hv"), ..Leaf::zero(VENDOR, 0) };
+        Leaf { eax: LAST, ebx: dword(b"Linu"), ecx: dword(b"x KV"), edx: dword(b"M Hv"), ..Leaf::zero(VENDOR, 0) };
     leaves.entry(INTERFACE, 0).eax = IS_HV1;
-    // 10.0.14393: Windows Server 2016, whose interface KVM has.
+    // 10.0.14393: Windows Server 2016, whose interface KVM implements.
     *leaves.entry(VERSION, 0) = Leaf { eax: 14393, ebx: 10 << 16, ..Leaf::zero(VERSION, 0) };
     for (_, function, register, bit) in features {
         *register.of_mut(leaves.entry(*function, 0)) |= 1 << bit;
     }
-    leaves.entry(ADVICE, 0).ebx = SPINS;
+    leaves.entry(RECOMMENDATIONS, 0).ebx = SPINLOCK_RETRIES;
     leaves
 }
 
-/// What a guest is told by KVM alone, at the places where it is without Hyper-V.
-pub fn without(told: &Leaves) -> Leaves {
-    if !is_told(told) {
-        return told.clone();
+/// Removes the Hyper-V leaves from a guest's CPUID and moves KVM's leaves back to their default base.
+pub fn without(guest_cpuid: &Leaves) -> Leaves {
+    if !is_told(guest_cpuid) {
+        return guest_cpuid.clone();
     }
-    let others = told.0.iter().filter(|leaf| !(VENDOR..VENDOR + MOVED_BY).contains(&leaf.function));
-    let back = |leaf: &Leaf| match leaf.function.wrapping_sub(MOVED_BY) {
+    let others = guest_cpuid.0.iter().filter(|leaf| !(VENDOR..VENDOR + KVM_LEAF_OFFSET).contains(&leaf.function));
+    let back = |leaf: &Leaf| match leaf.function.wrapping_sub(KVM_LEAF_OFFSET) {
         VENDOR => Leaf { function: VENDOR, eax: INTERFACE, ..*leaf },
-        function if (VENDOR..VENDOR + MOVED_BY).contains(&function) => Leaf { function, ..*leaf },
+        function if (VENDOR..VENDOR + KVM_LEAF_OFFSET).contains(&function) => Leaf { function, ..*leaf },
         _ => *leaf,
     };
     Leaves(others.map(back).collect())
 }
 
-/// The names of what a guest was told of, and of what the KVM here has nothing.
-pub fn missing(told: &Leaves, here: &Leaves) -> Vec<&'static str> {
-    TOLD.iter().filter(|feature| tells(told, feature) && !has(here, feature)).map(|(name, ..)| *name).collect()
+/// Names the guest's enlightenments that this host's KVM does not support.
+pub fn missing(guest_cpuid: &Leaves, here: &Leaves) -> Vec<&'static str> {
+    ENLIGHTENMENTS
+        .iter()
+        .filter(|feature| advertises(guest_cpuid, feature) && !has(here, feature))
+        .map(|(name, ..)| *name)
+        .collect()
 }
 
-/// The guest's kernel tells of its end here: "crash notify" says that somebody listens.
+/// The MSR through which the guest kernel reports a crash. The "crash notify" bit advertises support for that.
 const CRASH_CONTROL: u32 = 0x4000_0105;
 const CRASH_NOTIFY: u64 = 1 << 63;
 
-/// Turns on what a vCPU is told of and KVM leaves off until somebody asks.
-pub fn turn_on(vcpu: &VcpuFd, told: &Leaves) -> Result<(), KvmError> {
-    if tells(told, &SYNIC) {
+/// Enables the advertised features that KVM leaves off by default.
+pub fn turn_on(vcpu: &VcpuFd, guest_cpuid: &Leaves) -> Result<(), KvmError> {
+    if advertises(guest_cpuid, &SYNIC) {
         let synic = kvm_enable_cap { cap: KVM_CAP_HYPERV_SYNIC2, ..Default::default() };
-        vcpu.enable_cap(&synic).map_err(refused("turn Hyper-V's interrupt controller on"))?;
+        vcpu.enable_cap(&synic).map_err(ioctl_failed("enable the Hyper-V SynIC"))?;
     }
-    if tells(told, &CRASH) {
+    if advertises(guest_cpuid, &CRASH) {
         msr::set(vcpu, CRASH_CONTROL, CRASH_NOTIFY)?;
     }
     Ok(())
 }
 
-/// Registers that are state of a guest. The others are answers of KVM, or orders that it would carry out again: the end of an interrupt, a
-/// message to another processor, a reset.
+/// The MSRs that hold guest state. The others are values computed by KVM, or commands that a restore would execute
+/// again: EOI, IPI, reset.
 const STATE: [RangeInclusive<u32>; 9] = [
-    // Which system it is, the page of its hypercalls, the processor's number.
+    // Guest OS ID, hypercall page, VP index.
     0x4000_0000..=0x4000_0002,
-    // How long the processor ran.
+    // VP runtime.
     0x4000_0010..=0x4000_0010,
     REFERENCE_TSC..=REFERENCE_TSC,
-    // The page by which it ends interrupts.
+    // VP assist page, used for EOI.
     0x4000_0073..=0x4000_0073,
-    // The synthetic interrupt controller: its pages, and its sixteen sources.
+    // SynIC: its pages and its sixteen interrupt sources.
     0x4000_0080..=0x4000_0083,
     0x4000_0090..=0x4000_009f,
     TIMERS,
-    // Why the guest's kernel came to its end.
+    // Crash parameters and control.
     0x4000_0100..=CRASH_CONTROL,
-    // What it wants to be told after a move.
+    // Reenlightenment notifications after a migration.
     0x4000_0106..=0x4000_0108,
 ];
 
-/// The page by which a guest reads its time.
+/// The reference TSC page, from which a guest reads the time.
 const REFERENCE_TSC: u32 = 0x4000_0021;
-/// Four, each with its configuration, and then its count.
+/// Four synthetic timers, each with a configuration MSR followed by a count MSR.
 const TIMERS: RangeInclusive<u32> = 0x4000_00b0..=0x4000_00b7;
-/// All of Hyper-V's.
+/// The whole Hyper-V MSR range.
 pub const REGISTERS: RangeInclusive<u32> = 0x4000_0000..=0x4000_01ff;
 
-/// KVM's list names one for all sources and one for all timers.
+/// All state MSRs. KVM's own list has only one entry for all interrupt sources and one for all timers.
 pub fn state() -> impl Iterator<Item = u32> {
     STATE.into_iter().flatten()
 }
@@ -195,34 +201,34 @@ pub fn is_state(register: u32) -> bool {
     STATE.iter().any(|registers| registers.contains(&register))
 }
 
-/// Registers that count in the guest's clock, which is set first.
+/// Whether the MSR depends on the guest's clock, which must be restored first.
 pub fn follows_clock(register: u32) -> bool {
     register == REFERENCE_TSC || TIMERS.contains(&register)
 }
 
-/// By what registers are put into their order. A timer's count comes before its configuration: older KVMs take a new count for the guest's, and
-/// start the timer.
+/// Sort key for restoring MSRs. A timer's count precedes its configuration, because older KVM versions treat a new
+/// count as a guest write and start the timer.
 pub fn order(register: u32) -> u32 {
     if TIMERS.contains(&register) { register ^ 1 } else { register }
 }
 
-/// "There is no such hypercall".
+/// HV_STATUS_INVALID_HYPERCALL_CODE.
 const INVALID_HYPERCALL_CODE: u64 = 2;
 
-/// Whether the guest has asked for messages or events in this memory.
+/// Whether the guest has enabled a SynIC message or event page inside `memory`.
 pub fn writes_to(exit: &kvm_hyperv_exit, memory: Window) -> bool {
     const ENABLED: u64 = 1;
     if exit.type_ != KVM_EXIT_HYPERV_SYNIC {
         return false;
     }
-    // SAFETY: the type says that `synic` is the live member.
+    // SAFETY: `type_` was checked above, so `synic` is the active union member.
     let synic = unsafe { exit.u.synic };
     let is_inside = |page: u64| page & ENABLED != 0 && (memory.base..memory.end()).contains(&(page & !0xfff));
     is_inside(synic.msg_page) || is_inside(synic.evt_page)
 }
 
-/// Answers what KVM leaves to us. Of hypercalls, those are messages to devices that no guest here has; of the interrupt controller's settings we
-/// are only told.
+/// Handles a Hyper-V exit. The hypercalls that KVM forwards are messages to devices that guests do not have, so they
+/// fail. SynIC exits are only notifications.
 pub fn answer(exit: &mut kvm_hyperv_exit) {
     if exit.type_ == KVM_EXIT_HYPERV_HCALL {
         exit.u.hcall.result = INVALID_HYPERCALL_CODE;

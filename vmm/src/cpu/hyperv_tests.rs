@@ -1,4 +1,4 @@
-//! What Windows is told, leaf by leaf, and what becomes of it when the guest moves.
+//! Tests of the Hyper-V leaves and MSRs exposed to Windows, and of their migration.
 
 use vmm_control::{CpuConfig, CpuModel};
 
@@ -11,8 +11,8 @@ use super::{cpuid, model, msr};
 use crate::machine::layout::Window;
 use crate::saved::processor::{self, ProcessorError};
 
-/// As `kvm_vcpu_ioctl_get_hv_cpuid` of Linux 5.10 fills them in, by the last byte of their functions.
-const OF_KVM: [(u32, [u32; 4]); 6] = [
+/// The leaves as `kvm_vcpu_ioctl_get_hv_cpuid` of Linux 5.10 returns them, keyed by the low byte of the function.
+const KVM_LEAVES: [(u32, [u32; 4]); 6] = [
     (0x0, [0x4000_0082, 0x756e_694c, 0x564b_2078, 0x7648_204d]),
     (0x1, [0x3123_7648, 0, 0, 0]),
     (0x2, [0x3839, 0x000a_0000, 0, 0]),
@@ -21,11 +21,11 @@ const OF_KVM: [(u32, [u32; 4]); 6] = [
     (0x5, [1024, 64, 0, 0]),
 ];
 
-/// A host of a processor of Intel's, whose KVM has Hyper-V.
+/// An Intel host whose KVM supports Hyper-V.
 fn supported() -> Leaves {
     let mut leaves = host("GenuineIntel");
     let leaf = |(at, [eax, ebx, ecx, edx]): (u32, [u32; 4])| Leaf { eax, ebx, ecx, edx, ..Leaf::zero(HYPERV | at, 0) };
-    leaves.0.extend(OF_KVM.map(leaf));
+    leaves.0.extend(KVM_LEAVES.map(leaf));
     leaves
 }
 
@@ -38,10 +38,10 @@ fn windows() -> Leaves {
 }
 
 #[test]
-fn windows_finds_what_it_looks_for() {
-    let told = windows();
+fn windows_gets_the_expected_leaves() {
+    let guest_cpuid = windows();
     let text = |function, registers: &[Register]| -> String {
-        let bytes = registers.iter().flat_map(|register| told.value(function, 0, *register).to_le_bytes());
+        let bytes = registers.iter().flat_map(|register| guest_cpuid.value(function, 0, *register).to_le_bytes());
         bytes.map(char::from).collect()
     };
     use Register::{Eax, Ebx, Ecx, Edx};
@@ -55,92 +55,90 @@ fn windows_finds_what_it_looks_for() {
         (0x4000_0002, Ebx, 10 << 16, "version 10.0"),
         (0x4000_0003, Eax, 0b1010_0111_1111, "counters, timers, hypercalls; the reference TSC page; frequencies"),
         (0x4000_0003, Ebx, 0, "no messages: there is no VMBus"),
-        (0x4000_0003, Edx, 1 << 8 | 1 << 10, "frequencies, and where to tell of a crash"),
-        (
-            0x4000_0004,
-            Eax,
-            1 << 2 | 1 << 5 | 1 << 10 | 1 << 11,
-            "TLB flushes, relaxed timing, IPIs, in sets of processors",
-        ),
-        (0x4000_0004, Ebx, 0xfff, "how long to spin"),
+        (0x4000_0003, Edx, 1 << 8 | 1 << 10, "frequencies and crash MSRs"),
+        (0x4000_0004, Eax, 1 << 2 | 1 << 5 | 1 << 10 | 1 << 11, "TLB flushes, relaxed timing, IPIs, processor sets"),
+        (0x4000_0004, Ebx, 0xfff, "spinlock retries"),
         (0x4000_0005, Eax, 0, "no limits"),
-        (0x4000_000a, Eax, 0, "nothing nested"),
-        (0x4000_0100, Eax, 0x4000_0101, "KVM's own, where Linux finds them too"),
+        (0x4000_000a, Eax, 0, "no nested features"),
+        (0x4000_0100, Eax, 0x4000_0101, "relocated KVM leaves"),
     ] {
-        assert_eq!(told.value(function, 0, register), value, "{function:#x} {register:?}: {what}");
+        assert_eq!(guest_cpuid.value(function, 0, register), value, "{function:#x} {register:?}: {what}");
     }
     assert_eq!(text(0x4000_0100, &[Ebx, Ecx, Edx]), "KVMKVMKVM\0\0\0");
-    assert_eq!(told.value(0x4000_0101, 0, Eax), plain().value(0x4000_0001, 0, Eax));
-    // Each processor is told the same, and KVM is given no more than what is CPUID.
+    assert_eq!(guest_cpuid.value(0x4000_0101, 0, Eax), plain().value(0x4000_0001, 0, Eax));
+    // Every vCPU advertises Hyper-V, and no pseudo-leaves are passed to KVM.
     let cpu = CpuConfig::of(CpuModel::X86_64V3, 2);
     for vcpu in 0..2 {
-        let own = cpuid::for_vcpu(&told, cpu, vcpu);
-        assert!(is_told(&own));
-        assert!(Leaves::from(&own.to_kvm().unwrap()).0.iter().all(|leaf| leaf.function < HYPERV));
+        let vcpu_leaves = cpuid::for_vcpu(&guest_cpuid, cpu, vcpu);
+        assert!(is_told(&vcpu_leaves));
+        assert!(Leaves::from(&vcpu_leaves.to_kvm().unwrap()).0.iter().all(|leaf| leaf.function < HYPERV));
     }
 }
 
 #[test]
-fn other_systems_find_kvm_alone() {
+fn other_guests_get_only_kvm_leaves() {
     assert!(!is_told(&plain()) && state().all(|register| !msr::is_told(register, &plain())));
-    let of_the_host = model::leaves(CpuModel::Host, &supported(), 39).unwrap();
-    let given = Leaves::from(&of_the_host.to_kvm().unwrap());
+    let host_model = model::leaves(CpuModel::Host, &supported(), 39).unwrap();
+    let given = Leaves::from(&host_model.to_kvm().unwrap());
     assert!(!is_told(&given) && given.0.iter().all(|leaf| leaf.function < HYPERV));
 }
 
 #[test]
-fn a_kvm_without_it_tells_nothing_of_it() {
+fn nothing_is_advertised_without_host_support() {
     let old = host("GenuineIntel");
     assert_eq!(tell(plain(), &old), plain());
 }
 
 #[test]
-fn a_guest_moves_to_hosts_that_have_what_it_was_told() {
-    let (told, here) = (windows(), supported());
-    assert_eq!(without(&told), plain());
-    processor::check(&told, &here).unwrap();
-    // One that started on a host with less moves to one with more.
+fn guest_migrates_only_to_hosts_with_its_enlightenments() {
+    let (guest_cpuid, here) = (windows(), supported());
+    assert_eq!(without(&guest_cpuid), plain());
+    processor::check(&guest_cpuid, &here).unwrap();
+    // A guest can migrate to a host with more enlightenments.
     let mut less = here.clone();
     less.entry(HYPERV | 4, 0).eax &= !(1 << 10);
     processor::check(&tell(plain(), &less), &here).unwrap();
-    assert_eq!(missing(&told, &less), ["hv_cluster_ipi"]);
-    let refused = processor::check(&told, &less).unwrap_err();
-    assert_eq!(refused, ProcessorError::HyperV { missing: vec!["hv_cluster_ipi"] });
-    assert!(refused.to_string().contains("CONFIG_KVM_HYPERV"), "{refused}");
-    assert!(matches!(processor::check(&told, &host("GenuineIntel")), Err(ProcessorError::HyperV { .. })));
-    // KVM's own features are compared as they are for other guests.
+    assert_eq!(missing(&guest_cpuid, &less), ["hv_cluster_ipi"]);
+    let error = processor::check(&guest_cpuid, &less).unwrap_err();
+    assert_eq!(error, ProcessorError::HyperV { missing: vec!["hv_cluster_ipi"] });
+    assert!(error.to_string().contains("CONFIG_KVM_HYPERV"), "{error}");
+    assert!(matches!(processor::check(&guest_cpuid, &host("GenuineIntel")), Err(ProcessorError::HyperV { .. })));
+    // KVM's features are compared as for other guests.
     let mut other = here.clone();
     other.entry(0x4000_0001, 0).eax = 0;
-    assert!(matches!(processor::check(&told, &other), Err(ProcessorError::Features { function: 0x4000_0001, .. })));
-    // What hosts are told apart by in the cluster is not touched by any of this.
+    assert!(matches!(
+        processor::check(&guest_cpuid, &other),
+        Err(ProcessorError::Features { function: 0x4000_0001, .. })
+    ));
+    // Hyper-V support does not affect the host's CPU fingerprint.
     assert_eq!(processor::fingerprint(&here), processor::fingerprint(&host("GenuineIntel")));
 }
 
 #[test]
-fn state_is_saved_and_orders_are_not_given_again() {
-    let told = windows();
-    let saved = |register| msr::is_told(register, &told);
+fn state_msrs_are_saved_and_command_msrs_are_not() {
+    let guest_cpuid = windows();
+    let saved = |register| msr::is_told(register, &guest_cpuid);
     for (register, is_saved, what) in [
-        (0x4000_0000, true, "which system it is"),
-        (0x4000_0001, true, "the page of its hypercalls"),
-        (0x4000_0002, true, "the processor's number"),
+        (0x4000_0000, true, "guest OS ID"),
+        (0x4000_0001, true, "hypercall page"),
+        (0x4000_0002, true, "VP index"),
         (0x4000_0003, false, "a reset"),
-        (0x4000_0010, true, "how long the processor ran"),
-        (0x4000_0020, false, "the time, which follows the clock"),
-        (0x4000_0021, true, "the page of the time"),
-        (0x4000_0022, false, "the frequency of the TSC"),
-        (0x4000_0070, false, "the end of an interrupt"),
-        (0x4000_0071, false, "a message to another processor"),
-        (0x4000_0073, true, "the page by which interrupts are ended"),
-        (0x4000_0080, true, "the synthetic interrupt controller"),
-        (0x4000_0084, false, "the end of a message"),
-        (0x4000_0090, true, "its first source"),
-        (0x4000_009f, true, "its last source"),
+        (0x4000_0010, true, "VP runtime"),
+        (0x4000_0020, false, "reference counter, derived from the clock"),
+        (0x4000_0021, true, "reference TSC page"),
+        (0x4000_0022, false, "TSC frequency"),
+        (0x4000_0070, false, "EOI register"),
+        (0x4000_0071, false, "ICR register"),
+        (0x4000_0073, true, "VP assist page"),
+        (0x4000_0080, true, "SynIC control"),
+        (0x4000_0084, false, "end of message"),
+        (0x4000_0090, true, "first SynIC source"),
+        (0x4000_009f, true, "last SynIC source"),
         (0x4000_00b0, true, "the first timer"),
         (0x4000_00b7, true, "the last timer's count"),
-        (0x4000_0100, true, "the reason of a crash"),
-        (0x4000_0105, true, "who listens to that"),
-        (0x4000_0108, true, "what follows a move"),
+        (0x4000_0100, true, "crash parameter"),
+        (0x4000_0105, true, "crash control"),
+        (0x4000_0108, true, "TSC emulation status"),
         (0x4000_0109, false, "nothing"),
     ] {
         assert_eq!((saved(register), is_state(register)), (is_saved, is_saved), "{register:#x}: {what}");
@@ -148,27 +146,27 @@ fn state_is_saved_and_orders_are_not_given_again() {
 }
 
 #[test]
-fn registers_are_written_after_those_that_they_need() {
+fn msrs_are_restored_in_dependency_order() {
     let mut all: Vec<u32> = state().collect();
     all.sort_by_key(|register| order(*register));
     let at = |register| all.iter().position(|other| *other == register).unwrap();
-    assert!(at(0x4000_0000) < at(0x4000_0001), "without a system there are no hypercalls");
+    assert!(at(0x4000_0000) < at(0x4000_0001), "hypercalls require the guest OS ID");
     assert!((0x4000_00b0..0x4000_00b8).step_by(2).all(|timer| at(timer + 1) < at(timer)), "the count comes first");
     let late: Vec<u32> = all.into_iter().filter(|register| follows_clock(*register)).collect();
     assert_eq!((late.len(), late[0]), (9, 0x4000_0021));
 }
 
 #[test]
-fn messages_into_the_memory_of_firmware_are_noticed() {
+fn synic_pages_in_firmware_memory_are_detected() {
     let firmware = Window { base: 0x7ee0_0000, size: 16 << 20 };
-    let asks = |type_, msg_page, evt_page| {
+    let targets_firmware = |type_, msg_page, evt_page| {
         let mut exit = kvm_hyperv_exit { type_, ..Default::default() };
         (exit.u.synic.msg_page, exit.u.synic.evt_page) = (msg_page, evt_page);
         writes_to(&exit, firmware)
     };
     let synic = KVM_EXIT_HYPERV_SYNIC;
-    assert!(asks(synic, 0x7ee0_0001, 0) && asks(synic, 0, 0x7fdf_f001));
-    assert!(!asks(synic, 0x7ee0_0000, 0), "it is turned off");
-    assert!(!asks(synic, 0x7edf_f001, 0x7fe0_0001), "beside it");
-    assert!(!asks(KVM_EXIT_HYPERV_HCALL, 0x7ee0_0001, 0), "these are numbers of something else");
+    assert!(targets_firmware(synic, 0x7ee0_0001, 0) && targets_firmware(synic, 0, 0x7fdf_f001));
+    assert!(!targets_firmware(synic, 0x7ee0_0000, 0), "the page is disabled");
+    assert!(!targets_firmware(synic, 0x7edf_f001, 0x7fe0_0001), "the pages are outside the window");
+    assert!(!targets_firmware(KVM_EXIT_HYPERV_HCALL, 0x7ee0_0001, 0), "not a SynIC exit");
 }

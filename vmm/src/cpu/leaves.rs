@@ -1,19 +1,21 @@
-//! CPUID as values: leaves of one processor, and the registers of a leaf. One MSR tells of features as CPUID does, and is kept like a leaf.
+//! Value types for CPUID leaves and their registers. IA32_ARCH_CAPABILITIES enumerates features as CPUID does, so it is
+//! stored as a pseudo-leaf.
 
 use kvm_bindings::{CpuId, KVM_CPUID_FLAG_SIGNIFCANT_INDEX, kvm_cpuid_entry2};
 use serde::{Deserialize, Serialize};
 
-/// Functions that answer by ECX too, of those that are written here.
-const HAVE_INDEX: [u32; 6] = [0x4, 0x7, 0xb, 0xd, 0x1f, 0x8000_001d];
+/// The functions, among those that the VMM builds, that have subleaves selected by ECX.
+const INDEXED_FUNCTIONS: [u32; 6] = [0x4, 0x7, 0xb, 0xd, 0x1f, 0x8000_001d];
 
-/// From here on no processor has leaves: the place of what is told, or known, beside CPUID.
-const BESIDE: u32 = 0xfffe_0000;
-/// What KVM supports of Hyper-V ([`super::hyperv`]). CPUID has both at 0x4000_0000, KVM's own leaves and those.
-pub const HYPERV: u32 = BESIDE;
-/// IA32_ARCH_CAPABILITIES: EAX has its lower half, EDX its upper one.
+/// Start of the pseudo-leaf range, which no CPU uses. It holds feature data that is not passed to KVM as CPUID.
+const PSEUDO_LEAF_BASE: u32 = 0xfffe_0000;
+/// Base of the Hyper-V leaves that KVM supports ([`super::hyperv`]). Their real base, 0x4000_0000, collides with KVM's
+/// leaves.
+pub const HYPERV: u32 = PSEUDO_LEAF_BASE;
+/// IA32_ARCH_CAPABILITIES: the low half in EAX, the high half in EDX.
 pub const ARCH_CAPABILITIES: u32 = 0xffff_010a;
 
-/// One leaf of CPUID: KVM's own struct, field by field, so that a saved guest can be read by people.
+/// One CPUID leaf. Mirrors KVM's struct field by field, so that saved state is human-readable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Leaf {
@@ -29,7 +31,7 @@ pub struct Leaf {
 
 impl Leaf {
     pub fn zero(function: u32, index: u32) -> Self {
-        let flags = if HAVE_INDEX.contains(&function) { KVM_CPUID_FLAG_SIGNIFCANT_INDEX } else { 0 };
+        let flags = if INDEXED_FUNCTIONS.contains(&function) { KVM_CPUID_FLAG_SIGNIFCANT_INDEX } else { 0 };
         Self { function, index, flags, eax: 0, ebx: 0, ecx: 0, edx: 0 }
     }
 }
@@ -48,7 +50,7 @@ impl From<&Leaf> for kvm_cpuid_entry2 {
     }
 }
 
-/// All leaves of one processor.
+/// All leaves of one CPU.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Leaves(pub Vec<Leaf>);
@@ -60,12 +62,12 @@ impl From<&CpuId> for Leaves {
 }
 
 impl Leaves {
-    /// Without what is beside CPUID.
+    /// The real CPUID leaves, without pseudo-leaves.
     pub fn of_cpuid(&self) -> impl Iterator<Item = &Leaf> {
-        self.0.iter().filter(|leaf| leaf.function < BESIDE)
+        self.0.iter().filter(|leaf| leaf.function < PSEUDO_LEAF_BASE)
     }
 
-    /// For KVM. `None` when there are more than it takes.
+    /// Converts to KVM's format. Returns `None` if there are more leaves than KVM accepts.
     pub fn to_kvm(&self) -> Option<CpuId> {
         let entries: Vec<_> = self.of_cpuid().map(kvm_cpuid_entry2::from).collect();
         CpuId::from_entries(&entries).ok().filter(|_| entries.len() <= kvm_bindings::KVM_MAX_CPUID_ENTRIES)
@@ -75,12 +77,12 @@ impl Leaves {
         self.0.iter().find(|leaf| leaf.function == function && leaf.index == index)
     }
 
-    /// What a leaf tells in one of its registers; one that is not there tells zero.
+    /// Returns one register of a leaf, or zero if the leaf is absent.
     pub fn value(&self, function: u32, index: u32, register: Register) -> u32 {
         self.get(function, index).map_or(0, |leaf| register.of(leaf))
     }
 
-    /// IA32_ARCH_CAPABILITIES; 0 where it is not told.
+    /// IA32_ARCH_CAPABILITIES, or 0 if absent.
     pub fn arch_capabilities(&self) -> u64 {
         let half = |register| u64::from(self.value(ARCH_CAPABILITIES, 0, register));
         half(Register::Edx) << 32 | half(Register::Eax)
@@ -92,7 +94,7 @@ impl Leaves {
         self
     }
 
-    /// A leaf to write to. One that is not there begins with zeros.
+    /// Returns a mutable leaf, inserting a zeroed one if it is absent.
     pub fn entry(&mut self, function: u32, index: u32) -> &mut Leaf {
         let at = self.0.iter().position(|leaf| leaf.function == function && leaf.index == index);
         let at = at.unwrap_or_else(|| {

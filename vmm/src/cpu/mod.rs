@@ -1,6 +1,8 @@
-//! The processors of a guest: what they are ([`model`], [`cpuid`], [`msr`], and for Windows [`hyperv`]), how they start ([`regs`]), and the threads that run them
-//! ([`vcpu`]), which all pass one gate ([`gate`]) before each entry into the guest, and
-//! do what is asked of them ([`errand`]) while they stand at it. [`report`] tells the cluster what this host has of all that.
+//! Guest vCPUs: their features ([`model`], [`cpuid`], [`msr`], and [`hyperv`] for Windows), initial registers
+//! ([`regs`]) and threads ([`vcpu`]).
+//!
+//! All vCPU threads pass one gate ([`gate`]) before each guest entry, and run queued work ([`errand`]) while parked at
+//! it. [`report`] describes the host's CPU capabilities to the cluster.
 
 pub mod cpuid;
 pub mod errand;

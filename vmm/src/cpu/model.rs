@@ -1,41 +1,44 @@
-//! Models: what a guest sees of its host's processor, and named ones, which are the same on every host.
+//! CPU models: host passthrough, and named models that are identical on every host.
 //!
-//! A guest of a named model is told of nothing but the features of that model (a level of the x86-64 psABI, and a version of it) and what a
-//! PC and KVM need, so it moves to every host of its vendor that has those. Whatever is not written here it does not see: no caches, no
-//! topology, no performance counters, no error reporting of the host. Its kernel applies the mitigations that the family and model
-//! ask for that it is told, as far as its version has what they need. What a version is never changes: better ones are new versions.
+//! A named model exposes only its own features (an x86-64 psABI level and a version of it) and those that a PC and KVM
+//! require, so the guest can migrate to any host of the same vendor that has them. The host's caches, topology,
+//! performance counters and error reporting are hidden. The guest kernel applies the mitigations for the advertised
+//! family and model, as far as the version has the features that they need. A version never changes; improvements are
+//! new versions.
 //!
-//! Each leaf that is told has its reason below; one that is not named tells zero, which means: not there.
+//! The reason for each exposed leaf is given below. All other leaves read as zero, which means unsupported.
 
 use vmm_control::CpuModel;
 
 use super::leaves::{ARCH_CAPABILITIES, Leaf, Leaves, Register};
 use crate::saved::processor::Model;
 
-/// The fewest bits of physical addresses that a guest is told: every 64-bit server and desktop processor of these levels has them.
+/// Minimum physical address width exposed to a guest. Every 64-bit server and desktop CPU of these levels supports it.
 pub const MIN_ADDRESS_BITS: u32 = 39;
 const LINEAR_ADDRESS_BITS: u32 = 48;
 
-/// Where AVX's registers are in the XSAVE area, in bytes: equal on all processors, as the guest has such areas in its memory.
+/// Offset and size in bytes of the AVX state in the XSAVE area. They must match on all hosts, because the guest keeps
+/// XSAVE areas in memory.
 const AVX_STATE: (u32, u32) = (576, 256);
 /// x87, SSE and AVX.
 const AVX_XCR0: u32 = 0b111;
-/// Header and legacy part of the XSAVE area: all that is there before the guest turns AVX on.
+/// Size of the XSAVE header and legacy region, which is the whole area until the guest enables AVX.
 const XSAVE_MIN_BYTES: u32 = 576;
 
 const HYPERVISOR: (u32, Register, u32) = (0x1, Register::Ecx, 31);
-/// There are leaves 0x8000_001d and 0x8000_001e. They are ours, whatever the host has.
+/// TOPOEXT: advertises leaves 0x8000_001d and 0x8000_001e, which the VMM synthesizes regardless of the host.
 const AMD_TOPOLOGY_LEAVES: (u32, Register, u32) = (0x8000_0001, Register::Ecx, 22);
-/// Bits of leaf 1 that AMD's processors repeat in leaf 0x8000_0001.
+/// Bits of leaf 1 that AMD CPUs mirror in leaf 0x8000_0001.
 const AMD_ALIASES: u32 = 0x0183_f3ff;
 
-/// A bit of CPUID by its name, which is the one that Linux shows in /proc/cpuinfo.
+/// A CPUID bit and its name as shown in Linux's /proc/cpuinfo.
 pub(super) type Feature = (&'static str, u32, Register, u8);
 
 use Register::{Eax, Ebx, Ecx, Edx};
 
-/// What operating systems take for granted on a 64-bit PC, and KVM's own features: those that Linux 5.10 had. Later ones are left out, for a
-/// guest may move from a new kernel to an old one; so is VME, which only programs of 16 bits under systems of 32 bits use.
+/// Features that operating systems assume on a 64-bit PC, and the KVM paravirtual features of Linux 5.10. Later ones
+/// are omitted because a guest may migrate to an older kernel. VME is omitted because only 16-bit code on 32-bit
+/// systems uses it.
 const BASE: &[Feature] = &[
     ("fpu", 0x1, Edx, 0),
     ("de", 0x1, Edx, 2),
@@ -60,7 +63,7 @@ const BASE: &[Feature] = &[
     ("sse2", 0x1, Edx, 26),
     ("x2apic", 0x1, Ecx, 21),
     ("tsc_deadline_timer", 0x1, Ecx, 24),
-    // The local timer goes on while the processor rests: KVM's does.
+    // The local APIC timer keeps running while the CPU is idle, as KVM's does.
     ("arat", 0x6, Eax, 2),
     ("syscall", 0x8000_0001, Edx, 11),
     ("nx", 0x8000_0001, Edx, 20),
@@ -94,7 +97,7 @@ const V2: &[Feature] = &[
 const V3: &[Feature] = &[
     ("fma", 0x1, Ecx, 12),
     ("movbe", 0x1, Ecx, 22),
-    // OSXSAVE is the guest's to turn on.
+    // OSXSAVE is set by the guest.
     ("xsave", 0x1, Ecx, 26),
     ("avx", 0x1, Ecx, 28),
     ("f16c", 0x1, Ecx, 29),
@@ -107,41 +110,41 @@ const V3: &[Feature] = &[
     ("avx state", 0xd, Eax, 2),
 ];
 
-/// Features that models have from this level and this version on.
+/// Features added to all models of at least this level and version.
 struct Addition {
     level: u8,
     version: u8,
-    /// `None`: whoever makes the processor.
-    maker: Option<Maker>,
+    /// `None` applies to all vendors.
+    cpu_vendor: Option<CpuVendor>,
     features: &'static [Feature],
 }
 
-const fn since(level: u8, version: u8, maker: Option<Maker>, features: &'static [Feature]) -> Addition {
-    Addition { level, version, maker, features }
+const fn since(level: u8, version: u8, cpu_vendor: Option<CpuVendor>, features: &'static [Feature]) -> Addition {
+    Addition { level, version, cpu_vendor, features }
 }
 
 const ADDITIONS: &[Addition] = &[
     since(2, 1, None, BASE),
     since(2, 1, None, V2),
     since(3, 1, None, V3),
-    // Encryption, and cheaper changes of address spaces: any processor of the time, emulated ones too.
+    // Crypto instructions and cheaper address space switches, which all CPUs of that era have, including emulated ones.
     since(2, 2, None, &[("pclmulqdq", 0x1, Ecx, 1), ("aes", 0x1, Ecx, 25)]),
-    since(2, 2, Some(Maker::Intel), &[("pcid", 0x1, Ecx, 17)]),
+    since(2, 2, Some(CpuVendor::Intel), &[("pcid", 0x1, Ecx, 17)]),
     since(3, 2, None, &[("fsgsbase", 0x7, Ebx, 0), ("smep", 0x7, Ebx, 7)]),
-    since(3, 2, Some(Maker::Intel), &[("invpcid", 0x7, Ebx, 10)]),
-    // Microcode of 2018 and 2019: barriers that a kernel needs against speculation.
+    since(3, 2, Some(CpuVendor::Intel), &[("invpcid", 0x7, Ebx, 10)]),
+    // Speculation barriers from the microcode updates of 2018 and 2019.
     since(
         2,
         3,
-        Some(Maker::Intel),
+        Some(CpuVendor::Intel),
         &[("md_clear", 0x7, Edx, 10), ("spec_ctrl", 0x7, Edx, 26), ("stibp", 0x7, Edx, 27), ("ssbd", 0x7, Edx, 31)],
     ),
-    since(2, 3, Some(Maker::Amd), &[("ibpb", SIZES, Ebx, 12), ("virt_ssbd", SIZES, Ebx, 25)]),
-    // Cascade Lake and Zen 3: Meltdown, L1TF and MDS are no concern any more, and branch predictors are kept apart by hardware.
+    since(2, 3, Some(CpuVendor::Amd), &[("ibpb", SIZES, Ebx, 12), ("virt_ssbd", SIZES, Ebx, 25)]),
+    // Cascade Lake and Zen 3: not affected by Meltdown, L1TF or MDS, and with branch predictors isolated in hardware.
     since(
         2,
         4,
-        Some(Maker::Intel),
+        Some(CpuVendor::Intel),
         &[
             ("arch_capabilities", 0x7, Edx, 29),
             ("rdcl_no", ARCH_CAPABILITIES, Eax, 0),
@@ -153,7 +156,7 @@ const ADDITIONS: &[Addition] = &[
     since(
         2,
         4,
-        Some(Maker::Amd),
+        Some(CpuVendor::Amd),
         &[
             ("pcid", 0x1, Ecx, 17),
             ("invpcid", 0x7, Ebx, 10),
@@ -165,8 +168,9 @@ const ADDITIONS: &[Addition] = &[
     since(3, 4, None, &[("smap", 0x7, Ebx, 20)]),
 ];
 
-/// Nested virtualization: VMX, SVM, and the leaf with SVM's own features. Without them KVM refuses the guest CR4.VMXE, EFER.SVME and the MSRs
-/// that belong to them. Linux sets those bits from 6.12 on when its KVM is loaded, and a guest that has set them cannot be saved.
+/// Nested virtualization: VMX, SVM and the SVM feature leaf. Without them KVM denies the guest CR4.VMXE, EFER.SVME and
+/// the related MSRs. Linux 6.12 and later sets those bits when its KVM module loads, and a guest that has set them
+/// cannot be saved.
 const VMX: Feature = ("vmx", 0x1, Ecx, 5);
 const SVM: Feature = ("svm", 0x8000_0001, Ecx, 2);
 const SVM_FEATURES: u32 = 0x8000_000a;
@@ -176,24 +180,25 @@ const KVM_SIGNATURE: u32 = 0x4000_0000;
 const SIZES: u32 = 0x8000_0008;
 const EXTENDED_STATE: u32 = 0xd;
 
-/// Why a guest cannot have its model here.
+/// The host lacks features that the guest's CPU model requires.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "this host cannot run a guest of the model {model}, because its KVM does not offer {}; \
-     give the guest a lower model, or start it on a host that can",
+    "this host cannot run CPU model {model}: its KVM does not support {}; choose a lower CPU model, or start the VM \
+     on a host that supports it",
     .missing.join(", ")
 )]
 pub struct ModelError {
     pub model: CpuModel,
-    /// By their names, in the order of the tables above.
+    /// Feature names, in the order of the tables above.
     pub missing: Vec<String>,
 }
 
-/// The features of a named model by this maker.
-pub(super) fn features(model: CpuModel, maker: Maker) -> impl Iterator<Item = &'static Feature> {
+/// The features of a named model for this vendor.
+pub(super) fn features(model: CpuModel, cpu_vendor: CpuVendor) -> impl Iterator<Item = &'static Feature> {
     let (level, version) = model.level().unwrap_or_default();
-    let has =
-        move |it: &&Addition| it.level <= level && it.version <= version && it.maker.is_none_or(|its| its == maker);
+    let has = move |it: &&Addition| {
+        it.level <= level && it.version <= version && it.cpu_vendor.is_none_or(|its| its == cpu_vendor)
+    };
     ADDITIONS.iter().filter(has).flat_map(|addition| addition.features)
 }
 
@@ -201,8 +206,8 @@ fn offers(supported: &Leaves, (_, function, register, bit): &Feature) -> bool {
     supported.value(*function, 0, *register) >> bit & 1 == 1
 }
 
-/// What a guest of this model is told where KVM supports `supported`, before its processors are told apart ([`super::cpuid`]).
-/// `address_bits` are those that its memory map needs.
+/// Builds the guest-wide CPUID for `model` from the leaves that KVM supports; [`super::cpuid`] adds the per-vCPU
+/// fields. `address_bits` is the physical address width that the guest's memory map needs.
 pub fn leaves(model: CpuModel, supported: &Leaves, address_bits: u32) -> Result<Leaves, ModelError> {
     match model {
         CpuModel::Host => return Ok(without_nested(supported)),
@@ -223,16 +228,16 @@ pub fn leaves(model: CpuModel, supported: &Leaves, address_bits: u32) -> Result<
     Ok(build(model, supported, address_bits))
 }
 
-/// Has a guest count with so many bits of physical addresses, where its processor has more.
-pub fn limit_addresses(told: &mut Leaves, bits: u32) {
-    for leaf in told.0.iter_mut().filter(|leaf| leaf.function == SIZES) {
+/// Caps the physical address width in a guest's CPUID at `bits`, but not below [`MIN_ADDRESS_BITS`].
+pub fn limit_addresses(guest_cpuid: &mut Leaves, bits: u32) {
+    for leaf in guest_cpuid.0.iter_mut().filter(|leaf| leaf.function == SIZES) {
         leaf.eax = leaf.eax & 0xff00 | (leaf.eax & 0xff).min(bits.max(MIN_ADDRESS_BITS));
     }
 }
 
 fn without_nested(supported: &Leaves) -> Leaves {
-    let mut told = supported.clone();
-    for leaf in &mut told.0 {
+    let mut guest_cpuid = supported.clone();
+    for leaf in &mut guest_cpuid.0 {
         for (_, function, register, bit) in [VMX, SVM] {
             if leaf.function == function {
                 *register.of_mut(leaf) &= !(1 << bit);
@@ -242,31 +247,31 @@ fn without_nested(supported: &Leaves) -> Leaves {
             (leaf.eax, leaf.ebx, leaf.ecx, leaf.edx) = (0, 0, 0, 0);
         }
     }
-    told
+    guest_cpuid
 }
 
 fn missing(model: CpuModel, supported: &Leaves, address_bits: u32) -> Vec<String> {
     let lacks = |feature: &&Feature| !offers(supported, feature);
-    let needed = features(model, Maker::of(supported));
+    let needed = features(model, CpuVendor::of(supported));
     let mut missing: Vec<String> = needed.filter(lacks).map(|(name, ..)| (*name).to_owned()).collect();
-    let place = (supported.value(EXTENDED_STATE, 2, Ebx), supported.value(EXTENDED_STATE, 2, Eax));
-    if model >= CpuModel::X86_64V3 && place != AVX_STATE {
-        missing.push(format!("avx state of {} bytes at {}", AVX_STATE.1, AVX_STATE.0));
+    let avx_layout = (supported.value(EXTENDED_STATE, 2, Ebx), supported.value(EXTENDED_STATE, 2, Eax));
+    if model >= CpuModel::X86_64V3 && avx_layout != AVX_STATE {
+        missing.push(format!("avx state of {} bytes at offset {}", AVX_STATE.1, AVX_STATE.0));
     }
     if supported.value(SIZES, 0, Eax) & 0xff < address_bits {
-        missing.push(format!("{address_bits} bits of physical addresses"));
+        missing.push(format!("{address_bits} physical address bits"));
     }
     missing
 }
 
-/// Whose processor it is: the guest keeps that, because instructions of the system differ between the two.
+/// The CPU vendor. A guest keeps the host's, because system instructions differ between Intel and AMD.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Maker {
+pub(super) enum CpuVendor {
     Intel,
     Amd,
 }
 
-impl Maker {
+impl CpuVendor {
     pub(super) fn of(supported: &Leaves) -> Self {
         match Model::of(supported).vendor.as_str() {
             "AuthenticAMD" | "HygonGenuine" => Self::Amd,
@@ -274,8 +279,8 @@ impl Maker {
         }
     }
 
-    /// Family, model and stepping: of the first processor of this maker that had the level, so that a kernel applies the mitigations that
-    /// this generation needs. For AMD it is that of Zen for both: on earlier ones two cores share what is one core's here.
+    /// Family, model and stepping of the vendor's first CPU of this level, so that a kernel applies that generation's
+    /// mitigations. AMD uses Zen for both levels, because earlier CPUs share between two cores what is per-core here.
     fn signature(self, model: CpuModel) -> u32 {
         match self {
             Self::Amd => 0x0080_0f12,
@@ -286,68 +291,69 @@ impl Maker {
 }
 
 fn build(model: CpuModel, supported: &Leaves, address_bits: u32) -> Leaves {
-    let maker = Maker::of(supported);
-    let signature = maker.signature(model);
+    let cpu_vendor = CpuVendor::of(supported);
+    let signature = cpu_vendor.signature(model);
     let mut leaves = Leaves::default();
     // The highest leaf, and the vendor.
     let Leaf { ebx, ecx, edx, .. } = supported.get(0, 0).copied().unwrap_or(Leaf::zero(0, 0));
     *leaves.entry(0, 0) = Leaf { eax: EXTENDED_STATE, ebx, ecx, edx, ..Leaf::zero(0, 0) };
-    // CLFLUSH writes back 64 bytes: eight times eight.
+    // CLFLUSH line size: 64 bytes, in units of 8.
     *leaves.entry(0x1, 0) = Leaf { eax: signature, ebx: 8 << 8, ..Leaf::zero(0x1, 0) };
-    // KVM's signature, as a guest looks for it, and the last of its leaves.
-    let word = |text: &[u8; 4]| u32::from_le_bytes(*text);
+    // KVM's signature and its highest leaf.
+    let dword = |text: &[u8; 4]| u32::from_le_bytes(*text);
     *leaves.entry(KVM_SIGNATURE, 0) = Leaf {
         eax: KVM_FEATURES,
-        ebx: word(b"KVMK"),
-        ecx: word(b"VMKV"),
-        edx: word(b"M\0\0\0"),
+        ebx: dword(b"KVMK"),
+        ecx: dword(b"VMKV"),
+        edx: dword(b"M\0\0\0"),
         ..Leaf::zero(KVM_SIGNATURE, 0)
     };
-    for (_, function, register, bit) in features(model, maker) {
+    for (_, function, register, bit) in features(model, cpu_vendor) {
         *register.of_mut(leaves.entry(*function, 0)) |= 1 << bit;
     }
     let (function, register, bit) = HYPERVISOR;
     *register.of_mut(leaves.entry(function, 0)) |= 1 << bit;
     if model >= CpuModel::X86_64V3 {
-        // KVM changes EBX to what the guest has turned on.
+        // KVM updates EBX to match the features that the guest has enabled.
         let state = Leaf { eax: AVX_XCR0, ebx: XSAVE_MIN_BYTES, ecx: AVX_STATE.0 + AVX_STATE.1, ..Leaf::zero(0xd, 0) };
         *leaves.entry(EXTENDED_STATE, 0) = state;
         *leaves.entry(EXTENDED_STATE, 2) = Leaf { eax: AVX_STATE.1, ebx: AVX_STATE.0, ..Leaf::zero(0xd, 2) };
     }
-    add_name(&mut leaves, model);
-    // Of the guest's memory map, never of the host.
+    add_brand_string(&mut leaves, model);
+    // The address width comes from the guest's memory map, never from the host.
     leaves.entry(SIZES, 0).eax = LINEAR_ADDRESS_BITS << 8 | address_bits;
-    match maker {
-        Maker::Intel => add_intel(&mut leaves),
-        Maker::Amd => add_amd(&mut leaves, signature),
+    match cpu_vendor {
+        CpuVendor::Intel => add_intel(&mut leaves),
+        CpuVendor::Amd => add_amd(&mut leaves, signature),
     }
     leaves
 }
 
-/// Three leaves of sixteen characters.
-fn add_name(leaves: &mut Leaves, model: CpuModel) {
+/// Sets the brand string: three leaves of sixteen characters.
+fn add_brand_string(leaves: &mut Leaves, model: CpuModel) {
     let name = format!("Quorate {model} processor");
     let mut text = [0; 48];
     for (to, from) in text.iter_mut().zip(name.bytes()) {
         *to = from;
     }
     for (function, part) in (0x8000_0002..).zip(text.chunks_exact(16)) {
-        let word = |at: usize| u32::from_le_bytes([part[at], part[at + 1], part[at + 2], part[at + 3]]);
+        let dword = |at: usize| u32::from_le_bytes([part[at], part[at + 1], part[at + 2], part[at + 3]]);
         *leaves.entry(function, 0) =
-            Leaf { eax: word(0), ebx: word(4), ecx: word(8), edx: word(12), ..Leaf::zero(function, 0) };
+            Leaf { eax: dword(0), ebx: dword(4), ecx: dword(8), edx: dword(12), ..Leaf::zero(function, 0) };
     }
 }
 
-/// A cache, as leaves 4 and 0x8000_001d tell it. Lines have 64 bytes. Who shares it follows the topology.
+/// A cache as described by leaves 4 and 0x8000_001d. Lines are 64 bytes; sharing follows the topology.
 struct Cache {
     level: u32,
-    /// 1 is data, 2 instructions, 3 both.
+    /// 1 is data, 2 instruction, 3 unified.
     kind: u32,
     kib: u32,
     ways: u32,
 }
 
-/// Not the host's, and not none: a C library that finds no caches copies around the ones that are there.
+/// Fixed caches, independent of the host. They cannot be omitted: a libc that finds no caches bypasses the real ones
+/// when copying.
 const CACHES: [Cache; 4] = [
     Cache { level: 1, kind: 1, kib: 32, ways: 8 },
     Cache { level: 1, kind: 2, kib: 32, ways: 8 },
@@ -356,22 +362,22 @@ const CACHES: [Cache; 4] = [
 ];
 
 fn add_caches(leaves: &mut Leaves, function: u32) {
-    const INITIALISES_ITSELF: u32 = 1 << 8;
+    const SELF_INITIALIZING: u32 = 1 << 8;
     for (index, Cache { level, kind, kib, ways }) in (0..).zip(CACHES) {
         *leaves.entry(function, index) = Leaf {
-            eax: kind | level << 5 | INITIALISES_ITSELF,
+            eax: kind | level << 5 | SELF_INITIALIZING,
             ebx: 63 | (ways - 1) << 22,
             ecx: kib * 1024 / 64 / ways - 1,
             ..Leaf::zero(function, index)
         };
     }
-    // The end of the list.
+    // List terminator.
     leaves.entry(function, CACHES.len() as u32);
 }
 
 fn add_intel(leaves: &mut Leaves) {
     leaves.entry(0x8000_0000, 0).eax = SIZES;
-    // One round, and one descriptor: the caches are in leaf 4.
+    // One iteration and one descriptor, which refers to leaf 4 for the caches.
     leaves.entry(0x2, 0).eax = 0xff01;
     add_caches(leaves, 0x4);
 }
@@ -383,13 +389,13 @@ fn add_amd(leaves: &mut Leaves, signature: u32) {
     leaves.entry(0x8000_0001, 0).edx |= leaves.value(0x1, 0, Edx) & AMD_ALIASES;
     let (function, register, bit) = AMD_TOPOLOGY_LEAVES;
     *register.of_mut(leaves.entry(function, 0)) |= 1 << bit;
-    // The same caches in the form of before: KiB, ways, lines a tag, bytes of a line.
+    // The same caches in the legacy format: KiB, ways, lines per tag, bytes per line.
     let first = 32 << 24 | 8 << 16 | 1 << 8 | 64;
     *leaves.entry(0x8000_0005, 0) = Leaf { ecx: first, edx: first, ..Leaf::zero(0x8000_0005, 0) };
-    // Ways in code here, 6 for 8 and 8 for 16; the last level in units of 512 KiB.
+    // Associativity is encoded here (6 for 8 ways, 8 for 16), and the L3 size is in units of 512 KiB.
     let (second, third) = (512 << 16 | 6 << 12 | 1 << 8 | 64, 32 << 18 | 8 << 12 | 1 << 8 | 64);
     *leaves.entry(0x8000_0006, 0) = Leaf { ecx: second, edx: third, ..Leaf::zero(0x8000_0006, 0) };
     add_caches(leaves, 0x8000_001d);
-    // Filled in for each processor.
+    // Filled in per vCPU.
     leaves.entry(0x8000_001e, 0);
 }

@@ -1,4 +1,4 @@
-//! Named models, as values.
+//! Tests of the CPUID values of named CPU models.
 
 use std::collections::BTreeSet;
 
@@ -12,16 +12,16 @@ use crate::saved::processor::{self, Model};
 
 const V2: CpuModel = CpuModel::X86_64V2;
 const V3: CpuModel = CpuModel::X86_64V3;
-/// It has what all others have.
+/// A superset of all other named models.
 const HIGHEST: CpuModel = CpuModel::X86_64V3R4;
 
-/// What KVM supports on a host that has all of the highest model and little else.
+/// The leaves that KVM supports on a host with the features of the highest model and little else.
 pub fn host(vendor: &str) -> Leaves {
     let mut leaves = Leaves::default();
-    let words: Vec<u32> =
-        vendor.as_bytes().chunks_exact(4).map(|word| u32::from_le_bytes(word.try_into().unwrap())).collect();
-    *leaves.entry(0, 0) = Leaf { eax: 0x1c, ebx: words[0], edx: words[1], ecx: words[2], ..Leaf::zero(0, 0) };
-    for (_, function, register, bit) in features(HIGHEST, Maker::of(&leaves)) {
+    let dwords: Vec<u32> =
+        vendor.as_bytes().chunks_exact(4).map(|chunk| u32::from_le_bytes(chunk.try_into().unwrap())).collect();
+    *leaves.entry(0, 0) = Leaf { eax: 0x1c, ebx: dwords[0], edx: dwords[1], ecx: dwords[2], ..Leaf::zero(0, 0) };
+    for (_, function, register, bit) in features(HIGHEST, CpuVendor::of(&leaves)) {
         *register.of_mut(leaves.entry(*function, 0)) |= 1 << bit;
     }
     leaves.entry(0x1, 0).eax = 0x000c_06f2;
@@ -30,7 +30,7 @@ pub fn host(vendor: &str) -> Leaves {
     leaves
 }
 
-/// What differs from host to host: any bit of any leaf that a guest looks at, on top of what a model needs.
+/// Generates hosts with arbitrary bits set in the leaves that a guest reads, on top of those that a model needs.
 fn any_host() -> impl Strategy<Value = Leaves> {
     const FUNCTIONS: [(u32, u32); 26] = [
         (0x1, 0),
@@ -61,7 +61,7 @@ fn any_host() -> impl Strategy<Value = Leaves> {
         (0x8000_0021, 0),
     ];
     let values = prop::collection::vec(any::<[u32; 4]>(), FUNCTIONS.len());
-    (values, 39u32..=52, prop::option::of(0..features(HIGHEST, Maker::Intel).count())).prop_map(
+    (values, 39u32..=52, prop::option::of(0..features(HIGHEST, CpuVendor::Intel).count())).prop_map(
         |(values, address_bits, lost)| {
             let mut leaves = host("GenuineIntel");
             for ((function, index), [eax, ebx, ecx, edx]) in FUNCTIONS.into_iter().zip(values) {
@@ -72,7 +72,8 @@ fn any_host() -> impl Strategy<Value = Leaves> {
                 leaf.edx |= edx;
             }
             leaves.entry(0x8000_0008, 0).eax = 57 << 8 | address_bits;
-            if let Some((_, function, register, bit)) = lost.and_then(|lost| features(HIGHEST, Maker::Intel).nth(lost))
+            if let Some((_, function, register, bit)) =
+                lost.and_then(|lost| features(HIGHEST, CpuVendor::Intel).nth(lost))
             {
                 *register.of_mut(leaves.entry(*function, 0)) &= !(1 << bit);
             }
@@ -85,10 +86,10 @@ fn any_model() -> impl Strategy<Value = CpuModel> {
     prop::sample::select(&CpuModel::NAMED[..])
 }
 
-/// Names of the features in some leaves.
+/// Names of the features set in `leaves`.
 fn names(leaves: &Leaves) -> BTreeSet<&'static str> {
     let has = |(_, function, register, bit): &&Feature| leaves.value(*function, 0, *register) >> bit & 1 == 1;
-    features(HIGHEST, Maker::of(leaves)).filter(has).map(|(name, ..)| *name).collect()
+    features(HIGHEST, CpuVendor::of(leaves)).filter(has).map(|(name, ..)| *name).collect()
 }
 
 fn functions(leaves: &Leaves) -> BTreeSet<(u32, u32)> {
@@ -97,8 +98,8 @@ fn functions(leaves: &Leaves) -> BTreeSet<(u32, u32)> {
 
 #[test]
 fn every_feature_has_one_bit_and_one_name() {
-    for maker in [Maker::Intel, Maker::Amd] {
-        let all = || features(HIGHEST, maker);
+    for cpu_vendor in [CpuVendor::Intel, CpuVendor::Amd] {
+        let all = || features(HIGHEST, cpu_vendor);
         let places: BTreeSet<_> = all().map(|(_, function, register, bit)| (function, *register as u8, bit)).collect();
         let names: BTreeSet<_> = all().map(|(name, ..)| name).collect();
         assert_eq!((places.len(), names.len()), (all().count(), all().count()));
@@ -122,13 +123,13 @@ fn each_level_and_version_has_what_the_one_below_it_has() {
     assert_eq!(more(amd, X86_64V3R2, V3), ["aes", "fsgsbase", "pclmulqdq", "smep"]);
     assert_eq!(more(intel, X86_64V3R3, X86_64V3R2), ["md_clear", "spec_ctrl", "ssbd", "stibp"]);
     assert_eq!(more(amd, X86_64V2R3, X86_64V2R2), ["ibpb", "virt_ssbd"]);
-    let cured = ["arch_capabilities", "ibrs_all", "mds_no", "rdcl_no", "skip_l1dfl_vmentry"];
-    assert_eq!(more(intel, X86_64V2R4, X86_64V2R3), cured);
+    let mitigated = ["arch_capabilities", "ibrs_all", "mds_no", "rdcl_no", "skip_l1dfl_vmentry"];
+    assert_eq!(more(intel, X86_64V2R4, X86_64V2R3), mitigated);
     assert_eq!(more(amd, X86_64V3R4, X86_64V3R3), ["amd_ssbd", "amd_stibp", "ibrs", "invpcid", "pcid", "smap"]);
 }
 
 #[test]
-fn nested_virtualization_is_there_for_those_who_ask() {
+fn nested_virtualization_is_opt_in() {
     let plain = host("AuthenticAMD");
     for (vendor, function, bit) in [("GenuineIntel", 0x1, 5), ("AuthenticAMD", 0x8000_0001, 2)] {
         let mut supported = host(vendor);
@@ -139,17 +140,17 @@ fn nested_virtualization_is_there_for_those_who_ask() {
         without.entry(function, 0).ecx &= !(1 << bit);
         *without.entry(0x8000_000a, 0) = Leaf::zero(0x8000_000a, 0);
         assert_eq!(leaves(CpuModel::Host, &supported, 39).unwrap(), without);
-        // A guest that was told of it before goes on where it is supported, and one that was not goes there too.
+        // A host with nested virtualization accepts guests both with and without it.
         assert_eq!(processor::check(&supported, &supported), Ok(()));
         assert_eq!(processor::check(&without, &supported), Ok(()));
     }
-    let words = leaves(CpuModel::HostNested, &plain, 39).unwrap_err().to_string();
-    assert!(words.contains("host-nested") && words.contains("nested=1"), "{words}");
+    let message = leaves(CpuModel::HostNested, &plain, 39).unwrap_err().to_string();
+    assert!(message.contains("host-nested") && message.contains("nested=1"), "{message}");
 }
 
-/// Registers that guests of these models will see for ever: a change is another model.
+/// Pins the guest-visible registers of these models. Any change requires a new model.
 #[test]
-fn a_model_is_what_it_was() {
+fn named_models_are_stable() {
     let mut host = host("GenuineIntel");
     host.entry(0x7, 0).ebx = u32::MAX;
     host.entry(0x1, 0).ecx = u32::MAX;
@@ -167,14 +168,14 @@ fn a_model_is_what_it_was() {
     assert_eq!(value(0x8000_0001, 0, Edx), 0x2010_0800);
     assert_eq!(value(0x8000_0008, 0, Eax), 0x3027);
     assert_eq!(value(0x4000_0001, 0, Eax), 0x0100_7efb);
-    assert_eq!(value(0x8000_0007, 0, Edx), 0, "no constant TSC is promised: the guest takes KVM's clock");
+    assert_eq!(value(0x8000_0007, 0, Edx), 0, "no invariant TSC: the guest uses kvmclock");
     let name = Model::of(&v3);
     assert_eq!(name.to_string(), "GenuineIntel family 0x6 model 0x3c stepping 3 (Quorate x86-64-v3 processor)");
 
-    let cured = leaves(HIGHEST, &host, 39).unwrap();
-    assert_eq!(cured.value(0x1, 0, Ecx), 0xb5f8_3201 | 1 << 1 | 1 << 17 | 1 << 25);
-    assert_eq!(cured.value(0x7, 0, Ebx), 1 | 1 << 3 | 1 << 5 | 1 << 7 | 1 << 8 | 1 << 10 | 1 << 20);
-    assert_eq!((cured.value(0x7, 0, Edx), cured.arch_capabilities()), (0xac00_0400, 0b10_1011));
+    let mitigated = leaves(HIGHEST, &host, 39).unwrap();
+    assert_eq!(mitigated.value(0x1, 0, Ecx), 0xb5f8_3201 | 1 << 1 | 1 << 17 | 1 << 25);
+    assert_eq!(mitigated.value(0x7, 0, Ebx), 1 | 1 << 3 | 1 << 5 | 1 << 7 | 1 << 8 | 1 << 10 | 1 << 20);
+    assert_eq!((mitigated.value(0x7, 0, Edx), mitigated.arch_capabilities()), (0xac00_0400, 0b10_1011));
 
     let v2 = leaves(V2, &host, 45).unwrap();
     assert_eq!(v2.value(0x1, 0, Ecx), 1 | 1 << 9 | 1 << 13 | 1 << 19 | 1 << 20 | 1 << 21 | 1 << 23 | 1 << 24 | 1 << 31);
@@ -184,15 +185,15 @@ fn a_model_is_what_it_was() {
 }
 
 #[test]
-fn what_is_missing_is_named_and_nothing_else() {
-    for (name, function, register, bit) in features(V3, Maker::Intel) {
+fn error_lists_exactly_the_missing_features() {
+    for (name, function, register, bit) in features(V3, CpuVendor::Intel) {
         let mut less = host("GenuineIntel");
         *register.of_mut(less.entry(*function, 0)) &= !(1 << bit);
         let error = leaves(V3, &less, 39).unwrap_err();
         assert_eq!(error.missing, [*name]);
         assert_eq!(
             leaves(V2, &less, 39).is_ok(),
-            !features(V2, Maker::Intel).any(|(needed, ..)| needed == name),
+            !features(V2, CpuVendor::Intel).any(|(needed, ..)| needed == name),
             "{name}"
         );
         assert!(leaves(CpuModel::Host, &less, 39).is_ok());
@@ -200,25 +201,26 @@ fn what_is_missing_is_named_and_nothing_else() {
     let mut old = host("GenuineIntel");
     old.entry(0x7, 0).ebx = 0;
     old.entry(0xd, 2).ebx = 640;
-    let words = leaves(V3, &old, 49).unwrap_err().to_string();
+    let message = leaves(V3, &old, 49).unwrap_err().to_string();
     assert_eq!(
-        words,
-        "this host cannot run a guest of the model x86-64-v3, because its KVM does not offer bmi1, avx2, bmi2, \
-         avx state of 256 bytes at 576, 49 bits of physical addresses; give the guest a lower model, or start it on \
-         a host that can"
+        message,
+        "this host cannot run CPU model x86-64-v3: its KVM does not support bmi1, avx2, bmi2, avx state of 256 bytes \
+         at offset 576, 49 physical address bits; choose a lower CPU model, or start the VM on a host that supports \
+         it"
     );
-    assert_eq!(leaves(V2, &old, 49).unwrap_err().missing, ["49 bits of physical addresses"]);
+    assert_eq!(leaves(V2, &old, 49).unwrap_err().missing, ["49 physical address bits"]);
     assert!(leaves(V2, &Leaves::default(), 39).is_err());
 }
 
-/// Vendors differ in these leaves and in no others: signature, caches, and what AMD tells in places of its own.
+/// Vendors differ only in the signature, the cache leaves and the AMD-specific leaves.
 #[test]
 fn vendors_differ_in_their_own_leaves() {
     let (intel, amd) = (leaves(V3, &host("GenuineIntel"), 39).unwrap(), leaves(V3, &host("AuthenticAMD"), 39).unwrap());
-    let own = [0, 0x1, 0x2, 0x4, 0x8000_0000, 0x8000_0001, 0x8000_0005, 0x8000_0006, 0x8000_001d, 0x8000_001e];
+    let vendor_specific =
+        [0, 0x1, 0x2, 0x4, 0x8000_0000, 0x8000_0001, 0x8000_0005, 0x8000_0006, 0x8000_001d, 0x8000_001e];
     for (function, index) in functions(&intel).union(&functions(&amd)) {
         let differs = intel.get(*function, *index) != amd.get(*function, *index);
-        assert_eq!(differs, own.contains(function), "{function:#x}.{index}");
+        assert_eq!(differs, vendor_specific.contains(function), "{function:#x}.{index}");
     }
     assert_eq!(Model::of(&amd).family, 0x17);
     assert_eq!(amd.value(0x8000_0001, 0, Register::Edx), 0x2010_0800 | 0x0183_f3ff & 0x078b_fbfd);
@@ -227,14 +229,14 @@ fn vendors_differ_in_their_own_leaves() {
 }
 
 #[test]
-fn the_caches_are_told_alike_in_both_forms() {
+fn legacy_and_current_cache_leaves_agree() {
     let amd = leaves(V2, &host("AuthenticAMD"), 39).unwrap();
     let kib = |index| {
         let leaf = amd.get(0x8000_001d, index).unwrap();
         ((leaf.ebx >> 22) + 1) * ((leaf.ebx & 0xfff) + 1) * (leaf.ecx + 1) / 1024
     };
     assert_eq!([kib(0), kib(1), kib(2), kib(3)], [32, 32, 512, 16384]);
-    assert_eq!(amd.get(0x8000_001d, 4), Some(&Leaf::zero(0x8000_001d, 4)), "the end of the list");
+    assert_eq!(amd.get(0x8000_001d, 4), Some(&Leaf::zero(0x8000_001d, 4)), "list terminator");
     assert_eq!(amd.value(0x8000_0005, 0, Register::Ecx) >> 24, 32);
     assert_eq!(amd.value(0x8000_0006, 0, Register::Ecx) >> 16, 512);
     assert_eq!((amd.value(0x8000_0006, 0, Register::Edx) >> 18) * 512, 16384);
@@ -243,22 +245,22 @@ fn the_caches_are_told_alike_in_both_forms() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(512))]
 
-    /// Whatever else a host has: what a guest of a model is told, its KVM supports; and any host that can run the model takes it.
+    /// A model's CPUID passes the compatibility check on every host that can run the model, whatever else the host has.
     #[test]
-    fn a_model_is_a_part_of_every_host_that_passes(first in any_host(), second in any_host(), model in any_model(), vcpu in 0u16..6) {
-        let (Ok(told), Ok(_)) = (leaves(model, &first, 39), leaves(model, &second, 39)) else {
+    fn model_is_a_subset_of_every_compatible_host(first in any_host(), second in any_host(), model in any_model(), vcpu in 0u16..6) {
+        let (Ok(guest_cpuid), Ok(_)) = (leaves(model, &first, 39), leaves(model, &second, 39)) else {
             return Ok(());
         };
         let cpu = CpuConfig { model, sockets: 1, cores: 3, threads: 2 };
-        let own = cpuid::for_vcpu(&told, cpu, vcpu);
-        prop_assert_eq!(processor::check(&own, &first), Ok(()));
-        prop_assert_eq!(processor::check(&own, &second), Ok(()));
+        let vcpu_leaves = cpuid::for_vcpu(&guest_cpuid, cpu, vcpu);
+        prop_assert_eq!(processor::check(&vcpu_leaves, &first), Ok(()));
+        prop_assert_eq!(processor::check(&vcpu_leaves, &second), Ok(()));
     }
 
-    /// Whatever two hosts differ in: the guest is told the same, and a host that lacks something says what.
+    /// A model's CPUID is identical on any two hosts, and a host that lacks features names them.
     #[test]
     fn a_model_is_the_same_on_every_host(first in any_host(), second in any_host(), model in any_model()) {
-        let needed: BTreeSet<_> = features(model, Maker::Intel).map(|(name, ..)| *name).collect();
+        let needed: BTreeSet<_> = features(model, CpuVendor::Intel).map(|(name, ..)| *name).collect();
         match (leaves(model, &first, 39), leaves(model, &second, 39)) {
             (Ok(one), Ok(other)) => prop_assert_eq!(one, other),
             (Err(error), _) | (_, Err(error)) => {

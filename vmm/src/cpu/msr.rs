@@ -1,4 +1,5 @@
-//! Model-specific registers: as a BIOS leaves them, for without firmware nobody else sets them, and as a whole, when a guest is saved.
+//! Model-specific registers (MSRs): the initial values that a BIOS would set, which direct boot needs, and bulk access
+//! for save and restore.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -8,7 +9,7 @@ use kvm_ioctls::{Kvm, VcpuFd};
 
 use super::hyperv;
 use super::leaves::{Leaves, Register};
-use crate::machine::kvm::{KvmError, refused};
+use crate::machine::kvm::{KvmError, ioctl_failed};
 
 pub const ARCH_CAPABILITIES: u32 = 0x10a;
 const IA32_MISC_ENABLE: u32 = 0x1a0;
@@ -17,12 +18,12 @@ const MTRR_DEFAULT_TYPE: u32 = 0x2ff;
 /// MTRRs on, all memory write-back. Linux uses PAT only when MTRRs are on.
 const MTRR_ENABLED_WRITE_BACK: u64 = 1 << 11 | 6;
 
-/// KVM takes fewer than 256 in one call.
-const AT_ONCE: usize = 128;
-/// Of KVM's own: clock, asynchronous page faults, stolen time and what else is there. KVM's list has not always had all
-/// of them, so each is tried.
-const KVM_OWN: RangeInclusive<u32> = 0x4b56_4d00..=0x4b56_4dff;
-/// Memory types of the guest: KVM takes them, and no list of its names them.
+/// KVM accepts fewer than 256 MSRs per call.
+const MSRS_PER_CALL: usize = 128;
+/// KVM's paravirtual MSRs: clock, asynchronous page faults, steal time and others. KVM's list has not always been
+/// complete, so each is probed.
+const KVM_PV_MSRS: RangeInclusive<u32> = 0x4b56_4d00..=0x4b56_4dff;
+/// The guest's MTRRs. KVM supports them but does not list them.
 const MTRRS: [u32; 28] = {
     let mut mtrrs = [MTRR_DEFAULT_TYPE; 28];
     let fixed = [0x250, 0x258, 0x259, 0x268, 0x269, 0x26a, 0x26b, 0x26c, 0x26d, 0x26e, 0x26f];
@@ -43,11 +44,11 @@ const MTRRS: [u32; 28] = {
 pub enum MsrError {
     #[error(transparent)]
     Kvm(#[from] KvmError),
-    #[error("KVM does not take the value {value:#x} of MSR {index:#x}")]
+    #[error("KVM rejected value {value:#x} for MSR {index:#x}")]
     Refused { index: u32, value: u64 },
 }
 
-/// Sets what a kernel finds that was started by firmware.
+/// Sets the MSRs that firmware would set before starting a kernel.
 pub fn set_as_firmware_does(vcpu: &VcpuFd) -> Result<(), KvmError> {
     set(vcpu, MTRR_DEFAULT_TYPE, MTRR_ENABLED_WRITE_BACK)?;
     enable_fast_strings(vcpu)
@@ -69,27 +70,28 @@ fn enable_fast_strings(vcpu: &VcpuFd) -> Result<(), KvmError> {
     set(vcpu, IA32_MISC_ENABLE, MISC_ENABLE_FAST_STRINGS)
 }
 
-/// KVM begins with the host's, which is more than a named model promises. `told` is what the guest is told of its processor.
-pub fn set_capabilities(vcpu: &VcpuFd, told: &Leaves) -> Result<(), KvmError> {
-    match is_told(ARCH_CAPABILITIES, told) {
-        true => set(vcpu, ARCH_CAPABILITIES, told.arch_capabilities()),
+/// Sets IA32_ARCH_CAPABILITIES from the guest's CPUID. KVM defaults to the host's value, which exceeds what a named
+/// model guarantees.
+pub fn set_capabilities(vcpu: &VcpuFd, guest_cpuid: &Leaves) -> Result<(), KvmError> {
+    match is_told(ARCH_CAPABILITIES, guest_cpuid) {
+        true => set(vcpu, ARCH_CAPABILITIES, guest_cpuid.arch_capabilities()),
         false => Ok(()),
     }
 }
 
-/// A register that this processor lacks is left out.
+/// Sets one MSR, skipping it if this CPU lacks it.
 pub(super) fn set(vcpu: &VcpuFd, index: u32, data: u64) -> Result<(), KvmError> {
     let entry = kvm_msr_entry { index, data, ..Default::default() };
-    if vcpu.set_msrs(&list(&[entry])?).map_err(refused("set an MSR"))? == 0 {
-        tracing::debug!(index = format!("{index:#x}"), "this KVM has no such MSR");
+    if vcpu.set_msrs(&list(&[entry])?).map_err(ioctl_failed("set an MSR"))? == 0 {
+        tracing::debug!(index = format!("{index:#x}"), "skipping an MSR that KVM does not support");
     }
     Ok(())
 }
 
-/// What this host's processor promises in IA32_ARCH_CAPABILITIES, as far as KVM lets guests know of it.
+/// The host's IA32_ARCH_CAPABILITIES, limited to the bits that KVM exposes to guests.
 pub fn arch_capabilities_of_host(kvm: &Kvm) -> Result<Option<u64>, KvmError> {
     let mut msrs = list(&[kvm_msr_entry { index: ARCH_CAPABILITIES, ..Default::default() }])?;
-    // KVMs that do not know the register refuse, or read none.
+    // A KVM that lacks this MSR fails the call or reads zero entries.
     Ok(match kvm.get_msrs(&mut msrs) {
         Ok(1) => Some(msrs.as_slice()[0].data),
         Ok(_) | Err(_) => None,
@@ -100,74 +102,74 @@ fn list(entries: &[kvm_msr_entry]) -> Result<Msrs, KvmError> {
     Msrs::from_entries(entries).map_err(|_| KvmError::Missing("MSR lists"))
 }
 
-/// A bit of CPUID, in a leaf without an index.
-type Told = (u32, Register, u8);
+/// A CPUID bit in a leaf without subleaves.
+type CpuidBit = (u32, Register, u8);
 
-/// Registers that KVM lists and that are no state of a guest which is not told of the feature: they hold then what this host is, and another
-/// host's KVM refuses them. `None`: no guest here is told of it.
-const WITH_A_FEATURE: &[(RangeInclusive<u32>, Option<Told>)] = &[
+/// MSRs that KVM lists but that are guest state only if the guest has the feature. Otherwise they hold host-specific
+/// values, which another host's KVM rejects. `None` means that the feature is never exposed.
+const FEATURE_GATED_MSRS: &[(RangeInclusive<u32>, Option<CpuidBit>)] = &[
     (ARCH_CAPABILITIES..=ARCH_CAPABILITIES, Some((0x7, Register::Edx, 29))),
-    // What VMX can do, and SVM's ratio of time stamp counters.
+    // VMX capabilities, and the SVM TSC ratio.
     (0x480..=0x493, Some((0x1, Register::Ecx, 5))),
     (0xc000_0104..=0xc000_0104, Some((0x8000_0001, Register::Ecx, 2))),
-    // What Intel's counters can do. The guest is told that there are none (`cpuid`), and can never set this.
+    // IA32_PERF_CAPABILITIES. The guest has no PMU (`cpuid`) and can never write it.
     (0x345..=0x345, None),
 ];
 
-/// Whether a register is state of a guest that is told this of its processor.
-pub fn is_told(index: u32, told: &Leaves) -> bool {
+/// Whether an MSR is part of the state of a guest with this CPUID.
+pub fn is_told(index: u32, guest_cpuid: &Leaves) -> bool {
     if hyperv::REGISTERS.contains(&index) {
-        return hyperv::is_told(told) && hyperv::is_state(index);
+        return hyperv::is_told(guest_cpuid) && hyperv::is_state(index);
     }
-    let with = WITH_A_FEATURE.iter().find(|(indices, _)| indices.contains(&index));
+    let with = FEATURE_GATED_MSRS.iter().find(|(indices, _)| indices.contains(&index));
     with.is_none_or(|(_, feature)| {
-        feature.is_some_and(|(function, register, bit)| told.value(function, 0, register) >> bit & 1 == 1)
+        feature.is_some_and(|(function, register, bit)| guest_cpuid.value(function, 0, register) >> bit & 1 == 1)
     })
 }
 
-/// The registers that can be state of a guest on this KVM: all that it lists, so that a newer KVM's are not forgotten, and those that no list
-/// of its names.
+/// The MSRs that can hold guest state on this KVM: all that it lists, so that those of newer versions are included, and
+/// the known unlisted ones.
 pub fn to_save(kvm: &Kvm) -> Result<Vec<u32>, KvmError> {
-    let listed = kvm.get_msr_index_list().map_err(refused("list MSRs"))?;
-    let unlisted = KVM_OWN.chain(MTRRS).chain(hyperv::state());
+    let listed = kvm.get_msr_index_list().map_err(ioctl_failed("list MSRs"))?;
+    let unlisted = KVM_PV_MSRS.chain(MTRRS).chain(hyperv::state());
     let mut all: Vec<u32> = listed.as_slice().iter().copied().chain(unlisted).collect();
     all.sort_unstable();
     all.dedup();
     Ok(all)
 }
 
-/// Reads those of `wanted` that the vCPU has, by index.
+/// Reads the MSRs in `wanted` that the vCPU has, keyed by index.
 pub fn read(vcpu: &VcpuFd, wanted: &[u32]) -> Result<BTreeMap<u32, u64>, MsrError> {
     let mut found = BTreeMap::new();
-    let mut rest = wanted;
-    while !rest.is_empty() {
-        let now = &rest[..rest.len().min(AT_ONCE)];
-        let entries: Vec<_> = now.iter().map(|index| kvm_msr_entry { index: *index, ..Default::default() }).collect();
+    let mut remaining = wanted;
+    while !remaining.is_empty() {
+        let chunk = &remaining[..remaining.len().min(MSRS_PER_CALL)];
+        let entries: Vec<_> = chunk.iter().map(|index| kvm_msr_entry { index: *index, ..Default::default() }).collect();
         let mut msrs = list(&entries)?;
-        let count = vcpu.get_msrs(&mut msrs).map_err(refused("read MSRs"))?.min(now.len());
+        let count = vcpu.get_msrs(&mut msrs).map_err(ioctl_failed("read MSRs"))?.min(chunk.len());
         found.extend(msrs.as_slice()[..count].iter().map(|entry| (entry.index, entry.data)));
         // KVM stops at the first that the vCPU does not have.
-        let missing = usize::from(count < now.len());
-        rest = &rest[count + missing..];
+        let missing = usize::from(count < chunk.len());
+        remaining = &remaining[count + missing..];
     }
     Ok(found)
 }
 
-/// Writes registers in this order. One that KVM does not take is an error, unless the vCPU has this value anyway.
+/// Writes MSRs in the given order. A rejected write is an error unless the MSR already has that value.
 pub fn write(vcpu: &VcpuFd, entries: &[kvm_msr_entry]) -> Result<(), MsrError> {
-    let mut rest = entries;
-    while !rest.is_empty() {
-        let now = &rest[..rest.len().min(AT_ONCE)];
-        let count = vcpu.set_msrs(&list(now)?).map_err(refused("set MSRs"))?.min(now.len());
-        rest = &rest[count..];
-        if count < now.len() {
-            let kvm_msr_entry { index, data: value, .. } = now[count];
-            // Constants of KVM are read like any other; 0 is what a vCPU without the register has.
+    let mut remaining = entries;
+    while !remaining.is_empty() {
+        let chunk = &remaining[..remaining.len().min(MSRS_PER_CALL)];
+        let count = vcpu.set_msrs(&list(chunk)?).map_err(ioctl_failed("set MSRs"))?.min(chunk.len());
+        remaining = &remaining[count..];
+        if count < chunk.len() {
+            let kvm_msr_entry { index, data: value, .. } = chunk[count];
+            // Read-only MSRs can be read back; an MSR that the vCPU lacks counts as 0.
             let here = read(vcpu, &[index])?.get(&index).copied();
             if here.unwrap_or(0) != value {
                 return Err(MsrError::Refused { index, value });
             }
-            rest = &rest[1..];
+            remaining = &remaining[1..];
         }
     }
     Ok(())
@@ -199,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn memory_types_are_named_once_each() {
+    fn mtrr_list_has_no_duplicates() {
         let mut mtrrs = MTRRS.to_vec();
         mtrrs.sort_unstable();
         mtrrs.dedup();
@@ -208,24 +210,25 @@ mod tests {
     }
 
     #[test]
-    fn a_register_of_a_feature_is_saved_for_those_who_know_the_feature() {
-        let mut told = Leaves::default();
-        let all = |told: &Leaves| [0x10a, 0x480, 0xc000_0104].map(|index| is_told(index, told));
-        assert_eq!(all(&told), [false; 3]);
-        told.entry(0x7, 0).edx = 1 << 29;
-        told.entry(0x1, 0).ecx = 1 << 5;
-        told.entry(0x8000_0001, 0).ecx = 1 << 2;
-        assert_eq!(all(&told), [true; 3]);
-        assert!(!is_told(0x345, &told) && !is_told(0x4000_0002, &told));
+    fn gated_msr_is_saved_only_with_its_feature() {
+        let mut guest_cpuid = Leaves::default();
+        let all = |guest_cpuid: &Leaves| [0x10a, 0x480, 0xc000_0104].map(|index| is_told(index, guest_cpuid));
+        assert_eq!(all(&guest_cpuid), [false; 3]);
+        guest_cpuid.entry(0x7, 0).edx = 1 << 29;
+        guest_cpuid.entry(0x1, 0).ecx = 1 << 5;
+        guest_cpuid.entry(0x8000_0001, 0).ecx = 1 << 2;
+        assert_eq!(all(&guest_cpuid), [true; 3]);
+        assert!(!is_told(0x345, &guest_cpuid) && !is_told(0x4000_0002, &guest_cpuid));
     }
 
     #[test]
-    fn what_a_guest_can_set_is_its_state_whatever_it_is_told() {
+    fn writable_msrs_are_saved_regardless_of_cpuid() {
         let nothing = Leaves::default();
-        // AMD's counters are in every guest; TSC, SYSCALL, shadow stacks, speculation, KVM's own.
+        // AMD's performance counters exist in every guest. The others: TSC, SYSCALL, shadow stacks, speculation
+        // control, KVM's MSRs.
         let counters = (0xc001_0000..=0xc001_0007).chain(0xc001_0200..=0xc001_020b).chain(0xc000_0300..=0xc000_0302);
         let others = [0x10, 0xc000_0081, 0x6a0, 0x6a2, 0x6a7, 0x48, 0xc001_011f, 0xc001_0117, 0x140];
-        for index in counters.chain(others).chain(MTRRS).chain(KVM_OWN) {
+        for index in counters.chain(others).chain(MTRRS).chain(KVM_PV_MSRS) {
             assert!(is_told(index, &nothing), "{index:#x}");
         }
     }

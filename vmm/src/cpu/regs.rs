@@ -1,21 +1,21 @@
-//! Registers at the first instruction. Only the boot processor gets them; the others wait for INIT and SIPI, which KVM's
-//! interrupt controllers deliver.
+//! Initial register state for direct kernel boot. Only the bootstrap vCPU gets it; the others wait for INIT and SIPI,
+//! which KVM's interrupt controllers deliver.
 
 use kvm_bindings::{kvm_lapic_state, kvm_regs, kvm_segment, kvm_sregs};
 use kvm_ioctls::VcpuFd;
 use vm_memory::{Bytes, GuestAddress};
 
 use crate::boot::Entry;
-use crate::machine::kvm::{KvmError, refused};
+use crate::machine::kvm::{KvmError, ioctl_failed};
 use crate::memory::GuestMemory;
 
-/// The processor's tables, below what `boot` uses.
+/// Addresses of the initial descriptor tables, stack and page tables, below the memory that `boot` uses.
 const GDT: u64 = 0x500;
 const IDT: u64 = 0x540;
 const STACK: u64 = 0x8ff0;
 const PML4: u64 = 0x9000;
 const PDPT: u64 = 0xa000;
-/// One page directory a GiB, four in all: what the kernel needs before it has its own.
+/// Four page directories, one per GiB, which the kernel uses until it builds its own.
 const PAGE_DIRECTORIES: u64 = 0xb000;
 
 const CR0_PE: u64 = 1;
@@ -42,7 +42,7 @@ const DELIVERY_EXTINT: u32 = 0b111 << 8;
 pub enum RegsError {
     #[error(transparent)]
     Kvm(#[from] KvmError),
-    #[error("cannot write the processor's first tables into guest memory")]
+    #[error("cannot write the initial descriptor and page tables to guest memory")]
     Memory(#[from] vm_memory::GuestMemoryError),
 }
 
@@ -72,7 +72,7 @@ impl Segment {
         }
     }
 
-    /// The same as an entry of the descriptor table.
+    /// Encodes the segment as a GDT entry.
     fn descriptor(self) -> u64 {
         let limit: u64 = if self.system { 0x67 } else { 0xf_ffff };
         let flags = u64::from(!self.system) << 3 | u64::from(self.default_32) << 2 | u64::from(self.code_64) << 1;
@@ -92,10 +92,10 @@ fn segments(long: bool) -> [Segment; 3] {
     [code, data, task]
 }
 
-/// Writes the tables and sets the boot processor's registers.
+/// Writes the boot tables and sets the bootstrap vCPU's registers.
 pub fn set_entry(vcpu: &VcpuFd, memory: &GuestMemory, entry: Entry) -> Result<(), RegsError> {
     let long = matches!(entry, Entry::Long { .. });
-    let mut sregs = vcpu.get_sregs().map_err(refused("read registers"))?;
+    let mut sregs = vcpu.get_sregs().map_err(ioctl_failed("read registers"))?;
     set_segments(memory, &mut sregs, long)?;
     sregs.cr0 = CR0_PE | CR0_ET;
     let regs = match entry {
@@ -113,8 +113,8 @@ pub fn set_entry(vcpu: &VcpuFd, memory: &GuestMemory, entry: Entry) -> Result<()
             kvm_regs { rip, rbx: start_info, rflags: RFLAGS_RESERVED, ..Default::default() }
         }
     };
-    vcpu.set_sregs(&sregs).map_err(refused("set the control registers"))?;
-    vcpu.set_regs(&regs).map_err(refused("set registers"))?;
+    vcpu.set_sregs(&sregs).map_err(ioctl_failed("set the control registers"))?;
+    vcpu.set_regs(&regs).map_err(ioctl_failed("set registers"))?;
     Ok(())
 }
 
@@ -138,7 +138,7 @@ fn set_segments(memory: &GuestMemory, sregs: &mut kvm_sregs, long: bool) -> Resu
     Ok(())
 }
 
-/// The first 4 GiB, as they are.
+/// Identity-maps the first 4 GiB.
 fn write_page_tables(memory: &GuestMemory) -> Result<(), RegsError> {
     memory.write_obj(PDPT | PRESENT_WRITABLE, GuestAddress(PML4))?;
     for gib in 0..4u64 {
@@ -152,12 +152,12 @@ fn write_page_tables(memory: &GuestMemory) -> Result<(), RegsError> {
     Ok(())
 }
 
-/// The local interrupt pins, as the MADT and a BIOS have them: LINT0 from the PIC, LINT1 for NMIs.
+/// Configures the local APIC pins as the MADT and a BIOS do: LINT0 for the PIC, LINT1 for NMIs.
 pub fn set_local_pins(vcpu: &VcpuFd) -> Result<(), KvmError> {
-    let mut lapic = vcpu.get_lapic().map_err(refused("read the local interrupt controller"))?;
+    let mut lapic = vcpu.get_lapic().map_err(ioctl_failed("read the local APIC state"))?;
     set_delivery(&mut lapic, LAPIC_LINT0, DELIVERY_EXTINT);
     set_delivery(&mut lapic, LAPIC_LINT1, DELIVERY_NMI);
-    vcpu.set_lapic(&lapic).map_err(refused("set the local interrupt controller"))
+    vcpu.set_lapic(&lapic).map_err(ioctl_failed("set the local APIC state"))
 }
 
 fn set_delivery(lapic: &mut kvm_lapic_state, register: usize, mode: u32) {

@@ -1,4 +1,4 @@
-//! `vmm processor`: what this host offers to guests, for its report to the cluster.
+//! `vmm processor`: probes the CPU models and features that this host offers to guests, for its report to the cluster.
 
 use std::collections::BTreeMap;
 
@@ -6,29 +6,29 @@ use vmm_control::{CpuModel, HostProcessor, HugePages};
 
 use super::leaves::Leaves;
 use super::model::{self, MIN_ADDRESS_BITS};
-use crate::machine::kvm::{self, KvmError, refused};
+use crate::machine::kvm::{self, KvmError, ioctl_failed};
 use crate::memory::huge_pages;
 use crate::saved::processor::{Model, fingerprint};
 use crate::saved::vcpu::scales_tsc;
 
-/// Asks KVM and the kernel. No guest runs.
+/// Queries KVM and the kernel without running a guest.
 pub fn run() -> Result<HostProcessor, KvmError> {
     let kvm = kvm::open()?;
     let supported = super::cpuid::supported(&kvm)?;
-    let vm = kvm.create_vm().map_err(refused("create a VM"))?;
-    let vcpu = vm.create_vcpu(0).map_err(refused("create a vCPU"))?;
-    let tsc_khz = vcpu.get_tsc_khz().map_err(refused("read the frequency of the TSC"))?;
+    let vm = kvm.create_vm().map_err(ioctl_failed("create a VM"))?;
+    let vcpu = vm.create_vcpu(0).map_err(ioctl_failed("create a vCPU"))?;
+    let tsc_khz = vcpu.get_tsc_khz().map_err(ioctl_failed("read the TSC frequency"))?;
     let huge_pages = HugePages::ALL.into_iter().filter_map(|pages| Some((pages, huge_pages::free(pages)?))).collect();
     Ok(HostProcessor { tsc_khz, scales_tsc: scales_tsc(&kvm), huge_pages, ..features(&supported) })
 }
 
-/// The part that follows from CPUID alone.
+/// The part of the report that depends only on CPUID.
 fn features(supported: &Leaves) -> HostProcessor {
     let processor = Model::of(supported);
     let mut missing = BTreeMap::new();
     let mut models = vec![CpuModel::Host];
     for named in [CpuModel::HostNested].into_iter().chain(CpuModel::NAMED) {
-        // A guest whose memory needs more address bits than these is told so when it starts.
+        // A guest whose memory needs more address bits is rejected when it starts.
         match model::leaves(named, supported, MIN_ADDRESS_BITS) {
             Ok(_) => models.push(named),
             Err(error) => drop(missing.insert(named, error.missing)),
@@ -52,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_host_tells_what_it_can_run_and_what_the_rest_would_need() {
+    fn report_lists_supported_models_and_missing_features() {
         let mut leaves = host("GenuineIntel");
         let all = features(&leaves);
         assert_eq!((all.models[0], &all.models[1..]), (CpuModel::Host, &CpuModel::NAMED[..]));

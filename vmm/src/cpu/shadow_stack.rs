@@ -1,5 +1,5 @@
-//! The pointer of the guest's shadow stack, which no MSR holds. KVM tells it by its call for single registers, from Linux 6.18 on; kvm-ioctls
-//! has that for other architectures only.
+//! Access to the guest's shadow stack pointer, which no MSR holds. KVM exposes it through `KVM_GET_ONE_REG` since Linux
+//! 6.18; kvm-ioctls wraps that ioctl only for other architectures.
 
 use std::io;
 
@@ -13,15 +13,16 @@ use super::leaves::{Leaves, Register};
 ioctl_iow_nr!(KVM_GET_ONE_REG, KVMIO, 0xab, kvm_one_reg);
 ioctl_iow_nr!(KVM_SET_ONE_REG, KVMIO, 0xac, kvm_one_reg);
 
-/// Whether a guest that is told this has shadow stacks: CET_SS.
-pub fn is_told(told: &Leaves) -> bool {
-    told.value(0x7, 0, Register::Ecx) >> 7 & 1 == 1
+/// Whether the guest's CPUID advertises shadow stacks (CET_SS).
+pub fn is_told(guest_cpuid: &Leaves) -> bool {
+    guest_cpuid.value(0x7, 0, Register::Ecx) >> 7 & 1 == 1
 }
 
 pub fn pointer(vcpu: &VcpuFd) -> io::Result<u64> {
     let mut value = 0u64;
     let register = kvm_one_reg { id: kvm_x86_reg_kvm(KVM_REG_GUEST_SSP), addr: &raw mut value as u64 };
-    // SAFETY: the request reads the struct, and writes as many bytes as the id says, which are eight, to its address.
+    // SAFETY: the ioctl reads the struct and writes the size encoded in the id, eight bytes, to `addr`, which points to
+    // a `u64`.
     if unsafe { ioctl_with_ref(vcpu, KVM_GET_ONE_REG(), &register) } != 0 {
         return Err(io::Error::last_os_error());
     }
@@ -30,7 +31,7 @@ pub fn pointer(vcpu: &VcpuFd) -> io::Result<u64> {
 
 pub fn set_pointer(vcpu: &VcpuFd, value: u64) -> io::Result<()> {
     let register = kvm_one_reg { id: kvm_x86_reg_kvm(KVM_REG_GUEST_SSP), addr: &raw const value as u64 };
-    // SAFETY: the request reads the struct, and eight bytes at its address.
+    // SAFETY: the ioctl reads the struct and eight bytes at `addr`, which points to a `u64`.
     if unsafe { ioctl_with_ref(vcpu, KVM_SET_ONE_REG(), &register) } != 0 {
         return Err(io::Error::last_os_error());
     }

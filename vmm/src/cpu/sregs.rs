@@ -1,5 +1,6 @@
-//! Segment and control registers in KVM's newer form, which kvm-ioctls does not wrap: it has the page directory pointers of PAE beside
-//! them. Without it KVM reads those from memory again, where the guest may have changed them since the processor did.
+//! `KVM_GET_SREGS2` and `KVM_SET_SREGS2`, which kvm-ioctls does not wrap. They add the PAE page directory pointers
+//! (PDPTRs) to the segment and control registers. Without them KVM reloads the PDPTRs from memory, which the guest may
+//! have changed since the CPU loaded them.
 
 use std::io;
 
@@ -13,17 +14,17 @@ ioctl_iow_nr!(KVM_SET_SREGS2, KVMIO, 0xcd, kvm_sregs2);
 
 pub type Pdptrs = [u64; 4];
 
-/// The page directory pointers, while the guest uses PAE without long mode.
+/// Returns the PDPTRs if the guest uses PAE without long mode.
 pub fn pdptrs(vcpu: &VcpuFd) -> io::Result<Option<Pdptrs>> {
     let mut sregs = kvm_sregs2::default();
-    // SAFETY: the request fills a struct of this size.
+    // SAFETY: the ioctl writes a struct of this size.
     if unsafe { ioctl_with_mut_ref(vcpu, KVM_GET_SREGS2(), &mut sregs) } != 0 {
         return Err(io::Error::last_os_error());
     }
     Ok((sregs.flags & u64::from(KVM_SREGS2_FLAGS_PDPTRS_VALID) != 0).then_some(sregs.pdptrs))
 }
 
-/// Sets the registers with these pointers.
+/// Sets the special registers together with the given PDPTRs.
 pub fn set_with_pdptrs(vcpu: &VcpuFd, sregs: &kvm_sregs, pdptrs: Pdptrs) -> io::Result<()> {
     let kvm_sregs { cs, ds, es, fs, gs, ss, tr, ldt, gdt, idt, cr0, cr2, cr3, cr4, cr8, efer, apic_base, .. } = *sregs;
     let flags = u64::from(KVM_SREGS2_FLAGS_PDPTRS_VALID);
@@ -48,7 +49,7 @@ pub fn set_with_pdptrs(vcpu: &VcpuFd, sregs: &kvm_sregs, pdptrs: Pdptrs) -> io::
         flags,
         pdptrs,
     };
-    // SAFETY: the request reads a struct of this size.
+    // SAFETY: the ioctl reads a struct of this size.
     if unsafe { ioctl_with_ref(vcpu, KVM_SET_SREGS2(), &sregs) } != 0 {
         return Err(io::Error::last_os_error());
     }

@@ -1,9 +1,9 @@
-//! The thread of one vCPU: enter the guest, carry out what it left for, enter again.
+//! The vCPU thread's run loop: enter the guest, handle the VM exit, repeat.
 //!
-//! Before each entry it passes the gate and looks at the lease's deadline; its own timer takes it out of the guest at
-//! the deadline. So the lease holds though every other thread of the process hangs (docs/design/hazards.md,
-//! *hung thread*). For the same reason nothing that is called from here may wait: devices only change registers, fill
-//! rings and write to event descriptors.
+//! Before each entry the thread passes the run gate and checks the lease deadline, and a per-thread timer forces an
+//! exit at the deadline. The lease is therefore enforced even if every other thread hangs (docs/design/hazards.md,
+//! *hung thread*). For the same reason nothing called from here may block: devices only update registers, fill rings
+//! and write to eventfds.
 
 use std::fmt::Write as _;
 use std::sync::Arc;
@@ -22,17 +22,17 @@ use crate::machine::layout::Window;
 use crate::metrics::ExitCounters;
 use crate::sys::ImmediateExit;
 
-/// What a vCPU tells the owner of the machine. Each ends the machine as it is.
+/// An event that a vCPU reports to the machine's owner. Each one ends the current machine.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum VcpuEvent {
     /// Triple fault, or KVM's reset event.
     Reset,
     PowerOff,
-    /// KVM cannot go on; a description with registers.
+    /// KVM cannot continue. Holds a description with a register dump.
     Fault(String),
 }
 
-/// Where vCPUs report. Must not wait.
+/// Receives vCPU events. Implementations must not block.
 pub trait VcpuEvents: Send + Sync {
     fn report(&self, event: VcpuEvent);
 }
@@ -41,9 +41,9 @@ pub trait VcpuEvents: Send + Sync {
 pub struct Shared {
     pub pio: Arc<PioBus>,
     pub mmio: Arc<MmioBus>,
-    /// What a vCPU in system management mode reaches before that.
+    /// The bus that a vCPU in system management mode (SMM) tries before `mmio`.
     pub smm_mmio: Option<Arc<MmioBus>>,
-    /// Memory that only that mode sees.
+    /// Memory that is visible only in SMM.
     pub smram: Option<Window>,
     pub gate: Arc<RunGate>,
     pub lease: Arc<Lease>,
@@ -55,15 +55,15 @@ pub struct Shared {
 
 impl Shared {
     fn load(&self, in_smm: bool, address: u64, data: &mut [u8]) {
-        let own = self.smm_mmio.as_ref().filter(|_| in_smm);
-        if !own.is_some_and(|bus| bus.read(address, data)) {
+        let smm_bus = self.smm_mmio.as_ref().filter(|_| in_smm);
+        if !smm_bus.is_some_and(|bus| bus.read(address, data)) {
             self.mmio.read(address, data);
         }
     }
 
     fn store(&self, in_smm: bool, address: u64, data: &[u8]) {
-        let own = self.smm_mmio.as_ref().filter(|_| in_smm);
-        if !own.is_some_and(|bus| bus.write(address, data)) {
+        let smm_bus = self.smm_mmio.as_ref().filter(|_| in_smm);
+        if !smm_bus.is_some_and(|bus| bus.write(address, data)) {
             self.mmio.write(address, data);
         }
     }
@@ -72,21 +72,21 @@ impl Shared {
 pub struct Vcpu {
     index: u16,
     fd: VcpuFd,
-    /// As it was set.
+    /// The CPUID that was set on this vCPU.
     cpuid: CpuId,
     shared: Arc<Shared>,
 }
 
 /// What to do after an exit.
 enum Next {
-    /// KVM has an access to finish.
+    /// KVM has a pending access to complete.
     Enter,
-    /// The guest is between two instructions.
-    Stand,
+    /// The guest is at an instruction boundary.
+    Idle,
     Report(VcpuEvent),
 }
 
-/// Accesses of one instruction: KVM hands a long one over in pieces of eight bytes.
+/// Maximum of exits for one instruction. KVM splits a wide access into pieces of eight bytes.
 const MAX_PIECES: usize = 64;
 
 impl Vcpu {
@@ -98,7 +98,7 @@ impl Vcpu {
         self.index
     }
 
-    /// The vCPU, before its thread runs.
+    /// The vCPU descriptor, for use before its thread starts.
     pub fn fd(&self) -> &VcpuFd {
         &self.fd
     }
@@ -107,16 +107,17 @@ impl Vcpu {
         &self.cpuid
     }
 
-    /// What is told later as the CPUID that it was made with.
+    /// Replaces the CPUID that is passed to later work items as this vCPU's.
     pub fn set_cpuid(&mut self, cpuid: CpuId) {
         self.cpuid = cpuid;
     }
 
-    /// Runs until the gate says end. `ready` is called once the thread can be stopped.
+    /// Runs the vCPU until `Stop::End` is set. `ready` is called once the thread can be stopped.
     pub fn run(mut self, ready: impl FnOnce()) {
         let gate = Arc::clone(&self.shared.gate);
         let flag: *mut u8 = &mut self.fd.get_kvm_run().immediate_exit;
-        // SAFETY: the byte is in the vCPU's mapping, which `self.fd` keeps to the end of this function; it runs here alone.
+        // SAFETY: the byte is in the vCPU's mapping, which `self.fd` keeps alive until this function returns, and only
+        // this thread runs the vCPU.
         let immediate = unsafe { ImmediateExit::install(flag) };
         let ticket = gate.enlist();
         let timer = match self.shared.lease.watch_this_thread() {
@@ -136,13 +137,13 @@ impl Vcpu {
             match ticket.pass() {
                 Passage::End => break,
                 Passage::Enter if ticket.take_standstill() => {
-                    // Tells the guest that it was stopped, or its watchdog takes the time that has passed for a lock-up. Refused where the
-                    // guest does not use KVM's clock.
+                    // Notify the guest that it was paused, or its watchdog treats the elapsed time as a lockup. Fails
+                    // harmlessly if the guest does not use kvmclock.
                     let _ = self.fd.kvmclock_ctrl();
                 }
                 Passage::Enter => {}
                 Passage::Errand => {
-                    self.run_errand(&immediate);
+                    self.run_queued_work(&immediate);
                     continue;
                 }
             }
@@ -159,14 +160,14 @@ impl Vcpu {
     fn report(&self, next: Next) {
         if let Next::Report(event) = next {
             self.shared.events.report(event);
-            // The owner ends the machine; until then this vCPU stays out of the guest.
+            // Keep this vCPU out of the guest until the owner tears the machine down.
             self.shared.gate.shut(super::gate::Stop::End);
         }
     }
 
-    /// Has KVM finish the access that it left the guest for, without running the guest, and does what is asked. A register that the guest
-    /// has read is in the guest only after that.
-    fn run_errand(&mut self, immediate: &ImmediateExit) {
+    /// Lets KVM complete any pending I/O access without running the guest, then runs the queued work. The result of a
+    /// device read is in the vCPU state only after that.
+    fn run_queued_work(&mut self, immediate: &ImmediateExit) {
         let Some(errand) = self.shared.errands.take(self.index) else {
             return;
         };
@@ -174,7 +175,7 @@ impl Vcpu {
             immediate.set();
             match self.enter() {
                 Next::Enter => {}
-                Next::Stand => break,
+                Next::Idle => break,
                 event @ Next::Report(_) => return self.report(event),
             }
         }
@@ -183,7 +184,7 @@ impl Vcpu {
 
     fn enter(&mut self) -> Next {
         let exits = &self.shared.exits;
-        // String instructions transfer several elements to one port; KVM tells the size of one beside the exit.
+        // String I/O transfers several elements to one port; the element size is in `kvm_run`.
         let run: *mut kvm_bindings::kvm_run = self.fd.get_kvm_run();
         let fault = match self.fd.run() {
             Ok(VcpuExit::IoOut(port, data)) => {
@@ -220,7 +221,7 @@ impl Vcpu {
             }
             Ok(VcpuExit::Intr | VcpuExit::IrqWindowOpen | VcpuExit::Hlt) => {
                 exits.interrupted.add(1);
-                return Next::Stand;
+                return Next::Idle;
             }
             Ok(VcpuExit::Shutdown) => return Next::Report(VcpuEvent::Reset),
             Ok(VcpuExit::SystemEvent(kind, _)) => match kind {
@@ -228,42 +229,42 @@ impl Vcpu {
                 kvm_bindings::KVM_SYSTEM_EVENT_SHUTDOWN => {
                     return Next::Report(VcpuEvent::PowerOff);
                 }
-                // Windows has written the reason of its blue screen into Hyper-V's registers.
+                // Windows has written its bug check code to the Hyper-V crash MSRs.
                 kvm_bindings::KVM_SYSTEM_EVENT_CRASH => {
                     self.shared.panics.panicked(PanicKind::Panicked);
                     return Next::Enter;
                 }
-                other => format!("KVM reports system event {other}"),
+                other => format!("unexpected KVM system event {other}"),
             },
             Ok(VcpuExit::Hyperv) => {
-                // SAFETY: the exit is one of Hyper-V's, so `hyperv` is the live member.
+                // SAFETY: this is a Hyper-V exit, so `hyperv` is the live member.
                 let exit = unsafe { &mut (*run).__bindgen_anon_1.hyperv };
-                // KVM writes its messages as whoever runs then, which may be the firmware.
+                // KVM writes SynIC messages in the vCPU's current mode, which may be the firmware's SMM.
                 let reaches_firmware = self.shared.smram.is_some_and(|memory| hyperv::writes_to(exit, memory));
                 if !reaches_firmware {
                     hyperv::answer(exit);
                     return Next::Enter;
                 }
-                "the guest asks for Hyper-V's messages in the memory of its firmware".to_owned()
+                "the guest placed a Hyper-V SynIC page in the firmware's SMRAM".to_owned()
             }
             Ok(VcpuExit::InternalError) => {
                 // SAFETY: the exit is an internal error, so `internal` is the live member.
                 let internal = unsafe { (*run).__bindgen_anon_1.internal };
                 let used = (internal.ndata as usize).min(internal.data.len());
                 format!(
-                    "KVM cannot carry out what the guest does (internal error {}, data {:x?})",
+                    "KVM cannot execute the guest (internal error {}, data {:x?})",
                     internal.suberror,
                     &internal.data[..used]
                 )
             }
             Ok(VcpuExit::FailEntry(reason, cpu)) => {
-                format!("the processor refuses to enter the guest (reason {reason:#x}, host CPU {cpu})")
+                format!("VM entry failed (reason {reason:#x}, host CPU {cpu})")
             }
-            Ok(other) => format!("KVM leaves the guest for a reason that is not handled: {other:?}"),
+            Ok(other) => format!("unhandled KVM exit: {other:?}"),
             Err(error) => match error.errno() {
                 libc::EINTR | libc::EAGAIN => {
                     exits.interrupted.add(1);
-                    return Next::Stand;
+                    return Next::Idle;
                 }
                 _ => format!("KVM cannot run the guest: {error}"),
             },
@@ -314,7 +315,7 @@ impl Vcpu {
                 );
             }
             (Err(error), _) | (_, Err(error)) => {
-                let _ = write!(text, "\n(registers cannot be read: {error})");
+                let _ = write!(text, "\n(cannot read the registers: {error})");
             }
         }
         text

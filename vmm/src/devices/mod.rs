@@ -1,4 +1,4 @@
-//! The devices of a guest, a folder each.
+//! The emulated guest devices, one directory each.
 
 pub mod ahci;
 pub mod balloon;

@@ -1,7 +1,8 @@
-//! What firmware is told of the machine: processors, memory, what to boot from, SMBIOS and ACPI.
+//! The fw_cfg contents that describe the machine to firmware: CPUs, memory, boot order, SMBIOS and ACPI.
 //!
-//! ACPI tables come as a blob with a list of what to do with it (QEMU's `etc/table-loader`): the firmware places it, adds where it is to the
-//! pointers, and makes the checksums. They are made when they are asked for, after the firmware has placed the PCI devices.
+//! ACPI tables are passed as a blob with a loader script (QEMU's `etc/table-loader`): the firmware allocates the blob,
+//! relocates its pointers and computes the checksums. The tables are built on demand, after the firmware has assigned
+//! PCI resources.
 
 use std::sync::Arc;
 
@@ -20,7 +21,7 @@ use crate::saved::frame::PAGE_BYTES;
 use crate::smbios::{self, Board};
 
 mod key {
-    //! Contents that have numbers (QEMU's `include/standard-headers/linux/qemu_fw_cfg.h`). One that is not here reads as zeros.
+    //! Numbered fw_cfg items (QEMU's `include/standard-headers/linux/qemu_fw_cfg.h`). Other keys read as zeros.
     pub const SIGNATURE: u16 = 0x00;
     pub const ID: u16 = 0x01;
     pub const UUID: u16 = 0x02;
@@ -29,33 +30,33 @@ mod key {
     pub const IRQ0_OVERRIDE: u16 = 0x8002;
 }
 
-/// Ports and DMA.
+/// Feature bits: the port and DMA interfaces.
 const ID: u32 = 0b11;
 
-/// The BIOS of the PCI function with these ids. It is told which one that is, and finds its framebuffer, or its network, there; from QEMU's `vgaroms/` and
-/// `genroms/` it would not be.
-const SCREEN_ROM: &str = "pci1234,1111.rom";
+/// Option ROMs named by PCI ID. The BIOS passes such a ROM its PCI function, which the ROM needs to find its
+/// framebuffer or NIC. ROMs in QEMU's `vgaroms/` and `genroms/` do not get that.
+const VGA_ROM: &str = "pci1234,1111.rom";
 const NETWORK_ROM: &str = "pci1af4,1041.rom";
 const RSDP: &str = "etc/acpi/rsdp";
 const TABLES: &str = "etc/acpi/tables";
 const FILE_NAME_BYTES: usize = 56;
 const COMMAND_BYTES: usize = 128;
-/// Zones of memory: anywhere below 4 GiB, or where a BIOS keeps what must be found.
+/// Allocation zones: anywhere below 4 GiB, or the BIOS F segment.
 const ZONE_HIGH: u8 = 1;
 const ZONE_FSEG: u8 = 2;
 
-/// Where firmware finds a disk: its slot, and its driver.
+/// A boot disk's slot and bus.
 pub type BootDisk = (u8, DiskBus);
 
-/// What a BIOS tries, each in its order.
+/// The BIOS boot devices, each list in boot order.
 pub struct BootDevices {
     pub disks: Vec<BootDisk>,
     pub cdroms: usize,
-    /// Slots of the network cards.
+    /// Slots of the NICs.
     pub nics: Vec<u8>,
 }
 
-/// The device with all its contents.
+/// Builds the fw_cfg device with all its contents.
 pub fn fw_cfg(
     config: &VmmConfig,
     layout: &Layout,
@@ -91,29 +92,30 @@ pub fn fw_cfg(
     };
     let (first, rsdt) = tables();
     let mut files = vec![
-        // For ever: a disk may come.
+        // Wait indefinitely, because a disk may be hot-plugged.
         ("etc/boot-fail-wait", fixed(u32::MAX.to_le_bytes().to_vec())),
         ("etc/e820", fixed(memory_map(layout))),
         ("etc/smbios/smbios-anchor", fixed(anchor)),
         ("etc/smbios/smbios-tables", fixed(smbios)),
-        // Their places in the blob are always the same, so the list and the root are too.
+        // Table offsets in the blob never change, so the loader script and the RSDP are constant.
         ("etc/table-loader", fixed(loader(&first))),
         (RSDP, fixed(rsdp(first.xsdt, rsdt))),
         (TABLES, Box::new(move || tables().0.bytes)),
     ];
-    // UEFI keeps an order of its own, which the guest changes.
+    // UEFI stores its own boot order, which the guest can change.
     if !config.machine.has_variables() {
         files.push(("bootorder", fixed(boot_order(devices))));
         files.push(("etc/sercon-port", fixed(PORT_COM1.to_le_bytes().to_vec())));
     }
     let network = roms.network.filter(|_| !devices.nics.is_empty());
-    for (name, image) in [(SCREEN_ROM, roms.screen), (NETWORK_ROM, network)] {
+    for (name, image) in [(VGA_ROM, roms.screen), (NETWORK_ROM, network)] {
         files.extend(image.map(|image| -> (&str, Content) { (name, Box::new(move || image.to_vec())) }));
     }
     FwCfg::new(memory.clone(), numbered, files)
 }
 
-/// One line a disk, then one a CD-ROM drive, then one a network card, as Open Firmware names devices: an installation ends with a disk that boots.
+/// One Open Firmware device path per line: disks, then CD-ROM drives, then NICs. Disks come first so that a finished
+/// installation boots from disk.
 fn boot_order(BootDevices { disks, cdroms, nics }: &BootDevices) -> Vec<u8> {
     let disk = |(slot, bus): &BootDisk| {
         let unit = match bus {
@@ -138,9 +140,10 @@ fn memory_map(layout: &Layout) -> Vec<u8> {
     layout.memory_map().into_iter().flat_map(entry).collect()
 }
 
-/// Below 4 GiB all that is neither RAM nor the configuration of the bus, and above what the firmware has opened; as many in each guest.
+/// The PCI windows: below 4 GiB, the space around ECAM that is not RAM; above, the range that the firmware has
+/// programmed. Their number is the same for every guest.
 fn windows(bus: &PciBus, layout: &Layout, ecam: u64) -> Vec<Window> {
-    // Never empty, which no table can say: where the guest leaves no room, it has a page that is not there.
+    // ACPI cannot express an empty window, so use at least one page.
     let below = |base: u64, end: u64| Window { base, size: end.saturating_sub(base).max(PAGE_BYTES) };
     vec![
         below(RAM_BELOW_4G_MAX, ecam),
@@ -158,7 +161,7 @@ fn rsdp(xsdt: u64, rsdt: u64) -> Vec<u8> {
     rsdp
 }
 
-/// Commands of the loader, one after the other.
+/// The `etc/table-loader` script.
 struct Loader(Vec<u8>);
 
 impl Loader {
@@ -176,7 +179,7 @@ impl Loader {
         self.command(1, &[file], &[&align.to_le_bytes()[..], &[zone]].concat());
     }
 
-    /// Adds where `to` was placed to a field of `file`.
+    /// Adds the address of `to` to a field of `file`.
     fn add_pointer(&mut self, file: &str, to: &str, at: usize, bytes: u8) {
         self.command(2, &[file, to], &[&(at as u32).to_le_bytes()[..], &[bytes]].concat());
     }
@@ -212,13 +215,13 @@ mod tests {
 
     use super::*;
 
-    fn word(bytes: &[u8], at: usize) -> usize {
+    fn u32_at(bytes: &[u8], at: usize) -> usize {
         u32::from_le_bytes(bytes[at..at + 4].try_into().unwrap()) as usize
     }
 
-    /// Does what the list says, as firmware does.
+    /// Executes the loader script as firmware does.
     #[test]
-    fn tables_that_firmware_has_placed_are_whole() {
+    fn tables_are_valid_after_the_loader_script() {
         let layout = Layout::of(vmm_control::MachineType::QBios1, 1 << 30, 1 << 30);
         let machine = Machine { has_tpm: true, ..Machine::direct(&layout, 3, CpuConfig::of(CpuModel::Host, 3), 24) };
         let mut tables = Tables::new(&machine);
@@ -229,17 +232,17 @@ mod tests {
             let name =
                 |at: usize| String::from_utf8(command[at..].split(|byte| *byte == 0).next().unwrap().into()).unwrap();
             let file = if name(4) == RSDP { &mut root } else { &mut blob };
-            match word(command, 0) {
+            match u32_at(command, 0) {
                 1 => {}
                 2 => {
                     assert_eq!(name(60), TABLES);
-                    let (at, len) = (word(command, 116), usize::from(command[120]));
-                    let moved = (word(file, at) + AT) as u32;
+                    let (at, len) = (u32_at(command, 116), usize::from(command[120]));
+                    let moved = (u32_at(file, at) + AT) as u32;
                     file[at..at + 4].copy_from_slice(&moved.to_le_bytes());
                     assert!(len == 4 || len == 8);
                 }
                 3 => {
-                    let (at, start, len) = (word(command, 60), word(command, 64), word(command, 68));
+                    let (at, start, len) = (u32_at(command, 60), u32_at(command, 64), u32_at(command, 68));
                     assert_eq!(file[at], 0);
                     file[at] =
                         file[start..start + len].iter().fold(0u8, |sum, byte| sum.wrapping_add(*byte)).wrapping_neg();
@@ -249,18 +252,18 @@ mod tests {
         }
         let sum = |bytes: &[u8]| bytes.iter().fold(0u8, |sum, byte| sum.wrapping_add(*byte));
         assert_eq!((sum(&root[..20]), sum(&root)), (0, 0));
-        let (rsdt, xsdt) = (word(&root, 16) - AT, word(&root, 24) - AT);
-        assert_eq!((word(&blob, rsdt + 36), word(&blob, rsdt + 4)), (word(&blob, xsdt + 36), 52));
-        let names: Vec<&[u8]> = (xsdt + 36..xsdt + word(&blob, xsdt + 4))
+        let (rsdt, xsdt) = (u32_at(&root, 16) - AT, u32_at(&root, 24) - AT);
+        assert_eq!((u32_at(&blob, rsdt + 36), u32_at(&blob, rsdt + 4)), (u32_at(&blob, xsdt + 36), 52));
+        let names: Vec<&[u8]> = (xsdt + 36..xsdt + u32_at(&blob, xsdt + 4))
             .step_by(8)
             .map(|entry| {
-                let table = word(&blob, entry) - AT;
-                assert_eq!(sum(&blob[table..table + word(&blob, table + 4)]), 0);
+                let table = u32_at(&blob, entry) - AT;
+                assert_eq!(sum(&blob[table..table + u32_at(&blob, table + 4)]), 0);
                 &blob[table..table + 4]
             })
             .collect();
         assert_eq!(names, [b"FACP", b"APIC", b"MCFG", b"TPM2"]);
-        let dsdt = word(&blob, word(&blob, xsdt + 36) - AT + 40) - AT;
+        let dsdt = u32_at(&blob, u32_at(&blob, xsdt + 36) - AT + 40) - AT;
         assert_eq!(&blob[dsdt..dsdt + 4], b"DSDT");
     }
 

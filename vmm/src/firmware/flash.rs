@@ -1,12 +1,12 @@
-//! The commands of a flash memory chip (Intel's set), as far as UEFI firmware uses them: it programs a byte, erases a block, asks for the status.
-//! Pure: whoever has the content carries out what [`Commands::write`] returns.
+//! The subset of the Intel flash command set that UEFI firmware uses: program byte, erase block and read status. This
+//! is a pure state machine: the owner of the contents applies the [`Effect`] that [`Commands::write`] returns.
 
 use serde::{Deserialize, Serialize};
 
-/// "Ready", the only thing that the status ever says.
+/// The "ready" bit, the only status bit that is ever set.
 const READY: u8 = 0x80;
 
-/// What the next write means, and what is read.
+/// Determines the meaning of the next write and the result of reads.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum Mode {
@@ -29,14 +29,14 @@ pub struct Commands {
 pub enum Effect {
     None,
     Program,
-    /// The block that was written to has all bits set.
+    /// Set all bits of the addressed block.
     Erase,
-    /// The content is read again: a run of changes is over.
+    /// Back in read mode: a sequence of changes is complete.
     Done,
 }
 
 impl Commands {
-    /// `None`: the content.
+    /// The status that reads return, or `None` if they return the contents.
     pub fn status(&self) -> Option<u8> {
         (self.mode != Mode::Content).then_some(self.status)
     }
@@ -56,7 +56,7 @@ impl Commands {
             (_, 0x70) => self.mode = Mode::Status,
             // Clears the status.
             (_, 0x50) => *self = Self::default(),
-            // 0xff, and what no driver of ours says.
+            // 0xff (read array), and any unsupported command.
             _ => {
                 self.mode = Mode::Content;
                 return Effect::Done;
@@ -72,7 +72,8 @@ mod tests {
 
     #[test]
     fn firmware_finds_a_flash_chip() {
-        // `QemuFlashDetected` of edk2: neither memory, which would hold what was written, nor a chip that ignores it.
+        // edk2's `QemuFlashDetected` distinguishes flash from RAM, which keeps the written value, and from ROM, which
+        // ignores it.
         let mut commands = Commands::default();
         assert_eq!((commands.write(0x50), commands.status()), (Effect::None, None));
         assert_eq!((commands.write(0x70), commands.status()), (Effect::None, Some(0)));
@@ -88,6 +89,10 @@ mod tests {
             assert_eq!(commands.status(), Some(READY));
         }
         assert_eq!((commands.write(0x20), commands.write(0xd0)), (Effect::None, Effect::Erase));
-        assert_eq!((commands.write(0x20), commands.write(0xff)), (Effect::None, Effect::Done), "it was taken back");
+        assert_eq!(
+            (commands.write(0x20), commands.write(0xff)),
+            (Effect::None, Effect::Done),
+            "the erase was canceled"
+        );
     }
 }

@@ -1,5 +1,5 @@
-//! fw_cfg: how firmware asks what machine it is on (QEMU's `docs/specs/fw_cfg.rst`). A key is selected, and its content read byte by byte, or
-//! copied into memory.
+//! fw_cfg, the device through which firmware reads the machine configuration (QEMU's `docs/specs/fw_cfg.rst`). The
+//! guest selects a key and reads its content byte by byte or by DMA.
 
 use std::collections::BTreeMap;
 
@@ -14,10 +14,10 @@ const SELECTOR: u16 = 0;
 const DATA: u16 = 1;
 const DMA_HIGH: u16 = 4;
 const DMA_LOW: u16 = 8;
-/// What the address register reads as.
+/// The value of the DMA address register when read.
 const SIGNATURE: &[u8; 8] = b"QEMU CFG";
 
-/// The directory of the files, and the key of the first.
+/// Keys of the file directory and of the first file.
 const DIRECTORY: u16 = 0x19;
 const FIRST_FILE: u16 = 0x20;
 const NAME_BYTES: usize = 56;
@@ -27,13 +27,13 @@ const DMA_READ: u32 = 1 << 1;
 const DMA_SKIP: u32 = 1 << 2;
 const DMA_SELECT: u32 = 1 << 3;
 const DMA_WRITE: u32 = 1 << 4;
-/// Far more than any content; a vCPU waits for the copy.
+/// Far larger than any content. The limit exists because the vCPU waits for the copy.
 const DMA_MAX: u32 = 16 << 20;
 
-/// Content that is made when it is selected, and has the length that it had at first.
+/// Content that is generated on selection. It is padded or truncated to its initial length.
 pub type Content = Box<dyn Fn() -> Vec<u8> + Send>;
 
-/// All that is saved of [`FwCfg`]: what it tells follows from the machine.
+/// Saved state of [`FwCfg`]. The contents are rebuilt from the machine.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SavedFwCfg {
@@ -42,7 +42,7 @@ pub struct SavedFwCfg {
     dma_high: u32,
 }
 
-/// Takes the whole of a file that the guest has written.
+/// Receives the complete contents of a file that the guest has written.
 pub type Receiver = Box<dyn Fn(&[u8]) + Send>;
 
 pub struct FwCfg {
@@ -74,7 +74,7 @@ impl FwCfg {
         device
     }
 
-    /// Adds a file behind the others.
+    /// Appends a file.
     pub fn add_file(&mut self, name: &'static str, content: Content) {
         let len = content().len();
         let padded = move || {
@@ -96,7 +96,7 @@ impl FwCfg {
         self.contents.insert(DIRECTORY, Box::new(move || directory.clone()));
     }
 
-    /// Lets the guest write a file that there is.
+    /// Makes an existing file writable by the guest.
     pub fn let_write(&mut self, name: &str, receiver: Receiver) {
         let keys = (FIRST_FILE..).zip(&self.files);
         if let Some((key, _)) = keys.into_iter().find(|(_, (other, _))| *other == name) {
@@ -113,13 +113,13 @@ impl FwCfg {
         self.state = saved;
     }
 
-    /// An unknown key has nothing to say.
+    /// An unknown key selects empty content.
     fn select(&mut self, key: u16) {
         self.selected = self.contents.get(&key).map(|content| content()).unwrap_or_default();
         self.state = SavedFwCfg { key, offset: 0, ..self.state };
     }
 
-    /// Zeros behind the end.
+    /// Reads from the selected content; bytes past the end are zero.
     fn take(&mut self, data: &mut [u8]) {
         read_registers(&self.selected, self.state.offset, data);
         self.skip(data.len() as u64);
@@ -129,23 +129,23 @@ impl FwCfg {
         self.state.offset = self.state.offset.saturating_add(bytes);
     }
 
-    /// Does what a guest has written to this address, and tells it there whether it could.
+    /// Executes the DMA request at this address and writes its status back.
     fn transfer(&mut self, at: u64) {
-        let done = match self.carry_out(at) {
+        let done = match self.execute_dma(at) {
             Ok(true) => 0u32,
             Ok(false) | Err(_) => DMA_ERROR,
         };
         if let Err(error) = self.memory.write_obj(done.to_be(), GuestAddress(at)) {
-            tracing::debug!(%error, "the firmware asks where there is no memory");
+            tracing::debug!(%error, "fw_cfg DMA request is outside guest memory");
         }
     }
 
-    fn carry_out(&mut self, at: u64) -> Result<bool, GuestMemoryError> {
-        let mut order = [0; 16];
-        self.memory.read_slice(&mut order, GuestAddress(at))?;
-        let word = |at: usize| u32::from_be_bytes([order[at], order[at + 1], order[at + 2], order[at + 3]]);
-        let (control, len) = (word(0), word(4));
-        let to = u64::from(word(8)) << 32 | u64::from(word(12));
+    fn execute_dma(&mut self, at: u64) -> Result<bool, GuestMemoryError> {
+        let mut request = [0; 16];
+        self.memory.read_slice(&mut request, GuestAddress(at))?;
+        let field = |at: usize| u32::from_be_bytes([request[at], request[at + 1], request[at + 2], request[at + 3]]);
+        let (control, len) = (field(0), field(4));
+        let to = u64::from(field(8)) << 32 | u64::from(field(12));
         if control & DMA_SELECT != 0 {
             self.select((control >> 16) as u16);
         }
@@ -165,7 +165,7 @@ impl FwCfg {
         Ok(true)
     }
 
-    /// A file is written as a whole.
+    /// Only whole-file writes are supported.
     fn receive(&mut self, from: u64, len: usize) -> Result<bool, GuestMemoryError> {
         let receiver = self.receivers.get(&self.state.key);
         let Some(receiver) = receiver.filter(|_| self.state.offset == 0 && len == self.selected.len()) else {
@@ -215,15 +215,15 @@ mod tests {
         (FwCfg::new(memory.clone(), vec![(0, b"QEMU".to_vec())], vec![("order", file)]), memory)
     }
 
-    fn ask(device: &mut FwCfg, memory: &GuestMemory, control: u32, len: u32) -> u32 {
-        let order = [control.to_be_bytes(), len.to_be_bytes(), [0; 4], 0x2000u32.to_be_bytes()].concat();
-        memory.write_slice(&order, GuestAddress(0x1000)).unwrap();
+    fn dma(device: &mut FwCfg, memory: &GuestMemory, control: u32, len: u32) -> u32 {
+        let request = [control.to_be_bytes(), len.to_be_bytes(), [0; 4], 0x2000u32.to_be_bytes()].concat();
+        memory.write_slice(&request, GuestAddress(0x1000)).unwrap();
         device.write(DMA_LOW, &0x1000u32.to_be_bytes());
         u32::from_be(memory.read_obj(GuestAddress(0x1000)).unwrap())
     }
 
     #[test]
-    fn a_file_is_found_by_its_name_and_read_either_way() {
+    fn file_is_listed_and_readable_by_port_and_dma() {
         let (mut device, memory) = device();
         device.write(SELECTOR, &DIRECTORY.to_le_bytes());
         let mut directory = [0; 68];
@@ -232,8 +232,8 @@ mod tests {
         assert_eq!(&directory[12..18], b"order\0");
 
         let select = u32::from(FIRST_FILE) << 16 | DMA_SELECT;
-        assert_eq!(ask(&mut device, &memory, select | DMA_SKIP, 1), 0);
-        assert_eq!(ask(&mut device, &memory, DMA_READ, 5), 0);
+        assert_eq!(dma(&mut device, &memory, select | DMA_SKIP, 1), 0);
+        assert_eq!(dma(&mut device, &memory, DMA_READ, 5), 0);
         let mut read = [0xff; 6];
         memory.read_slice(&mut read, GuestAddress(0x2000)).unwrap();
         assert_eq!(&read[..5], b"oot\0\0");
@@ -247,32 +247,31 @@ mod tests {
     #[test]
     fn a_file_that_the_guest_may_write_is_written_as_a_whole() {
         let (mut device, memory) = device();
-        let (told, hears) = std::sync::mpsc::channel();
+        let (sender, received) = std::sync::mpsc::channel();
         device.add_file("answer", Box::new(|| vec![0; 4]));
-        device.let_write("answer", Box::new(move |data| told.send(data.to_vec()).unwrap()));
+        device.let_write("answer", Box::new(move |data| sender.send(data.to_vec()).unwrap()));
         memory.write_slice(b"four", GuestAddress(0x2000)).unwrap();
-        for (key, len, refused) in [(FIRST_FILE, 4, DMA_ERROR), (FIRST_FILE + 1, 3, DMA_ERROR), (FIRST_FILE + 1, 4, 0)]
-        {
+        for (key, len, status) in [(FIRST_FILE, 4, DMA_ERROR), (FIRST_FILE + 1, 3, DMA_ERROR), (FIRST_FILE + 1, 4, 0)] {
             let select = u32::from(key) << 16 | DMA_SELECT;
-            assert_eq!(ask(&mut device, &memory, select | DMA_WRITE, len), refused);
+            assert_eq!(dma(&mut device, &memory, select | DMA_WRITE, len), status);
         }
-        assert_eq!(ask(&mut device, &memory, DMA_WRITE, 4), DMA_ERROR, "it is at the end");
-        assert_eq!(hears.try_iter().collect::<Vec<_>>(), [b"four"]);
+        assert_eq!(dma(&mut device, &memory, DMA_WRITE, 4), DMA_ERROR, "the offset is at the end of the file");
+        assert_eq!(received.try_iter().collect::<Vec<_>>(), [b"four"]);
     }
 
     #[test]
-    fn what_cannot_be_done_is_said() {
+    fn invalid_dma_request_reports_an_error() {
         let (mut device, memory) = device();
-        assert_eq!(ask(&mut device, &memory, DMA_WRITE, 1), DMA_ERROR);
-        assert_eq!(ask(&mut device, &memory, DMA_READ, DMA_MAX + 1), DMA_ERROR);
-        assert_eq!(ask(&mut device, &memory, DMA_READ, DMA_MAX), DMA_ERROR, "it leaves the guest's memory");
+        assert_eq!(dma(&mut device, &memory, DMA_WRITE, 1), DMA_ERROR);
+        assert_eq!(dma(&mut device, &memory, DMA_READ, DMA_MAX + 1), DMA_ERROR);
+        assert_eq!(dma(&mut device, &memory, DMA_READ, DMA_MAX), DMA_ERROR, "the buffer extends beyond guest memory");
         device.write(DMA_LOW, &u32::MAX.to_be_bytes());
     }
 
     proptest! {
-        /// Whatever a guest writes, in any width at any port, it reads answers.
+        /// Writes of any width to any port never cause a panic.
         #[test]
-        fn hostile_firmware_is_answered(writes in prop::collection::vec((0u16..12, prop::collection::vec(any::<u8>(), 1..5)), 0..50)) {
+        fn hostile_accesses_do_not_panic(writes in prop::collection::vec((0u16..12, prop::collection::vec(any::<u8>(), 1..5)), 0..50)) {
             let (mut device, _) = device();
             for (port, mut data) in writes {
                 device.write(port, &data);

@@ -1,8 +1,9 @@
-//! Stock firmware, unchanged: a machine of type `q-bios-1` or `q-uefi-1` begins where a processor begins, and its firmware looks for something to boot.
+//! Firmware boot: machine types `q-bios-1` and `q-uefi-1` run unmodified stock firmware from the reset vector.
 //!
-//! [`Firmware`] is the image, opened once, so that a reset runs what the start has run. What it asks about the machine it reads through [`fw_cfg`]:
-//! [`files`] has the answers, ACPI tables among them, which name the PCI windows as the firmware has placed them by then. UEFI keeps [`variables`] in
-//! [`flash`] memory, which for Secure Boot only system management mode writes to: [`smi`] is the way there.
+//! [`Firmware`] is the image. It is opened once, so that a reset runs the same image. The firmware reads the machine
+//! description through [`fw_cfg`]; [`files`] provides the contents, including ACPI tables with the PCI windows as the
+//! firmware has programmed them. UEFI stores its [`variables`] in [`flash`] memory. With Secure Boot, the flash is
+//! writable only in system management mode, which is entered through [`smi`].
 
 pub mod files;
 pub mod flash;
@@ -24,14 +25,14 @@ use crate::machine::kvm::{KvmError, KvmVm};
 use crate::machine::layout::{FOUR_GIB, HIGH_MEMORY_START, KVM_PAGES_END};
 use crate::memory::GuestMemory;
 
-/// Firmware is a whole number of these.
+/// The firmware size is a multiple of this.
 const GRANULE: u64 = 4 << 10;
-/// All that there is room for below 4 GiB.
+/// The space available for firmware below 4 GiB.
 const LARGEST: u64 = FOUR_GIB - KVM_PAGES_END;
-/// How a BIOS finds that of a device, and the most that one has.
+/// Signature and maximum size of an option ROM.
 const ROM_SIGNATURE: [u8; 2] = [0x55, 0xaa];
 const ROM_MAX: u64 = 512 << 10;
-/// What a BIOS has below 1 MiB of itself.
+/// Size of the BIOS copy below 1 MiB.
 const LOW_PART: u64 = 128 << 10;
 
 #[derive(Debug, thiserror::Error)]
@@ -42,9 +43,9 @@ pub enum FirmwareError {
         #[source]
         source: io::Error,
     },
-    #[error("{path} is no firmware: {why}")]
+    #[error("{path} is not a valid firmware image: {why}")]
     NoFirmware { path: PathBuf, why: &'static str },
-    #[error("the guest has no UEFI variables, and its configuration names none to begin with")]
+    #[error("the guest has no UEFI variables, and its configuration specifies no initial ones")]
     NoVariables,
     #[error("cannot map the firmware {path}")]
     Map {
@@ -58,25 +59,25 @@ pub enum FirmwareError {
     Write(#[from] GuestMemoryError),
 }
 
-/// The image, as it ends at 4 GiB. Guests that run the same file share its pages.
+/// The firmware image, mapped to end at 4 GiB. Guests that use the same file share its pages.
 #[derive(Debug)]
 pub struct Firmware {
     file: Arc<File>,
     path: PathBuf,
     bytes: usize,
-    /// A BIOS has its last part below 1 MiB too.
+    /// The end of a BIOS is also copied below 1 MiB.
     is_bios: bool,
     roms: DeviceRoms,
-    /// What a guest has that has no UEFI variables yet.
+    /// Template for a guest that has no UEFI variables yet.
     first_variables: Option<(PathBuf, File)>,
 }
 
-/// Parts of a BIOS that belong to devices.
+/// Option ROMs for the BIOS.
 #[derive(Debug, Clone, Default)]
 pub struct DeviceRoms {
-    /// Shows text.
+    /// The VGA BIOS.
     pub screen: Option<Arc<[u8]>>,
-    /// Boots from the network.
+    /// The network boot ROM.
     pub network: Option<Arc<[u8]>>,
 }
 
@@ -87,13 +88,13 @@ impl Firmware {
         let file = File::open(&path).map_err(read)?;
         let bytes = file.metadata().map_err(read)?.len();
         if !(LOW_PART..=LARGEST).contains(&bytes) || !bytes.is_multiple_of(GRANULE) {
-            return Err(FirmwareError::NoFirmware { path, why: "it must have 128 KiB to 16 MiB, in whole pages" });
+            return Err(FirmwareError::NoFirmware { path, why: "its size must be 128 KiB to 16 MiB, in whole pages" });
         }
-        // Sixteen bytes below the end the processor begins, with a jump.
+        // The reset vector is 16 bytes before the end and must hold a jump.
         let mut first = [0; 16];
         file.read_exact_at(&mut first, bytes - 16).map_err(read)?;
         if first == [0; 16] || first == [0xff; 16] {
-            return Err(FirmwareError::NoFirmware { path, why: "nothing is where a processor begins" });
+            return Err(FirmwareError::NoFirmware { path, why: "the reset vector is empty" });
         }
         let open = |path: &PathBuf| match File::open(path) {
             Ok(file) => Ok((path.clone(), file)),
@@ -118,7 +119,7 @@ impl Firmware {
             .map(|()| image)
     }
 
-    /// Puts it where the processor begins, for reading alone.
+    /// Maps the image read-only at the reset vector.
     pub fn map(&self, vm: &KvmVm) -> Result<(), FirmwareError> {
         let place = FileOffset::from_arc(Arc::clone(&self.file), 0);
         let region = MmapRegion::build(Some(place), self.bytes, libc::PROT_READ, libc::MAP_SHARED);
@@ -126,7 +127,7 @@ impl Firmware {
         Ok(vm.map_rom(FOUR_GIB - self.bytes as u64, Arc::new(region))?)
     }
 
-    /// Puts the last part of a BIOS into memory, where its first jump leads.
+    /// Copies the end of a BIOS below 1 MiB, where the reset vector jumps.
     pub fn copy(&self, memory: &GuestMemory) -> Result<(), FirmwareError> {
         if !self.is_bios {
             return Ok(());
@@ -138,7 +139,7 @@ impl Firmware {
     }
 }
 
-/// It is small, and each boot reads all of it: kept in memory.
+/// Reads an option ROM into memory, because it is small and every boot reads all of it.
 fn device_rom(path: &Path) -> Result<Arc<[u8]>, FirmwareError> {
     let mut image = Vec::new();
     let read = |source| FirmwareError::Read { path: path.to_owned(), source };
@@ -147,7 +148,7 @@ fn device_rom(path: &Path) -> Result<Arc<[u8]>, FirmwareError> {
         true => Ok(image.into()),
         false => Err(FirmwareError::NoFirmware {
             path: path.to_owned(),
-            why: "the BIOS of a device begins with 55 AA, and has at most 512 KiB",
+            why: "an option ROM must start with 55 AA and be at most 512 KiB",
         }),
     }
 }

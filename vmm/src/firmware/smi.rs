@@ -1,5 +1,6 @@
-//! How code asks the firmware for something that only firmware may do: a write to port 0xB2 interrupts all vCPUs into system management mode (SMI), if SMI_EN
-//! lets it. Firmware turns that on and locks it, and settles with the machine by fw_cfg whom an SMI reaches. Registers of Intel's ICH9, files of QEMU's
+//! System management interrupts (SMI), through which the guest OS calls privileged firmware code. If SMI_EN allows it,
+//! a write to port 0xB2 puts all vCPUs into system management mode. Firmware enables and locks SMI_EN, and negotiates
+//! broadcast SMIs through fw_cfg. The registers follow Intel's ICH9, and the files follow QEMU's
 //! `docs/specs/fw_cfg.rst`.
 
 use std::io;
@@ -11,25 +12,26 @@ use super::fw_cfg::FwCfg;
 use crate::bus::{PioDevice, read_registers};
 use crate::sync::locked;
 
-/// The command, which interrupts, and a byte beside it.
+/// The command port, which raises the SMI, followed by a data port.
 pub const PORT: u16 = 0xb2;
 pub const PORTS: u64 = 2;
-/// SMI_EN in the block of power management.
+/// Offset of SMI_EN in the power management block.
 pub const ENABLE: u16 = 0x30;
 pub const ENABLE_PORTS: u64 = 4;
 
-const ANY: u32 = 1;
-const BY_PORT: u32 = 1 << 5;
+const GLOBAL_ENABLE: u32 = 1;
+const APMC_ENABLE: u32 = 1 << 5;
 
-/// An SMI reaches all vCPUs whose local APIC is on, so that those do not change what firmware looks at meanwhile. Ours always does.
-const TO_ALL: u64 = 1;
+/// Feature bit: an SMI is broadcast to all vCPUs with an enabled local APIC, so that none can modify data while
+/// firmware reads it. This VMM always broadcasts.
+const BROADCAST: u64 = 1;
 
-/// Interrupts all vCPUs into system management mode. Must not wait.
+/// Raises an SMI on all vCPUs. Must not block.
 pub trait SmiSink: Send + Sync {
     fn interrupt(&self) -> io::Result<()>;
 }
 
-/// All that is saved of [`Smi`]: the lock is the LPC bridge's.
+/// Saved state of [`Smi`]. The lock bit is saved with the LPC bridge.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SavedSmi {
@@ -41,7 +43,7 @@ pub struct SavedSmi {
 pub struct Smi {
     state: SavedSmi,
     is_locked: bool,
-    /// The host was told so, which is enough: the guest can do it without end.
+    /// A failure was already logged. It is logged only once, because the guest can repeat it indefinitely.
     has_failed: bool,
     sink: Arc<dyn SmiSink>,
 }
@@ -60,22 +62,22 @@ impl Smi {
     }
 
     pub fn restore(&mut self, saved: SavedSmi) {
-        self.state = SavedSmi { enable: saved.enable & (ANY | BY_PORT), ..saved };
+        self.state = SavedSmi { enable: saved.enable & (GLOBAL_ENABLE | APMC_ENABLE), ..saved };
     }
 
     fn enable(&mut self, value: u32) {
-        let fixed = if self.is_locked { ANY } else { 0 };
-        self.state.enable = (self.state.enable & fixed) | (value & (ANY | BY_PORT) & !fixed);
+        let fixed = if self.is_locked { GLOBAL_ENABLE } else { 0 };
+        self.state.enable = (self.state.enable & fixed) | (value & (GLOBAL_ENABLE | APMC_ENABLE) & !fixed);
     }
 
     fn command(&mut self) {
-        if self.state.enable != ANY | BY_PORT {
+        if self.state.enable != GLOBAL_ENABLE | APMC_ENABLE {
             return;
         }
         if let Err(error) = self.sink.interrupt()
             && !std::mem::replace(&mut self.has_failed, true)
         {
-            tracing::error!(%error, "the guest's firmware is not called: its UEFI variables cannot change");
+            tracing::error!(%error, "cannot raise an SMI; the guest cannot change its UEFI variables");
         }
     }
 }
@@ -117,23 +119,23 @@ impl PioDevice for EnablePorts {
     }
 }
 
-/// Adds the files by which firmware asks for SMIs to all vCPUs.
+/// Adds the fw_cfg files through which firmware negotiates broadcast SMIs.
 pub fn tell(fw_cfg: &mut FwCfg, smi: &Arc<Mutex<Smi>>) {
-    const ASKED_FOR: &str = "etc/smi/requested-features";
+    const REQUESTED_FEATURES: &str = "etc/smi/requested-features";
     let file = |content: fn(&SavedSmi) -> Vec<u8>| {
         let smi = Arc::clone(smi);
         Box::new(move || content(&locked(&smi).state))
     };
-    fw_cfg.add_file("etc/smi/supported-features", Box::new(|| TO_ALL.to_le_bytes().to_vec()));
-    fw_cfg.add_file(ASKED_FOR, file(|state| state.asked_for.to_le_bytes().to_vec()));
-    fw_cfg.add_file("etc/smi/features-ok", file(|state| vec![u8::from(state.asked_for & !TO_ALL == 0)]));
+    fw_cfg.add_file("etc/smi/supported-features", Box::new(|| BROADCAST.to_le_bytes().to_vec()));
+    fw_cfg.add_file(REQUESTED_FEATURES, file(|state| state.asked_for.to_le_bytes().to_vec()));
+    fw_cfg.add_file("etc/smi/features-ok", file(|state| vec![u8::from(state.asked_for & !BROADCAST == 0)]));
     let smi = Arc::clone(smi);
-    let ask = move |data: &[u8]| {
-        if let Ok(asked_for) = data.try_into() {
-            locked(&smi).state.asked_for = u64::from_le_bytes(asked_for);
+    let on_write = move |data: &[u8]| {
+        if let Ok(requested) = data.try_into() {
+            locked(&smi).state.asked_for = u64::from_le_bytes(requested);
         }
     };
-    fw_cfg.let_write(ASKED_FOR, Box::new(ask));
+    fw_cfg.let_write(REQUESTED_FEATURES, Box::new(on_write));
 }
 
 #[cfg(test)]
@@ -166,7 +168,7 @@ mod tests {
     }
 
     impl Machine {
-        /// How many SMIs a command leads to.
+        /// Writes a command and returns the number of SMIs raised.
         fn call(&mut self) -> usize {
             let before = self.counted.0.load(Ordering::SeqCst);
             self.command.write(1, &[0x55]);
@@ -182,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn firmware_turns_its_interrupt_on_and_nobody_turns_it_off() {
+    fn smi_cannot_be_disabled_once_locked() {
         let mut machine = machine();
         assert_eq!((machine.enabled(), machine.call()), (0, 0));
         machine.enable.write(0, &0x21u32.to_le_bytes());
@@ -190,16 +192,16 @@ mod tests {
         let mut data = [0; 2];
         machine.command.read(0, &mut data);
         assert_eq!(data, [1, 0x55]);
-        // As edk2's `SmmControl2Dxe` finds out whether the lock holds.
+        // edk2's `SmmControl2Dxe` tests the lock this way.
         locked(&machine.smi).lock(true);
         machine.enable.write(0, &0x20u32.to_le_bytes());
         assert_eq!((machine.enabled(), machine.call()), (0x21, 1));
         machine.enable.write(3, &[0xff, 0xff]);
-        assert_eq!(machine.enabled(), 0x21, "nothing else is there");
+        assert_eq!(machine.enabled(), 0x21, "other bits are not implemented");
     }
 
     #[test]
-    fn a_saved_state_goes_on() {
+    fn saved_state_is_restored() {
         let mut old = machine();
         old.enable.write(0, &[0x21]);
         old.call();

@@ -1,9 +1,10 @@
-//! The flash memory in which UEFI firmware keeps its variables.
+//! The flash device in which UEFI firmware stores its variables.
 //!
-//! The guest reads it as memory, but for its first block: KVM cannot turn a memory slot that is read into one that is not, and in that block alone the
-//! firmware asks for the status of the chip. What it writes comes out as accesses, which [`Commands`] reads. When a run of changes is over, a thread
-//! writes the whole image to its file ([`vmm_control::variables`]), which has the life of a disk's: it is closed when the lease ends, and opened
-//! again. The image outlives a reset. The same file holds what the guest's TPM keeps.
+//! The guest reads it as memory, except for the first block: KVM cannot switch a memory slot between readable and
+//! trapping, and the firmware reads the chip status only in that block. Writes trap and are decoded by [`Commands`].
+//! After a sequence of changes, a thread writes the image to its file ([`vmm_control::variables`]). Like a disk, that
+//! file is closed when the lease expires and reopened later. The image survives a reset. The file also holds the TPM
+//! state.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -29,13 +30,14 @@ use crate::sandbox::Role;
 use crate::state::Version;
 use crate::sync::locked;
 
-/// Where the guest finds it: below the firmware.
+/// Guest address of the flash, just below the firmware code.
 pub const BASE: u64 = FOUR_GIB - UEFI_BYTES;
-/// While nothing may leave, and after storage has failed.
-const GATE_IS_SHUT: Duration = Duration::from_millis(50);
-const NEXT_TRY: Duration = Duration::from_secs(1);
-/// Between two writes: a guest that changes its variables without end does not have its host write and sync without end.
-const REST: Duration = Duration::from_millis(50);
+/// Wait times while the disk gate is closed, and after a storage error.
+const GATE_POLL_INTERVAL: Duration = Duration::from_millis(50);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+/// Delay between writes, so that a guest that keeps changing its variables cannot make the host write and sync
+/// continuously.
+const WRITE_INTERVAL: Duration = Duration::from_millis(50);
 
 type AnyError = Box<dyn std::error::Error + Send + Sync>;
 
@@ -49,15 +51,15 @@ pub enum FlashError {
     },
     #[error(transparent)]
     First(#[from] FirmwareError),
-    #[error("no memory for the UEFI variables")]
+    #[error("cannot allocate memory for the UEFI variables")]
     Memory(#[source] vm_memory::mmap::MmapRegionError),
-    #[error("cannot start the thread of the UEFI variables")]
+    #[error("cannot start the UEFI variables thread")]
     Thread(#[source] io::Error),
-    #[error("the saved state of the UEFI variables is not usable: {0}")]
+    #[error("the saved state of the UEFI variables is invalid: {0}")]
     Saved(&'static str),
 }
 
-/// [`Variables`] as they are saved. Blocks with all bits set are left out.
+/// Saved state of [`Variables`]. Erased blocks (all bits set) are omitted.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SavedVariables {
@@ -78,12 +80,12 @@ pub struct Variables {
 
 struct State {
     commands: Commands,
-    /// The blocks that each of the two images of the file lacks.
+    /// The dirty blocks of each of the file's two images.
     unwritten: [BTreeSet<usize>; 2],
-    /// Something has changed since the last write began, and a run of changes is over.
+    /// `is_changed`: modified since the last write started. `is_due`: the sequence of changes is complete.
     is_changed: bool,
     is_due: bool,
-    tpm: Secrets,
+    tpm: TpmState,
     /// `None` while the thread writes to it, and when it is closed.
     file: Option<VariableFile>,
     is_writing: bool,
@@ -95,32 +97,33 @@ impl State {
     }
 }
 
-/// What the guest's TPM keeps, as far as it is on its way to the file.
+/// TPM state on its way to the file.
 #[derive(Default)]
-struct Secrets {
-    /// Somebody has asked for them: the guest has a TPM.
-    is_there: bool,
+struct TpmState {
+    /// The TPM state has been read, so the guest has a TPM.
+    is_present: bool,
     newest: Arc<Vec<u8>>,
-    /// Counts them, and those that the file has.
-    given: u64,
-    kept: u64,
+    /// Sequence numbers of the latest submitted and the latest persisted state.
+    submitted: u64,
+    persisted: u64,
 }
 
-impl Secrets {
+impl TpmState {
     fn is_due(&self) -> bool {
-        self.kept < self.given
+        self.persisted < self.submitted
     }
 }
 
-/// What one write is of.
-struct Order {
+/// One write to the file.
+struct PendingWrite {
     image: usize,
     blocks: Vec<(usize, Vec<u8>)>,
     sum: u64,
 }
 
 impl Variables {
-    /// Of a guest that starts here; `first` are those of one that has none yet.
+    /// Opens the variables of a guest that starts on this host. `first` supplies the initial image if the file has
+    /// none.
     pub fn open(
         config: DiskConfig,
         files: Arc<DiskFiles>,
@@ -136,7 +139,8 @@ impl Variables {
         Ok(variables)
     }
 
-    /// Of a guest from elsewhere, which brings them: the file is opened when nobody else writes it.
+    /// Creates the variables of an incoming guest, whose state includes them. The file is opened once the source no
+    /// longer writes it.
     pub fn closed(
         config: DiskConfig,
         files: Arc<DiskFiles>,
@@ -150,7 +154,7 @@ impl Variables {
             unwritten: [everything(), everything()],
             is_changed: false,
             is_due: false,
-            tpm: Secrets::default(),
+            tpm: TpmState::default(),
             file: None,
             is_writing: false,
         };
@@ -163,10 +167,10 @@ impl Variables {
 
     fn open_file(&self) -> Result<(VariableFile, Option<Vec<u8>>), AnyError> {
         let file = self.files.open(0, &self.config.path, true)?;
-        let file = file.ok_or("its file was not handed over")?;
+        let file = file.ok_or("its file descriptor was not passed to the VMM")?;
         let (mut file, image) = VariableFile::open(file)?;
-        if locked(&self.state).tpm.is_there {
-            // Here, and not where it is written: that thread may not read.
+        if locked(&self.state).tpm.is_present {
+            // Read the TPM state here, because the writer thread is not allowed to read.
             file.read_tpm()?;
         }
         Ok((file, image))
@@ -176,13 +180,13 @@ impl Variables {
         FlashError::Open { path: self.config.path.display().to_string(), source }
     }
 
-    /// Shows it to a new machine, whose firmware finds the chip as after power-on.
+    /// Maps the flash into a new machine and resets the chip to its power-on state.
     pub fn map(&self, vm: &KvmVm) -> Result<(), KvmError> {
         locked(&self.state).commands = Commands::default();
         vm.map_flash(BASE + BLOCK_BYTES as u64, Arc::clone(&self.memory), BLOCK_BYTES)
     }
 
-    // Offsets were checked by their callers: the memory has them.
+    // Callers have checked that the offsets are in range.
 
     fn put(&self, at: usize, bytes: &[u8]) {
         if let Ok(place) = self.memory.get_slice(at, bytes.len()) {
@@ -238,56 +242,56 @@ impl Variables {
                 continue;
             }
             let Some(pass) = self.gate.try_enter() else {
-                state = self.wait(state, Some(GATE_IS_SHUT));
+                state = self.wait(state, Some(GATE_POLL_INTERVAL));
                 continue;
             };
             let Some(mut file) = state.file.take() else { continue };
             let order = state.is_due.then(|| self.order(&mut state, file.next()));
-            let secrets = state.tpm.is_due().then(|| (state.tpm.given, Arc::clone(&state.tpm.newest)));
+            let secrets = state.tpm.is_due().then(|| (state.tpm.submitted, Arc::clone(&state.tpm.newest)));
             state.is_writing = true;
             drop(state);
             let written = order.as_ref().map_or(Ok(()), |order| file.write(&order.blocks, order.sum));
-            let kept = secrets.map_or(Ok(0), |(given, secrets)| file.write_tpm(&secrets).map(|()| given));
+            let persisted = secrets.map_or(Ok(0), |(submitted, secrets)| file.write_tpm(&secrets).map(|()| submitted));
             state = locked(&self.state);
-            // Before the pass is given back: whoever closes the file finds it.
+            // Put the file back before releasing the gate pass, so that `close` finds it.
             (state.file, state.is_writing) = (Some(file), false);
             drop(pass);
             if let (Err(_), Some(order)) = (&written, &order) {
                 state.unwritten[order.image].extend(order.blocks.iter().map(|(number, _)| *number));
                 (state.is_changed, state.is_due) = (true, true);
             }
-            if let Ok(kept) = kept {
-                state.tpm.kept = state.tpm.kept.max(kept);
+            if let Ok(persisted) = persisted {
+                state.tpm.persisted = state.tpm.persisted.max(persisted);
             }
-            if let Err(error) = written.and(kept.map(drop)) {
+            if let Err(error) = written.and(persisted.map(drop)) {
                 self.report(&error);
-                state = self.wait(state, Some(NEXT_TRY));
+                state = self.wait(state, Some(RETRY_DELAY));
             }
             self.changed.notify_all();
             if state.has_work() {
-                state = self.wait(state, Some(REST));
+                state = self.wait(state, Some(WRITE_INTERVAL));
             }
         }
     }
 
-    fn order(&self, state: &mut State, generation: u64) -> Order {
+    fn order(&self, state: &mut State, generation: u64) -> PendingWrite {
         let image = (generation % 2) as usize;
         let mut whole = vec![0; IMAGE_BYTES];
         self.get(0, &mut whole);
         let numbers = std::mem::take(&mut state.unwritten[image]);
         let blocks = numbers.into_iter().map(|number| (number, whole[number * BLOCK_BYTES..][..BLOCK_BYTES].to_vec()));
         (state.is_changed, state.is_due) = (false, false);
-        Order { image, blocks: blocks.collect(), sum: sum(&whole, generation) }
+        PendingWrite { image, blocks: blocks.collect(), sum: sum(&whole, generation) }
     }
 
-    /// Stops the guest, as an error of a disk does.
+    /// Pauses the guest, as a disk error does.
     fn report(&self, error: &io::Error) {
         let no_space = matches!(error.raw_os_error(), Some(libc::ENOSPC | libc::EDQUOT));
         let what = format!("write of UEFI variables: {error}");
         self.faults.stopped(DiskFault { disk: self.name().to_owned(), what, no_space });
     }
 
-    /// Waits until everything is written that may be, for a guest that has ended.
+    /// Waits for pending writes of a stopped guest, while the disk gate is open.
     pub fn flush(&self, until: Instant) {
         let mut state = locked(&self.state);
         state.is_due |= state.is_changed;
@@ -295,39 +299,39 @@ impl Variables {
         while (state.has_work() || state.is_writing) && self.gate.is_open() {
             let left = until.saturating_duration_since(Instant::now());
             if left.is_zero() {
-                tracing::error!("the guest has ended, and its last UEFI variables are not written");
+                tracing::error!("timed out writing the final UEFI variables of the stopped guest");
                 return;
             }
-            state = self.wait(state, Some(left.min(GATE_IS_SHUT)));
+            state = self.wait(state, Some(left.min(GATE_POLL_INTERVAL)));
         }
     }
 
-    // -- of the TPM
+    // -- TPM state
 
-    /// What the file has of it. Of a guest that is on its way here that is nothing yet.
+    /// Reads the TPM state from the file. Returns `None` for an incoming guest, whose file is not open yet.
     pub fn read_tpm(&self) -> Result<Option<Vec<u8>>, FlashError> {
         let mut state = locked(&self.state);
-        state.tpm.is_there = true;
+        state.tpm.is_present = true;
         while state.is_writing {
             state = self.wait(state, None);
         }
-        let kept = state.file.as_mut().map_or(Ok(None), VariableFile::read_tpm);
-        kept.map_err(|error| self.cannot_open(error.into()))
+        let persisted = state.file.as_mut().map_or(Ok(None), VariableFile::read_tpm);
+        persisted.map_err(|error| self.cannot_open(error.into()))
     }
 
-    /// Has it written, and returns a number for [`wait_for_tpm`](Self::wait_for_tpm).
+    /// Queues the TPM state for writing. Returns a sequence number for [`wait_for_tpm`](Self::wait_for_tpm).
     pub fn keep_tpm(&self, secrets: Vec<u8>) -> u64 {
         let mut state = locked(&self.state);
         state.tpm.newest = Arc::new(secrets);
-        state.tpm.given += 1;
+        state.tpm.submitted += 1;
         self.changed.notify_all();
-        state.tpm.given
+        state.tpm.submitted
     }
 
-    /// Until it is kept, however long nothing may leave.
-    pub fn wait_for_tpm(&self, given: u64) {
+    /// Blocks until that state is durable, however long the disk gate stays closed.
+    pub fn wait_for_tpm(&self, submitted: u64) {
         let mut state = locked(&self.state);
-        while state.tpm.kept < given {
+        while state.tpm.persisted < submitted {
             state = self.wait(state, None);
         }
     }
@@ -353,7 +357,7 @@ impl Variables {
         self.put(0, &image);
         let mut state = locked(&self.state);
         state.commands = saved.commands;
-        // It may have changed there without having been written.
+        // The source may have had unwritten changes.
         (state.is_changed, state.is_due) = (true, true);
         Ok(())
     }
@@ -371,7 +375,7 @@ impl Storage for Variables {
 
 impl Quiesce for Variables {
     fn cancel_and_drain(&self, until: Instant) -> Result<Drained, QuiesceError> {
-        // A write holds its pass until it has ended.
+        // A write holds its gate pass until it completes.
         while self.gate.submitters() > 0 {
             if Instant::now() >= until {
                 return Err(QuiesceError::StillInFlight { disk: self.name().to_owned(), in_flight: 1 });
@@ -413,7 +417,7 @@ impl Quiesce for Variables {
     }
 }
 
-/// The guest's way there.
+/// The guest's MMIO window to the flash.
 pub struct FlashWindow(pub Arc<Variables>);
 
 impl MmioDevice for FlashWindow {
@@ -432,7 +436,7 @@ impl MmioDevice for FlashWindow {
     }
 }
 
-/// That of a guest's system whose variables only firmware in system management mode may change.
+/// The flash as the guest OS sees it when only firmware in system management mode may write.
 pub struct ReadOnlyFlash(pub Arc<Variables>);
 
 impl MmioDevice for ReadOnlyFlash {
@@ -450,9 +454,9 @@ mod tests {
 
     use super::*;
 
-    struct Told(Mutex<Sender<DiskFault>>);
+    struct FaultRecorder(Mutex<Sender<DiskFault>>);
 
-    impl DiskFaults for Told {
+    impl DiskFaults for FaultRecorder {
         fn stopped(&self, fault: DiskFault) {
             let _ = locked(&self.0).send(fault);
         }
@@ -466,7 +470,7 @@ mod tests {
     }
 
     const FIRST: u8 = 0xaa;
-    const SOON: Duration = Duration::from_secs(10);
+    const TIMEOUT: Duration = Duration::from_secs(10);
 
     fn config(dir: &tempfile::TempDir) -> DiskConfig {
         DiskConfig { id: "EFIVARS".to_owned(), path: dir.path().join("vars"), ..DiskConfig::default() }
@@ -480,7 +484,7 @@ mod tests {
         }
 
         fn of(dir: tempfile::TempDir) -> Self {
-            let (gate, faults) = (DiskGate::new(), Arc::new(Told(Mutex::new(channel().0))));
+            let (gate, faults) = (DiskGate::new(), Arc::new(FaultRecorder(Mutex::new(channel().0))));
             let first = || Ok(vec![FIRST; IMAGE_BYTES]);
             let variables = Variables::open(config(&dir), DiskFiles::by_path(), gate.clone(), faults, first).unwrap();
             Self { dir, gate, window: FlashWindow(variables.clone()), variables }
@@ -504,19 +508,19 @@ mod tests {
             byte[0]
         }
 
-        /// What another host would find now.
+        /// The image that another host would read now.
         fn stored(&self) -> Option<Vec<u8>> {
             VariableFile::open(fs::File::open(self.dir.path().join("vars")).unwrap()).unwrap().1
         }
 
         fn end(self) -> tempfile::TempDir {
-            self.variables.flush(Instant::now() + SOON);
+            self.variables.flush(Instant::now() + TIMEOUT);
             self.dir
         }
     }
 
     #[test]
-    fn what_firmware_writes_is_there_at_the_next_start() {
+    fn firmware_writes_persist_across_starts() {
         let mut guest = Guest::new();
         assert_eq!((guest.read(0x10), guest.stored()), (FIRST, None), "a guest that writes nothing leaves nothing");
         guest.write(0x5003, b"Boot0000");
@@ -529,7 +533,7 @@ mod tests {
     }
 
     #[test]
-    fn a_system_reads_what_firmware_alone_writes() {
+    fn os_can_read_but_not_write_protected_flash() {
         let mut guest = Guest::new();
         let mut system = ReadOnlyFlash(guest.variables.clone());
         guest.write(0x10, b"db");
@@ -538,44 +542,44 @@ mod tests {
         system.write(0x10, &[0]);
         let mut data = [0; 3];
         system.read(0x10, &mut data);
-        assert_eq!(&data, b"db\xff", "it sees no status either");
+        assert_eq!(&data, b"db\xff", "the OS does not see the status either");
         guest.window.write(0x10, b"D");
         guest.window.write(0x10, &[0xff]);
         assert_eq!(guest.read(0x10), b'D');
     }
 
     #[test]
-    fn nothing_leaves_while_the_lease_is_over_and_all_of_it_afterwards() {
+    fn writes_are_deferred_while_the_lease_is_expired() {
         let mut guest = Guest::new();
         guest.write(0x5000, b"before");
-        guest.variables.flush(Instant::now() + SOON);
+        guest.variables.flush(Instant::now() + TIMEOUT);
         guest.gate.close();
-        guest.variables.cancel_and_drain(Instant::now() + SOON).unwrap();
+        guest.variables.cancel_and_drain(Instant::now() + TIMEOUT).unwrap();
         guest.variables.close();
         let before = guest.stored();
         guest.write(0x5000, b"after");
-        guest.variables.flush(Instant::now() + SOON);
+        guest.variables.flush(Instant::now() + TIMEOUT);
         assert!(guest.stored() == before && before.is_some());
         guest.variables.reopen().unwrap();
         guest.gate.open();
-        guest.variables.flush(Instant::now() + SOON);
+        guest.variables.flush(Instant::now() + TIMEOUT);
         assert_eq!(&guest.stored().unwrap()[0x5000..0x5006], b"after\xff");
     }
 
     #[test]
-    fn the_secrets_of_a_tpm_are_kept_when_somebody_was_told_so() {
+    fn acknowledged_tpm_state_is_durable() {
         let guest = Guest::new();
         assert_eq!(guest.variables.read_tpm().unwrap(), None);
         guest.variables.wait_for_tpm(guest.variables.keep_tpm(b"first".to_vec()));
         guest.gate.close();
-        guest.variables.cancel_and_drain(Instant::now() + SOON).unwrap();
+        guest.variables.cancel_and_drain(Instant::now() + TIMEOUT).unwrap();
         guest.variables.close();
         let second = guest.variables.keep_tpm(b"second".to_vec());
         let stored = || {
             let file = fs::File::open(guest.dir.path().join("vars")).unwrap();
             VariableFile::open(file).unwrap().0.read_tpm().unwrap().unwrap()
         };
-        assert_eq!(stored(), b"first", "nothing leaves while the lease is over");
+        assert_eq!(stored(), b"first", "nothing is written while the lease is expired");
         guest.variables.reopen().unwrap();
         guest.gate.open();
         guest.variables.wait_for_tpm(second);
@@ -585,18 +589,18 @@ mod tests {
     }
 
     #[test]
-    fn a_guest_from_elsewhere_brings_them_and_they_are_written_here() {
+    fn incoming_variables_are_written_to_the_file() {
         let mut source = Guest::new();
         source.write(0x7000, b"SecureBoot");
         let saved = source.variables.save();
-        assert_eq!(saved.blocks.len(), BLOCKS, "those of the template are not blank");
+        assert_eq!(saved.blocks.len(), BLOCKS, "the template's blocks are not blank");
         let dir = source.end();
-        let faults = Arc::new(Told(Mutex::new(channel().0)));
+        let faults = Arc::new(FaultRecorder(Mutex::new(channel().0)));
         let target = Variables::closed(config(&dir), DiskFiles::by_path(), DiskGate::new(), faults).unwrap();
         target.restore(&saved).unwrap();
         fs::write(dir.path().join("vars"), []).unwrap();
         target.reopen().unwrap();
-        target.flush(Instant::now() + SOON);
+        target.flush(Instant::now() + TIMEOUT);
         let stored = VariableFile::open(fs::File::open(dir.path().join("vars")).unwrap()).unwrap().1.unwrap();
         assert_eq!(&stored[0x7000..0x700a], b"SecureBoot");
 
@@ -606,11 +610,11 @@ mod tests {
     }
 
     #[test]
-    fn storage_that_fails_stops_the_guest_and_is_tried_again() {
+    fn storage_error_pauses_the_guest_and_is_retried() {
         let dir = tempfile::tempdir().unwrap();
         fs::write(dir.path().join("vars"), []).unwrap();
-        let (told, hears) = channel();
-        let faults = Arc::new(Told(Mutex::new(told)));
+        let (sender, received) = channel();
+        let faults = Arc::new(FaultRecorder(Mutex::new(sender)));
         let variables =
             Variables::open(config(&dir), DiskFiles::by_path(), DiskGate::new(), faults, || Ok(vec![0; IMAGE_BYTES]));
         let variables = variables.unwrap();
@@ -619,10 +623,10 @@ mod tests {
         FlashWindow(variables.clone()).write(0, &[0x10]);
         FlashWindow(variables.clone()).write(0, &[7]);
         FlashWindow(variables.clone()).write(0, &[0xff]);
-        let fault = hears.recv_timeout(SOON).unwrap();
+        let fault = received.recv_timeout(TIMEOUT).unwrap();
         assert!(fault.disk == "EFIVARS" && fault.what.contains("UEFI variables"), "{fault:?}");
         locked(&variables.state).file = whole;
-        variables.flush(Instant::now() + SOON);
+        variables.flush(Instant::now() + TIMEOUT);
         let stored = VariableFile::open(fs::File::open(dir.path().join("vars")).unwrap()).unwrap().1.unwrap();
         assert_eq!(stored[0], 7);
     }

@@ -1,13 +1,14 @@
-//! The lease of a guest on this host (docs/design/permits.md, *The end of a lease*): when its deadline passes, the
-//! guest stops by itself, its I/O is taken back from the kernel, its shared disks are closed.
+//! Enforces a guest's lease on this host (docs/design/permits.md, *The end of a lease*). When the deadline passes, the
+//! VMM pauses the guest, cancels or drains its I/O, and closes its shared disks.
 //!
-//! Three parties, none of which waits for another:
-//! - each vCPU thread compares the clock with the deadline before it enters the guest, and a timer of its own takes it out at the
-//!   deadline ([`Lease::watch_this_thread`], [`Lease::is_over`], [`Lease::expire`]);
-//! - the lease thread ([`thread`]) makes the disks quiet, and opens them again;
-//! - the control thread extends the deadline ([`Lease::confirm`]).
+//! Three kinds of thread take part, and none waits for another:
+//! - Each vCPU thread checks the deadline before it enters the guest, and a per-thread timer forces an exit at the
+//!   deadline ([`Lease::watch_this_thread`], [`Lease::is_over`], [`Lease::expire`]).
+//! - The lease thread ([`thread`]) quiesces and reopens the disks.
+//! - The control thread extends the deadline ([`Lease::confirm`]).
 //!
-//! Every guest has the thread and the timers, so that a guest without a deadline can get one while it runs (`Lease::arm`).
+//! Every guest has the thread and the timers, so that a guest without a deadline can get one while it runs
+//! (`Lease::arm`).
 //!
 //! ```text
 //!            deadline                 drained, closed
@@ -16,7 +17,7 @@
 //!     +---- reopened ---- Reviving <----------------------+
 //! ```
 //!
-//! [`quiesce`] is the part that disks implement.
+//! [`quiesce`] is the interface that disks implement.
 
 pub mod quiesce;
 pub mod thread;
@@ -41,17 +42,18 @@ use crate::metrics::LeaseCounters;
 use crate::sync::locked;
 use crate::sys::{KickTimer, ThreadId, boottime_ns};
 
-/// Stands for "no deadline at all": the other release classes.
+/// The deadline value for "no lease", used by the other release classes.
 const NEVER: u64 = u64::MAX;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum ConfirmError {
     #[error("this guest has no lease: its release class is not `lease`")]
     NoLease,
-    #[error("this process runs under epoch {mine}, not {asked}")]
+    #[error("the VMM runs under epoch {mine}, not {asked}")]
     WrongEpoch { mine: u64, asked: u64 },
     #[error(
-        "the deadline is {ahead_ms} ms ahead, and no lease is longer than {} ms; was it computed from a clock of before a reboot?",
+        "the deadline is {ahead_ms} ms ahead, but the maximum lease is {} ms; it may have been computed before a \
+         reboot",
         MAX_LEASE_NS / 1_000_000
     )]
     TooFar { ahead_ms: u64 },
@@ -59,7 +61,7 @@ pub enum ConfirmError {
     Passed { late_ms: u64 },
 }
 
-/// Whether a deadline is one that a lease can have.
+/// Checks that a deadline is in the future and within the maximum lease duration.
 pub fn check_deadline(deadline_ns: u64) -> Result<(), ConfirmError> {
     let now = boottime_ns();
     if deadline_ns <= now {
@@ -71,28 +73,28 @@ pub fn check_deadline(deadline_ns: u64) -> Result<(), ConfirmError> {
     Ok(())
 }
 
-/// Why a guest cannot get its first deadline.
+/// The reason why a guest's first deadline could not be set.
 #[derive(Debug, thiserror::Error)]
 pub enum GrantError {
     #[error(transparent)]
     Deadline(#[from] ConfirmError),
-    #[error("cannot arm the lease's timer")]
+    #[error("cannot arm the lease timer")]
     Timer(#[from] io::Error),
 }
 
-/// Where the lease stands.
+/// The state of the lease.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Phase {
     Valid,
-    /// vCPUs stop, I/O is being taken back.
+    /// vCPUs are stopping and I/O is being drained.
     Expired,
-    /// Nothing of this guest can reach a shared disk.
+    /// No I/O of this guest can reach a shared disk.
     Quiesced,
-    /// Confirmed again; disks are being opened, or wait for their files.
+    /// Renewed; the disks are being reopened or are waiting for their files.
     Reviving,
 }
 
-/// What others are told.
+/// A transition reported to the listener.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LeaseChange {
     Expired,
@@ -100,17 +102,17 @@ pub enum LeaseChange {
     Resumed,
 }
 
-/// Told from whatever thread causes the change; must not wait.
+/// Called from whichever thread causes the change; must not block.
 pub type LeaseListener = Box<dyn Fn(LeaseChange) + Send + Sync>;
 
 pub struct Lease {
-    /// 0 until it is known, for a guest that comes from elsewhere.
+    /// For an incoming guest, 0 until the permit is granted.
     epoch: AtomicU64,
     deadline_ns: AtomicU64,
     state: Mutex<State>,
     gate: Arc<RunGate>,
     disk_gate: Arc<DiskGate>,
-    /// Wakes the lease thread: by hand, and at the deadline.
+    /// Wakes the lease thread on demand; `timer` wakes it at the deadline.
     wake: EventNotifier,
     timer: OwnedFd,
     listener: LeaseListener,
@@ -122,13 +124,14 @@ struct State {
     ended: bool,
     /// The disks that other hosts can open.
     disks: Vec<Arc<dyn Quiesce>>,
-    /// Counts the sets of disks, so that a drain of one set says nothing about the next.
+    /// Incremented when `disks` is replaced, so that a drain of the old set does not count for the new one.
     generation: u64,
     timers: Vec<Weak<KickTimer>>,
 }
 
 impl Lease {
-    /// `deadline_ns` is `None` for a guest that never stops itself, and for one whose permit is not known yet ([`grant`](Self::grant)).
+    /// `deadline_ns` is `None` for a guest without a lease, and for one whose permit is not known yet
+    /// ([`grant`](Self::grant)).
     pub fn new(
         epoch: u64,
         deadline_ns: Option<u64>,
@@ -168,7 +171,8 @@ impl Lease {
         self.epoch.load(Ordering::SeqCst)
     }
 
-    /// Names the permit of a guest that came from elsewhere, with its first deadline if it has a lease. Before its first instruction here.
+    /// Sets an incoming guest's epoch and, if it has a lease, its first deadline. Call before the guest runs on this
+    /// host.
     pub fn grant(&self, epoch: u64, deadline_ns: Option<u64>) -> Result<(), GrantError> {
         if let Some(deadline_ns) = deadline_ns {
             self.set_first_deadline(deadline_ns)?;
@@ -220,7 +224,7 @@ impl Lease {
             it_interval: Timespec { tv_sec: 0, tv_nsec: 0 },
             it_value: Timespec {
                 tv_sec: (deadline_ns / 1_000_000_000) as _,
-                // 0 in both would disarm.
+                // A zero time would disarm the timer.
                 tv_nsec: (deadline_ns % 1_000_000_000).max(1) as _,
             },
         };
@@ -231,7 +235,7 @@ impl Lease {
     /// Gives the calling vCPU thread its timer, to be kept while it runs. Never `None`: without a deadline, the timer
     /// stays disarmed until the guest gets one.
     pub fn watch_this_thread(&self) -> io::Result<Option<Arc<KickTimer>>> {
-        // Under the lock, so that an extension meets either the old list or the new deadline.
+        // Hold the lock, so that a concurrent extension either rearms this timer or is seen here.
         let mut state = self.state();
         let deadline_ns = self.deadline();
         let timer = Arc::new(KickTimer::new(ThreadId::current())?);
@@ -243,17 +247,17 @@ impl Lease {
         Ok(Some(timer))
     }
 
-    /// Whether the guest must not run now. Asked before each entry.
+    /// Whether the deadline has passed. Checked before each guest entry.
     pub fn is_over(&self) -> bool {
         let deadline_ns = self.deadline();
         deadline_ns != NEVER && boottime_ns() >= deadline_ns
     }
 
-    /// Stops the guest, if the lease is over. Called by whoever notices first; does not wait.
+    /// Pauses the guest if the lease has expired. Called by whichever thread notices first; does not block.
     pub fn expire(&self) {
         {
             let mut state = self.state();
-            // An extension may have come in between.
+            // The lease may have been extended meanwhile.
             if !self.is_over() || state.phase != Phase::Valid {
                 return;
             }
@@ -266,7 +270,7 @@ impl Lease {
         (self.listener)(LeaseChange::Expired);
     }
 
-    /// Extends the lease. A guest that was stopped by its end goes on once its disks are open again.
+    /// Extends the lease. A guest paused by expiry resumes once its disks are reopened.
     pub fn confirm(&self, epoch: u64, deadline_ns: u64) -> Result<u64, ConfirmError> {
         let result = self.try_confirm(epoch, deadline_ns);
         match &result {
@@ -286,7 +290,7 @@ impl Lease {
             return Err(ConfirmError::NoLease);
         }
         check_deadline(deadline_ns)?;
-        // Answers to heartbeats may arrive out of order; a lease never gets shorter.
+        // Heartbeat responses may arrive out of order; never shorten the lease.
         let deadline_ns = deadline_ns.max(self.deadline());
         self.deadline_ns.store(deadline_ns, Ordering::SeqCst);
         self.rearm(&mut state, deadline_ns);
@@ -301,22 +305,23 @@ impl Lease {
         let vcpus = state.timers.iter().filter_map(Weak::upgrade);
         let results = vcpus.map(|timer| timer.arm(deadline_ns)).chain([self.arm_timer(deadline_ns)]);
         for error in results.filter_map(Result::err) {
-            // A timer that kept its old time fires early, finds the lease valid, and is of no use later. The check
-            // before each entry and the other timers hold; a person must look.
+            // A timer that keeps its old deadline fires early and then not again. The check before each entry and the
+            // other timers still enforce the lease, but an operator should investigate.
             tracing::error!(%error, "cannot arm a lease timer");
         }
     }
 
-    /// The shared disks of the machine that is being built. They may have been opened while the lease was over, so
-    /// that case starts again. One that had no files then waits for the lease to be confirmed, also when it is meanwhile.
+    /// Sets the shared disks of the machine being built. If the lease has expired they may have been opened since, so
+    /// quiescing restarts. If a disk has no files, the guest stays paused until they arrive, even if the lease was
+    /// renewed meanwhile.
     pub fn guard_disks(&self, disks: Vec<Arc<dyn Quiesce>>) {
         let mut state = self.state();
         state.disks = disks;
         state.generation += 1;
-        let waits = self.deadline() != NEVER && state.disks.iter().any(|disk| !disk.has_file());
+        let needs_files = self.deadline() != NEVER && state.disks.iter().any(|disk| !disk.has_file());
         match state.phase {
             Phase::Quiesced => state.phase = Phase::Expired,
-            Phase::Valid if waits => {
+            Phase::Valid if needs_files => {
                 state.phase = Phase::Reviving;
                 self.disk_gate.close();
                 self.gate.shut(Stop::Lease);
@@ -326,13 +331,13 @@ impl Lease {
         self.wake.notify();
     }
 
-    /// A disk waited for files, and has them.
+    /// Wakes the lease thread after a disk has received its files.
     pub fn files_came(&self) {
         self.wake.notify();
     }
 
-    /// Lets a new machine's I/O through, unless the lease is over. One step with the check, so that the end of the lease
-    /// cannot come in between and find its gate open again.
+    /// Opens the disk gate for a new machine if the lease is valid. Atomic with the check, so that it cannot undo a
+    /// concurrent expiry.
     pub fn open_disks_if_valid(&self) {
         let state = self.state();
         if state.phase == Phase::Valid {
@@ -344,7 +349,7 @@ impl Lease {
         &self.disk_gate
     }
 
-    /// Ends the lease thread.
+    /// Stops the lease thread.
     pub fn end(&self) {
         self.state().ended = true;
         self.wake.notify();

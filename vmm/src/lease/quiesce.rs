@@ -1,51 +1,50 @@
-//! What a disk does when the guest's lease ends: nothing new leaves, what is under way is cancelled or waited for, the
-//! file is closed. After that no write of this process can reach a shared disk any more (docs/design/hazards.md,
-//! *late write*).
+//! How disks are quiesced when the lease expires: block new submissions, cancel or wait for in-flight requests, and
+//! close the file. After that, no write of this process can reach a shared disk (docs/design/hazards.md, *late write*).
 //!
-//! The order is fixed and belongs to the lease thread: [`DiskGate::close`], [`Quiesce::drain_at_expiry`],
-//! [`Quiesce::close`]; and back: [`Quiesce::want_file`], [`Quiesce::reopen`], [`DiskGate::open`].
+//! The lease thread follows a fixed order: [`DiskGate::close`], [`Quiesce::drain_at_expiry`], [`Quiesce::close`]. To
+//! resume: [`Quiesce::want_file`], [`Quiesce::reopen`], [`DiskGate::open`].
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
-/// The end of a drain: all requests that were under way have ended, one way or the other.
+/// The result of a drain: every in-flight request has completed or was canceled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Drained {
-    /// Requests that ended by themselves, with success or with an error.
+    /// Requests that completed, successfully or not.
     pub completed: u64,
-    /// Requests that the kernel took back before they were carried out. They stay with the device, which
-    /// submits them again after [`Quiesce::reopen`]: the guest never learns of the pause.
+    /// Requests that the kernel canceled before executing them. The device resubmits them after [`Quiesce::reopen`], so
+    /// the guest sees no error.
     pub cancelled: u64,
 }
 
-/// Why a disk is not quiet, or does not come back.
+/// The reason why a disk could not be drained or reopened.
 #[derive(Debug, thiserror::Error)]
 pub enum QuiesceError {
     /// Requests are still in the kernel. The caller must not report the guest as quiesced.
-    #[error("disk {disk}: {in_flight} requests are still in the kernel after the time given to drain them")]
+    #[error("disk {disk}: drain timed out with {in_flight} requests still in the kernel")]
     StillInFlight { disk: String, in_flight: u64 },
-    /// The thread that owns the disk's ring does not answer: it may itself hang in the kernel.
-    #[error("disk {disk}: its I/O thread does not answer")]
+    /// The thread that owns the disk's ring does not respond; it may be hung in the kernel.
+    #[error("disk {disk}: the I/O thread does not respond")]
     NoAnswer { disk: String },
-    /// The disk's file did not open again.
-    #[error("disk {disk}: cannot open {path} again")]
+    /// The disk's file could not be reopened.
+    #[error("disk {disk}: cannot reopen {path}")]
     Reopen {
         disk: String,
         path: String,
         #[source]
         source: std::io::Error,
     },
-    /// The file at the path is no longer the disk that the guest had (other size, other kind).
+    /// The file at the path is no longer the guest's disk: its size or type has changed.
     #[error("disk {disk}: {path} is not the disk that was closed: {what}")]
     Changed { disk: String, path: String, what: String },
 }
 
-/// A disk that can be made quiet. Called from the lease thread alone, never from a vCPU or the event loop, so it may wait
-/// until `until`; it must not wait longer, even when the storage hangs.
+/// A disk that can be quiesced. Called only from the lease thread, never from a vCPU or the event loop, so it may block
+/// until `until`, but no longer, even if the storage hangs.
 pub trait Quiesce: Send + Sync {
-    /// Cancels what can be cancelled and waits for the rest. On success no request of this disk is in the kernel.
-    /// The gate is closed before this is called, so nothing new can be submitted meanwhile.
+    /// Cancels what it can and waits for the remaining requests. On success no request of this disk is in the kernel.
+    /// The gate is already closed, so nothing new can be submitted.
     fn cancel_and_drain(&self, until: Instant) -> Result<Drained, QuiesceError>;
 
     /// The drain at the end of a lease. It also succeeds if storage fails to write data that only this process holds:
@@ -54,37 +53,37 @@ pub trait Quiesce: Send + Sync {
         self.cancel_and_drain(until)
     }
 
-    /// Closes the disk's file, and lets go of it. Only after a successful drain.
+    /// Closes and releases the disk's file. Call only after a successful drain.
     fn close(&self);
 
-    /// Whether the file is open, or can be opened now. If not, it has to be handed over first.
+    /// Whether the file is open or can be opened now. Otherwise hostd must pass it first.
     fn has_file(&self) -> bool;
 
-    /// Asks for the file to be handed over. Does not wait.
+    /// Requests the file from hostd. Does not block.
     fn want_file(&self);
 
-    /// Opens the file again, if it was closed. Requests that were cancelled or arrived meanwhile are submitted once the gate is open.
+    /// Reopens the file if it was closed. Canceled and queued requests are submitted once the gate opens.
     fn reopen(&self) -> Result<(), QuiesceError>;
 }
 
-/// The top bits say closed, each for a reason of its own; the rest counts the threads that are inside a submission.
+/// Each of the top bits closes the gate for one reason. The remaining bits count the threads inside a submission.
 const CLOSED: u64 = 1 << 63;
-/// The guest is being saved: what is parked belongs to the saved state.
+/// The guest is being saved; queued requests are part of the saved state.
 const HELD: u64 = 1 << 62;
-/// Disks get other files.
+/// Disks are being switched to other files.
 const SWITCHING: u64 = 1 << 61;
 const SHUT: u64 = CLOSED | HELD | SWITCHING;
 
-/// The gate before each submission of I/O. All disks of a guest share one.
+/// The gate that every I/O submission passes. All disks of a guest share one.
 ///
-/// A thread passes it around the submission itself, so that after [`close`](Self::close) and
-/// [`submitters`](Self::submitters)` == 0` the kernel holds every request that it will ever get.
+/// A thread holds its pass for the whole submission, so after [`close`](Self::close) and
+/// [`submitters`](Self::submitters)` == 0` no further request can reach the kernel.
 #[derive(Debug, Default)]
 pub struct DiskGate {
     state: AtomicU64,
 }
 
-/// Held while a request is handed to the kernel.
+/// Held while a request is submitted to the kernel.
 #[derive(Debug)]
 #[must_use = "the pass must be held until the submission has returned"]
 pub struct Pass<'a> {
@@ -92,14 +91,14 @@ pub struct Pass<'a> {
 }
 
 impl DiskGate {
-    /// A gate that is open.
+    /// Creates an open gate.
     pub fn new() -> Arc<Self> {
         Arc::new(Self::default())
     }
 
     /// A pass for one submission, or `None` when the gate is closed: the request then stays queued in the device.
     pub fn try_enter(&self) -> Option<Pass<'_>> {
-        // One atomic operation decides: an increment after the gate was closed is undone and counts for nothing.
+        // The increment is also the check. If the gate was closed, it is undone.
         let before = self.state.fetch_add(1, Ordering::SeqCst);
         if before & SHUT == 0 {
             return Some(Pass { gate: self });
@@ -108,17 +107,17 @@ impl DiskGate {
         None
     }
 
-    /// Stops new submissions. Cheap and without waiting: vCPU threads call it at the deadline.
+    /// Blocks new submissions. Cheap and non-blocking, because vCPU threads call it at the deadline.
     pub fn close(&self) {
         self.state.fetch_or(CLOSED, Ordering::SeqCst);
     }
 
-    /// Lets submissions through again. Devices have to be kicked afterwards.
+    /// Allows submissions again. The devices must be kicked afterwards.
     pub fn open(&self) {
         self.state.fetch_and(!CLOSED, Ordering::SeqCst);
     }
 
-    /// Stops new submissions like [`close`](Self::close), and independently of it: a lease that is confirmed does not undo it.
+    /// Blocks new submissions for a save. Independent of [`close`](Self::close), so a lease renewal does not undo it.
     pub fn hold(&self) {
         self.state.fetch_or(HELD, Ordering::SeqCst);
     }
@@ -127,7 +126,7 @@ impl DiskGate {
         self.state.fetch_and(!HELD, Ordering::SeqCst);
     }
 
-    /// Likewise, and independently of both.
+    /// Blocks new submissions for a file switch, independently of the lease and of a save.
     pub fn begin_switch(&self) {
         self.state.fetch_or(SWITCHING, Ordering::SeqCst);
     }
@@ -140,7 +139,7 @@ impl DiskGate {
         self.state.load(Ordering::SeqCst) & SHUT == 0
     }
 
-    /// Threads that are inside a submission now.
+    /// Number of threads currently inside a submission.
     pub fn submitters(&self) -> u64 {
         self.state.load(Ordering::SeqCst) & !SHUT
     }
@@ -157,9 +156,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_closed_gate_lets_nobody_in_but_waits_for_those_inside() {
+    fn closed_gate_blocks_new_passes_and_counts_held_ones() {
         let gate = DiskGate::new();
-        let inside = gate.try_enter().expect("open at first");
+        let inside = gate.try_enter().expect("a new gate is open");
         gate.close();
         assert!(gate.try_enter().is_none());
         assert_eq!(gate.submitters(), 1);

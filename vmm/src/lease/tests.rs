@@ -1,4 +1,4 @@
-//! What happens at the end of a lease, with disks that do as the test says. No KVM.
+//! Tests of lease expiry and renewal with fake disks. They need no KVM.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, channel};
@@ -14,13 +14,13 @@ use crate::sys::boottime_ns;
 const EPOCH: u64 = 41;
 const SECOND_NS: u64 = 1_000_000_000;
 const SOON_NS: u64 = 30_000_000;
-const PATIENCE: Duration = Duration::from_secs(60);
+const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Default)]
 struct FakeDisk {
     hangs: AtomicBool,
     does_not_open: AtomicBool,
-    /// Its file has to be handed over once it was closed.
+    /// Whether the file must be passed again after it was closed.
     is_handed: AtomicBool,
     wants: AtomicU64,
     open: AtomicBool,
@@ -88,11 +88,11 @@ struct Guest {
 impl Guest {
     fn new(lease_ns: Option<u64>, disks: &[Arc<FakeDisk>]) -> Self {
         let (gate, disk_gate) = (RunGate::new(), DiskGate::new());
-        let (told, changes) = channel();
-        let told = Mutex::new(told);
-        // The test may be over when the last change comes.
+        let (change_tx, changes) = channel();
+        let change_tx = Mutex::new(change_tx);
+        // The test may have finished before the last change arrives.
         let listener = Box::new(move |change| {
-            let _ = told.lock().unwrap().send(change);
+            let _ = change_tx.lock().unwrap().send(change);
         });
         let deadline = lease_ns.map(|ns| boottime_ns() + ns);
         let lease = Lease::new(EPOCH, deadline, gate.clone(), disk_gate.clone(), listener).unwrap();
@@ -105,7 +105,7 @@ impl Guest {
     }
 
     fn next(&self) -> LeaseChange {
-        self.changes.recv_timeout(PATIENCE).unwrap()
+        self.changes.recv_timeout(TEST_TIMEOUT).unwrap()
     }
 
     fn confirm(&self, ahead_ns: u64) -> Result<u64, ConfirmError> {
@@ -122,10 +122,10 @@ impl Drop for Guest {
     }
 }
 
-fn wait_until(what: &str, mut is: impl FnMut() -> bool) {
-    let until = Instant::now() + PATIENCE;
-    while !is() {
-        assert!(Instant::now() < until, "waited in vain for {what}");
+fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
+    let until = Instant::now() + TEST_TIMEOUT;
+    while !condition() {
+        assert!(Instant::now() < until, "timed out waiting for {what}");
         std::thread::yield_now();
     }
 }
@@ -151,7 +151,7 @@ fn a_guest_whose_io_hangs_is_never_called_quiesced() {
     disk.hangs.store(true, Ordering::SeqCst);
     let guest = Guest::new(Some(SOON_NS), std::slice::from_ref(&disk));
     assert_eq!(guest.next(), LeaseChange::Expired);
-    // Longer than one attempt lasts: the lease thread goes on trying.
+    // The hang outlasts one attempt, so the lease thread retries.
     wait_until("a second drain", || disk.drains.load(Ordering::SeqCst) >= 2);
     assert_eq!(guest.lease.phase(), Phase::Expired);
     assert!(disk.is_open(), "a disk with requests in the kernel is not closed");
@@ -192,7 +192,7 @@ fn a_guest_whose_disk_does_not_open_stays_stopped_until_it_does() {
     disk.does_not_open.store(true, Ordering::SeqCst);
     guest.confirm(5 * SECOND_NS).unwrap();
     assert_eq!(guest.next(), LeaseChange::Quiesced);
-    assert!(!other.is_open(), "what did open is closed again");
+    assert!(!other.is_open(), "a disk that reopened is closed again");
     assert!(guest.gate.holds(Stop::Lease));
     disk.does_not_open.store(false, Ordering::SeqCst);
     guest.confirm(6 * SECOND_NS).unwrap();
@@ -206,13 +206,13 @@ fn a_guest_waits_for_the_files_of_its_disks_and_for_no_longer_than_its_lease() {
     assert_eq!((guest.next(), guest.next()), (LeaseChange::Expired, LeaseChange::Quiesced));
     disk.is_handed.store(true, Ordering::SeqCst);
     guest.confirm(SOON_NS).unwrap();
-    // They do not come in time.
+    // The files do not arrive before the deadline.
     assert_eq!(guest.next(), LeaseChange::Quiesced);
     assert!(disk.wants.load(Ordering::SeqCst) > 0 && guest.gate.holds(Stop::Lease) && !disk.is_open());
 
     let wants = disk.wants.load(Ordering::SeqCst);
     guest.confirm(10 * SECOND_NS).unwrap();
-    wait_until("it to be asked for", || disk.wants.load(Ordering::SeqCst) > wants);
+    wait_until("the file request", || disk.wants.load(Ordering::SeqCst) > wants);
     assert_eq!(guest.lease.phase(), Phase::Reviving);
     assert!(guest.gate.holds(Stop::Lease) && !guest.disk_gate.is_open());
     disk.is_handed.store(false, Ordering::SeqCst);
@@ -223,13 +223,13 @@ fn a_guest_waits_for_the_files_of_its_disks_and_for_no_longer_than_its_lease() {
 
 #[test]
 fn a_machine_without_its_files_does_not_run_though_its_lease_is_valid() {
-    // It was built while the lease was over, and the lease was confirmed meanwhile.
+    // The machine was built while the lease was expired, and the lease was renewed meanwhile.
     let guest = Guest::new(Some(10 * SECOND_NS), &[]);
     let disk = Arc::new(FakeDisk::default());
     disk.is_handed.store(true, Ordering::SeqCst);
     guest.lease.guard_disks(vec![disk.clone()]);
     assert!(guest.gate.holds(Stop::Lease) && !guest.disk_gate.is_open());
-    wait_until("it to be asked for", || disk.wants.load(Ordering::SeqCst) > 0);
+    wait_until("the file request", || disk.wants.load(Ordering::SeqCst) > 0);
     disk.is_handed.store(false, Ordering::SeqCst);
     guest.lease.files_came();
     assert_eq!(guest.next(), LeaseChange::Resumed);
@@ -258,7 +258,7 @@ fn confirmations_keep_a_lease_alive_and_bad_ones_change_nothing() {
     let past = guest.lease.confirm(EPOCH, boottime_ns() - SECOND_NS);
     assert!(matches!(past, Err(ConfirmError::Passed { .. })));
     assert_eq!(guest.lease.deadline_ns(), Some(first));
-    // An answer that was overtaken by a newer one does not shorten the lease.
+    // A reordered, older response does not shorten the lease.
     assert_eq!(guest.confirm(2 * SECOND_NS), Ok(first));
     let later = guest.confirm(12 * SECOND_NS).unwrap();
     assert!(later > first);

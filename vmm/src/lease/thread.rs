@@ -1,7 +1,7 @@
-//! The lease thread: takes a guest's I/O back when its lease is over, and opens its disks when it is confirmed again.
+//! The lease thread: drains and closes a guest's disks when the lease expires, and reopens them when it is renewed.
 //!
-//! It does nothing else, so that nothing can keep it: no logging to disk, no socket. A disk's close and reopen may hang on dead
-//! storage; then the guest stays stopped and is not reported as quiesced, and the host's watchdog decides.
+//! It does nothing else that could block it, such as logging to disk or socket I/O. Closing or reopening a disk may
+//! hang on dead storage; the guest then stays paused and is not reported as quiesced, and the host watchdog takes over.
 
 use std::sync::Arc;
 use std::thread::JoinHandle;
@@ -16,20 +16,20 @@ use crate::event_notifier::readable;
 use crate::sandbox::Role;
 use crate::sys::raise_priority;
 
-/// hostd counts 5 s from the deadline; the first attempt leaves it one.
-const FIRST_DRAIN: Duration = Duration::from_secs(4);
-const NEXT_DRAIN: Duration = Duration::from_secs(1);
-/// A vCPU leaves the guest in microseconds once kicked.
-const PARK: Duration = Duration::from_secs(2);
-/// Between attempts, and while a submission that began before the gate closed ends.
-const PAUSE: Duration = Duration::from_millis(1);
-const RETRY: Duration = Duration::from_millis(200);
+/// hostd allows 5 s from the deadline; the first attempt leaves a margin of 1 s.
+const FIRST_DRAIN_TIMEOUT: Duration = Duration::from_secs(4);
+const RETRY_DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
+/// Timeout for parking the vCPUs, which normally takes microseconds after the kick.
+const PARK_TIMEOUT: Duration = Duration::from_secs(2);
+/// Poll interval while waiting for a submission that started before the gate closed.
+const SUBMITTER_POLL_INTERVAL: Duration = Duration::from_millis(1);
+const RETRY_DELAY: Duration = Duration::from_millis(200);
 
-/// Starts the thread. It ends after [`Lease::end`].
+/// Starts the thread. It exits after [`Lease::end`].
 pub fn start(lease: Arc<Lease>) -> std::io::Result<JoinHandle<()>> {
     Role::Lease.spawn("", move || {
         if let Err(error) = raise_priority() {
-            tracing::debug!(%error, "the lease thread has ordinary priority");
+            tracing::debug!(%error, "cannot give the lease thread real-time priority");
         }
         run(&lease);
     })
@@ -52,10 +52,10 @@ fn run(lease: &Lease) {
             }
             Phase::Valid | Phase::Quiesced => wait(lease, PollTimeout::NONE),
             Phase::Expired => {
-                let budget = if attempts == 0 { FIRST_DRAIN } else { NEXT_DRAIN };
+                let budget = if attempts == 0 { FIRST_DRAIN_TIMEOUT } else { RETRY_DRAIN_TIMEOUT };
                 if !lease.quiesce(Instant::now() + budget, attempts == 0) {
                     attempts += 1;
-                    let retry = PollTimeout::try_from(RETRY).unwrap_or(PollTimeout::MAX);
+                    let retry = PollTimeout::try_from(RETRY_DELAY).unwrap_or(PollTimeout::MAX);
                     wait(lease, retry);
                 }
             }
@@ -69,10 +69,10 @@ fn run(lease: &Lease) {
     }
 }
 
-/// Until somebody wakes the thread or the deadline passes.
+/// Waits for a wake-up, the deadline or the timeout.
 fn wait(lease: &Lease, timeout: PollTimeout) {
     let mut fds = [readable(&lease.wake), readable(&lease.timer)];
-    // An interrupted wait is a short one: the loop looks at the state again.
+    // An interrupted wait is harmless: the loop rechecks the state.
     let _ = poll(&mut fds, timeout);
     lease.wake.clear();
     // A timer that fired stays readable until it is read or armed again.
@@ -80,7 +80,7 @@ fn wait(lease: &Lease, timeout: PollTimeout) {
 }
 
 impl Lease {
-    /// One attempt. True when the phase is `Quiesced` or is no longer `Expired`.
+    /// Makes one attempt to quiesce the disks. Returns false if it must be retried.
     fn quiesce(&self, until: Instant, first: bool) -> bool {
         let (disks, generation) = {
             let state = self.state();
@@ -89,7 +89,7 @@ impl Lease {
         if let Err(why) = self.drain(&disks, until) {
             self.counters.drain_failures.add(1);
             if first {
-                tracing::error!(why, "the lease is over and I/O is still under way: not quiesced");
+                tracing::error!(why, "lease expired, but the disks are not quiesced: I/O is still in flight");
             }
             return self.phase() != Phase::Expired;
         }
@@ -99,7 +99,7 @@ impl Lease {
         {
             let mut state = self.state();
             if state.phase != Phase::Expired || state.generation != generation {
-                // Confirmed meanwhile, or the machine was replaced: look again.
+                // The lease was renewed or the machine was replaced meanwhile; let the loop recheck.
                 return true;
             }
             state.phase = Phase::Quiesced;
@@ -109,14 +109,14 @@ impl Lease {
     }
 
     fn drain(&self, disks: &[Arc<dyn Quiesce>], until: Instant) -> Result<(), String> {
-        if !self.gate.wait_parked(until.min(Instant::now() + PARK)) {
+        if !self.gate.wait_parked(until.min(Instant::now() + PARK_TIMEOUT)) {
             return Err("a vCPU has not stopped".to_owned());
         }
         while self.disk_gate.submitters() > 0 {
             if Instant::now() >= until {
-                return Err("a thread hangs while it submits I/O".to_owned());
+                return Err("a thread is hung in an I/O submission".to_owned());
             }
-            std::thread::sleep(PAUSE);
+            std::thread::sleep(SUBMITTER_POLL_INTERVAL);
         }
         for disk in disks {
             disk.drain_at_expiry(until).map_err(|e| e.to_string())?;
@@ -124,8 +124,8 @@ impl Lease {
         Ok(())
     }
 
-    /// Opens the disks and lets the guest run. When a disk does not open, all are closed again and the next confirmation tries anew.
-    /// False when there is nothing to do before files are handed over or the lease ends.
+    /// Reopens the disks and resumes the guest. If a disk fails to open, all are closed again and the next renewal
+    /// retries. Returns false if it must wait for files or for the lease to expire.
     fn revive(&self) -> bool {
         let disks = self.state().disks.clone();
         let waiting: Vec<_> = disks.iter().filter(|disk| !disk.has_file()).collect();
@@ -140,10 +140,10 @@ impl Lease {
         }
         for disk in &disks {
             if let Err(error) = disk.reopen() {
-                tracing::error!(%error, "the lease is confirmed, but the guest stays stopped");
+                tracing::error!(%error, "lease renewed, but a disk cannot be reopened; the guest stays paused");
                 let mut state = self.state();
                 if state.phase == Phase::Reviving {
-                    // What did open is closed again by the next attempt to quiesce.
+                    // The next quiesce attempt closes the disks that did open.
                     state.phase = Phase::Expired;
                 }
                 return true;

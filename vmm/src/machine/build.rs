@@ -1,8 +1,8 @@
-//! Puts a machine together, in the order in which its parts need each other.
+//! Assembles a machine in dependency order.
 //!
-//! Slots are addresses that the guest sees, so they follow fixed rules of the machine type: the console has slot 0, the nth disk slot
-//! 1 + n, the nth network card the nth slot from the top. Disks and network cards grow towards each other, and neither moves when
-//! one of the other kind comes or goes; `VmmConfig::check` keeps them from meeting.
+//! Slots are guest-visible addresses, so the machine type fixes their assignment: the console has slot 0, the nth disk
+//! slot 1 + n, and the nth NIC the nth slot from the top. Disks and NICs grow towards each other, so adding or removing
+//! one kind never moves the other; `VmmConfig::check` prevents them from colliding.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -98,7 +98,7 @@ pub enum MachineError {
     Interrupt(#[from] InterruptError),
     #[error(transparent)]
     Console(#[from] ConsoleError),
-    #[error("two devices want the same addresses")]
+    #[error("device address ranges overlap")]
     Bus(#[from] BusError),
     #[error("cannot connect an interrupt line")]
     Line(#[source] io::Error),
@@ -122,7 +122,7 @@ pub enum MachineError {
     Cdroms(#[from] AhciError),
     #[error(transparent)]
     Screen(#[from] VgaError),
-    #[error("no memory for system management mode")]
+    #[error("cannot allocate memory for system management mode")]
     Smram(#[source] vm_memory::mmap::MmapRegionError),
     #[error(transparent)]
     Tablet(#[from] XhciError),
@@ -132,26 +132,26 @@ pub enum MachineError {
     Tpm(#[from] TpmError),
     #[error(transparent)]
     Model(#[from] ModelError),
-    #[error("this host's KVM runs at most {limit} vCPUs a guest, not {asked}")]
+    #[error("this host's KVM supports at most {limit} vCPUs per guest, but {asked} are configured")]
     TooManyVcpus { asked: u16, limit: usize },
 }
 
-/// What outlives a machine and is shared by all machines of this process.
+/// State that outlives a machine and is shared by all machines of this process.
 pub struct Context {
     pub config: VmmConfig,
     pub kvm: Kvm,
     pub boot: Boot,
-    /// What UEFI firmware keeps.
+    /// The UEFI variable store.
     pub variables: Option<Arc<Variables>>,
     pub tpm: Option<Arc<Tpm>>,
-    /// It has a battery: what the guest has set it to outlives a reset.
+    /// The RTC is battery-backed, so the time that the guest set survives a reset.
     pub clock: Arc<Mutex<RealTimeClock>>,
-    /// The guest's memory, where it is in huge pages.
+    /// The guest's memory, if it is backed by huge pages.
     pub reserved: Option<Reserved>,
     pub cdroms: Arc<Cdroms>,
-    /// What people see of the guest.
+    /// The graphical console.
     pub screen: Arc<Screen>,
-    /// Disks and network cards, which come and go.
+    /// The hot-pluggable disks and NICs.
     pub devices: Arc<DeviceManager>,
     pub console: Arc<ConsoleHub>,
     pub agent: Arc<AgentChannel>,
@@ -159,27 +159,27 @@ pub struct Context {
     pub disk_gate: Arc<DiskGate>,
     pub io_stop: Arc<IoStop>,
     pub incidents: Arc<Incidents>,
-    /// The guest was restarted by its watchdog, and has not taken note of it.
+    /// Set after a watchdog reset until the guest acknowledges it.
     pub watchdog_has_fired: Arc<AtomicBool>,
     pub lease: Arc<Lease>,
     pub endings: Arc<Endings>,
     pub boot_time: Arc<BootTime>,
     pub exits: Arc<ExitCounters>,
     pub saves: Arc<Saves>,
-    /// The CPUID of each vCPU of a guest that began elsewhere. It keeps it over a reset too.
+    /// The per-vCPU CPUID of an incoming guest, which it keeps across resets.
     pub given_cpuid: OnceLock<Vec<CpuId>>,
 }
 
-/// How a machine begins.
+/// How a machine starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Beginning {
-    /// With a kernel in its memory.
+    /// Boot normally.
     Boot,
-    /// With empty memory, and disks that are not open: a guest from elsewhere moves in.
+    /// Start with empty memory and closed disks, to receive a migrated or restored guest.
     Incoming,
 }
 
-/// Builds a machine. Nothing of it runs yet.
+/// Builds a machine without starting it.
 pub fn build(context: &Context, beginning: Beginning) -> Result<Machine, MachineError> {
     let config = &context.config;
     let layout = Layout::of(config.machine, config.memory_bytes, config.max_memory_bytes());
@@ -243,20 +243,22 @@ pub fn build(context: &Context, beginning: Beginning) -> Result<Machine, Machine
         errands: Errands::default(),
     });
     let supported = cpuid::supported(&context.kvm)?;
-    let mut told = model::leaves(config.cpu().model, &supported, layout.address_bits())?;
+    let mut guest_cpuid = model::leaves(config.cpu().model, &supported, layout.address_bits())?;
     if config.machine.has_firmware() {
-        // It places devices by that: where they are reached, and in the same place on every host.
-        model::limit_addresses(&mut told, layout.address_bits());
+        // Firmware places devices by the address width, so limit it to keep them reachable and at the same addresses on
+        // every host.
+        model::limit_addresses(&mut guest_cpuid, layout.address_bits());
     }
     if config.os == OsKind::Windows {
-        told = hyperv::tell(told, &supported);
-        if !hyperv::is_told(&told) {
+        guest_cpuid = hyperv::tell(guest_cpuid, &supported);
+        if !hyperv::is_told(&guest_cpuid) {
             tracing::warn!(
-                "this host's KVM has nothing of Hyper-V (CONFIG_KVM_HYPERV, Linux 5.11): Windows runs slowly"
+                "this host's KVM has no Hyper-V enlightenments (they need Linux 5.11 and CONFIG_KVM_HYPERV); Windows \
+                 will run slowly"
             );
         }
     }
-    let vcpus = create_vcpus(context, &told, &vm, &memory, entry, &shared)?;
+    let vcpus = create_vcpus(context, &guest_cpuid, &vm, &memory, entry, &shared)?;
     let nmi = Arc::clone(&vm);
     let parts = Parts {
         memory,
@@ -272,7 +274,7 @@ pub fn build(context: &Context, beginning: Beginning) -> Result<Machine, Machine
         disk_gate: Arc::clone(&context.disk_gate),
         supported,
         abilities: VcpuAbilities::of(&context.kvm, vm.fd())?,
-        processor: Mutex::new(given_processor(&vcpus, &told)?),
+        processor: Mutex::new(given_processor(&vcpus, &guest_cpuid)?),
         vm,
     };
     context.devices.attach(bus, connections);
@@ -287,7 +289,7 @@ pub fn build(context: &Context, beginning: Beginning) -> Result<Machine, Machine
     })
 }
 
-/// What the guest sees of its configuration, but for what comes and goes.
+/// The guest-visible configuration, without hot-pluggable devices.
 fn shape(config: &VmmConfig) -> Shape {
     Shape {
         vm: config.vm,
@@ -305,14 +307,14 @@ fn shape(config: &VmmConfig) -> Shape {
     }
 }
 
-fn given_processor(vcpus: &[Vcpu], told: &Leaves) -> Result<GivenProcessor, KvmError> {
+fn given_processor(vcpus: &[Vcpu], guest_cpuid: &Leaves) -> Result<GivenProcessor, KvmError> {
     let first = vcpus.first().ok_or(KvmError::Missing("a vCPU"))?;
-    let tsc_khz = first.fd().get_tsc_khz().map_err(kvm::refused("read the frequency of the TSC"))?;
-    let cpuid = Leaves::from(first.cpuid()).with_arch_capabilities(told.arch_capabilities());
+    let tsc_khz = first.fd().get_tsc_khz().map_err(kvm::ioctl_failed("read the TSC frequency"))?;
+    let cpuid = Leaves::from(first.cpuid()).with_arch_capabilities(guest_cpuid.arch_capabilities());
     Ok(GivenProcessor { cpuid, tsc_khz })
 }
 
-/// The bus, what later devices are connected to, and the functions that every guest has.
+/// The PCI bus, the resources for connecting hot-plugged devices, and the fixed functions.
 struct Hierarchy {
     bus: Arc<PciBus>,
     connections: Connections,
@@ -326,10 +328,11 @@ const _: () = assert!(FIRST_SLOT == CONSOLE_SLOT + 1 && LAST_SLOT == MAX_SLOTS -
 /// The bus behind the last root port: slot n leads to bus n + 1.
 const LAST_BUS: u8 = MAX_SLOTS;
 
-/// The PCI hierarchy: the fixed functions, and a root port for each slot, with its device or without.
+/// Builds the PCI hierarchy: the fixed functions, and a root port for every slot, occupied or not.
 ///
-/// An empty port costs 17 µs of the machine's start (24 of them 0.4 ms), 1.1 KiB, an interrupt vector with its descriptor, and the guest
-/// the time to find it; in exchange any slot can take a device at any time, and no bus number depends on how many devices there are.
+/// An empty port costs 17 µs at machine start (0.4 ms for 24), 1.1 KiB, an interrupt vector with its descriptor, and
+/// enumeration time in the guest. In exchange any slot supports hot plug at any time, and bus numbers do not depend on
+/// the number of devices.
 fn add_pci(
     context: &Context,
     layout: &Layout,
@@ -430,7 +433,8 @@ fn add_legacy_devices(
 fn board(config: &VmmConfig) -> Board<'_> {
     Board {
         product: config.machine.as_str(),
-        // Of the machine type, not of this program: a guest sees the same on every host and after every upgrade.
+        // The version of the machine type, not of the VMM, so that it is the same on every host and after every
+        // upgrade.
         version: "1",
         serial: &config.identity.serial,
         uuid: config.identity.uuid,
@@ -449,10 +453,10 @@ fn load_guest(
     Ok(boot::load(memory, layout, files, rsdp)?)
 }
 
-/// Without an entry they have no state of their own to start with.
+/// Creates the vCPUs. Without `entry` they keep KVM's reset state.
 fn create_vcpus(
     context: &Context,
-    told: &Leaves,
+    guest_cpuid: &Leaves,
     vm: &Arc<KvmVm>,
     memory: &GuestMemory,
     entry: Option<boot::Entry>,
@@ -470,12 +474,12 @@ fn create_vcpus(
         let given = context.given_cpuid.get().and_then(|all| all.get(usize::from(index))).cloned();
         let cpuid = match given {
             Some(given) => given,
-            None => {
-                cpuid::for_vcpu(told, cpu, index).to_kvm().ok_or(KvmError::Missing("room for these CPUID leaves"))?
-            }
+            None => cpuid::for_vcpu(guest_cpuid, cpu, index)
+                .to_kvm()
+                .ok_or(KvmError::Missing("support for this many CPUID leaves"))?,
         };
-        fd.set_cpuid2(&cpuid).map_err(kvm::refused("set CPUID"))?;
-        msr::initialize(&fd, told, is_direct_boot)?;
+        fd.set_cpuid2(&cpuid).map_err(kvm::ioctl_failed("set CPUID"))?;
+        msr::initialize(&fd, guest_cpuid, is_direct_boot)?;
         hyperv::turn_on(&fd, &Leaves::from(&cpuid))?;
         if is_direct_boot {
             regs::set_local_pins(&fd)?;
@@ -498,8 +502,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn disks_and_network_cards_grow_towards_each_other_and_never_meet() {
-        // Addresses that guests know: a change is another machine type.
+    fn disk_and_nic_slots_never_collide() {
+        // These addresses are guest-visible; changing them requires a new machine type.
         assert_eq!(DeviceKind::Disk.slots().take(3).collect::<Vec<_>>(), [1, 2, 3]);
         assert_eq!(DeviceKind::Nic.slots().take(3).collect::<Vec<_>>(), [23, 22, 21]);
         for nics in 0..=MAX_NICS {

@@ -1,4 +1,4 @@
-//! The CD-ROM drives of a guest, which outlive its machines, and what hostd puts into them.
+//! The guest's CD-ROM drives, which persist across resets, and the media that hostd inserts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -18,10 +18,10 @@ pub struct MediumOpenError {
     source: std::io::Error,
 }
 
-/// The open images of a configuration, by drive.
+/// The open ISO images, by drive id.
 pub type Media = BTreeMap<String, File>;
 
-/// Opens them. They are only read, so a guest that is still elsewhere loses nothing.
+/// Opens the configured images. They are read-only, so this is safe while the guest still runs on another host.
 pub fn open_media(cdroms: &[CdromConfig]) -> Result<Media, MediumOpenError> {
     let with_medium = cdroms.iter().filter_map(|cdrom| Some((cdrom, cdrom.medium.as_ref()?)));
     let open = |(cdrom, medium): (&CdromConfig, &vmm_control::MediumConfig)| {
@@ -51,7 +51,7 @@ impl Cdroms {
         Ok(Arc::new(Self { drives }))
     }
 
-    /// By the ports of their controller; `None` for a guest without any.
+    /// The drives by AHCI port, or `None` if the guest has none.
     pub fn by_port(&self) -> Option<Drives> {
         (!self.drives.is_empty()).then(|| std::array::from_fn(|port| self.drives.get(port).cloned()))
     }
@@ -60,31 +60,32 @@ impl Cdroms {
         &self.drives
     }
 
-    /// What was put into them last; a guest may have ejected it.
+    /// The medium last inserted into each drive, even if the guest has ejected it.
     pub fn media(&self) -> BTreeMap<String, Option<String>> {
         self.drives.iter().map(|drive| (drive.id().to_owned(), drive.last_medium())).collect()
     }
 
-    /// Drives that the guest has emptied.
+    /// The drives whose medium the guest has ejected.
     pub fn ejected(&self) -> BTreeSet<String> {
         let ejected = self.drives.iter().filter(|drive| drive.last_medium().is_some() && drive.content().is_none());
         ejected.map(|drive| drive.id().to_owned()).collect()
     }
 
-    /// Changes a medium, whose file is so long. What is there goes first; a guest that has locked its drive is asked for it.
+    /// Replaces a drive's medium, given as name, file and size. The current one is ejected first; if the guest has
+    /// locked the drive, it gets an eject request and the change fails.
     pub fn change(&self, drive: &str, medium: Option<(String, File, u64)>) -> Result<(), Fault> {
-        let refused = |code, message: String| Fault { code, message };
+        let fault = |code, message: String| Fault { code, message };
         let found = self.drives.iter().find(|known| known.id() == drive);
-        let found = found.ok_or_else(|| refused(ErrorCode::NotFound, format!("there is no drive {drive}")))?;
-        // Looked at before the old one is gone.
+        let found = found.ok_or_else(|| fault(ErrorCode::NotFound, format!("drive {drive} does not exist")))?;
+        // Validate the new medium before ejecting the old one.
         let medium = medium.map(|(name, file, bytes)| Medium::of(name, file, bytes)).transpose();
-        let medium = medium.map_err(|error| refused(ErrorCode::BadRequest, error.to_string()))?;
+        let medium = medium.map_err(|error| fault(ErrorCode::BadRequest, error.to_string()))?;
         if found.eject() == Ejection::Asked {
-            let why = format!("the guest has locked drive {drive}, and was asked to open it");
-            return Err(refused(ErrorCode::NotNow, why));
+            let why = format!("the guest has locked drive {drive}; an eject request was sent");
+            return Err(fault(ErrorCode::NotNow, why));
         }
         match medium {
-            Some(medium) => found.insert(medium).map_err(|error| refused(ErrorCode::NotNow, error.to_string())),
+            Some(medium) => found.insert(medium).map_err(|error| fault(ErrorCode::NotNow, error.to_string())),
             None => Ok(()),
         }
     }

@@ -1,13 +1,15 @@
-//! The devices of the running guest that come and go: opened, connected to a slot, asked for, drained, closed.
+//! Lifecycle of a running guest's hot-pluggable devices: open, connect to a slot, request removal, drain and close.
 //!
-//! Path of a plug: [`DeviceManager::plug_disk`] (control thread) takes a slot in the [`inventory`](super::inventory) and starts a thread,
-//! which opens the disk, for however long its storage takes; connects it to the machine; and tells. Path of an unplug:
-//! [`DeviceManager::unplug`] hands the request to the thread `plug`, which presses the slot's button. The guest's power-off comes back on
-//! a vCPU's thread as an event for `plug`, and that starts a thread that drains the device, for however long that takes, closes it, and
-//! tells. So neither the control thread nor a vCPU ever waits for storage, and a disk that hangs holds up no other device.
+//! Hot plug: [`DeviceManager::plug_disk`] (control thread) reserves a slot in the [`inventory`](super::inventory) and
+//! spawns a thread, which opens the disk without a timeout, connects it to the machine and sends a notice.
 //!
-//! It outlives the machine. A reset takes the old machine away ([`detach`](DeviceManager::detach)) and builds the next one with the
-//! devices of now; one that is being opened meanwhile waits for it.
+//! Hot unplug: [`DeviceManager::unplug`] passes the request to the `plug` thread, which presses the slot's attention
+//! button. When the guest powers the slot off, the vCPU thread sends an event to `plug`. That spawns a thread, which
+//! drains the device without a timeout, closes it and sends a notice. Neither the control thread nor a vCPU ever waits
+//! for storage, and a hung disk blocks no other device.
+//!
+//! The manager outlives the machine. A reset [detaches](DeviceManager::detach) the old machine and builds the next with
+//! the current devices; a device that is being opened meanwhile waits for the new machine.
 
 mod saved;
 mod switch;
@@ -25,7 +27,7 @@ use vmm_control::{DeviceConfig, DeviceStatus, DiskConfig, NicConfig, Notice, Vmm
 use super::build::Beginning;
 use super::inventory::{Inventory, Place, Plug, Refusal, Unplug};
 pub use super::open_device::OpenFiles;
-use super::open_device::{Backend, Connections, Handle, Host, OpenDevice, PlugError, Storage, end_at_last};
+use super::open_device::{Backend, Connections, Handle, Host, OpenDevice, PlugError, Storage, close_with_retry};
 use crate::devices::block::BlockHandle;
 use crate::devices::net::{KernelTap, NetHandle};
 use crate::firmware::files::BootDevices;
@@ -37,32 +39,32 @@ use crate::sandbox::Role;
 use crate::sync::locked;
 use crate::virtio::VirtioDevice;
 
-/// A device and the slot that it is to be put into.
+/// A slot number and the device for it.
 pub type SlotDevice = (u8, Arc<dyn VirtioDevice>);
 
-/// The machine of now.
+/// The current machine.
 #[derive(Clone)]
-struct Live {
+struct CurrentMachine {
     bus: Arc<PciBus>,
     connections: Connections,
 }
 
-/// For the thread `plug`.
+/// An event for the `plug` thread.
 enum Event {
-    Ask(u8),
-    Pull(u8),
+    RequestRemoval(u8),
+    ForceRemoval(u8),
     Ejected { machine: u64, slot: u8, device: SharedFunction },
     Kept { machine: u64, slot: u8 },
 }
 
 #[derive(Default)]
 struct State {
-    live: Option<Live>,
-    /// Counts machines: what a slot of an old one reports is of no interest.
+    live: Option<CurrentMachine>,
+    /// Machine generation, used to ignore slot events from earlier machines.
     machine: u64,
-    /// Of the machine's devices, those on their way out included.
+    /// Handles of the machine's devices, including those being unplugged.
     handles: BTreeMap<Place, Handle>,
-    /// Of those that the next machine is to be built with.
+    /// Backends of the devices for the next machine.
     backends: BTreeMap<Place, Backend>,
 }
 
@@ -70,19 +72,19 @@ pub struct DeviceManager {
     host: Host,
     inventory: Mutex<Inventory>,
     state: Mutex<State>,
-    machine_came: Condvar,
-    files_came: Condvar,
-    /// Held by whoever connects a device to the machine, takes one out of it, or takes the machine away.
+    machine_attached: Condvar,
+    files_received: Condvar,
+    /// Held while connecting or removing a device, and while detaching the machine.
     connecting: Mutex<()>,
-    /// Held while the lease is told which disks it guards, so that no older list replaces a newer one.
+    /// Held while updating the lease's list of guarded disks, so that an older list cannot replace a newer one.
     guarding: Mutex<()>,
     switch: Mutex<Option<switch::Switch>>,
     events: Sender<Event>,
 }
 
 impl DeviceManager {
-    /// For the devices of a configuration, the taps of its network cards in their order, and the files of those disks that are not opened by
-    /// their paths.
+    /// Creates the manager for a configuration's devices. `taps` are in NIC order; `files` holds the descriptors of
+    /// disks that are not opened by path.
     pub fn new(
         config: &VmmConfig,
         taps: Vec<KernelTap>,
@@ -102,8 +104,8 @@ impl DeviceManager {
             host,
             inventory: Mutex::new(inventory),
             state: Mutex::new(state),
-            machine_came: Condvar::new(),
-            files_came: Condvar::new(),
+            machine_attached: Condvar::new(),
+            files_received: Condvar::new(),
             connecting: Mutex::new(()),
             guarding: Mutex::new(()),
             switch: Mutex::new(None),
@@ -114,15 +116,15 @@ impl DeviceManager {
         Ok(manager)
     }
 
-    // -- what hostd asks; answered from the inventory, carried out by others
+    // -- Requests from hostd: the response comes from the inventory, and other threads do the work.
 
-    /// Takes a slot for a disk and opens it. The answer comes before the disk does.
+    /// Reserves a slot for a disk and opens it in the background. Returns before the disk is attached.
     pub fn plug_disk(self: &Arc<Self>, disk: DiskConfig, files: Vec<OwnedFd>) -> Result<DeviceStatus, Refusal> {
         let files = self.host.disk_files(&disk, files)?;
         self.plug(DeviceConfig::Disk(disk), Some(Backend::Files(files)))
     }
 
-    /// Likewise for a network card. A tap for a card that is known is closed.
+    /// Reserves a slot for a NIC and opens it in the background. If the NIC is already known, `tap` is closed.
     pub fn plug_nic(self: &Arc<Self>, nic: NicConfig, tap: Option<OwnedFd>) -> Result<DeviceStatus, Refusal> {
         self.plug(DeviceConfig::Nic(nic), tap.map(Backend::NewTap))
     }
@@ -132,7 +134,7 @@ impl DeviceManager {
             return Err(Refusal::LeaseOver);
         }
         let id = device.id().to_owned();
-        // One step: a disk that fails at once would be gone from the answer.
+        // Read the status under the same lock, or a disk that fails immediately would be missing from the response.
         let (planned, status) = {
             let mut inventory = locked(&self.inventory);
             (inventory.plug(device.clone())?, inventory.device(&id)?)
@@ -143,8 +145,8 @@ impl DeviceManager {
                 return Err(Refusal::NoTap);
             };
             let manager = Arc::clone(self);
-            let life = move || manager.open_and_connect(place, &device, backend);
-            if let Err(source) = Role::PlugOpen.spawn("", life) {
+            let task = move || manager.open_and_connect(place, &device, backend);
+            if let Err(source) = Role::PlugOpen.spawn("", task) {
                 locked(&self.inventory).gone(place);
                 return Err(Refusal::Thread { id, source });
             }
@@ -152,46 +154,46 @@ impl DeviceManager {
         Ok(status)
     }
 
-    /// Asks the guest for a device, or takes it away.
+    /// Requests that the guest release a device or, with `force`, removes it.
     pub fn unplug(&self, id: &str, force: bool) -> Result<DeviceStatus, Refusal> {
         let (what, status) = {
             let mut inventory = locked(&self.inventory);
             (inventory.unplug(id, force, Instant::now())?, inventory.device(id)?)
         };
-        self.order(what);
+        self.queue_unplug(what);
         Ok(status)
     }
 
-    /// Plugs the cable of a network card in, or pulls it.
+    /// Sets a NIC's link up or down.
     pub fn set_link(&self, nic: &str, up: bool) -> Result<(), Refusal> {
         let slot = locked(&self.inventory).set_link(nic, up)?;
-        let card = self.handles().into_iter().find(|(place, _)| place.slot == slot);
-        if let Some(nic) = card.and_then(|(_, handle)| handle.nic())
+        let entry = self.handles().into_iter().find(|(place, _)| place.slot == slot);
+        if let Some(nic) = entry.and_then(|(_, handle)| handle.nic())
             && let Err(error) = nic.set_link(up)
         {
-            // The card is on its way out. The next one has the cable as it was asked for.
-            tracing::debug!(nic = nic.name(), %error, "the link of a network card that has ended");
+            // The NIC is stopping. Its replacement gets the requested link state from the inventory.
+            tracing::debug!(nic = nic.name(), %error, "cannot set the link state of a stopped NIC");
         }
         Ok(())
     }
 
-    /// Takes the files of a disk that wants them.
+    /// Passes open files to a disk that is waiting for them.
     pub fn hand_files(&self, disk: &str, files: Vec<OwnedFd>) -> Result<(), Refusal> {
         let handle = self.storage().into_iter().find(|handle| handle.name() == disk);
         handle.ok_or_else(|| Refusal::NotFound { id: disk.to_owned() })?.files().hand(files)?;
         self.host.lease.files_came();
-        let _nobody_looks = locked(&self.state);
-        self.files_came.notify_all();
+        let _state_guard = locked(&self.state);
+        self.files_received.notify_all();
         Ok(())
     }
 
-    /// The disks that want their files.
+    /// The disks that are waiting for their files.
     pub fn files_wanted(&self) -> Vec<String> {
         let wanting = self.storage().into_iter().filter(|disk| disk.files().is_wanted());
         wanting.map(|disk| disk.name().to_owned()).collect()
     }
 
-    /// How far the images of disks were written.
+    /// The highest written offset of each disk image.
     pub fn written(&self) -> BTreeMap<String, u64> {
         let of =
             |disk: &Arc<BlockHandle>| Some((disk.name().to_owned(), disk.files().written()?.load(Ordering::Relaxed)));
@@ -202,23 +204,23 @@ impl DeviceManager {
         locked(&self.inventory).status()
     }
 
-    fn order(&self, what: Unplug) {
+    fn queue_unplug(&self, what: Unplug) {
         let event = match what {
-            Unplug::Ask(slot) => Event::Ask(slot),
-            Unplug::Pull(slot) => Event::Pull(slot),
+            Unplug::Ask(slot) => Event::RequestRemoval(slot),
+            Unplug::Pull(slot) => Event::ForceRemoval(slot),
             Unplug::Wait => return,
         };
-        // The receiver lives as long as we do.
+        // The receiver lives as long as the manager.
         let _ = self.events.send(event);
     }
 
-    // -- what the machine asks
+    // -- Calls from the machine
 
     fn handles(&self) -> Vec<(Place, Handle)> {
         locked(&self.state).handles.iter().map(|(place, handle)| (*place, handle.clone())).collect()
     }
 
-    /// Where firmware finds those disks of a configuration that are here, in its order.
+    /// The slots of the configured boot devices that are present, in boot order, for the firmware.
     pub fn boot_devices(&self, config: &VmmConfig) -> BootDevices {
         let present = locked(&self.inventory).present();
         let place_of = |disk: &DiskConfig| {
@@ -226,7 +228,7 @@ impl DeviceManager {
             present.iter().find(|(_, device)| is_it(device)).map(|(place, _)| (place.slot, disk.bus))
         };
         let is_nic = |device: &DeviceConfig| matches!(device, DeviceConfig::Nic(_));
-        // Network cards grow from the last slot down, and the first is tried first.
+        // NICs are assigned from the last slot down, and the first NIC is tried first.
         let nics = present.iter().rev().filter(|(_, device)| is_nic(device)).map(|(place, _)| place.slot).collect();
         let disks = config.disks.iter().filter_map(place_of).collect();
         BootDevices { disks, cdroms: config.cdroms.len(), nics }
@@ -236,93 +238,94 @@ impl DeviceManager {
         self.handles().iter().filter_map(|(_, handle)| handle.disk()).collect()
     }
 
-    /// Everything that has files open.
+    /// Everything that holds storage files open.
     pub fn storage(&self) -> Vec<Arc<dyn Storage>> {
         let disks = self.disks().into_iter().map(|disk| disk as Arc<dyn Storage>);
         disks.chain(self.host.variables.clone().map(|variables| variables as Arc<dyn Storage>)).collect()
     }
 
-    /// The taps of the network cards that the guest has, with the cards' addresses.
+    /// The MAC address and tap of each NIC.
     pub fn cables(&self) -> Vec<(MacAddr, Arc<KernelTap>)> {
-        self.handles().iter().filter_map(|(_, handle)| handle.cable()).collect()
+        self.handles().iter().filter_map(|(_, handle)| handle.mac_and_tap()).collect()
     }
 
     pub fn nics(&self) -> Vec<Arc<NetHandle>> {
         self.handles().iter().filter_map(|(_, handle)| handle.nic()).collect()
     }
 
-    /// Opens the devices that a new machine is built with; [`open_disks`](Self::open_disks) opens the disks of one for a guest from
-    /// elsewhere.
+    /// Opens the devices for a new machine. An incoming guest's disks stay closed until
+    /// [`open_disks`](Self::open_disks).
     pub fn open_all(&self, beginning: Beginning) -> Result<Vec<SlotDevice>, PlugError> {
         let present = locked(&self.inventory).present();
         let mut devices = Vec::with_capacity(present.len());
         for (place, device) in present {
             let backend = locked(&self.state).backends.remove(&place);
             let opened = self.host.open(&device, backend, beginning)?;
-            self.enter(place, opened.handle);
+            self.publish_handle(place, opened.handle);
             devices.push((place.slot, opened.device));
         }
         Ok(devices)
     }
 
-    /// Where the slots of the machine that is being built report to.
+    /// The event sink for the slots of the machine being built.
     pub fn slot_events(&self) -> Arc<dyn SlotEvents> {
         let machine = locked(&self.state).machine + 1;
-        Arc::new(Inbox { machine, events: self.events.clone() })
+        Arc::new(SlotEventSender { machine, events: self.events.clone() })
     }
 
-    /// A machine is built. Devices can come and go from now on.
+    /// Attaches a newly built machine, which enables hot plug.
     pub fn attach(&self, bus: Arc<PciBus>, connections: Connections) {
         {
             let mut state = locked(&self.state);
             state.machine += 1;
-            state.live = Some(Live { bus, connections });
-            self.machine_came.notify_all();
+            state.live = Some(CurrentMachine { bus, connections });
+            self.machine_attached.notify_all();
         }
-        self.guard();
+        self.update_guarded_disks();
         self.follow_guest();
     }
 
-    /// Takes over what the machine's own state says of its devices, as it does when it was restored.
+    /// Synchronizes the inventory with the machine's device state, for example after a restore.
     pub fn follow_guest(&self) {
-        let Some(Live { bus, .. }) = locked(&self.state).live.clone() else {
+        let Some(CurrentMachine { bus, .. }) = locked(&self.state).live.clone() else {
             return;
         };
-        let pulled: Vec<_> = self.nics().into_iter().filter(|nic| !nic.is_link_up()).collect();
+        let link_down: Vec<_> = self.nics().into_iter().filter(|nic| !nic.is_link_up()).collect();
         let mut inventory = locked(&self.inventory);
-        for nic in pulled {
-            // A card that is on its way out has no cable to speak of.
+        for nic in link_down {
+            // A NIC that is being unplugged has no link state.
             let _ = inventory.set_link(nic.name(), false);
         }
-        // A guest that was asked for a device before its state was saved is still at it.
-        let asked: Vec<u8> = bus.asked_for().into_iter().filter(|slot| inventory.leaves(*slot).is_some()).collect();
-        // An unplug that came while the machine was built found nobody to ask.
+        // A removal that was requested before the save is still in progress.
+        let requested: Vec<u8> = bus.asked_for().into_iter().filter(|slot| inventory.leaves(*slot).is_some()).collect();
+        // Issue the unplug requests that arrived while the machine was being built.
         let to_do =
-            inventory.leaving().into_iter().filter(|what| !asked.iter().any(|slot| *what == Unplug::Ask(*slot)));
-        to_do.for_each(|what| self.order(what));
+            inventory.leaving().into_iter().filter(|what| !requested.iter().any(|slot| *what == Unplug::Ask(*slot)));
+        to_do.for_each(|what| self.queue_unplug(what));
     }
 
-    /// While it is held, no device is connected to the machine and none is pulled out of it.
+    /// Returns a guard that blocks connecting and removing devices.
     pub fn hold(&self) -> MutexGuard<'_, ()> {
         locked(&self.connecting)
     }
 
-    /// The machine is about to end: nothing is connected to it any more. Its devices are still here, for those who stop them.
+    /// Detaches the machine before teardown, so that nothing more is connected to it. The device handles remain for
+    /// stopping the devices.
     pub fn detach(&self) {
-        let _nobody_connects = self.hold();
+        let _connect_guard = self.hold();
         locked(&self.state).live = None;
     }
 
-    /// The machine has ended, and its devices with it. What was on its way out is out, for the guest that used it is gone.
-    /// `drained` says whether nothing of them is in the kernel; if not, the process ends, and nothing more is to be said.
+    /// Releases the devices of a stopped machine. Pending unplugs complete, because the guest no longer uses them.
+    /// `drained` is false if I/O is still in the kernel; the process then exits and sends no further notices.
     pub fn forget(&self, drained: bool) {
         let mut handles = std::mem::take(&mut locked(&self.state).handles);
         if drained {
             for (place, id) in locked(&self.inventory).drop_leaving() {
                 if let Some(handle) = handles.remove(&place) {
-                    end_at_last(&handle, || true);
+                    close_with_retry(&handle, || true);
                 }
-                self.tell_unplugged(id);
+                self.notify_unplugged(id);
             }
         }
         let mut state = locked(&self.state);
@@ -330,32 +333,32 @@ impl DeviceManager {
             state.backends.insert(place, handle.backend());
         }
         drop(state);
-        self.guard();
+        self.update_guarded_disks();
     }
 
-    /// From now on others reach the device: those who stop it, count it, or pull its cable.
-    fn enter(&self, place: Place, handle: Handle) {
+    /// Publishes a device's handle, for stopping it, reading its metrics and setting its link state.
+    fn publish_handle(&self, place: Place, handle: Handle) {
         locked(&self.state).handles.insert(place, handle.clone());
-        // After that, so that a request that comes meanwhile finds the card or is found here.
+        // Check after publishing, so that a concurrent request either finds the NIC or is seen here.
         if let Some(nic) = handle.nic()
             && !locked(&self.inventory).link_is_up(place.slot)
             && let Err(error) = nic.set_link(false)
         {
-            tracing::warn!(nic = nic.name(), %error, "the link of a network card is not as it was asked for");
+            tracing::warn!(nic = nic.name(), %error, "cannot apply the requested NIC link state");
         }
     }
 
-    /// Tells the lease which disks other hosts can open too.
-    fn guard(&self) {
+    /// Updates the lease's list of disks that other hosts can also open.
+    fn update_guarded_disks(&self) {
         let _in_order = locked(&self.guarding);
         let disks = self.handles().into_iter().filter_map(|(_, handle)| handle.guarded());
         let variables = self.host.variables.clone().map(|variables| variables as Arc<dyn Quiesce>);
         self.host.lease.guard_disks(disks.chain(variables).collect());
     }
 
-    // -- a device comes
+    // -- Hot plug
 
-    /// The life of a thread that plugs one device.
+    /// Body of the thread that hot-plugs one device.
     fn open_and_connect(&self, place: Place, device: &DeviceConfig, backend: Backend) {
         let id = device.id().to_owned();
         let opened = self.host.open(device, Some(backend), Beginning::Boot);
@@ -364,32 +367,32 @@ impl DeviceManager {
         match connected {
             Ok(true) => {
                 let address = slot_address(place.slot).map(|address| address.to_string()).unwrap_or_default();
-                tracing::info!(device = id, slot = place.slot, "a device is plugged");
+                tracing::info!(device = id, slot = place.slot, "device hot-plugged");
                 (self.host.notify)(Notice::Plugged { id, slot: place.slot, address });
             }
             Err(error) if wanted => {
                 let message = crate::error::chain(&error);
-                tracing::warn!(device = id, message, "a device is not plugged");
+                tracing::warn!(device = id, message, "device hot plug failed");
                 locked(&self.inventory).gone(place);
                 (self.host.notify)(Notice::PlugFailed { id, message });
             }
             Ok(false) | Err(_) => {
                 locked(&self.inventory).gone(place);
-                self.tell_unplugged(id);
+                self.notify_unplugged(id);
             }
         }
     }
 
-    /// Puts a device into its slot. False, and it is closed again, when nobody wants it any more.
+    /// Inserts a device into its slot. Closes it and returns false if the hot plug was canceled.
     fn connect(&self, place: Place, opened: OpenDevice) -> Result<bool, PlugError> {
         let OpenDevice { device, handle } = opened;
         let connected = {
-            let _nobody_else = self.hold();
+            let _connect_guard = self.hold();
             let live = self.wait_for_machine();
             if locked(&self.inventory).opened(place) {
-                // Guarded before the guest can write to it.
-                self.enter(place, handle.clone());
-                self.guard();
+                // Put the disk under the lease before the guest can write to it.
+                self.publish_handle(place, handle.clone());
+                self.update_guarded_disks();
                 let function = live.connections.connect(place.slot, device).map_err(PlugError::from);
                 function.and_then(|function| Ok(live.bus.insert(place.slot, function)?)).map(|()| true)
             } else {
@@ -398,50 +401,50 @@ impl DeviceManager {
         };
         if !matches!(connected, Ok(true)) {
             locked(&self.state).handles.remove(&place);
-            self.guard();
-            end_at_last(&handle, || true);
+            self.update_guarded_disks();
+            close_with_retry(&handle, || true);
             return connected;
         }
         Ok(true)
     }
 
-    fn wait_for_machine(&self) -> Live {
+    fn wait_for_machine(&self) -> CurrentMachine {
         let mut state = locked(&self.state);
         loop {
             if let Some(live) = &state.live {
                 return live.clone();
             }
-            state = self.machine_came.wait(state).unwrap_or_else(PoisonError::into_inner);
+            state = self.machine_attached.wait(state).unwrap_or_else(PoisonError::into_inner);
         }
     }
 
-    // -- a device goes
+    // -- Hot unplug
 
     fn handle_event(self: &Arc<Self>, event: Event) {
-        // What was asked for while a device was being connected finds it there.
-        let _nobody_connects = self.hold();
+        // Wait for any device being connected, so that a request made meanwhile finds it in its slot.
+        let _connect_guard = self.hold();
         let live = locked(&self.state).live.clone();
-        let is_now = |machine: u64| locked(&self.state).machine == machine;
+        let is_current = |machine: u64| locked(&self.state).machine == machine;
         let done = match (event, live) {
-            // Without a machine nobody is to be asked: the next one is built without the device, or it is asked for then.
-            (Event::Ask(_) | Event::Pull(_), None) => Ok(()),
-            (Event::Ask(slot), Some(live)) => live.bus.ask_removal(slot),
-            (Event::Pull(slot), Some(live)) => match live.bus.take_out(slot) {
+            // No machine exists. The next one is built without the device, or gets the request then.
+            (Event::RequestRemoval(_) | Event::ForceRemoval(_), None) => Ok(()),
+            (Event::RequestRemoval(slot), Some(live)) => live.bus.ask_removal(slot),
+            (Event::ForceRemoval(slot), Some(live)) => match live.bus.take_out(slot) {
                 Ok(device) => {
                     self.retire(slot, device);
                     Ok(())
                 }
-                // The guest was faster.
+                // The guest ejected the device first.
                 Err(PciError::SlotEmpty { .. }) => Ok(()),
                 Err(error) => Err(error),
             },
-            (Event::Ejected { machine, slot, device }, _) if is_now(machine) => {
+            (Event::Ejected { machine, slot, device }, _) if is_current(machine) => {
                 self.retire(slot, device);
                 Ok(())
             }
-            (Event::Kept { machine, slot }, _) if is_now(machine) => {
+            (Event::Kept { machine, slot }, _) if is_current(machine) => {
                 if let Some(id) = locked(&self.inventory).kept(slot) {
-                    tracing::info!(device = id, slot, "the guest keeps a device that it was asked for");
+                    tracing::info!(device = id, slot, "the guest declined to release a device");
                     (self.host.notify)(Notice::Kept { id });
                 }
                 Ok(())
@@ -449,49 +452,49 @@ impl DeviceManager {
             (Event::Ejected { .. } | Event::Kept { .. }, _) => Ok(()),
         };
         if let Err(error) = done {
-            tracing::error!(%error, "a slot does not do what it was asked for");
+            tracing::error!(%error, "hot unplug request failed");
         }
     }
 
-    /// A device is out of its slot.
+    /// Starts the teardown of a device that has left its slot.
     fn retire(self: &Arc<Self>, slot: u8, device: SharedFunction) {
-        // Its doorbells and vectors.
+        // Release the doorbells and interrupt vectors.
         drop(device);
         let Some(place) = locked(&self.inventory).leaves(slot) else {
             return;
         };
         let manager = Arc::clone(self);
-        let life = move || manager.end_device(place);
-        if let Err(error) = Role::Unplug.spawn("", life) {
-            tracing::error!(%error, slot, "no thread that ends a device: it ends with the machine");
+        let task = move || manager.end_device(place);
+        if let Err(error) = Role::Unplug.spawn("", task) {
+            tracing::error!(%error, slot, "cannot start the unplug thread; the device stays open until the machine stops");
         }
     }
 
-    /// The life of a thread that ends one device.
+    /// Body of the thread that tears down one device.
     fn end_device(&self, place: Place) {
         let handle = locked(&self.state).handles.get(&place).cloned();
-        // When the machine ends meanwhile, its end is the device's too.
-        let is_here = || locked(&self.state).handles.contains_key(&place);
+        // If the machine stops meanwhile, its teardown handles the device.
+        let is_attached = || locked(&self.state).handles.contains_key(&place);
         if let Some(handle) = handle {
-            end_at_last(&handle, is_here);
+            close_with_retry(&handle, is_attached);
         }
         if locked(&self.state).handles.remove(&place).is_none() {
             return;
         }
-        self.guard();
+        self.update_guarded_disks();
         let id = locked(&self.inventory).gone(place);
         if let Some(id) = id {
-            tracing::info!(device = id, slot = place.slot, "a device is unplugged");
-            self.tell_unplugged(id);
+            tracing::info!(device = id, slot = place.slot, "device hot-unplugged");
+            self.notify_unplugged(id);
         }
     }
 
-    fn tell_unplugged(&self, id: String) {
+    fn notify_unplugged(&self, id: String) {
         (self.host.notify)(Notice::Unplugged { id });
     }
 }
 
-/// Runs until the manager and all machines that it had are gone.
+/// Runs until the manager and all its machines are dropped.
 fn serve(manager: &Weak<DeviceManager>, received: &Receiver<Event>) {
     while let Ok(event) = received.recv() {
         let Some(manager) = manager.upgrade() else {
@@ -501,15 +504,15 @@ fn serve(manager: &Weak<DeviceManager>, received: &Receiver<Event>) {
     }
 }
 
-/// The slots of one machine, as they report.
-struct Inbox {
+/// Forwards one machine's slot events to the `plug` thread.
+struct SlotEventSender {
     machine: u64,
     events: Sender<Event>,
 }
 
-impl SlotEvents for Inbox {
+impl SlotEvents for SlotEventSender {
     fn ejected(&self, slot: u8, device: SharedFunction) {
-        // Nobody there: the process ends, and the device with it.
+        // A send error means that the process is exiting, which closes the device.
         let _ = self.events.send(Event::Ejected { machine: self.machine, slot, device });
     }
 

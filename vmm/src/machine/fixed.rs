@@ -1,5 +1,5 @@
-//! What every guest has beside its disks and network cards: the functions on bus 0, and what belongs to them. Their addresses are part of
-//! the machine type (see [`crate::pci`] and [`super::layout`]).
+//! The fixed PCI functions on bus 0: RNG, balloon, and the optional watchdog, CD-ROM and USB controllers. Their
+//! addresses are part of the machine type (see [`crate::pci`] and [`super::layout`]).
 
 use std::sync::{Arc, Weak};
 
@@ -14,20 +14,20 @@ use crate::devices::xhci::Xhci;
 use crate::pci::Topology;
 use crate::pci::topology::{BALLOON_DEVICE, CDROM_DEVICE, RNG_DEVICE, USB_DEVICE, WATCHDOG_DEVICE};
 
-/// These devices, as those who steer and count them see them. Nothing here keeps guest memory.
+/// Control and metrics handles of the fixed devices. None of them keeps guest memory alive.
 #[derive(Clone)]
 pub struct FixedHandles {
     pub rng: Arc<RngMetrics>,
     pub balloon: Arc<BalloonHandle>,
-    /// Of a guest that has one.
+    /// Set if the guest has a watchdog.
     pub watchdog: Option<Arc<WatchdogHandle>>,
     cdroms: Option<AhciHandle>,
-    /// Of a guest that has one, for its viewers.
+    /// The USB tablet for VNC clients, if the guest has one.
     pub tablet: Weak<Xhci>,
 }
 
 impl FixedHandles {
-    /// Ends what could still act on the guest, or on the one after it.
+    /// Stops the devices that could still affect this machine or the next.
     pub fn stop(&self) {
         if let Some(watchdog) = &self.watchdog {
             watchdog.stop();

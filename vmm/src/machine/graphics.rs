@@ -1,6 +1,7 @@
-//! Screen, keyboard and mouse of a machine with firmware, and what they need of KVM.
+//! The display, keyboard and mouse of a machine with firmware, and their KVM integration.
 //!
-//! The framebuffer is memory that the guest writes without leaving, wherever it has put it. Only while somebody looks KVM notes which pages that are.
+//! The framebuffer is a memory slot at an address that the guest chooses, so writes cause no VM exit. KVM tracks its
+//! dirty pages only while a VNC client is connected.
 
 use std::sync::{Arc, Mutex, Weak};
 
@@ -25,13 +26,13 @@ use crate::sync::locked;
 
 #[derive(Debug, thiserror::Error)]
 pub enum GraphicsError {
-    #[error("the saved picture of the guest's screen is damaged")]
+    #[error("the saved framebuffer is corrupt")]
     Picture,
     #[error(transparent)]
     Keyboard(#[from] ps2::Overfull),
 }
 
-/// What is saved beside the PCI function.
+/// Graphics state that is saved in addition to the PCI function.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SavedGraphics {
@@ -78,19 +79,19 @@ impl Graphics {
         Ok(Arc::new(Self { vga, ps2, input, framebuffer }))
     }
 
-    /// For viewers.
+    /// The display and input handles for VNC clients.
     pub fn shown(&self) -> Shown {
         let input = Arc::clone(&self.input) as _;
         Shown { display: self.vga.display(), input, damage: Arc::clone(&self.framebuffer) as _ }
     }
 
-    /// The framebuffer in this process, which is the guest's memory and not the monitor's.
+    /// The framebuffer's host address range, which counts as guest memory and not as VMM overhead.
     pub fn memory(&self) -> (u64, u64) {
         let start = self.framebuffer.memory.as_ptr() as u64;
         (start, start + FRAMEBUFFER_BYTES as u64)
     }
 
-    /// Makes the picture ready to be saved, so that the guest need not stand for that.
+    /// Compresses the framebuffer ahead of a save, to shorten the pause.
     pub fn look_ahead(&self) {
         let mut packed = locked(&self.framebuffer.packed);
         let mut piece = vec![0; PIECE_BYTES];
@@ -121,7 +122,7 @@ struct Framebuffer {
     vm: Arc<KvmVm>,
     memory: Arc<MmapRegion>,
     slot: Mutex<Slot>,
-    /// Of a guest that is being saved.
+    /// The compressed framebuffer, while a save is in progress.
     packed: Mutex<Packed>,
 }
 
@@ -129,7 +130,7 @@ struct Framebuffer {
 struct Slot {
     base: Option<u64>,
     is_watched: bool,
-    /// KVM knows only what was written since it notes that.
+    /// Set when the slot is remapped: KVM's dirty log covers only later writes.
     is_new: bool,
 }
 
@@ -138,8 +139,8 @@ const PIECES: usize = FRAMEBUFFER_BYTES / PIECE_BYTES;
 impl Framebuffer {
     fn map(&self, slot: &Slot) {
         if let Err(error) = self.vm.map_screen(slot.base, &self.memory, slot.is_watched) {
-            // The guest reaches it all the same, by leaving for each access.
-            tracing::error!(%error, "the guest's screen is slow");
+            // The guest can still access the framebuffer, with a VM exit each time.
+            tracing::error!(%error, "cannot map the framebuffer; guest graphics will be slow");
         }
     }
 

@@ -1,4 +1,4 @@
-//! What people do at a guest's screen, for the device that the guest listens to.
+//! Routes keyboard and pointer input from the graphical console to the device that the guest uses.
 
 use std::sync::{Arc, Mutex, Weak};
 
@@ -6,14 +6,14 @@ use crate::devices::xhci::Xhci;
 use crate::screen::input::{Buttons, Input, Key, Leds, PointerEvent};
 use crate::sync::locked;
 
-/// Keyboard and pointer of a machine. The tablet takes the pointer while the guest listens to it: firmware, boot loaders and old systems do
-/// not, and have the mouse.
+/// A machine's keyboard and pointer. Pointer events go to the tablet while the guest drives it, and otherwise to the
+/// PS/2 mouse, as for firmware, boot loaders and old systems.
 pub struct GuestInput {
     /// Keyboard and mouse.
     ps2: Arc<dyn Input>,
-    /// It ends with its machine, whatever viewers do.
+    /// Weak, so that VNC clients cannot keep it alive beyond its machine.
     tablet: Weak<Xhci>,
-    /// What the mouse was told last, while there is a button pressed on it.
+    /// The last mouse event, while a button is pressed.
     pressed: Mutex<Option<PointerEvent>>,
 }
 
@@ -31,7 +31,7 @@ impl Input for GuestInput {
     fn pointer(&self, event: PointerEvent) {
         let mut pressed = locked(&self.pressed);
         if self.tablet.upgrade().is_some_and(|tablet| tablet.pointer(event)) {
-            // Nobody else would let go of it.
+            // Release the mouse button, which would otherwise stay pressed.
             if let Some(last) = pressed.take() {
                 self.ps2.pointer(PointerEvent { buttons: Buttons::default(), ..last });
             }

@@ -1,10 +1,11 @@
-//! The disks and network cards of a guest and their slots, as values: what may come, what is there, what is on its way out.
+//! The hot plug state machine for a guest's disks and NICs and their slots. It does no I/O.
 //!
-//! It outlives the machine: a reset builds the next one from it. [`device_manager`](super::device_manager) carries out what it decides.
+//! The inventory outlives the machine: a reset builds the next one from it. [`device_manager`](super::device_manager)
+//! executes its decisions.
 //!
 //! ```text
 //! plug -> Opening -> Present -> Leaving -> (gone)
-//!            |  unplug: abandoned, gone when the opening has ended
+//!            |  unplug: abandoned, gone when the open returns
 //! ```
 
 use std::collections::BTreeMap;
@@ -15,48 +16,48 @@ use vmm_control::{ConfigError, DeviceKind, DeviceState, DeviceStatus, DiskConfig
 use crate::devices::block::files::FilesRefusal;
 use crate::pci::topology::slot_address;
 
-/// Storage that hangs holds a thread for each of these.
+/// Maximum of concurrent opens. With hung storage, each one blocks a thread.
 pub const MAX_OPENING: usize = 4;
-/// A guest that hears the attention button waits five seconds, in which a second press would take the first one back; and it needs
-/// a moment to start to blink.
+/// Minimum interval between attention button presses. The guest waits five seconds, during which a second press cancels
+/// the first, and needs a moment to start blinking the indicator.
 pub const PRESS_SPACING: Duration = Duration::from_secs(6);
 
-/// Why nothing was plugged, unplugged or changed.
+/// The reason why a device request was rejected.
 #[derive(Debug, thiserror::Error)]
 pub enum Refusal {
     #[error(transparent)]
     Config(#[from] ConfigError),
     #[error("no free slot for {id}")]
     NoSlot { id: String },
-    #[error("slot {slot} is that of {other}")]
+    #[error("slot {slot} is used by {other}")]
     SlotTaken { slot: u8, other: String },
     #[error("another device has the id {id}")]
     IdTaken { id: String },
-    #[error("{id} is being unplugged; plug it again when it is gone")]
+    #[error("{id} is being unplugged; retry when that has finished")]
     Leaving { id: String },
     #[error("no device has the id {id}")]
     NotFound { id: String },
-    #[error("a disk and a network card have the id {id}")]
+    #[error("the id {id} matches both a disk and a NIC")]
     Ambiguous { id: String },
-    #[error("{id} is no network card")]
+    #[error("{id} is not a NIC")]
     NoNic { id: String },
-    #[error("{MAX_OPENING} devices are being opened; does their storage answer?")]
+    #[error("{MAX_OPENING} devices are already being opened; check that their storage responds")]
     Busy,
-    #[error("{id} is being plugged; save the guest when it is there")]
+    #[error("{id} is being plugged; save the guest when that has finished")]
     Coming { id: String },
-    #[error("{id} is being taken away; save the guest when it is gone")]
+    #[error("{id} is being forcibly unplugged; save the guest when that has finished")]
     TakenAway { id: String },
-    #[error("the lease of this guest is over")]
+    #[error("the guest's lease has expired")]
     LeaseOver,
-    #[error("disks of this guest are getting other files")]
+    #[error("the guest's disks are being switched to other files")]
     Switching,
-    #[error("no disks of this guest are closed")]
+    #[error("the guest has no closed disks")]
     NotClosed,
-    #[error("no tap came with the request; send its descriptor with the line")]
+    #[error("the request has no tap; send its file descriptor with the request")]
     NoTap,
     #[error(transparent)]
     Files(#[from] FilesRefusal),
-    #[error("cannot start a thread that opens {id}")]
+    #[error("cannot start a thread to open {id}")]
     Thread {
         id: String,
         #[source]
@@ -80,7 +81,7 @@ impl Refusal {
         }
     }
 
-    /// As the control socket says it.
+    /// Converts to a control protocol error.
     pub fn fault(&self) -> Fault {
         let message = match std::error::Error::source(self) {
             Some(cause) if !self.to_string().ends_with(&cause.to_string()) => format!("{self}: {cause}"),
@@ -90,10 +91,10 @@ impl Refusal {
     }
 }
 
-/// Tells one use of a slot from the next.
+/// Distinguishes successive uses of the same slot.
 pub type Ticket = u64;
 
-/// A place in the inventory.
+/// Identifies one use of a slot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Place {
     pub slot: u8,
@@ -112,52 +113,52 @@ struct Entry {
     config: DeviceConfig,
     ticket: Ticket,
     state: State,
-    /// Of a network card: the cable is plugged in.
+    /// A NIC's link state.
     link_up: bool,
 }
 
-/// What a plug has to do.
+/// The action needed for a hot plug request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Plug {
     Open(Place),
-    /// The same was asked for before.
+    /// The request repeats an earlier one.
     Known,
 }
 
-/// What an unplug has to do.
+/// The action needed for a hot unplug request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Unplug {
     /// Press the attention button.
     Ask(u8),
-    /// Take it away.
+    /// Remove the device without the guest's cooperation.
     Pull(u8),
-    /// Wait: it was asked for a moment ago, or is still being opened and goes when that has ended.
+    /// Do nothing: the button was just pressed, or the device is still being opened and is dropped afterwards.
     Wait,
 }
 
-/// Disks and network cards, by slot.
+/// Disks and NICs, by slot.
 #[derive(Debug)]
 pub struct Inventory {
-    /// The guest without devices: what they are checked with.
+    /// The configuration without devices, against which new devices are validated.
     bare: VmmConfig,
     entries: BTreeMap<u8, Entry>,
     tickets: Ticket,
 }
 
 impl Inventory {
-    /// The devices of a configuration: first those that name their slot, then the others in their order.
+    /// Assigns slots to a configuration's devices: first those with an explicit slot, then the others in order.
     pub fn new(config: &VmmConfig) -> Result<Self, Refusal> {
         config.check_guest()?;
         let (named, others): (Vec<_>, Vec<_>) = config.devices().partition(|device| device.slot().is_some());
         let mut inventory = Self { bare: config.without_devices(), entries: BTreeMap::new(), tickets: 0 };
         for device in named.into_iter().chain(others) {
             let slot = inventory.find_slot(&device)?;
-            inventory.enter(slot, device, State::Present);
+            inventory.insert_entry(slot, device, State::Present);
         }
         Ok(inventory)
     }
 
-    fn enter(&mut self, slot: u8, config: DeviceConfig, state: State) -> Place {
+    fn insert_entry(&mut self, slot: u8, config: DeviceConfig, state: State) -> Place {
         self.tickets += 1;
         let ticket = self.tickets;
         self.entries.insert(slot, Entry { config, ticket, state, link_up: true });
@@ -188,15 +189,15 @@ impl Inventory {
         self.entries.get_mut(&place.slot).filter(|entry| entry.ticket == place.ticket)
     }
 
-    /// A device is to come. Asked again for the same, it is known.
+    /// Registers a hot plug request. Idempotent: a repeated request returns [`Plug::Known`].
     pub fn plug(&mut self, device: DeviceConfig) -> Result<Plug, Refusal> {
         match self.find(device.id()) {
             Err(Refusal::NotFound { .. }) => {}
             Err(other) => return Err(other),
             Ok(slot) => {
                 let id = || device.id().to_owned();
-                // A slot that was named in one of the two requests only makes no difference.
-                let same_slot = device.slot().is_none_or(|asked| asked == slot);
+                // Two requests still match if only one of them specifies the slot.
+                let same_slot = device.slot().is_none_or(|requested| requested == slot);
                 let same_device = |entry: &Entry| entry.config.clone().without_slot() == device.clone().without_slot();
                 return match self.entries.get(&slot) {
                     Some(entry) if !same_slot || !same_device(entry) => Err(Refusal::IdTaken { id: id() }),
@@ -213,10 +214,10 @@ impl Inventory {
         if opening.count() >= MAX_OPENING {
             return Err(Refusal::Busy);
         }
-        Ok(Plug::Open(self.enter(slot, device, State::Opening { abandoned: false })))
+        Ok(Plug::Open(self.insert_entry(slot, device, State::Opening { abandoned: false })))
     }
 
-    /// The next machine opens the disk as this one has it now.
+    /// Records a disk's new files, so that the next machine opens them.
     pub fn set_files(&mut self, new: &DiskConfig) {
         for entry in self.entries.values_mut() {
             if let DeviceConfig::Disk(disk) = &mut entry.config
@@ -227,13 +228,13 @@ impl Inventory {
         }
     }
 
-    /// The configuration as it would be with one device more.
+    /// The configuration with `device` added.
     fn with(&self, device: &DeviceConfig) -> VmmConfig {
         let present = self.entries.values().map(|entry| &entry.config);
         present.chain([device]).cloned().fold(self.bare.clone(), VmmConfig::with)
     }
 
-    /// A device was opened, and can be connected. False when nobody wants it any more.
+    /// Marks a device as opened and ready to connect. Returns false if the hot plug was canceled.
     pub fn opened(&mut self, place: Place) -> bool {
         let wanted = self.is_wanted(place);
         if let Some(entry) = self.at(place).filter(|_| wanted) {
@@ -242,13 +243,13 @@ impl Inventory {
         wanted
     }
 
-    /// Whether nobody has asked for the device to go since it was asked to come.
+    /// Whether no unplug has been requested since the hot plug.
     pub fn is_wanted(&self, place: Place) -> bool {
         let entry = self.entries.get(&place.slot).filter(|entry| entry.ticket == place.ticket);
         entry.is_some_and(|entry| matches!(entry.state, State::Opening { abandoned: false } | State::Present))
     }
 
-    /// A device is to go.
+    /// Registers a hot unplug request.
     pub fn unplug(&mut self, id: &str, force: bool, now: Instant) -> Result<Unplug, Refusal> {
         let slot = self.find(id)?;
         let Some(entry) = self.entries.get_mut(&slot) else {
@@ -272,7 +273,7 @@ impl Inventory {
         Ok(what)
     }
 
-    /// The guest was asked for this one before it came to us (a saved state), or takes it out by itself.
+    /// Marks a device as leaving, because the restored state has a pending removal or the guest ejected it.
     pub fn leaves(&mut self, slot: u8) -> Option<Place> {
         let entry = self.entries.get_mut(&slot)?;
         if entry.state == State::Present {
@@ -281,7 +282,7 @@ impl Inventory {
         matches!(entry.state, State::Leaving { .. }).then_some(Place { slot, ticket: entry.ticket })
     }
 
-    /// What is still to be done about devices on their way out, when a machine begins that has them.
+    /// The pending unplug actions, to issue when a machine starts with these devices.
     pub fn leaving(&self) -> Vec<Unplug> {
         let leaving = |(slot, entry): (&u8, &Entry)| match entry.state {
             State::Leaving { forced: true, .. } => Some(Unplug::Pull(*slot)),
@@ -291,7 +292,7 @@ impl Inventory {
         self.entries.iter().filter_map(leaving).collect()
     }
 
-    /// The guest does not give it up.
+    /// Records that the guest declined to release a device, and returns its id.
     pub fn kept(&mut self, slot: u8) -> Option<String> {
         let entry = self.entries.get_mut(&slot)?;
         if !matches!(entry.state, State::Leaving { .. }) {
@@ -301,40 +302,40 @@ impl Inventory {
         Some(entry.config.id().to_owned())
     }
 
-    /// Nothing of the device is left. Its id, unless another one has the place by now.
+    /// Removes a device and returns its id, unless the slot has been reused.
     pub fn gone(&mut self, place: Place) -> Option<String> {
         self.at(place)?;
         self.entries.remove(&place.slot).map(|entry| entry.config.id().to_owned())
     }
 
-    /// A machine begins: those that were on their way out stay out, for the guest that used them is gone. Returns them.
+    /// Removes and returns the devices being unplugged. Called on reset, after which the guest no longer uses them.
     pub fn drop_leaving(&mut self) -> Vec<(Place, String)> {
         let leaving = self.entries.iter().filter(|(_, entry)| matches!(entry.state, State::Leaving { .. }));
         let places: Vec<_> = leaving.map(|(slot, entry)| Place { slot: *slot, ticket: entry.ticket }).collect();
         places.into_iter().filter_map(|place| Some((place, self.gone(place)?))).collect()
     }
 
-    /// Whether no device is on its way into the guest, or out of it whatever the guest says.
+    /// Checks that no hot plug or forced unplug is in progress.
     pub fn check_settled(&self) -> Result<(), Refusal> {
         for entry in self.entries.values() {
             let id = || entry.config.id().to_owned();
             match entry.state {
                 State::Opening { abandoned: false } => return Err(Refusal::Coming { id: id() }),
                 State::Leaving { forced: true, .. } => return Err(Refusal::TakenAway { id: id() }),
-                // One that is not wanted any more never reaches the guest.
+                // A canceled hot plug never reaches the guest.
                 State::Opening { abandoned: true } | State::Present | State::Leaving { forced: false, .. } => {}
             }
         }
         Ok(())
     }
 
-    /// What a machine is built with.
+    /// The devices that a new machine is built with.
     pub fn present(&self) -> Vec<(Place, DeviceConfig)> {
         let present = self.entries.iter().filter(|(_, entry)| !matches!(entry.state, State::Opening { .. }));
         present.map(|(slot, entry)| (Place { slot: *slot, ticket: entry.ticket }, entry.config.clone())).collect()
     }
 
-    /// The cable of a network card. Returns its slot.
+    /// Records a NIC's link state and returns its slot.
     pub fn set_link(&mut self, nic: &str, up: bool) -> Result<u8, Refusal> {
         let is_this = |entry: &Entry| entry.config.kind() == DeviceKind::Nic && entry.config.id() == nic;
         let Some((slot, entry)) = self.entries.iter_mut().find(|(_, entry)| is_this(entry)) else {

@@ -1,4 +1,4 @@
-//! What may come and go, as values.
+//! Tests of the hot plug state machine.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -50,7 +50,7 @@ fn slots(inventory: &Inventory) -> Vec<(String, u8)> {
 fn place(plug: Result<Plug, Refusal>) -> Place {
     match plug.unwrap() {
         Plug::Open(place) => place,
-        Plug::Known => panic!("it is new"),
+        Plug::Known => panic!("expected a new device"),
     }
 }
 
@@ -59,7 +59,7 @@ fn state(inventory: &Inventory, id: &str) -> Option<DeviceState> {
 }
 
 #[test]
-fn devices_without_a_slot_have_the_places_they_always_had() {
+fn default_slots_are_stable() {
     let nics = [nic("lan", 1, None), nic("dmz", 2, None)];
     let inventory = Inventory::new(&config(&[disk("root", None), disk("data", None)], &nics)).unwrap();
     let (root, data, dmz, lan) = (1, 2, LAST_SLOT - 1, LAST_SLOT);
@@ -71,7 +71,7 @@ fn devices_without_a_slot_have_the_places_they_always_had() {
 }
 
 #[test]
-fn a_slot_that_is_named_is_kept_and_the_others_go_around_it() {
+fn explicit_slots_take_precedence() {
     let disks = [disk("a", None), disk("b", Some(1)), disk("c", None), disk("d", Some(LAST_SLOT))];
     let inventory = Inventory::new(&config(&disks, &[nic("lan", 1, None)])).unwrap();
     let expected = [("b", 1), ("a", 2), ("c", 3), ("lan", LAST_SLOT - 1), ("d", LAST_SLOT)];
@@ -86,36 +86,36 @@ fn a_plug_takes_the_first_free_slot_and_is_known_when_repeated() {
     assert_eq!(inventory.plug(a_disk("c")).unwrap(), Plug::Known);
     assert!(inventory.opened(new));
     assert_eq!(inventory.plug(a_disk("c")).unwrap(), Plug::Known);
-    assert_eq!(inventory.plug(DeviceConfig::Disk(disk("c", Some(2)))).unwrap(), Plug::Known, "the slot as answered");
+    assert_eq!(inventory.plug(DeviceConfig::Disk(disk("c", Some(2)))).unwrap(), Plug::Known, "with the assigned slot");
     assert_eq!(place(inventory.plug(a_disk("d"))).slot, 4);
     assert_eq!(place(inventory.plug(DeviceConfig::Nic(nic("lan", 1, None)))).slot, LAST_SLOT);
 }
 
 #[test]
-fn what_does_not_fit_is_refused_in_words() {
+fn invalid_plug_is_rejected_with_a_message() {
     let nics = [nic("lan", 1, None)];
     let mut inventory = Inventory::new(&config(&[disk("a", None)], &nics)).unwrap();
     let other_path = DiskConfig { path: "/other".into(), ..disk("a", None) };
-    for (device, code, words) in [
+    for (device, code, expected_text) in [
         (DeviceConfig::Disk(other_path), ErrorCode::Taken, "another device has the id a"),
         (DeviceConfig::Disk(disk("a", Some(9))), ErrorCode::Taken, "another device has the id a"),
         (a_disk("lan"), ErrorCode::Taken, "another device has the id lan"),
-        (DeviceConfig::Disk(disk("b", Some(1))), ErrorCode::Taken, "slot 1 is that of a"),
+        (DeviceConfig::Disk(disk("b", Some(1))), ErrorCode::Taken, "slot 1 is used by a"),
         (DeviceConfig::Disk(disk("b", Some(0))), ErrorCode::BadRequest, "must be 1 to"),
         (DeviceConfig::Disk(disk("b", Some(LAST_SLOT + 1))), ErrorCode::BadRequest, "must be 1 to"),
         (a_disk(""), ErrorCode::BadRequest, "empty"),
         (DeviceConfig::Disk(DiskConfig { path: "x".into(), ..disk("b", None) }), ErrorCode::BadRequest, "absolute"),
-        (DeviceConfig::Nic(nic("dmz", 1, None)), ErrorCode::BadRequest, "used twice"),
+        (DeviceConfig::Nic(nic("dmz", 1, None)), ErrorCode::BadRequest, "duplicate"),
     ] {
         let fault = inventory.plug(device.clone()).unwrap_err().fault();
         assert_eq!(fault.code, code, "{device:?}");
-        assert!(fault.message.contains(words), "{}", fault.message);
+        assert!(fault.message.contains(expected_text), "{}", fault.message);
     }
     assert_eq!(inventory.status().len(), 2);
 }
 
 #[test]
-fn storage_that_hangs_is_asked_a_few_times_only() {
+fn concurrent_opens_are_limited() {
     let mut inventory = Inventory::new(&config(&[], &[])).unwrap();
     let first = place(inventory.plug(a_disk("d0")));
     for i in 1..MAX_OPENING {
@@ -134,17 +134,17 @@ fn an_unplug_presses_the_button_once_in_six_seconds() {
     let later = |seconds| start + Duration::from_secs(seconds);
     assert_eq!(inventory.unplug("a", false, start).unwrap(), Unplug::Ask(1));
     assert_eq!(state(&inventory, "a"), Some(DeviceState::Unplugging));
-    assert_eq!(inventory.unplug("a", false, later(5)).unwrap(), Unplug::Wait, "it would cancel the first one");
+    assert_eq!(inventory.unplug("a", false, later(5)).unwrap(), Unplug::Wait, "a second press would cancel the first");
     assert_eq!(inventory.unplug("a", false, later(6)).unwrap(), Unplug::Ask(1));
     assert_eq!(inventory.unplug("a", true, later(6)).unwrap(), Unplug::Pull(1));
     assert!(matches!(inventory.plug(a_disk("a")), Err(Refusal::Leaving { .. })));
     assert_eq!(inventory.kept(1), Some("a".to_owned()));
     assert_eq!((inventory.kept(1), state(&inventory, "a")), (None, Some(DeviceState::Present)));
-    assert_eq!(inventory.unplug("a", false, later(7)).unwrap(), Unplug::Ask(1), "asked anew");
+    assert_eq!(inventory.unplug("a", false, later(7)).unwrap(), Unplug::Ask(1), "a new request presses again");
 }
 
 #[test]
-fn a_device_that_is_unplugged_while_it_opens_is_not_wanted_any_more() {
+fn unplug_during_open_cancels_the_plug() {
     let mut inventory = Inventory::new(&config(&[], &[])).unwrap();
     let place = place(inventory.plug(a_disk("a")));
     for force in [false, true] {
@@ -158,7 +158,7 @@ fn a_device_that_is_unplugged_while_it_opens_is_not_wanted_any_more() {
 }
 
 #[test]
-fn the_past_of_a_slot_says_nothing_about_its_next_device() {
+fn stale_ticket_does_not_affect_a_reused_slot() {
     let mut inventory = Inventory::new(&config(&[], &[])).unwrap();
     let first = place(inventory.plug(a_disk("a")));
     inventory.gone(first);
@@ -169,19 +169,19 @@ fn the_past_of_a_slot_says_nothing_about_its_next_device() {
 }
 
 #[test]
-fn a_reset_ends_the_wait_for_a_guest() {
+fn reset_completes_pending_unplugs() {
     let mut inventory = Inventory::new(&config(&[disk("a", None), disk("b", None)], &[])).unwrap();
     inventory.unplug("a", false, Instant::now()).unwrap();
     let opening = place(inventory.plug(a_disk("c")));
     let gone: Vec<_> = inventory.drop_leaving().into_iter().map(|(_, id)| id).collect();
     assert_eq!(gone, ["a"]);
     let built: Vec<_> = inventory.present().into_iter().map(|(place, device)| (place.slot, device)).collect();
-    assert_eq!(built, [(2, a_disk("b"))], "in its slot, and without the one that is being opened");
+    assert_eq!(built, [(2, a_disk("b"))], "keeps its slot, and excludes the device being opened");
     assert!(inventory.opened(opening));
 }
 
 #[test]
-fn a_disk_and_a_card_of_one_name_are_told_apart_where_that_is_possible() {
+fn disk_and_nic_with_same_id_are_distinguished_where_possible() {
     let mut inventory = Inventory::new(&config(&[disk("x", None)], &[nic("x", 1, None)])).unwrap();
     assert!(matches!(inventory.unplug("x", false, Instant::now()), Err(Refusal::Ambiguous { .. })));
     assert_eq!(inventory.set_link("x", false).unwrap(), LAST_SLOT);
@@ -218,10 +218,10 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
 }
 
 proptest! {
-    /// Whatever comes and goes: each device has a slot and an id of its own, in range; there are never more than a guest can have;
-    /// and a device that is there keeps its slot.
+    /// After any sequence of operations, slots and ids are unique, slots are in range, the device limits hold, and no
+    /// device changes its slot.
     #[test]
-    fn the_inventory_is_always_one_that_a_guest_can_have(steps in steps()) {
+    fn inventory_invariants_always_hold(steps in steps()) {
         let mut inventory = Inventory::new(&config(&[disk("boot", None)], &[])).unwrap();
         let mut places: Vec<Place> = Vec::new();
         for step in steps {
@@ -264,32 +264,32 @@ proptest! {
 }
 
 #[test]
-fn a_save_waits_for_what_comes_and_for_what_is_taken_away() {
+fn plug_and_forced_unplug_block_a_save() {
     let mut inventory = Inventory::new(&config(&[disk("root", None), disk("old", None)], &[])).unwrap();
     let now = Instant::now();
     inventory.check_settled().unwrap();
     inventory.unplug("old", false, now).unwrap();
     inventory.check_settled().unwrap();
-    let coming = place(inventory.plug(a_disk("data")));
-    let refusal = inventory.check_settled().unwrap_err().fault();
-    assert_eq!((refusal.code, refusal.message.contains("data is being plugged")), (ErrorCode::NotNow, true));
-    // Not wanted any more, it does not come; whoever opens it hears of that in time.
+    let opening = place(inventory.plug(a_disk("data")));
+    let fault = inventory.check_settled().unwrap_err().fault();
+    assert_eq!((fault.code, fault.message.contains("data is being plugged")), (ErrorCode::NotNow, true));
+    // A canceled hot plug does not block a save; the opening thread learns of the cancellation.
     inventory.unplug("data", false, now).unwrap();
     inventory.check_settled().unwrap();
-    assert!(!inventory.opened(coming));
-    inventory.gone(coming);
-    let coming = place(inventory.plug(a_disk("data")));
-    assert!(inventory.opened(coming));
+    assert!(!inventory.opened(opening));
+    inventory.gone(opening);
+    let opening = place(inventory.plug(a_disk("data")));
+    assert!(inventory.opened(opening));
     inventory.check_settled().unwrap();
     inventory.unplug("old", true, now).unwrap();
-    let refusal = inventory.check_settled().unwrap_err().fault();
-    assert_eq!((refusal.code, refusal.message.contains("old is being taken away")), (ErrorCode::NotNow, true));
+    let fault = inventory.check_settled().unwrap_err().fault();
+    assert_eq!((fault.code, fault.message.contains("old is being forcibly unplugged")), (ErrorCode::NotNow, true));
     inventory.drop_leaving();
     inventory.check_settled().unwrap();
 }
 
 #[test]
-fn a_guest_of_release_class_lease_can_be_one_that_comes() {
+fn lease_class_config_without_deadline_is_accepted() {
     let mut leased = config(&[disk("root", None)], &[]);
     leased.release = vmm_control::ReleaseClass::Lease;
     let mut inventory = Inventory::new(&leased).unwrap();

@@ -1,4 +1,4 @@
-//! The KVM side of one guest: the VM itself, its memory slots, interrupt lines and doorbells.
+//! Wrapper for one KVM VM: its memory slots, interrupt lines and doorbells (ioeventfds).
 
 use std::ops::Range;
 use std::sync::{Arc, OnceLock};
@@ -23,14 +23,15 @@ use crate::saved::frame::PAGE_BYTES;
 #[derive(Debug, thiserror::Error)]
 pub enum KvmError {
     #[error(
-        "cannot open /dev/kvm; is the kvm module loaded (modprobe kvm_amd or kvm_intel) and may this user open it?"
+        "cannot open /dev/kvm; check that the KVM module is loaded (modprobe kvm_amd or kvm_intel) and that this \
+         user has access"
     )]
     Open(#[source] kvm_ioctls::Error),
-    #[error("this kernel speaks version {0} of KVM's interface, not {KVM_API_VERSION}")]
+    #[error("the kernel has KVM API version {0}, but {KVM_API_VERSION} is required")]
     ApiVersion(i32),
-    #[error("this KVM lacks {0}; a Linux kernel of 5.10 or later has it")]
+    #[error("KVM lacks {0}; Linux 5.10 or later is required")]
     Missing(&'static str),
-    #[error("KVM refused to {what}")]
+    #[error("KVM failed to {what}")]
     Refused {
         what: &'static str,
         #[source]
@@ -39,20 +40,20 @@ pub enum KvmError {
     #[error("cannot find guest RAM at {0:#x}")]
     NoRam(u64),
     #[error(
-        "this host's KVM has no system management mode, which UEFI needs for Secure Boot; Linux has it with CONFIG_KVM_SMM, but not where KVM is itself emulated \
-         in software (kvm_pvm)"
+        "this host's KVM has no system management mode, which Secure Boot requires; it needs CONFIG_KVM_SMM and is \
+         unavailable with software KVM (kvm_pvm)"
     )]
     NoSmm,
-    #[error("with Secure Boot a guest has at most 1 TiB of memory and 64 vCPUs")]
+    #[error("Secure Boot supports at most 1 TiB of memory and 64 vCPUs")]
     TooLargeForSmm,
 }
 
 /// For `map_err`: names the operation.
-pub(crate) fn refused(what: &'static str) -> impl FnOnce(kvm_ioctls::Error) -> KvmError {
+pub(crate) fn ioctl_failed(what: &'static str) -> impl FnOnce(kvm_ioctls::Error) -> KvmError {
     move |source| KvmError::Refused { what, source }
 }
 
-/// /dev/kvm, with what every guest of ours needs.
+/// Opens /dev/kvm and checks the capabilities that every guest needs.
 pub fn open() -> Result<Kvm, KvmError> {
     let kvm = Kvm::new().map_err(KvmError::Open)?;
     let version = kvm.get_api_version();
@@ -60,13 +61,13 @@ pub fn open() -> Result<Kvm, KvmError> {
         return Err(KvmError::ApiVersion(version));
     }
     for (cap, name) in [
-        (Cap::Irqchip, "an interrupt controller in the kernel"),
+        (Cap::Irqchip, "an in-kernel interrupt controller"),
         (Cap::Ioeventfd, "ioeventfd"),
         (Cap::IoeventfdNoLength, "ioeventfd of any length"),
         (Cap::Irqfd, "irqfd"),
         (Cap::IrqRouting, "interrupt routing"),
-        (Cap::SignalMsi, "message-signalled interrupts"),
-        (Cap::Pit2, "a timer chip in the kernel"),
+        (Cap::SignalMsi, "message-signaled interrupts"),
+        (Cap::Pit2, "an in-kernel PIT"),
         (Cap::UserMemory, "user memory slots"),
         (Cap::ExtCpuid, "CPUID control"),
         (Cap::MpState, "multiprocessor state"),
@@ -79,53 +80,53 @@ pub fn open() -> Result<Kvm, KvmError> {
     Ok(kvm)
 }
 
-/// One guest in the kernel. Shared by all that raise interrupts or register doorbells.
+/// One KVM VM, shared by everything that raises interrupts or registers doorbells.
 #[derive(Debug)]
 pub struct KvmVm {
     fd: VmFd,
-    /// What of the first region of RAM the guest does not find there, in order.
+    /// Ranges of the first RAM region that are not mapped into the guest, sorted by address.
     holes: Vec<Window>,
-    /// Address spaces: a second one is that of system management mode.
+    /// KVM address spaces. The second one, if present, is for system management mode (SMM).
     spaces: &'static [u32],
-    /// What is mapped beside RAM: firmware, and the variables of UEFI.
+    /// Mappings other than RAM: firmware, UEFI variables, framebuffer and SMRAM.
     rom: OnceLock<Arc<MmapRegion>>,
     flash: OnceLock<Arc<MmapRegion>>,
     screen: OnceLock<Arc<MmapRegion>>,
     smram: OnceLock<Arc<MmapRegion>>,
 }
 
-/// Behind the regions of RAM, which count from 0.
+/// Follows the slots of the RAM regions, which start at 0.
 const ROM_SLOT: u32 = 8;
 const FLASH_SLOT: u32 = 9;
-const SCREEN_SLOT: u32 = 10;
-/// RAM behind the holes in the first region, one slot each.
-const BEHIND_HOLE_SLOT: u32 = 11;
+const FRAMEBUFFER_SLOT: u32 = 10;
+/// First of the slots for the RAM after each hole in the first region.
+const AFTER_HOLE_SLOT: u32 = 11;
 const SMRAM_SLOT: u32 = 16;
-/// Slots of system management mode have the numbers of the others, with this.
+/// ORed into a slot number to select the SMM address space.
 const SMM_SPACE: u32 = 1 << 16;
 
-/// Pages of a word in a log of dirty pages.
-const WORD_PAGES: u64 = u64::BITS as u64;
-const _: () = assert!((VGA_HOLE.base + VGA_HOLE.size).is_multiple_of(WORD_PAGES * PAGE_BYTES));
+/// Pages per word of a dirty bitmap.
+const PAGES_PER_WORD: u64 = u64::BITS as u64;
+const _: () = assert!((VGA_HOLE.base + VGA_HOLE.size).is_multiple_of(PAGES_PER_WORD * PAGE_BYTES));
 
 impl KvmVm {
-    /// A guest with RAM, interrupt controllers and timer, and no vCPU.
+    /// Creates a VM with RAM, interrupt controllers and a PIT, but no vCPUs.
     pub fn new(kvm: &Kvm, memory: &GuestMemory) -> Result<Arc<Self>, KvmError> {
         Self::with(kvm, memory, Vec::new(), false)
     }
 
-    /// One that finds other things than RAM in parts of the first region.
+    /// Like [`new`](Self::new), with `holes` left unmapped in the first RAM region and optional SMM.
     pub fn with(kvm: &Kvm, memory: &GuestMemory, holes: Vec<Window>, has_smm: bool) -> Result<Arc<Self>, KvmError> {
-        let fd = kvm.create_vm().map_err(refused("create a VM"))?;
-        fd.set_identity_map_address(KVM_IDENTITY_MAP).map_err(refused("place the identity map"))?;
-        fd.set_tss_address(KVM_TSS as usize).map_err(refused("place the TSS"))?;
-        fd.create_irq_chip().map_err(refused("create the interrupt controllers"))?;
+        let fd = kvm.create_vm().map_err(ioctl_failed("create a VM"))?;
+        fd.set_identity_map_address(KVM_IDENTITY_MAP).map_err(ioctl_failed("place the identity map"))?;
+        fd.set_tss_address(KVM_TSS as usize).map_err(ioctl_failed("place the TSS"))?;
+        fd.create_irq_chip().map_err(ioctl_failed("create the interrupt controllers"))?;
         let pit = kvm_pit_config {
-            // Port 0x61 answers too: Linux calibrates its clock against it.
+            // Also emulate port 0x61, which Linux uses to calibrate its clock.
             flags: KVM_PIT_SPEAKER_DUMMY,
             ..Default::default()
         };
-        fd.create_pit2(pit).map_err(refused("create the timer"))?;
+        fd.create_pit2(pit).map_err(ioctl_failed("create the timer"))?;
         let vm = Self {
             fd,
             holes,
@@ -139,44 +140,44 @@ impl KvmVm {
         Ok(Arc::new(vm))
     }
 
-    /// Maps firmware, which the guest can only read. What it writes there comes out as an access that nobody answers.
+    /// Maps the firmware read-only. Guest writes become MMIO exits that no device handles.
     pub fn map_rom(&self, base: u64, region: Arc<MmapRegion>) -> Result<(), KvmError> {
-        // Once a machine.
+        // Set once per machine.
         let region = self.rom.get_or_init(|| region);
-        self.map_to_read(ROM_SLOT, base, region, 0)
+        self.map_read_only(ROM_SLOT, base, region, 0)
     }
 
-    /// Maps flash memory from this offset on. What the guest writes there comes out as an access.
+    /// Maps flash memory read-only, starting at offset `from`. Guest writes become MMIO exits.
     pub fn map_flash(&self, base: u64, region: Arc<MmapRegion>, from: usize) -> Result<(), KvmError> {
         let region = self.flash.get_or_init(|| region);
-        self.map_to_read(FLASH_SLOT, base, region, from)
+        self.map_read_only(FLASH_SLOT, base, region, from)
     }
 
-    /// Has the guest find its screen's memory at `base`, or nowhere; and with `log` KVM note which pages it writes to.
+    /// Maps the framebuffer at `base`, or unmaps it if `None`. `log` enables dirty page logging.
     pub fn map_screen(&self, base: Option<u64>, region: &Arc<MmapRegion>, log: bool) -> Result<(), KvmError> {
         let region = self.screen.get_or_init(|| Arc::clone(region));
         let slot = |base, bytes| kvm_userspace_memory_region {
-            slot: SCREEN_SLOT,
+            slot: FRAMEBUFFER_SLOT,
             flags: if log { KVM_MEM_LOG_DIRTY_PAGES } else { 0 },
             guest_phys_addr: base,
             memory_size: bytes,
             userspace_addr: region.as_ptr() as u64,
         };
-        // SAFETY: the mapping holds nothing but the screen, and goes after the VM, which has a share in it.
-        let set = |slot| unsafe { self.fd.set_user_memory_region(slot) }.map_err(refused("map the screen"));
+        // SAFETY: the mapping holds only the framebuffer and outlives the VM, which keeps a reference to it.
+        let set = |slot| unsafe { self.fd.set_user_memory_region(slot) }.map_err(ioctl_failed("map the framebuffer"));
         match base {
             Some(base) => set(slot(base, region.size() as u64)),
-            // One that is not there cannot go.
+            // Removing a slot that does not exist fails; ignore that.
             None => set(slot(0, 0)).or(Ok(())),
         }
     }
 
-    /// The pages of the screen's memory that the guest has written to since it was asked for last.
+    /// Returns the bitmap of framebuffer pages written since the last call.
     pub fn take_screen_writes(&self, bytes: usize) -> Result<Vec<u64>, KvmError> {
-        self.fd.get_dirty_log(SCREEN_SLOT, bytes).map_err(refused("tell what the guest has drawn"))
+        self.fd.get_dirty_log(FRAMEBUFFER_SLOT, bytes).map_err(ioctl_failed("read the framebuffer's dirty log"))
     }
 
-    fn map_to_read(&self, slot: u32, base: u64, region: &MmapRegion, from: usize) -> Result<(), KvmError> {
+    fn map_read_only(&self, slot: u32, base: u64, region: &MmapRegion, from: usize) -> Result<(), KvmError> {
         for space in self.spaces {
             let slot = kvm_userspace_memory_region {
                 slot: slot | space,
@@ -185,13 +186,15 @@ impl KvmVm {
                 memory_size: (region.size() - from) as u64,
                 userspace_addr: region.as_ptr() as u64 + from as u64,
             };
-            // SAFETY: the mapping holds nothing but what the guest may read, and goes after the VM, which has a share in it.
-            unsafe { self.fd.set_user_memory_region(slot) }.map_err(refused("map the firmware"))?;
+            // SAFETY: the mapping holds only data that the guest may read, and outlives the VM, which keeps a reference
+            // to it.
+            unsafe { self.fd.set_user_memory_region(slot) }.map_err(ioctl_failed("map the firmware"))?;
         }
         Ok(())
     }
 
-    /// Has system management mode find this memory at `base`, and everybody as long as it `is_open`. A hole in RAM is there.
+    /// Maps SMRAM at `base`, which must be a hole in RAM. It is always visible in SMM, and outside SMM only while
+    /// `is_open`.
     pub fn map_smram(&self, base: u64, region: &Arc<MmapRegion>, is_open: bool) -> Result<(), KvmError> {
         let region = self.smram.get_or_init(|| Arc::clone(region));
         let slot = |space, bytes| kvm_userspace_memory_region {
@@ -201,43 +204,44 @@ impl KvmVm {
             memory_size: bytes,
             userspace_addr: region.as_ptr() as u64,
         };
-        // SAFETY: the mapping holds nothing but this memory of the guest, and goes after the VM, which has a share in it.
+        // SAFETY: the mapping holds only the guest's SMRAM and outlives the VM, which keeps a reference to it.
         let set = |slot| unsafe { self.fd.set_user_memory_region(slot) };
         let bytes = region.size() as u64;
-        set(slot(SMM_SPACE, bytes)).map_err(refused("map the memory of system management mode"))?;
+        set(slot(SMM_SPACE, bytes)).map_err(ioctl_failed("map SMRAM"))?;
         match set(slot(0, if is_open { bytes } else { 0 })) {
-            // One that is not there cannot go.
+            // Removing a slot that does not exist fails with EINVAL.
             Err(error) if !is_open && error.errno() == libc::EINVAL => Ok(()),
-            done => done.map_err(refused("open or close the memory of system management mode")),
+            done => done.map_err(ioctl_failed("open or close SMRAM")),
         }
     }
 
-    /// Gives back the pages of the firmware, which hardly anybody needs after the boot; one that is read is mapped again.
+    /// Releases the firmware's resident pages, which are rarely needed after boot. A later read faults them back in.
     pub fn let_go_of_rom(&self) {
         if let Some(rom) = self.rom.get() {
-            // SAFETY: the mapping is of a file, and only read, so that what is read later is what was read before. Pages that stay do no harm.
+            // SAFETY: the mapping is file-backed and read-only, so later reads return the same data. Pages that stay
+            // resident are harmless.
             let _ = unsafe { madvise(rom.as_ptr().cast(), rom.size(), Advice::LinuxDontNeed) };
         }
     }
 
-    /// Has KVM note which pages the guest writes to, or not. On only while the guest is copied: it takes the huge pages
-    /// away. `memory` is that of this guest. After an error it is on for some of it.
+    /// Enables or disables dirty page logging for `memory`, which must be this guest's. Enable it only during pre-copy,
+    /// because it splits huge page mappings. After an error it may be enabled for part of the memory.
     pub fn log_dirty_pages(&self, memory: &GuestMemory, on: bool) -> Result<(), KvmError> {
         match on {
-            true => self.map(memory, KVM_MEM_LOG_DIRTY_PAGES, "log what the guest writes to"),
-            false => self.map(memory, 0, "end the log of what the guest writes to"),
+            true => self.map(memory, KVM_MEM_LOG_DIRTY_PAGES, "enable dirty page logging"),
+            false => self.map(memory, 0, "disable dirty page logging"),
         }
     }
 
-    /// The pages of a region that the guest has written to since it was asked for last, one bit each; from now on they count as not written
-    /// to. Regions count from 0, in the order of their addresses.
+    /// Returns and clears the bitmap of a region's pages written since the last call. Regions are numbered from 0 in
+    /// address order.
     pub fn take_dirty_pages(&self, region: usize, bytes: u64) -> Result<Vec<u64>, KvmError> {
         let mut log = Vec::new();
         for (slot, part) in self.slots(region, bytes) {
-            let start = (part.start / PAGE_BYTES / WORD_PAGES) as usize;
+            let start = (part.start / PAGE_BYTES / PAGES_PER_WORD) as usize;
             for space in self.spaces {
                 let written = self.fd.get_dirty_log(slot | space, (part.end - part.start) as usize);
-                let written = written.map_err(refused("tell what the guest has written to"))?;
+                let written = written.map_err(ioctl_failed("read the dirty page log"))?;
                 log.resize(start + written.len(), 0);
                 log[start..].iter_mut().zip(written).for_each(|(pages, more)| *pages |= more);
             }
@@ -245,14 +249,14 @@ impl KvmVm {
         Ok(log)
     }
 
-    /// The slots of a region of RAM, with what each has of it.
+    /// The KVM slots of a RAM region, each with the byte range that it covers.
     fn slots(&self, region: usize, bytes: u64) -> Vec<(u32, Range<u64>)> {
         if region > 0 {
             return vec![(region as u32, 0..bytes)];
         }
         let starts = iter::once(0).chain(self.holes.iter().map(|hole| hole.end()));
         let ends = self.holes.iter().map(|hole| hole.base).chain([bytes]);
-        let slots = iter::once(0).chain(BEHIND_HOLE_SLOT..);
+        let slots = iter::once(0).chain(AFTER_HOLE_SLOT..);
         slots.zip(starts.zip(ends).map(|(start, end)| start..end)).collect()
     }
 
@@ -272,7 +276,7 @@ impl KvmVm {
                     userspace_addr: host as u64 + part.start,
                 };
                 // SAFETY: the mapping is guest RAM and nothing else; `Machine` keeps it until the VM and all vCPUs are gone.
-                unsafe { self.fd.set_user_memory_region(slot) }.map_err(refused(what))?;
+                unsafe { self.fd.set_user_memory_region(slot) }.map_err(ioctl_failed(what))?;
             }
         }
         Ok(())
@@ -282,21 +286,21 @@ impl KvmVm {
         &self.fd
     }
 
-    /// KVM's id of a vCPU is its APIC id.
+    /// Creates a vCPU whose KVM id is its APIC ID.
     pub fn create_vcpu(&self, apic_id: u32) -> Result<VcpuFd, KvmError> {
-        self.fd.create_vcpu(u64::from(apic_id)).map_err(refused("create a vCPU"))
+        self.fd.create_vcpu(u64::from(apic_id)).map_err(ioctl_failed("create a vCPU"))
     }
 
-    /// A line that is pulsed.
+    /// Creates an edge-triggered interrupt line.
     pub fn edge_line(self: &Arc<Self>, gsi: u32) -> io::Result<Arc<dyn IrqLine>> {
         let fd = EventFd::new(EFD_NONBLOCK)?;
         self.fd.register_irqfd(&fd, gsi).map_err(to_io)?;
         Ok(Arc::new(EdgeLine { fd }))
     }
 
-    /// A line that is held.
+    /// Creates a level-triggered interrupt line.
     pub fn level_line(self: &Arc<Self>, gsi: u32) -> Arc<dyn LevelLine> {
-        Arc::new(HeldLine { vm: Arc::clone(self), gsi })
+        Arc::new(KvmLevelLine { vm: Arc::clone(self), gsi })
     }
 }
 
@@ -315,19 +319,19 @@ impl IrqLine for EdgeLine {
     }
 }
 
-struct HeldLine {
+struct KvmLevelLine {
     vm: Arc<KvmVm>,
     gsi: u32,
 }
 
-impl LevelLine for HeldLine {
+impl LevelLine for KvmLevelLine {
     fn set(&self, asserted: bool) -> io::Result<()> {
         self.vm.fd.set_irq_line(self.gsi, asserted).map_err(to_io)
     }
 }
 
-/// A message with delivery mode NMI to all local APICs (Intel SDM 3A, 11.11): unlike KVM_NMI, which is a call on a vCPU, it waits for
-/// none of them to leave the guest.
+/// An MSI with delivery mode NMI to all local APICs (Intel SDM 3A, 11.11). Unlike the vCPU ioctl KVM_NMI, it does not
+/// wait for a vCPU to exit the guest.
 const NMI_TO_ALL: kvm_msi = kvm_msi {
     address_lo: LAPIC_BASE as u32 | 0xff << 12,
     address_hi: 0,
@@ -343,7 +347,7 @@ impl NmiSink for KvmVm {
     }
 }
 
-/// The same with delivery mode SMI.
+/// An MSI with delivery mode SMI to all local APICs.
 const SMI_TO_ALL: kvm_msi = kvm_msi { data: 0b010 << 8, ..NMI_TO_ALL };
 
 impl SmiSink for KvmVm {

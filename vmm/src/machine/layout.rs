@@ -1,20 +1,20 @@
-//! The memory map: where RAM is, and where it is not. Q35's, so that stock firmware fits; guests see these addresses, so they change only
-//! with a new machine type (docs/design/machine.md).
+//! The guest-physical memory map. It follows Q35, so that stock firmware works. The addresses are guest-visible and
+//! change only with a new machine type (docs/design/machine.md).
 //!
 //! ```text
 //! 0x0000_0000 .. 0x8000_0000  RAM below 4 GiB (at most 2 GiB)
-//! 0xb000_0000 .. 0xc000_0000  PCI configuration (ECAM, PCIEXBAR): QEMU's place, which stock OVMF programs too
+//! 0xb000_0000 .. 0xc000_0000  PCI configuration (ECAM, PCIEXBAR): QEMU's address, which stock OVMF also programs
 //! 0xc000_0000 .. 0xfec0_0000  PCI window below 4 GiB
 //! 0xfec0_0000                 I/O APIC            0xfee0_0000  local APICs
 //! 0xfeff_c000 .. 0xff00_0000  pages that KVM needs on Intel hosts (identity map, TSS)
-//! 0xff00_0000 .. 4 GiB        firmware, where there is one
-//! 4 GiB ..                    the rest of RAM, up to the most that the guest may ever have
+//! 0xff00_0000 .. 4 GiB        firmware, if any
+//! 4 GiB ..                    remaining RAM, up to the guest's maximum memory
 //! above, 32 GiB aligned       PCI window above 4 GiB
 //! ```
 //!
-//! Where there is firmware, it places what is on the PCI bus: anywhere between RAM and the I/O APIC, and anywhere above RAM. And RAM has a hole,
-//! 0xa_0000 .. 0xc_0000, in which the screen has its old memory. With system management mode there is another at its end below 4 GiB, for the memory of the mode;
-//! 1 MiB remains behind that, which is reserved.
+//! With firmware, the firmware assigns the PCI BARs, anywhere between RAM and the I/O APIC or above RAM. RAM then has a
+//! hole at 0xa_0000 .. 0xc_0000 for legacy VGA memory. With system management mode (SMM) a second hole near the end of
+//! RAM below 4 GiB holds SMRAM, followed by 1 MiB of reserved memory.
 
 use vmm_control::MachineType;
 
@@ -22,22 +22,22 @@ use crate::cpu::model::MIN_ADDRESS_BITS;
 use crate::devices::vga::OLD_MEMORY;
 use crate::pci::smram::TSEG_BYTES;
 
-/// 1 KiB below the legacy hole holds what a BIOS would keep there.
+/// The last 1 KiB below the legacy hole is reserved for BIOS data.
 pub const LOW_RAM_END: u64 = 0x9_fc00;
 /// ACPI and SMBIOS tables live where a BIOS puts them.
 pub const TABLES_START: u64 = 0xe_0000;
-/// The page that holds the generation of the VM, and nothing else: reserved in the memory map, as the tables around it.
+/// The page dedicated to the VM generation ID. It is reserved in the memory map, like the surrounding tables.
 pub const VM_GENERATION_ID: u64 = 0xe_f000;
 pub const SMBIOS_START: u64 = 0xf_0000;
 pub const HIGH_MEMORY_START: u64 = 0x10_0000;
-/// Devices see the RAM behind it. Nobody else does, so that it stays empty.
+/// The legacy VGA window. Only device DMA reaches the RAM behind it, so that RAM stays empty.
 pub const VGA_HOLE: Window = Window { base: OLD_MEMORY.0, size: OLD_MEMORY.1 };
 /// A constant, 1 GiB aligned split: huge pages fit, and the 32-bit map does not depend on the guest's size.
 pub const RAM_BELOW_4G_MAX: u64 = 0x8000_0000;
 
 pub const ECAM_BASE: u64 = 0xb000_0000;
 pub const ECAM_BUSES: u16 = 256;
-/// 1 MiB a bus.
+/// 1 MiB per bus.
 pub const ECAM_SIZE: u64 = (ECAM_BUSES as u64) << 20;
 pub const MMIO32_BASE: u64 = 0xc000_0000;
 pub const MMIO32_SIZE: u64 = IOAPIC_BASE - MMIO32_BASE;
@@ -47,19 +47,19 @@ pub const KVM_IDENTITY_MAP: u64 = 0xfeff_c000;
 pub const KVM_TSS: u64 = 0xfeff_d000;
 pub const KVM_PAGES_END: u64 = 0xff00_0000;
 pub const FOUR_GIB: u64 = 1 << 32;
-/// UEFI firmware with its variables, which lie below it.
+/// Size of the UEFI firmware and the variable store below it.
 pub const UEFI_BYTES: u64 = 4 << 20;
 const PAGE: u64 = 4096;
-/// Holds the generation of the VM.
-const BEHIND_TSEG: u64 = 1 << 20;
+/// The reserved area after TSEG, which holds the VM generation ID.
+const RESERVED_AFTER_TSEG: u64 = 1 << 20;
 /// Alignment and size of the window above 4 GiB.
 pub const MMIO64_ALIGN: u64 = 32 << 30;
 pub const MMIO64_SIZE: u64 = 32 << 30;
 
-// Ports. 0x60/0x64, 0x70/0x71 and 0xcf8..0xcff are where a PC has them.
+// I/O ports. 0x60/0x64, 0x70/0x71 and 0xcf8..0xcff have their standard PC use.
 pub const PORT_COM1: u16 = 0x3f8;
 pub const PORT_DEBUG: u16 = 0x402;
-/// pvpanic's place in QEMU's machines.
+/// The pvpanic port, as in QEMU.
 pub const PORT_PVPANIC: u16 = 0x505;
 pub const PORT_FW_CFG: u16 = 0x510;
 pub const PORT_BOOT_TIMER: u16 = 0x5f0;
@@ -72,7 +72,7 @@ pub const GSI_COM1: u32 = 4;
 pub const GSI_CLOCK: u32 = 8;
 pub const GSI_SCI: u32 = 9;
 pub const GSI_MOUSE: u32 = 12;
-/// The in-kernel I/O APIC has 24 pins; message-signalled interrupts take the numbers after them.
+/// The in-kernel I/O APIC has 24 pins; MSIs use the GSIs after them.
 pub const IOAPIC_PINS: u32 = 24;
 
 /// An address range.
@@ -88,7 +88,7 @@ impl Window {
     }
 }
 
-/// Whether a range of the map is the guest's to use.
+/// Whether a range of the map is usable RAM.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RangeKind {
     Ram,
@@ -96,7 +96,7 @@ pub enum RangeKind {
 }
 
 impl RangeKind {
-    /// Its number in the memory map of a BIOS (E820).
+    /// The E820 type number.
     pub fn e820(self) -> u32 {
         match self {
             Self::Ram => 1,
@@ -115,7 +115,7 @@ pub struct Layout {
 }
 
 impl Layout {
-    /// Of `q-direct-1`, for a guest of this much RAM that may grow to the second figure. Both were checked by `VmmConfig::check`.
+    /// The `q-direct-1` layout for the given current and maximum RAM, both validated by `VmmConfig::check`.
     pub fn new(memory_bytes: u64, max_memory_bytes: u64) -> Self {
         Self::of(MachineType::QDirect1, memory_bytes, max_memory_bytes)
     }
@@ -124,18 +124,18 @@ impl Layout {
         Self { machine, memory_bytes, max_memory_bytes: max_memory_bytes.max(memory_bytes), has_smm: false }
     }
 
-    /// With memory for system management mode, or without. `VmmConfig::check` sees to it that there is room.
+    /// Enables or disables SMRAM. `VmmConfig::check` ensures that there is enough memory.
     pub fn with_smm(self, has_smm: bool) -> Self {
         Self { has_smm, ..self }
     }
 
-    /// The memory of system management mode. Firmware counts with it at the end of what it is told as RAM below 4 GiB, and with whole MiB.
+    /// The SMRAM range. Firmware expects it at the end of the reported RAM below 4 GiB, on a MiB boundary.
     pub fn tseg(&self) -> Option<Window> {
-        let end = self.low_ram_end() - BEHIND_TSEG;
+        let end = self.low_ram_end() - RESERVED_AFTER_TSEG;
         self.has_smm.then(|| Window { base: end - TSEG_BYTES, size: TSEG_BYTES })
     }
 
-    /// Where the guest does not find the RAM below 4 GiB that devices see, in order.
+    /// Ranges of RAM below 4 GiB that devices can reach but vCPUs cannot, sorted by address.
     pub fn holes(&self) -> Vec<Window> {
         Some(VGA_HOLE).filter(|_| self.machine.has_firmware()).into_iter().chain(self.tseg()).collect()
     }
@@ -155,19 +155,19 @@ impl Layout {
         self.memory_bytes.min(RAM_BELOW_4G_MAX)
     }
 
-    /// The page that holds the generation of the VM, and nothing else. Firmware has the memory below 1 MiB for itself, so there it is the last
-    /// below 4 GiB.
+    /// Address of the page dedicated to the VM generation ID. Firmware owns the memory below 1 MiB, so with firmware it
+    /// is the last RAM page below 4 GiB.
     pub fn generation(&self) -> u64 {
         if self.machine.has_firmware() { self.low_ram_end() - PAGE } else { VM_GENERATION_ID }
     }
 
-    /// Where devices on the PCI bus may be, below 4 GiB and above.
+    /// The PCI MMIO windows below and above 4 GiB.
     pub fn pci(&self) -> [Window; 2] {
         if !self.machine.has_firmware() {
             return [self.mmio32(), self.mmio64()];
         }
         let above = FOUR_GIB + self.max_memory_bytes.saturating_sub(RAM_BELOW_4G_MAX);
-        // UEFI places devices at the end of what the processor can reach.
+        // UEFI places devices at the top of the physical address space.
         let end = 1 << self.address_bits().max(MIN_ADDRESS_BITS);
         [
             Window { base: RAM_BELOW_4G_MAX, size: IOAPIC_BASE - RAM_BELOW_4G_MAX },
@@ -179,24 +179,24 @@ impl Layout {
         Window { base: MMIO32_BASE, size: MMIO32_SIZE }
     }
 
-    /// Follows the most memory that the guest may have, and never the host's number of physical bits: the
-    /// same guest has the same map on every host.
+    /// The 64-bit PCI window. It depends on the guest's maximum memory, never on the host's address width, so a guest
+    /// has the same map on every host.
     pub fn mmio64(&self) -> Window {
         let high = self.max_memory_bytes.saturating_sub(RAM_BELOW_4G_MAX);
         Window { base: (FOUR_GIB + high).next_multiple_of(MMIO64_ALIGN), size: MMIO64_SIZE }
     }
 
-    /// Bits of the highest address.
+    /// The physical address width that the map needs.
     pub fn address_bits(&self) -> u32 {
         (self.mmio64().end() - 1).ilog2() + 1
     }
 
-    /// What the guest's kernel or firmware is told (E820 or PVH), in order.
+    /// The memory map passed to the guest's kernel or firmware (E820 or PVH), sorted by address.
     pub fn memory_map(&self) -> Vec<(Window, RangeKind)> {
         let range = |base, end| Window { base, size: end - base };
         let high = self.ram().into_iter().skip(1).map(|w| (w, RangeKind::Ram));
         if self.machine.has_firmware() {
-            // The rest is the firmware's to say.
+            // The firmware adds the remaining entries.
             let end = self.tseg().map_or(self.generation(), Window::end);
             let low = [
                 (range(0, end), RangeKind::Ram),
@@ -235,17 +235,17 @@ mod tests {
     }
 
     #[test]
-    fn the_generation_has_a_reserved_page_of_its_own() {
+    fn generation_id_page_is_reserved() {
         let page = Window { base: VM_GENERATION_ID, size: 4096 };
         assert!(page.base.is_multiple_of(4096) && page.end() <= SMBIOS_START);
         for (range, kind) in Layout::new(GIB, GIB).memory_map() {
-            let apart = range.end() <= page.base || range.base >= page.end();
-            assert!(apart || (kind == RangeKind::Reserved && range.base <= page.base && range.end() >= page.end()));
+            let disjoint = range.end() <= page.base || range.base >= page.end();
+            assert!(disjoint || (kind == RangeKind::Reserved && range.base <= page.base && range.end() >= page.end()));
         }
     }
 
     #[test]
-    fn firmware_has_all_memory_but_the_page_of_the_generation() {
+    fn firmware_gets_all_ram_except_the_generation_id_page() {
         for memory in [64 << 20, 5 * GIB] {
             let layout = Layout::of(MachineType::QBios1, memory, 8 * GIB);
             let map = layout.memory_map();
@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn system_management_mode_has_the_end_of_what_firmware_takes_for_ram() {
+    fn tseg_is_at_the_end_of_reported_low_ram() {
         for memory in [64 << 20, 5 * GIB] {
             let layout = Layout::of(MachineType::QUefi1, memory, memory).with_smm(true);
             let (tseg, map) = (layout.tseg().unwrap(), layout.memory_map());
@@ -272,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn the_high_window_follows_what_memory_may_become() {
+    fn high_window_depends_on_max_memory() {
         let now = Layout::new(GIB, 64 * GIB);
         let later = Layout::new(64 * GIB, 64 * GIB);
         assert_eq!(now.mmio64(), later.mmio64());
@@ -292,9 +292,9 @@ mod tests {
             for pair in ranges.windows(2) {
                 prop_assert!(pair[0].end() <= pair[1].base, "{pair:x?}");
             }
-            let told: u64 = layout.memory_map().iter().filter(|(_, k)| *k == RangeKind::Ram).map(|(w, _)| w.size).sum();
+            let reported: u64 = layout.memory_map().iter().filter(|(_, k)| *k == RangeKind::Ram).map(|(w, _)| w.size).sum();
             let hole = HIGH_MEMORY_START - LOW_RAM_END;
-            prop_assert_eq!(told, memory * granule - hole);
+            prop_assert_eq!(reported, memory * granule - hole);
         }
     }
 }

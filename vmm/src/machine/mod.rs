@@ -1,9 +1,10 @@
-//! One machine: RAM, KVM's part, buses and devices, vCPUs. Built from the configuration, run until the guest ends or resets, and
-//! taken down whole. A reset builds a new one in the same process: nothing of the old state can be forgotten.
+//! One machine instance: RAM, the KVM VM, buses, devices and vCPUs. It is built from the configuration, runs until the
+//! guest powers off or resets, and is torn down completely. A reset builds a new one in the same process, so no old
+//! state can leak into it.
 //!
-//! [`layout`] is the memory map, [`kvm`] and [`msi`] the kernel's side, [`build`] puts everything together, [`fixed`] the functions that
-//! every guest has, [`cdroms`] the drives of those that have some, [`smm`] what Secure Boot needs. Disks and network cards come and go while it runs: [`inventory`] says what there is, [`device_manager`] opens and
-//! closes it.
+//! [`layout`] is the memory map, [`kvm`] and [`msi`] wrap the kernel interfaces, and [`build`] assembles the machine.
+//! [`fixed`] has the PCI functions of every guest, [`cdroms`] the CD-ROM drives, and [`smm`] the support for Secure
+//! Boot. Disks and NICs are hot-pluggable: [`inventory`] tracks them, and [`device_manager`] opens and closes them.
 
 pub mod build;
 pub mod cdroms;
@@ -50,26 +51,26 @@ use crate::sync::locked;
 pub use build::{Beginning, Context, MachineError, build};
 pub use fixed::FixedHandles;
 
-/// How long the disks may take to end their I/O when a machine is taken down.
-const DRAIN: Duration = Duration::from_secs(5);
-/// More than can wait: each vCPU reports once, and further requests change nothing.
-const INBOX: usize = 64;
+/// Timeout for draining disk I/O when a machine is torn down.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
+/// Capacity of the queue of endings. It suffices because each vCPU reports once and further requests change nothing.
+const ENDING_QUEUE_LEN: usize = 64;
 
-/// Why a machine ends. Whoever says it first decides.
+/// The reason why a machine stops. The first one reported wins.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Ending {
     Reset,
     GuestPoweredOff,
-    /// From outside: the control socket or a signal.
+    /// Requested externally, over the control socket or by a signal.
     PoweredOff,
-    /// By its configuration, because it panicked.
+    /// The configured action for a guest panic.
     GuestPanicked,
-    /// By its configuration, because its watchdog ran out.
+    /// The configured action for an expired watchdog.
     WatchdogExpired,
     Fault(String),
 }
 
-/// The way to the owner of the machine, from vCPUs, devices and the control thread. Never waits.
+/// The channel through which vCPUs, devices and the control thread request the end of the machine. Never blocks.
 pub struct Endings {
     sender: SyncSender<Ending>,
     gate: Arc<RunGate>,
@@ -77,14 +78,14 @@ pub struct Endings {
 
 impl Endings {
     pub fn new(gate: Arc<RunGate>) -> (Arc<Self>, EndingsReceiver) {
-        let (sender, receiver) = sync_channel(INBOX);
+        let (sender, receiver) = sync_channel(ENDING_QUEUE_LEN);
         (Arc::new(Self { sender, gate }), EndingsReceiver(receiver))
     }
 
-    /// Stops the vCPUs before their next instruction, and tells the owner.
+    /// Stops the vCPUs before their next instruction and notifies the owner.
     pub fn post(&self, ending: Ending) {
         self.gate.shut(Stop::End);
-        // When the inbox is full the machine ends for one of those reasons already.
+        // If the queue is full, the machine is already stopping.
         let _ = self.sender.try_send(ending);
     }
 }
@@ -108,7 +109,7 @@ impl VcpuEvents for Endings {
     }
 }
 
-/// The owner's end.
+/// The receiving end, held by the machine's owner.
 pub struct EndingsReceiver(Receiver<Ending>);
 
 impl EndingsReceiver {
@@ -116,7 +117,7 @@ impl EndingsReceiver {
         self.0.recv()
     }
 
-    /// Forgets what concerned the last machine. An order to power off is kept: it was for the guest, not for one of its lives.
+    /// Discards the endings of the previous machine. Returns a pending power-off request, which applies across resets.
     pub fn drain(&self) -> Option<Ending> {
         let mut kept = None;
         while let Ok(ending) = self.0.try_recv() {
@@ -128,16 +129,16 @@ impl EndingsReceiver {
     }
 }
 
-/// A machine that was built. Its vCPUs run after [`start`](Self::start).
+/// A fully built machine. Its vCPUs run after [`start`](Self::start).
 pub struct Machine {
-    /// Memory, KVM's part and the devices. Who saves the guest has them too.
+    /// Memory, the KVM VM and the devices, shared with save sessions.
     parts: Arc<Parts>,
     vcpus: Vec<Vcpu>,
     threads: Vec<JoinHandle<()>>,
     saves: Arc<Saves>,
     fixed: FixedHandles,
     nmi: Arc<dyn NmiSink>,
-    /// Of a machine with firmware, for its viewers.
+    /// The graphical console, used if the machine boots firmware.
     screen: Arc<Screen>,
 }
 
@@ -150,22 +151,22 @@ impl Machine {
         Arc::clone(&self.parts.legacy.serial)
     }
 
-    /// The functions that every guest has.
+    /// Handles to the fixed PCI functions.
     pub fn fixed(&self) -> FixedHandles {
         self.fixed.clone()
     }
 
-    /// What the guest's kernel has reported of its end; of one from elsewhere, where it was.
+    /// The panic that the guest kernel has reported, including one reported before a migration.
     pub fn panic(&self) -> Option<PanicKind> {
         locked(&self.parts.legacy.pvpanic).reported()
     }
 
-    /// The way to interrupt all vCPUs.
+    /// Injects an NMI into all vCPUs.
     pub fn nmi(&self) -> Arc<dyn NmiSink> {
         Arc::clone(&self.nmi)
     }
 
-    /// Host address ranges of the guest's memory, its screen's and its firmware's too.
+    /// Host address ranges of the guest's memory, including the framebuffer and SMRAM.
     pub fn ram_in_host(&self) -> Vec<(u64, u64)> {
         let memory = &self.parts.memory;
         let screen = self.parts.graphics.as_ref().map(|graphics| graphics.memory());
@@ -177,17 +178,17 @@ impl Machine {
         ram.chain(screen).chain(smram).collect()
     }
 
-    /// For who saves the guest.
+    /// The components that a save needs.
     pub fn parts(&self) -> Arc<Parts> {
         Arc::clone(&self.parts)
     }
 
-    /// Takes the states of a guest from elsewhere over. Its memory is in its place.
+    /// Restores the vCPU and device state of an incoming guest, whose memory must already be loaded.
     pub fn restore(&mut self, payloads: Payloads) -> Result<Vec<CpuId>, PartsError> {
         self.parts.restore(&mut self.vcpus, payloads)
     }
 
-    /// Opens the disks that were built closed.
+    /// Opens the disks of an incoming guest, which are created closed.
     pub fn open_disks(&self) -> Result<(), QuiesceError> {
         self.parts.devices.open_disks()
     }
@@ -203,7 +204,7 @@ impl Machine {
             let thread = Role::Vcpu
                 .spawn(&index.to_string(), move || {
                     vcpu.run(|| {
-                        // The receiver lives until all have said so.
+                        // The receiver lives until all threads have reported.
                         let _ = ready.send(());
                     });
                 })
@@ -219,34 +220,34 @@ impl Machine {
         Ok(())
     }
 
-    /// Stops the vCPUs and ends all I/O. True when nothing of this machine is in the kernel any more; false when its storage does not
-    /// answer. The guest's memory stays until the last request has ended.
+    /// Stops the vCPUs and drains all I/O. Returns true if no request is left in the kernel, and false if storage does
+    /// not respond. The guest's memory stays mapped until the last request completes.
     pub fn stop(&mut self) -> bool {
         self.parts.shared.gate.shut(Stop::End);
-        // Who saves this machine lets go of it first: it asks the vCPUs and the disks.
+        // Abort any save first, because it uses the vCPUs and the disks.
         self.saves.give_up();
         self.screen.show(None);
         self.parts.devices.detach();
         for thread in self.threads.drain(..) {
             if thread.join().is_err() {
-                tracing::error!("a vCPU thread ended by a panic");
+                tracing::error!("a vCPU thread panicked");
             }
         }
         if let Some(variables) = &self.parts.variables {
-            variables.flush(Instant::now() + DRAIN);
+            variables.flush(Instant::now() + DRAIN_TIMEOUT);
         }
         self.parts.disk_gate.close();
         self.fixed.stop();
         for nic in self.parts.devices.nics() {
             if let Err(error) = nic.stop() {
-                tracing::error!(nic = nic.name(), %error, "the guest has ended, its network card has not");
+                tracing::error!(nic = nic.name(), %error, "cannot stop a NIC during machine teardown");
             }
         }
-        let until = Instant::now() + DRAIN;
+        let until = Instant::now() + DRAIN_TIMEOUT;
         let mut drained = true;
         for disk in self.parts.devices.storage() {
             if let Err(error) = disk.cancel_and_drain(until) {
-                tracing::error!(%error, "the guest has ended, its I/O has not");
+                tracing::error!(%error, "cannot drain disk I/O during machine teardown");
                 drained = false;
             }
         }

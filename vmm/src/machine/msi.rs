@@ -1,7 +1,7 @@
-//! Message-signalled interrupts on KVM: each vector is an irqfd with a route of its own in KVM's one routing table.
+//! Message-signaled interrupts (MSI) on KVM. Each vector is an irqfd with one route in the VM's GSI routing table.
 //!
-//! Delivery never touches the table: a write to the irqfd is enough, from any thread. Only a guest that changes its MSI-X table does,
-//! and then the whole table is handed to KVM again, which is how `KVM_SET_GSI_ROUTING` works.
+//! Delivery is a write to the irqfd from any thread and never touches the table. Only a change of the guest's MSI-X
+//! table does, and `KVM_SET_GSI_ROUTING` then requires passing the whole table again.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -18,7 +18,7 @@ use super::layout::IOAPIC_PINS;
 use crate::interrupt::{InterruptError, MsiSink, MsiVectors};
 use crate::sync::locked;
 
-/// More than the devices of one guest ask for, and below KVM's 4096 routes.
+/// More than the devices of one guest need, and below KVM's limit of 4096 routes.
 const MAX_VECTORS: u32 = 2048;
 
 /// The interrupt routing of one guest.
@@ -31,7 +31,7 @@ struct Shared {
     table: Mutex<Table>,
 }
 
-/// Numbers in use, and where each leads once the guest has said so.
+/// The allocated GSIs, each with its message once the guest has configured it.
 #[derive(Default)]
 struct Table {
     routes: BTreeMap<u32, Option<Message>>,
@@ -44,7 +44,7 @@ struct Message {
 }
 
 impl KvmMsi {
-    /// Sets the routes of the legacy lines, which stay.
+    /// Installs the permanent routes of the legacy interrupt lines.
     pub fn new(vm: Arc<KvmVm>) -> Result<Arc<Self>, InterruptError> {
         let shared = Arc::new(Shared { vm, table: Mutex::default() });
         shared.apply(&shared.table())?;
@@ -83,7 +83,7 @@ fn msi_route(gsi: u32, message: Message) -> kvm_irq_routing_entry {
     entry
 }
 
-/// The wiring of a PC: two PICs in cascade, and an I/O APIC whose pin 2 has the timer (as the MADT says).
+/// Standard PC routing: two cascaded PICs, and an I/O APIC with the timer on pin 2, as declared in the MADT.
 fn legacy_routes() -> Vec<kvm_irq_routing_entry> {
     let mut routes = Vec::new();
     for gsi in (0..16).filter(|gsi| *gsi != 2) {
@@ -111,18 +111,18 @@ impl MsiSink for KvmMsi {
                 limit: MAX_VECTORS as usize,
             });
         }
-        let mut made = Vec::with_capacity(free.len());
+        let mut allocated = Vec::with_capacity(free.len());
         for gsi in free {
-            made.push(Vector {
+            allocated.push(Vector {
                 gsi,
                 fd: EventFd::new(EFD_NONBLOCK).map_err(InterruptError::EventFd)?,
                 connected: Mutex::new(false),
             });
         }
-        for vector in &made {
+        for vector in &allocated {
             table.routes.insert(vector.gsi, None);
         }
-        Ok(Arc::new(KvmVectors { shared: Arc::clone(&self.shared), vectors: made }))
+        Ok(Arc::new(KvmVectors { shared: Arc::clone(&self.shared), vectors: allocated }))
     }
 }
 
@@ -166,7 +166,7 @@ impl MsiVectors for KvmVectors {
             if before != Some(message)
                 && let Err(error) = self.shared.apply(&table)
             {
-                // The guest may have written an address that is none: the others keep their routes.
+                // The guest may have written an invalid address. Roll back so that the other routes keep working.
                 table.routes.insert(vector.gsi, before.flatten());
                 return Err(error);
             }
@@ -198,7 +198,7 @@ impl Drop for KvmVectors {
         for vector in &self.vectors {
             let connected = *locked(&vector.connected);
             if connected && let Err(error) = vm.unregister_irqfd(&vector.fd, vector.gsi) {
-                tracing::warn!(gsi = vector.gsi, %error, "cannot disconnect an interrupt");
+                tracing::warn!(gsi = vector.gsi, %error, "cannot unregister an irqfd");
             }
         }
         let mut table = self.shared.table();
@@ -206,7 +206,7 @@ impl Drop for KvmVectors {
             table.routes.remove(&vector.gsi);
         }
         if let Err(error) = self.shared.apply(&table) {
-            tracing::warn!(%error, "cannot give interrupt routes back");
+            tracing::warn!(%error, "cannot release interrupt routes");
         }
     }
 }

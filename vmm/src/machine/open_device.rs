@@ -1,7 +1,7 @@
-//! A device between the host that has its storage or tap and the guest that has its slot.
+//! Opens a hot-pluggable device and links its host backend (files or tap) to its guest slot.
 //!
-//! All that the [`device_manager`](super::device_manager) needs to know of a kind of device is here: a new kind is a variant of [`Handle`],
-//! one of [`Backend`] if it needs another thing of its host, and a line in each function.
+//! All code that the [`device_manager`](super::device_manager) needs per device kind is here. A new kind adds a variant
+//! of [`Handle`], a variant of [`Backend`] if it needs a new host resource, and an arm in each function.
 
 use std::collections::BTreeMap;
 use std::os::fd::OwnedFd;
@@ -28,11 +28,11 @@ use crate::saved::header::{DeviceShape, DiskShape, NicShape};
 use crate::virtio::pci::TransportError;
 use crate::virtio::{Place, VirtioDevice, VirtioPci};
 
-/// One attempt to drain a disk that leaves, and the pause before the next one.
-const DRAIN: Duration = Duration::from_secs(5);
-const NEXT_DRAIN: Duration = Duration::from_millis(200);
+/// Timeout of one attempt to drain an unplugged disk, and the delay before the next attempt.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
+const DRAIN_RETRY_DELAY: Duration = Duration::from_millis(200);
 
-/// Why a device did not come.
+/// The reason why a device could not be opened or connected.
 #[derive(Debug, thiserror::Error)]
 pub enum PlugError {
     #[error(transparent)]
@@ -47,23 +47,23 @@ pub enum PlugError {
     Pci(#[from] PciError),
 }
 
-/// A disk's device, and the handle of those who stop and count it.
+/// A disk's virtio device, and the handle for stopping it and reading its metrics.
 pub type OpenDisk = (Arc<dyn VirtioDevice>, Arc<BlockHandle>);
-/// Opens a disk, or only looks at it, for a guest that comes from elsewhere. May wait for storage for any time.
+/// Opens a disk or, for an incoming guest, only inspects it. May block on storage indefinitely.
 pub type DiskOpener = Box<dyn Fn(&DiskConfig, Arc<DiskFiles>, Beginning) -> Result<OpenDisk, BlockError> + Send + Sync>;
 
-/// The open files of disks, by their ids.
+/// Open disk files, by disk id.
 pub type OpenFiles = BTreeMap<String, Vec<OwnedFd>>;
 
-/// What a device has of its host. The next machine gets it too.
+/// A device's host resources, which are reused by the next machine after a reset.
 pub(super) enum Backend {
     Files(Arc<DiskFiles>),
     Tap(Arc<KernelTap>),
-    /// A tap that was handed over a moment ago.
+    /// A newly received tap descriptor.
     NewTap(OwnedFd),
 }
 
-/// Whatever has files that hostd hands over: disks, and what UEFI firmware keeps.
+/// Anything whose files hostd passes to the VMM: disks and the UEFI variable store.
 pub trait Storage: Quiesce {
     fn name(&self) -> &str;
     fn files(&self) -> &DiskFiles;
@@ -84,16 +84,16 @@ pub struct Host {
     pub gate: Arc<RunGate>,
     pub lease: Arc<Lease>,
     pub disks: DiskOpener,
-    /// It has no slot, and neither comes nor goes.
+    /// The UEFI variable store, which has no slot and is not hot-pluggable.
     pub variables: Option<Arc<Variables>>,
-    /// Disks whose files nobody handed over are opened by their paths.
+    /// Whether a disk without passed descriptors is opened by path.
     pub opens_paths: bool,
-    /// Tells hostd. Must not wait.
+    /// Sends a notice to hostd. Must not block.
     pub notify: Arc<dyn Fn(Notice) + Send + Sync>,
 }
 
 impl Host {
-    /// Opens disks whose requests pass `gate` and whose errors are told to `faults`.
+    /// Returns an opener for disks whose requests pass `gate` and whose errors are reported to `faults`.
     pub fn disk_opener(gate: Arc<DiskGate>, faults: Arc<dyn DiskFaults>) -> DiskOpener {
         Box::new(move |disk, files, beginning| {
             let (gate, faults) = (Arc::clone(&gate), Arc::clone(&faults));
@@ -105,7 +105,7 @@ impl Host {
         })
     }
 
-    /// The files of a disk of the guest's, with what was handed over for it, if anything was.
+    /// Builds a disk's file set from the passed descriptors, if any.
     pub fn disk_files(&self, disk: &DiskConfig, handed: Vec<OwnedFd>) -> Result<Arc<DiskFiles>, FilesRefusal> {
         if handed.is_empty() && self.opens_paths {
             return Ok(DiskFiles::by_path());
@@ -113,13 +113,13 @@ impl Host {
         DiskFiles::handed(disk, handed, Self::ask_for_files(&self.notify))
     }
 
-    /// Tells hostd that a disk wants its files.
+    /// Returns a callback that notifies hostd when a disk needs its files.
     pub fn ask_for_files(notify: &Arc<dyn Fn(Notice) + Send + Sync>) -> OnWant {
         let notify = Arc::clone(notify);
         Arc::new(move |disk| notify(Notice::FilesWanted { disk: disk.to_owned() }))
     }
 
-    /// For a device of the configuration: its part of what the process was started with.
+    /// Takes a configured device's backend from the resources that the process was started with.
     pub(super) fn backend(
         &self,
         device: &DeviceConfig,
@@ -164,34 +164,34 @@ impl Host {
 
     fn open_nic(&self, nic: &NicConfig, tap: Arc<KernelTap>) -> Result<OpenDevice, PlugError> {
         let config = NetConfig { name: nic.id.clone(), mac: nic.mac, mtu: nic.mtu };
-        tracing::info!(nic = %nic.id, mac = %nic.mac, mtu = nic.mtu, tap = tap.interface(), "network card connected");
+        tracing::info!(nic = %nic.id, mac = %nic.mac, mtu = nic.mtu, tap = tap.interface(), "NIC connected");
         let (device, handle) = Net::open(config, Box::new(tap.try_clone()?), Arc::clone(&self.gate))?;
         Ok(OpenDevice { device, handle: Handle::Nic { nic: handle, mac: nic.mac, tap } })
     }
 }
 
-/// What a device is connected to.
+/// The machine resources that a device is connected to.
 #[derive(Clone)]
 pub struct Connections {
     pub memory: GuestMemory,
     pub msi: Arc<dyn MsiSink>,
     pub io_events: Arc<dyn IoEvents>,
-    /// Of a guest whose drivers may be older than virtio 1.0.
+    /// INTx lines, if the guest's drivers may predate virtio 1.0.
     pub lines: Option<Arc<Lines>>,
 }
 
 impl Connections {
-    /// Makes a device a function for a slot.
+    /// Wraps a device as a PCI function for a slot.
     pub fn connect(&self, slot: u8, device: Arc<dyn VirtioDevice>) -> Result<Arc<VirtioPci>, TransportError> {
-        self.put(false, FIRST_SLOT_DEVICE.saturating_add(slot), device)
+        self.create_function(false, FIRST_SLOT_DEVICE.saturating_add(slot), device)
     }
 
-    /// Makes a device a function of bus 0, with this number there.
+    /// Wraps a device as an integrated PCI function with this device number on bus 0.
     pub fn integrate(&self, number: u8, device: Arc<dyn VirtioDevice>) -> Result<Arc<VirtioPci>, TransportError> {
-        self.put(true, number, device)
+        self.create_function(true, number, device)
     }
 
-    fn put(
+    fn create_function(
         &self,
         is_integrated: bool,
         number: u8,
@@ -208,7 +208,7 @@ pub(super) struct OpenDevice {
     pub(super) handle: Handle,
 }
 
-/// A device from the outside.
+/// The management handle of a device.
 #[derive(Clone)]
 pub(super) enum Handle {
     Disk {
@@ -245,15 +245,15 @@ impl Handle {
         }
     }
 
-    /// The tap of a network card, with the card's address.
-    pub(super) fn cable(&self) -> Option<(MacAddr, Arc<KernelTap>)> {
+    /// A NIC's MAC address and tap.
+    pub(super) fn mac_and_tap(&self) -> Option<(MacAddr, Arc<KernelTap>)> {
         match self {
             Self::Nic { mac, tap, .. } => Some((*mac, Arc::clone(tap))),
             Self::Disk { .. } => None,
         }
     }
 
-    /// Storage that other hosts can open too: the lease guards it.
+    /// Returns the disk if other hosts can also open it, so that the lease must guard it.
     pub(super) fn guarded(&self) -> Option<Arc<dyn Quiesce>> {
         match self {
             Self::Disk { disk, shared: true } => Some(Arc::clone(disk) as Arc<dyn Quiesce>),
@@ -261,7 +261,7 @@ impl Handle {
         }
     }
 
-    /// What the guest sees of it.
+    /// The guest-visible properties of the device.
     pub(super) fn shape(&self, config: DeviceConfig) -> Option<DeviceShape> {
         match (self, config) {
             (Self::Disk { disk, .. }, DeviceConfig::Disk(config)) => Some(DeviceShape::Disk(DiskShape {
@@ -277,12 +277,12 @@ impl Handle {
         }
     }
 
-    /// One attempt to make the device let go of everything. False when its storage does not answer.
-    fn end(&self) -> bool {
+    /// Tries once to release all of the device's resources. Returns false if its storage does not respond.
+    fn try_close(&self) -> bool {
         match self {
             Self::Disk { disk, .. } => {
-                if let Err(error) = disk.cancel_and_drain(Instant::now() + DRAIN) {
-                    tracing::debug!(%error, "a disk that was unplugged is not drained yet");
+                if let Err(error) = disk.cancel_and_drain(Instant::now() + DRAIN_TIMEOUT) {
+                    tracing::debug!(%error, "unplugged disk is not drained yet");
                     return false;
                 }
                 disk.close();
@@ -291,7 +291,7 @@ impl Handle {
             Self::Nic { nic, .. } => match nic.stop() {
                 Ok(()) => true,
                 Err(error) => {
-                    tracing::debug!(nic = nic.name(), %error, "a network card that was unplugged has not ended yet");
+                    tracing::debug!(nic = nic.name(), %error, "unplugged NIC has not stopped yet");
                     false
                 }
             },
@@ -299,13 +299,13 @@ impl Handle {
     }
 }
 
-/// Until nothing of a device is open, or nobody waits for it any more. Storage that hangs holds its own thread here.
-pub(super) fn end_at_last(handle: &Handle, is_awaited: impl Fn() -> bool) {
+/// Retries until the device is closed or `is_awaited` returns false. Hung storage blocks only the calling thread.
+pub(super) fn close_with_retry(handle: &Handle, is_awaited: impl Fn() -> bool) {
     let mut first = true;
-    while is_awaited() && !handle.end() {
+    while is_awaited() && !handle.try_close() {
         if std::mem::take(&mut first) {
-            tracing::warn!("a device was unplugged, and its storage does not answer");
+            tracing::warn!("cannot close an unplugged device: its storage does not respond; retrying");
         }
-        std::thread::sleep(NEXT_DRAIN);
+        std::thread::sleep(DRAIN_RETRY_DELAY);
     }
 }

@@ -1,5 +1,5 @@
-//! The framebuffer as it is saved: its pieces that are not black, each compressed by itself. Most of that is done while the guest runs; while it stands, only
-//! pieces that have changed since are done again.
+//! The saved form of a framebuffer or SMRAM: its non-zero pieces, each compressed separately. Most compression happens
+//! while the guest runs; during the pause only pieces that changed since are compressed again.
 
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
@@ -14,12 +14,12 @@ use xxhash_rust::xxh64::xxh64;
 
 pub const PIECE_BYTES: usize = 64 << 10;
 
-/// Pieces by their numbers.
+/// Compressed pieces, by index.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SavedPicture(BTreeMap<usize, String>);
 
 impl SavedPicture {
-    /// The bytes of each piece. `None`: this is no picture of `pieces` pieces.
+    /// Decompresses each piece. Yields `None` for one that is corrupt or whose index is not below `pieces`.
     pub fn pieces(&self, pieces: usize) -> impl Iterator<Item = Option<(usize, Vec<u8>)>> {
         self.0.iter().map(move |(number, text)| {
             let packed = BASE64.decode(text).ok().filter(|_| *number < pieces)?;
@@ -30,25 +30,25 @@ impl SavedPicture {
     }
 }
 
-/// What was compressed so far, with the sum of the pixels that it was made of.
+/// The pieces compressed so far, each with the checksum of its input.
 #[derive(Default)]
 pub struct Packed(BTreeMap<usize, (u64, String)>);
 
 impl Packed {
-    /// Looks at a piece as it is now.
+    /// Updates a piece, compressing it only if it has changed.
     pub fn look(&mut self, number: usize, piece: &[u8]) {
         if piece.iter().all(|byte| *byte == 0) {
             self.0.remove(&number);
             return;
         }
-        let sum = xxh64(piece, 0);
-        if self.0.get(&number).is_some_and(|(known, _)| *known == sum) {
+        let checksum = xxh64(piece, 0);
+        if self.0.get(&number).is_some_and(|(known, _)| *known == checksum) {
             return;
         }
         let mut packed = ZlibEncoder::new(Vec::new(), Compression::fast());
         // Writing to a vector cannot fail.
         let _ = packed.write_all(piece);
-        self.0.insert(number, (sum, BASE64.encode(packed.finish().unwrap_or_default())));
+        self.0.insert(number, (checksum, BASE64.encode(packed.finish().unwrap_or_default())));
     }
 
     pub fn into_saved(self) -> SavedPicture {
@@ -64,28 +64,28 @@ mod tests {
 
     const PIECES: usize = 4;
 
-    fn look(packed: &mut Packed, picture: &[u8]) {
+    fn update_piece(packed: &mut Packed, picture: &[u8]) {
         picture.chunks(PIECE_BYTES).enumerate().for_each(|(number, piece)| packed.look(number, piece));
     }
 
     proptest! {
         #![proptest_config(ProptestConfig { cases: 32, ..ProptestConfig::default() })]
 
-        /// Whatever was drawn, and wiped, since it was looked at first.
+        /// The data round-trips, whatever is written or cleared after the first pass.
         #[test]
-        fn a_picture_comes_back(drawn in prop::collection::vec((0..PIECES * PIECE_BYTES, any::<u8>()), 0..20), late in 0usize..20) {
+        fn framebuffer_round_trips(drawn in prop::collection::vec((0..PIECES * PIECE_BYTES, any::<u8>()), 0..20), late in 0usize..20) {
             let mut picture = vec![0; PIECES * PIECE_BYTES];
             let mut packed = Packed::default();
             for (number, (at, value)) in drawn.iter().enumerate() {
                 if number == late {
-                    look(&mut packed, &picture);
+                    update_piece(&mut packed, &picture);
                 }
                 picture[*at] = *value;
             }
-            look(&mut packed, &picture);
+            update_piece(&mut packed, &picture);
             let mut restored = vec![0; PIECES * PIECE_BYTES];
             for piece in packed.into_saved().pieces(PIECES) {
-                let (number, piece) = piece.expect("it was saved");
+                let (number, piece) = piece.expect("a saved piece is valid");
                 restored[number * PIECE_BYTES..][..PIECE_BYTES].copy_from_slice(&piece);
             }
             prop_assert!(restored == picture);
@@ -93,12 +93,12 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_piece_is_refused() {
+    fn invalid_pieces_are_rejected() {
         let mut packed = Packed::default();
         packed.look(1, &[7; PIECE_BYTES]);
         let saved = packed.into_saved();
         assert!(saved.pieces(2).all(|piece| piece.is_some()));
-        assert!(saved.pieces(1).all(|piece| piece.is_none()), "beyond the screen");
+        assert!(saved.pieces(1).all(|piece| piece.is_none()), "index out of range");
         let mut short = Packed::default();
         short.look(0, &[7; 99]);
         assert!(short.into_saved().pieces(1).all(|piece| piece.is_none()));

@@ -1,4 +1,4 @@
-//! Devices that come and go, with storage and guests that take their time. No KVM: the guest's driver of the slots is the test.
+//! Hot plug tests with slow storage and slow guests. They need no KVM: the test acts as the guest's hot plug driver.
 
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Receiver, Sender, channel};
@@ -31,7 +31,7 @@ use crate::virtio::testing::{Buffer, FakeDriver, PATIENCE, guest_memory};
 
 const SECTOR: usize = 512;
 const DISK_BYTES: u64 = 1 << 20;
-/// Slot control of our ports: their first capability is at 0x40.
+/// Offset of the root ports' Slot Control register; their first capability is at 0x40.
 const CONTROL: u16 = 0x58;
 const STATUS: u16 = 0x5a;
 
@@ -39,12 +39,12 @@ struct NoFaults;
 
 impl DiskFaults for NoFaults {
     fn stopped(&self, fault: DiskFault) {
-        panic!("no disk of these tests fails: {fault:?}");
+        panic!("unexpected disk fault: {fault:?}");
     }
 }
 
 /// A host with storage, and the machines that run on it.
-struct Bench {
+struct Fixture {
     manager: Arc<DeviceManager>,
     notices: Receiver<Notice>,
     lease: Arc<Lease>,
@@ -55,43 +55,43 @@ struct Bench {
     dir: TempDir,
 }
 
-struct Setting {
+struct Options {
     disk_gate: Arc<DiskGate>,
     lease_ns: Option<u64>,
     disks: Option<DiskOpener>,
 }
 
-fn setting() -> Setting {
-    Setting { disk_gate: DiskGate::new(), lease_ns: None, disks: None }
+fn setting() -> Options {
+    Options { disk_gate: DiskGate::new(), lease_ns: None, disks: None }
 }
 
-fn bench_with(boot: &[&str], setting: Setting) -> Bench {
+fn bench_with(boot: &[&str], setting: Options) -> Fixture {
     let dir = tempfile::tempdir().unwrap();
     let gate = RunGate::new();
-    let Setting { disk_gate, lease_ns, disks } = setting;
+    let Options { disk_gate, lease_ns, disks } = setting;
     let lease = Lease::new(41, lease_ns, Arc::clone(&gate), Arc::clone(&disk_gate), Box::new(|_| {})).unwrap();
     if lease_ns.is_some() {
         lease::thread::start(Arc::clone(&lease)).unwrap();
     }
-    let (told, notices) = channel();
-    let told: Mutex<Sender<Notice>> = Mutex::new(told);
+    let (notice_tx, notices) = channel();
+    let notice_tx: Mutex<Sender<Notice>> = Mutex::new(notice_tx);
     let host = Host {
         gate,
         lease: Arc::clone(&lease),
         disks: disks.unwrap_or_else(|| Host::disk_opener(disk_gate, Arc::new(NoFaults))),
         opens_paths: true,
         variables: None,
-        notify: Arc::new(move |notice| drop(locked(&told).send(notice))),
+        notify: Arc::new(move |notice| drop(locked(&notice_tx).send(notice))),
     };
     let boot: Vec<_> = boot.iter().map(|id| image(dir.path(), id)).collect();
     let manager = DeviceManager::new(&config(&boot, &[]), Vec::new(), OpenFiles::new(), host).unwrap();
     let memory = guest_memory();
     let (msi, io_events) = (FakeMsi::new(), FakeIoEvents::new());
     let bus = build(&manager, &memory, &msi, &io_events);
-    Bench { manager, notices, lease, bus, msi, io_events, memory, dir }
+    Fixture { manager, notices, lease, bus, msi, io_events, memory, dir }
 }
 
-fn bench(boot: &[&str]) -> Bench {
+fn bench(boot: &[&str]) -> Fixture {
     bench_with(boot, setting())
 }
 
@@ -99,7 +99,7 @@ fn connections(memory: &GuestMemory, msi: &Arc<FakeMsi>, io_events: &Arc<FakeIoE
     Connections { memory: memory.clone(), msi: msi.clone(), io_events: io_events.clone(), lines: None }
 }
 
-/// What a machine is, for this purpose.
+/// Builds the PCI part of a machine, which is all that these tests need.
 fn build(
     manager: &Arc<DeviceManager>,
     memory: &GuestMemory,
@@ -126,7 +126,7 @@ fn build(
     bus
 }
 
-/// An image of a megabyte that begins with its name.
+/// Creates a 1 MiB image that starts with its id.
 fn image(dir: &Path, id: &str) -> DiskConfig {
     let path = dir.join(id);
     let mut bytes = vec![0; DISK_BYTES as usize];
@@ -138,19 +138,19 @@ fn image(dir: &Path, id: &str) -> DiskConfig {
 fn wait_until(what: &str, mut done: impl FnMut() -> bool) {
     let until = Instant::now() + PATIENCE;
     while !done() {
-        assert!(Instant::now() < until, "no end of waiting for {what}");
+        assert!(Instant::now() < until, "timed out waiting for {what}");
         std::thread::sleep(Duration::from_millis(1));
     }
 }
 
-/// Whether this process has the file open. Each test is a process of its own.
+/// Whether this process has the file open. Each test runs in a separate process.
 fn is_open(path: &Path) -> bool {
     std::fs::read_dir("/proc/self/fd")
         .unwrap()
         .any(|fd| std::fs::read_link(fd.unwrap().path()).is_ok_and(|to| to == path))
 }
 
-impl Bench {
+impl Fixture {
     fn image(&self, id: &str) -> DiskConfig {
         image(self.dir.path(), id)
     }
@@ -175,7 +175,7 @@ impl Bench {
         self.manager.status().into_iter().find(|device| device.id == id).map(|device| device.state)
     }
 
-    // -- the guest
+    // -- Guest actions
 
     fn register(&self, slot: u8, register: u16) -> u16 {
         let mut data = [0; 2];
@@ -191,14 +191,14 @@ impl Bench {
         self.register(slot, STATUS) & PRESENT != 0
     }
 
-    /// What a guest does with a new device.
+    /// Powers a slot on, as a guest does for a new device.
     fn power_on(&self, slot: u8) {
         self.set_register(slot, STATUS, STATUS_CLEARABLE);
         self.set_register(slot, CONTROL, ATTENTION_OFF | INDICATOR_ON);
     }
 
-    /// Until the guest is asked for the device of a slot, and takes note.
-    fn hear_button(&self, slot: u8) {
+    /// Waits for the slot's attention button and acknowledges it.
+    fn acknowledge_button(&self, slot: u8) {
         wait_until("the button", || self.register(slot, STATUS) & BUTTON_PRESSED != 0);
         self.set_register(slot, STATUS, STATUS_CLEARABLE);
         self.set_register(slot, CONTROL, ATTENTION_OFF | INDICATOR_BLINK);
@@ -215,7 +215,7 @@ impl Bench {
         u16::from_le_bytes(data)
     }
 
-    /// A driver for the disk in a slot, which was the last to be connected.
+    /// Starts a driver for the disk in a slot, which must be the last one connected.
     fn driver(&self, slot: u8) -> FakeDriver {
         let ports: Vec<_> = self.bus.root_functions().filter_map(|(_, function)| function.bridge()).collect();
         let function = ports[usize::from(slot)].child().unwrap();
@@ -225,7 +225,7 @@ impl Bench {
         driver
     }
 
-    /// The guest resets.
+    /// Simulates a guest reset.
     fn reset(&mut self) {
         self.end_machine();
         (self.msi, self.io_events) = (FakeMsi::new(), FakeIoEvents::new());
@@ -242,7 +242,7 @@ impl Bench {
     }
 }
 
-fn ask(driver: &mut FakeDriver, kind: u32, buffer: Buffer) -> u64 {
+fn submit_request(driver: &mut FakeDriver, kind: u32, buffer: Buffer) -> u64 {
     let header = [&kind.to_le_bytes()[..], &[0; 12]].concat();
     let header = driver.buffer(&header);
     let status = driver.buffer(&[0xff]);
@@ -253,8 +253,8 @@ fn ask(driver: &mut FakeDriver, kind: u32, buffer: Buffer) -> u64 {
 #[test]
 fn a_disk_is_plugged_and_read() {
     let bench = bench(&["root"]);
-    let asked = bench.manager.plug_disk(bench.image("data"), Vec::new()).unwrap();
-    assert_eq!((asked.slot, asked.address.as_str()), (2, "03:00.0"));
+    let requested = bench.manager.plug_disk(bench.image("data"), Vec::new()).unwrap();
+    assert_eq!((requested.slot, requested.address.as_str()), (2, "03:00.0"));
     assert_eq!(bench.next_notice(), Notice::Plugged { id: "data".into(), slot: 2, address: "03:00.0".into() });
     assert_eq!(bench.state("data"), Some(DeviceState::Present));
     assert!(bench.is_present(2) && bench.vendor(2) == 0xffff, "the guest has not powered it on");
@@ -262,20 +262,20 @@ fn a_disk_is_plugged_and_read() {
     assert_eq!(bench.vendor(2), 0x1af4);
     let mut driver = bench.driver(2);
     let at = driver.buffer(&[0; SECTOR]);
-    let status = ask(&mut driver, VIRTIO_BLK_T_IN, Buffer::In(at, SECTOR as u32));
+    let status = submit_request(&mut driver, VIRTIO_BLK_T_IN, Buffer::In(at, SECTOR as u32));
     driver.used(0);
     assert_eq!((driver.bytes(status, 1), driver.bytes(at, 4)), (vec![0], b"data".to_vec()));
     let names: Vec<_> = bench.manager.disks().iter().map(|disk| disk.name().to_owned()).collect();
     assert_eq!(names, ["root", "data"]);
 
-    // The same again is answered the same, and done once.
+    // A repeated request is idempotent.
     let again = bench.manager.plug_disk(bench.image("data"), Vec::new()).unwrap();
     assert_eq!((again.slot, again.state), (2, DeviceState::Present));
     assert!(bench.notices.try_recv().is_err());
 }
 
 #[test]
-fn a_disk_that_does_not_open_is_as_if_it_had_not_been_asked_for() {
+fn failed_open_leaves_no_trace() {
     let bench = bench(&[]);
     let missing = DiskConfig { path: bench.path("missing"), ..disk("data", None) };
     bench.manager.plug_disk(missing, Vec::new()).unwrap();
@@ -288,40 +288,40 @@ fn a_disk_that_does_not_open_is_as_if_it_had_not_been_asked_for() {
 }
 
 #[test]
-fn a_disk_goes_when_the_guest_lets_it_go() {
+fn unplug_completes_when_the_guest_releases_the_disk() {
     let bench = bench(&["root"]);
     let status = bench.plug(bench.image("data"));
     bench.power_on(2);
     bench.driver(2);
     let doorbells = bench.io_events.doorbells().len();
     let vectors = (0..).map_while(|nth| bench.msi.function(nth)).last().unwrap();
-    let asked = bench.manager.unplug("data", false).unwrap();
-    assert_eq!((asked.slot, asked.state), (status.slot, DeviceState::Unplugging));
-    bench.hear_button(2);
+    let requested = bench.manager.unplug("data", false).unwrap();
+    assert_eq!((requested.slot, requested.state), (status.slot, DeviceState::Unplugging));
+    bench.acknowledge_button(2);
     assert!(is_open(&bench.path("data")) && bench.vendor(2) == 0x1af4, "the guest still uses it");
     bench.power_off(2);
     assert_eq!(bench.next_notice(), Notice::Unplugged { id: "data".into() });
     assert!(!is_open(&bench.path("data")) && !bench.is_present(2));
     assert_eq!((bench.state("data"), bench.manager.disks().len()), (None, 1));
     assert!(bench.io_events.doorbells().len() <= doorbells);
-    assert_eq!(Arc::strong_count(&vectors), 2, "only the fake and the test know the vectors");
+    assert_eq!(Arc::strong_count(&vectors), 2, "only the fake and the test still reference the vectors");
     let gone = bench.manager.unplug("data", false).unwrap_err().fault();
     assert_eq!(gone.code, ErrorCode::NotFound);
 
-    // The slot is free, and so is the id.
+    // The slot and the id can be reused.
     assert_eq!(bench.plug(bench.image("data")).slot, 2);
 }
 
 #[test]
-fn a_guest_may_keep_its_disk_and_may_lose_it() {
+fn guest_can_decline_unplug_unless_forced() {
     let bench = bench(&["root"]);
     bench.manager.unplug("root", false).unwrap();
-    bench.hear_button(1);
+    bench.acknowledge_button(1);
     bench.set_register(1, CONTROL, ATTENTION_OFF | INDICATOR_ON);
     assert_eq!(bench.next_notice(), Notice::Kept { id: "root".into() });
     assert_eq!(bench.state("root"), Some(DeviceState::Present));
 
-    // A guest that says nothing: asked, asked again, and then not asked any more.
+    // An unresponsive guest: two requests, then a forced unplug.
     bench.manager.unplug("root", false).unwrap();
     bench.manager.unplug("root", false).unwrap();
     assert_eq!(bench.state("root"), Some(DeviceState::Unplugging));
@@ -331,7 +331,7 @@ fn a_guest_may_keep_its_disk_and_may_lose_it() {
 }
 
 #[test]
-fn storage_that_hangs_while_it_is_opened_holds_up_nobody() {
+fn hung_open_blocks_no_other_device() {
     let (open, may_open) = channel::<()>();
     let may_open = Mutex::new(may_open);
     let usual = Host::disk_opener(DiskGate::new(), Arc::new(NoFaults));
@@ -341,11 +341,11 @@ fn storage_that_hangs_while_it_is_opened_holds_up_nobody() {
         }
         usual(disk, files, beginning)
     });
-    let bench = bench_with(&["root"], Setting { disks: Some(disks), ..setting() });
+    let bench = bench_with(&["root"], Options { disks: Some(disks), ..setting() });
     let slow = bench.manager.plug_disk(bench.image("slow"), Vec::new()).unwrap();
     assert_eq!((slow.slot, slow.state), (2, DeviceState::Plugging));
-    assert_eq!(bench.manager.plug_disk(bench.image("slow"), Vec::new()).unwrap(), slow, "answered the same");
-    // Others come and go meanwhile.
+    assert_eq!(bench.manager.plug_disk(bench.image("slow"), Vec::new()).unwrap(), slow, "same response");
+    // Other devices can be plugged and unplugged meanwhile.
     assert_eq!(bench.plug(bench.image("quick")).slot, 3);
     bench.manager.unplug("quick", true).unwrap();
     assert_eq!(bench.next_notice(), Notice::Unplugged { id: "quick".into() });
@@ -353,17 +353,17 @@ fn storage_that_hangs_while_it_is_opened_holds_up_nobody() {
     open.send(()).unwrap();
     assert!(matches!(bench.next_notice(), Notice::Plugged { id, slot: 2, .. } if id == "slow"));
 
-    // One that nobody wants any more when it is there at last.
+    // A hot plug that is canceled before the open returns.
     bench.manager.plug_disk(bench.image("slow-too"), Vec::new()).unwrap();
     let status = bench.manager.unplug("slow-too", false).unwrap();
     assert_eq!((status.slot, bench.state("slow-too")), (3, Some(DeviceState::Unplugging)));
-    assert!(bench.notices.try_recv().is_err(), "its opening may still succeed");
+    assert!(bench.notices.try_recv().is_err(), "the open is still pending");
     open.send(()).unwrap();
     assert_eq!(bench.next_notice(), Notice::Unplugged { id: "slow-too".into() });
     assert!(!bench.is_present(3) && !is_open(&bench.path("slow-too")) && bench.state("slow-too").is_none());
 }
 
-/// A host whose disk `data` ends its requests when the test says so.
+/// An opener whose disk `data` completes requests only when the test allows it.
 fn hanging_data() -> (DiskOpener, Remote) {
     let (backend, remote) = hanging();
     let backend = Mutex::new(Some(backend));
@@ -381,21 +381,21 @@ fn hanging_data() -> (DiskOpener, Remote) {
 }
 
 #[test]
-fn a_disk_that_hangs_is_gone_when_its_last_request_has_ended() {
+fn unplug_of_hung_disk_waits_for_its_last_request() {
     let (disks, remote) = hanging_data();
-    let bench = bench_with(&[], Setting { disks: Some(disks), ..setting() });
+    let bench = bench_with(&[], Options { disks: Some(disks), ..setting() });
     bench.plug(bench.image("data"));
     bench.power_on(1);
     let mut driver = bench.driver(1);
     let at = driver.buffer(&[7; SECTOR]);
-    ask(&mut driver, VIRTIO_BLK_T_OUT, Buffer::Out(at, SECTOR as u32));
+    submit_request(&mut driver, VIRTIO_BLK_T_OUT, Buffer::Out(at, SECTOR as u32));
     remote.wait_held(1);
     drop(driver);
     bench.manager.unplug("data", false).unwrap();
-    bench.hear_button(1);
+    bench.acknowledge_button(1);
     bench.power_off(1);
-    assert!(!bench.is_present(1), "the guest is rid of it");
-    // Another one comes into another slot and goes, while the first one still writes.
+    assert!(!bench.is_present(1), "the slot is empty");
+    // Another disk is plugged and unplugged while the first still has a write in flight.
     assert_eq!(bench.plug(bench.image("other")).slot, 2);
     bench.manager.unplug("other", true).unwrap();
     assert_eq!(bench.next_notice(), Notice::Unplugged { id: "other".into() });
@@ -405,52 +405,52 @@ fn a_disk_that_hangs_is_gone_when_its_last_request_has_ended() {
 
     remote.finish();
     remote.wait_flush();
-    assert!(bench.notices.try_recv().is_err(), "what it wrote is not on the disk yet");
+    assert!(bench.notices.try_recv().is_err(), "the write is not flushed yet");
     remote.finish();
     assert_eq!(bench.next_notice(), Notice::Unplugged { id: "data".into() });
     assert_eq!(bench.state("data"), None);
 }
 
 #[test]
-fn a_reset_builds_the_guest_as_it_is_now() {
+fn reset_rebuilds_with_the_current_devices() {
     let mut bench = bench(&["root", "old", "busy"]);
     bench.plug(bench.image("new"));
     bench.manager.unplug("old", true).unwrap();
     assert_eq!(bench.next_notice(), Notice::Unplugged { id: "old".into() });
-    // This one the guest was asked for, and has not answered.
+    // The guest has not responded to this unplug request.
     bench.manager.unplug("busy", false).unwrap();
     bench.reset();
     assert_eq!(bench.next_notice(), Notice::Unplugged { id: "busy".into() });
     let devices: Vec<_> = bench.manager.status().into_iter().map(|device| (device.id, device.slot)).collect();
     assert_eq!(devices, [("root".to_owned(), 1), ("new".to_owned(), 4)]);
     assert!(bench.is_present(1) && bench.is_present(4) && !bench.is_present(2) && !bench.is_present(3));
-    assert_eq!((bench.vendor(1), bench.vendor(4)), (0x1af4, 0x1af4), "with power, as any device at the start");
+    assert_eq!((bench.vendor(1), bench.vendor(4)), (0x1af4, 0x1af4), "powered on, like every device at boot");
     assert!(!is_open(&bench.path("old")) && !is_open(&bench.path("busy")));
     assert_eq!(bench.manager.disks().len(), 2);
-    // The new machine is served as the old one was.
+    // Hot unplug works on the new machine too.
     bench.manager.unplug("new", false).unwrap();
-    bench.hear_button(4);
+    bench.acknowledge_button(4);
     bench.power_off(4);
     assert_eq!(bench.next_notice(), Notice::Unplugged { id: "new".into() });
 }
 
 #[test]
-fn an_unplug_that_comes_while_a_machine_is_built_is_carried_out_by_it() {
+fn unplug_during_build_applies_to_the_new_machine() {
     let mut bench = bench(&["root", "data"]);
     bench.end_machine();
     bench.manager.unplug("root", true).unwrap();
     bench.manager.unplug("data", false).unwrap();
-    assert!(bench.notices.recv_timeout(Duration::from_millis(20)).is_err(), "there is no machine to take it from");
+    assert!(bench.notices.recv_timeout(Duration::from_millis(20)).is_err(), "no machine exists yet");
     (bench.msi, bench.io_events) = (FakeMsi::new(), FakeIoEvents::new());
     bench.bus = build(&bench.manager, &bench.memory, &bench.msi, &bench.io_events);
     assert_eq!(bench.next_notice(), Notice::Unplugged { id: "root".into() });
-    bench.hear_button(2);
+    bench.acknowledge_button(2);
     bench.power_off(2);
     assert_eq!(bench.next_notice(), Notice::Unplugged { id: "data".into() });
 }
 
 #[test]
-fn a_disk_that_opens_while_the_guest_resets_comes_into_the_next_machine() {
+fn disk_opened_during_reset_joins_the_next_machine() {
     let (open, may_open) = channel::<()>();
     let may_open = Mutex::new(may_open);
     let usual = Host::disk_opener(DiskGate::new(), Arc::new(NoFaults));
@@ -458,12 +458,12 @@ fn a_disk_that_opens_while_the_guest_resets_comes_into_the_next_machine() {
         let _ = locked(&may_open).recv();
         usual(disk, files, beginning)
     });
-    let mut bench = bench_with(&[], Setting { disks: Some(disks), ..setting() });
+    let mut bench = bench_with(&[], Options { disks: Some(disks), ..setting() });
     bench.manager.plug_disk(bench.image("data"), Vec::new()).unwrap();
     bench.end_machine();
     open.send(()).unwrap();
     wait_until("the disk to be open", || is_open(&bench.path("data")));
-    assert!(bench.notices.try_recv().is_err(), "there is no machine to put it into");
+    assert!(bench.notices.try_recv().is_err(), "no machine exists yet");
     (bench.msi, bench.io_events) = (FakeMsi::new(), FakeIoEvents::new());
     bench.bus = build(&bench.manager, &bench.memory, &bench.msi, &bench.io_events);
     assert!(matches!(bench.next_notice(), Notice::Plugged { slot: 1, .. }));
@@ -471,14 +471,14 @@ fn a_disk_that_opens_while_the_guest_resets_comes_into_the_next_machine() {
 }
 
 #[test]
-fn an_old_machine_has_no_say_any_more() {
+fn events_of_an_old_machine_are_ignored() {
     let mut bench = bench(&["root"]);
     let old = Arc::clone(&bench.bus);
     bench.reset();
     old.ask_removal(1).unwrap();
     let port = PciAddress::on_root_bus(FIRST_SLOT_DEVICE + 1);
     old.config_write(port, CONTROL, &(ATTENTION_OFF | INDICATOR_OFF | POWERED_OFF).to_le_bytes());
-    // Whatever it says comes before this.
+    // Any event from the old machine is handled before these.
     bench.plug(bench.image("data"));
     bench.manager.unplug("data", true).unwrap();
     assert_eq!(bench.next_notice(), Notice::Unplugged { id: "data".into() });
@@ -486,10 +486,10 @@ fn an_old_machine_has_no_say_any_more() {
 }
 
 #[test]
-fn a_guest_that_was_asked_before_it_moved_here_is_still_at_it() {
+fn pending_unplug_survives_migration() {
     let source = bench(&["root"]);
     source.manager.unplug("root", false).unwrap();
-    source.hear_button(1);
+    source.acknowledge_button(1);
     let saved = source.bus.save().unwrap();
 
     let mut target = bench(&["root"]);
@@ -512,28 +512,28 @@ fn a_guest_that_was_asked_before_it_moved_here_is_still_at_it() {
 }
 
 #[test]
-fn a_saved_guest_has_what_is_in_its_slots() {
+fn saved_shape_lists_the_occupied_slots() {
     let (disks, remote) = hanging_data();
-    let bench = bench_with(&["root"], Setting { disks: Some(disks), ..setting() });
+    let bench = bench_with(&["root"], Options { disks: Some(disks), ..setting() });
     let slots = || bench.manager.shapes(&bench.bus).into_keys().collect::<Vec<_>>();
     assert_eq!(slots(), [1]);
     bench.plug(DiskConfig { serial: "s".into(), ..bench.image("data") });
     let DeviceShape::Disk(data) = bench.manager.shapes(&bench.bus).remove(&2).unwrap() else {
-        panic!("it is a disk");
+        panic!("expected a disk");
     };
     assert_eq!((data.bytes, data.serial.as_str(), data.read_only), (DISK_BYTES, "s", false));
     bench.power_on(2);
     let mut driver = bench.driver(2);
     let at = driver.buffer(&[7; SECTOR]);
-    ask(&mut driver, VIRTIO_BLK_T_OUT, Buffer::Out(at, SECTOR as u32));
+    submit_request(&mut driver, VIRTIO_BLK_T_OUT, Buffer::Out(at, SECTOR as u32));
     remote.wait_held(1);
     drop(driver);
     bench.manager.unplug("data", false).unwrap();
-    bench.hear_button(2);
+    bench.acknowledge_button(2);
     assert_eq!(slots(), [1, 2], "the guest still has it");
     bench.manager.check_settled().unwrap();
     bench.power_off(2);
-    // The guest has given it up, and its storage does not answer.
+    // The guest has released the disk, but its storage does not respond.
     assert_eq!((slots(), bench.state("data")), (vec![1], Some(DeviceState::Unplugging)));
     remote.finish();
     remote.wait_flush();
@@ -543,18 +543,18 @@ fn a_saved_guest_has_what_is_in_its_slots() {
 }
 
 #[test]
-fn a_guest_is_asked_before_it_is_saved() {
+fn pending_unplug_is_signaled_before_a_save() {
     let bench = bench(&["root"]);
     {
-        // As a save does, which begins right after.
+        // Hold the lock as a starting save does.
         let _held = bench.manager.hold();
         bench.manager.unplug("root", false).unwrap();
-        assert!(bench.bus.asked_for().is_empty(), "the one who asks waits");
+        assert!(bench.bus.asked_for().is_empty(), "the plug thread is blocked");
         bench.manager.ask_for_leaving(&bench.bus).unwrap();
         assert_eq!(bench.bus.asked_for(), [1]);
         assert_ne!(bench.register(1, STATUS) & BUTTON_PRESSED, 0);
     }
-    bench.hear_button(1);
+    bench.acknowledge_button(1);
     bench.power_off(1);
     assert_eq!(bench.next_notice(), Notice::Unplugged { id: "root".into() });
 }
@@ -563,7 +563,7 @@ fn a_guest_is_asked_before_it_is_saved() {
 fn a_disk_that_was_plugged_is_closed_when_the_lease_ends() {
     let disk_gate = DiskGate::new();
     let lease_ns = boottime_ns() + 2_000_000_000;
-    let bench = bench_with(&[], Setting { disk_gate, lease_ns: Some(lease_ns), disks: None });
+    let bench = bench_with(&[], Options { disk_gate, lease_ns: Some(lease_ns), disks: None });
     let shared = DiskConfig { shared: true, ..bench.image("data") };
     let gone = DiskConfig { shared: true, ..bench.image("gone") };
     bench.plug(gone);
@@ -571,12 +571,12 @@ fn a_disk_that_was_plugged_is_closed_when_the_lease_ends() {
     assert_eq!(bench.next_notice(), Notice::Unplugged { id: "gone".into() });
     bench.plug(shared);
     assert!(is_open(&bench.path("data")));
-    wait_until("the end of the lease", || bench.lease.phase() == Phase::Quiesced);
+    wait_until("lease expiry", || bench.lease.phase() == Phase::Quiesced);
     assert!(!is_open(&bench.path("data")));
-    let refused = bench.manager.plug_disk(bench.image("more"), Vec::new()).unwrap_err().fault();
-    assert_eq!(refused.code, ErrorCode::NotNow);
+    let fault = bench.manager.plug_disk(bench.image("more"), Vec::new()).unwrap_err().fault();
+    assert_eq!(fault.code, ErrorCode::NotNow);
     bench.lease.confirm(41, boottime_ns() + 10_000_000_000).unwrap();
-    wait_until("the lease", || bench.lease.phase() == Phase::Valid);
+    wait_until("lease renewal", || bench.lease.phase() == Phase::Valid);
     assert!(is_open(&bench.path("data")) && !is_open(&bench.path("gone")));
     bench.lease.end();
 }

@@ -1,5 +1,5 @@
-//! System management mode, which UEFI firmware for Secure Boot keeps its variables in: memory that only the mode sees once firmware has closed it, the way into
-//! the mode, and what is reached from there alone.
+//! System management mode (SMM), in which UEFI firmware protects its Secure Boot variables. Provides SMRAM, which is
+//! visible only in SMM once the firmware closes it, the SMI ports, and the SMM-only MMIO bus.
 
 use std::sync::{Arc, Mutex};
 
@@ -24,11 +24,11 @@ use crate::sync::locked;
 
 const PIECES: usize = TSEG_BYTES as usize / PIECE_BYTES;
 
-/// For larger guests the firmware has no room in its own memory.
+/// Limits beyond which the firmware runs out of SMRAM.
 const MAX_MEMORY_BYTES: u64 = 1 << 40;
 const MAX_VCPUS: u16 = 64;
 
-/// Says in words that nobody can have this guest.
+/// Checks that the guest is within the size limits for SMM.
 pub fn fits(config: &VmmConfig) -> Result<(), KvmError> {
     match config.max_memory_bytes() <= MAX_MEMORY_BYTES && config.vcpus <= MAX_VCPUS {
         true => Ok(()),
@@ -36,7 +36,7 @@ pub fn fits(config: &VmmConfig) -> Result<(), KvmError> {
     }
 }
 
-/// Says in words that a host cannot have such guests.
+/// Checks that this host's KVM supports SMM.
 pub fn check(kvm: &Kvm) -> Result<(), KvmError> {
     match kvm.check_extension(Cap::X86Smm) {
         true => Ok(()),
@@ -45,10 +45,10 @@ pub fn check(kvm: &Kvm) -> Result<(), KvmError> {
 }
 
 #[derive(Debug, thiserror::Error)]
-#[error("the saved memory of the guest's firmware is damaged")]
+#[error("the saved SMRAM is corrupt")]
 pub struct NoSmram;
 
-/// What is saved beside the bridges, whose registers say what is open and what is locked.
+/// SMM state that is saved in addition to the bridges, whose registers hold the open and lock bits.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SavedSmm {
@@ -61,12 +61,12 @@ pub struct Smm {
     vm: Arc<KvmVm>,
     events: Arc<dyn VcpuEvents>,
     base: u64,
-    /// Not a part of the guest's RAM: no device reaches it, whatever address it is told.
+    /// SMRAM. It is separate from guest RAM, so no device can reach it by DMA.
     memory: Arc<MmapRegion>,
     pub smi: Arc<Mutex<Smi>>,
-    /// Devices that a vCPU reaches from this mode alone.
+    /// Devices that a vCPU can reach only in SMM.
     pub mmio: Arc<MmioBus>,
-    /// Of a guest that is being saved.
+    /// The compressed SMRAM, while a save is in progress.
     packed: Mutex<Packed>,
 }
 
@@ -89,13 +89,13 @@ impl Smm {
         Ok(Arc::new(Self { vm, events, base: tseg.base, memory, smi, mmio, packed }))
     }
 
-    /// The firmware's memory in this process.
+    /// The host address range of SMRAM.
     pub fn memory(&self) -> (u64, u64) {
         let start = self.memory.as_ptr() as u64;
         (start, start + TSEG_BYTES)
     }
 
-    /// Makes that memory ready to be saved, so that the guest need not stand for that.
+    /// Compresses SMRAM ahead of a save, to shorten the pause.
     pub fn look_ahead(&self) {
         let mut packed = locked(&self.packed);
         let mut piece = vec![0; PIECE_BYTES];
@@ -126,8 +126,8 @@ impl Smm {
 impl SmmSwitches for Smm {
     fn smram_is_open(&self, is_open: bool) {
         if let Err(error) = self.vm.map_smram(self.base, &self.memory, is_open) {
-            // The guest would count with a Secure Boot that it does not have.
-            let what = format!("the memory of the guest's firmware cannot be opened or closed: {}", chain(&error));
+            // Stop the guest, which would otherwise rely on a Secure Boot that is not enforced.
+            let what = format!("cannot open or close the firmware's SMRAM: {}", chain(&error));
             self.events.report(VcpuEvent::Fault(what));
         }
     }
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn memory_of_the_mode_moves_with_the_guest_with_smm() {
+    fn smram_is_saved_and_restored_with_smm() {
         let (old, new) = (guest(), guest());
         let at = TSEG_BYTES as usize - 4;
         old.smm.memory.get_slice(at, 4).unwrap().copy_from(b"db\0x");

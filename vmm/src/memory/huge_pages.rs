@@ -1,8 +1,7 @@
-//! Huge pages that the host keeps apart (hugetlbfs).
+//! Guest RAM backed by the host's reserved huge pages (hugetlbfs).
 //!
-//! All pages of a guest are taken at once, before it starts: it starts with all of them or not at all. A page that is missing when it is
-//! touched would be a SIGBUS in the middle of a guest. They stay the guest's through its resets: given back and asked for again, another
-//! guest might have them.
+//! All pages are allocated before the guest starts, because a page that is missing on first touch would raise SIGBUS in
+//! a running guest. The guest keeps them across resets; if they were released, another guest might take them.
 
 use std::fs::File;
 use std::io;
@@ -18,21 +17,21 @@ use vmm_control::HugePages;
 use super::GuestRegion;
 
 const POOLS: &str = "/sys/kernel/mm/hugepages";
-/// A thread that was told to end does so in milliseconds; ten seconds in all.
-const PAUSE: Duration = Duration::from_millis(1);
-const LOOKS: u32 = 10_000;
+/// Polling for the old machine's threads to exit, which normally takes milliseconds. The total timeout is ten seconds.
+const RELEASE_POLL_INTERVAL: Duration = Duration::from_millis(1);
+const RELEASE_POLL_ATTEMPTS: u32 = 10_000;
 
 #[derive(Debug, thiserror::Error)]
 pub enum HugePagesError {
-    #[error("this kernel has no huge pages of {size}; start the guest without them, or with another size")]
+    #[error("this kernel does not support {size} huge pages; start the guest without huge pages or with another size")]
     NoSuchSize {
         size: &'static str,
         #[source]
         source: io::Error,
     },
     #[error(
-        "the guest needs {needed} huge pages of {size} and the host has {} free; \
-         add some (nr_hugepages in {}), or start the guest without them", words(*.free), pool(*.pages).display()
+        "the guest needs {needed} huge pages of {size} and the host has {} free; increase nr_hugepages in {}, or \
+         start the guest without huge pages", format_count(*.free), pool(*.pages).display()
     )]
     TooFew {
         pages: HugePages,
@@ -42,13 +41,13 @@ pub enum HugePagesError {
         #[source]
         source: io::Error,
     },
-    #[error("the guest's huge pages are still in use by a device of the machine that ended")]
+    #[error("the guest's huge pages are still in use by a device from before the reset")]
     InUse,
-    #[error("the guest's huge pages cannot be cleared")]
+    #[error("cannot zero the guest's huge pages")]
     Clear(#[source] vm_memory::GuestMemoryError),
 }
 
-fn words(count: Option<u64>) -> String {
+fn format_count(count: Option<u64>) -> String {
     count.map_or_else(|| "an unknown number".to_owned(), |count| count.to_string())
 }
 
@@ -67,51 +66,51 @@ fn count(pages: HugePages, name: &str) -> Option<u64> {
     std::fs::read_to_string(pool(pages).join(name)).ok()?.trim().parse().ok()
 }
 
-/// Pages of this size that nobody has or is promised. `None` where the kernel has no such size.
+/// Number of pages of this size that are neither used nor reserved. `None` if the kernel lacks the size.
 pub fn free(pages: HugePages) -> Option<u64> {
     Some(count(pages, "free_hugepages")?.saturating_sub(count(pages, "resv_hugepages")?))
 }
 
-/// Those, and the ones that the kernel may still make when they are asked for.
-fn to_be_had(pages: HugePages) -> Option<u64> {
+/// The free pages plus the surplus pages that the kernel may still allocate on demand.
+fn available(pages: HugePages) -> Option<u64> {
     let more = count(pages, "nr_overcommit_hugepages")?.saturating_sub(count(pages, "surplus_hugepages")?);
     Some(free(pages)?.saturating_add(more))
 }
 
-/// Huge pages for one guest, in all of its lives. They go back to the host when this and the last machine are gone.
+/// One guest's huge pages, kept across resets. They return to the host when this and the last machine are dropped.
 pub struct Reserved {
     file: Arc<File>,
     used: AtomicBool,
 }
 
-/// What a machine gets.
+/// The huge pages as passed to one machine.
 pub(super) struct Pages {
     pub file: Arc<File>,
-    /// They hold what an earlier machine has left.
+    /// Whether they hold data of an earlier machine.
     pub were_used: bool,
 }
 
 impl Reserved {
-    /// Takes so many bytes of pages, all of which are there and zero when this returns.
+    /// Allocates `bytes` of zeroed huge pages.
     pub fn take_from_host(pages: HugePages, bytes: u64) -> Result<Self, HugePagesError> {
         Ok(Self { file: Arc::new(reserve(pages, bytes)?), used: AtomicBool::new(false) })
     }
 
-    /// For the next machine, when the last one is gone. Its devices' threads may be on their way out: what one of them still wrote would
-    /// be in the new guest's memory.
+    /// Returns the pages for the next machine. Waits until the old machine's device threads have released them, because
+    /// a late write would corrupt the new machine's memory.
     pub(super) fn take(&self) -> Result<Pages, HugePagesError> {
-        for _ in 0..LOOKS {
+        for _ in 0..RELEASE_POLL_ATTEMPTS {
             if Arc::strong_count(&self.file) == 1 {
                 let were_used = self.used.swap(true, Ordering::Relaxed);
                 return Ok(Pages { file: Arc::clone(&self.file), were_used });
             }
-            std::thread::sleep(PAUSE);
+            std::thread::sleep(RELEASE_POLL_INTERVAL);
         }
         Err(HugePagesError::InUse)
     }
 }
 
-/// Zeros, piece by piece: a hole would give the pages away.
+/// Zeroes a region by writing to it. Punching a hole would release the pages.
 pub(super) fn clear(region: &GuestRegion) -> Result<(), HugePagesError> {
     let zeros = vec![0; HugePages::Mib2.bytes() as usize];
     for at in (0..region.len()).step_by(zeros.len()) {
@@ -137,8 +136,8 @@ fn reserve(pages: HugePages, bytes: u64) -> Result<File, HugePagesError> {
         free: free(pages),
         source: error.into(),
     };
-    // An attempt that must fail would take the last free pages until it does, and others may need them.
-    if to_be_had(pages).is_some_and(|there| there < needed) {
+    // Fail early: a doomed attempt would temporarily take the last free pages from other guests.
+    if available(pages).is_some_and(|obtainable| obtainable < needed) {
         return Err(too_few(rustix::io::Errno::NOSPC));
     }
     rustix::io::retry_on_intr(|| fallocate(&fd, FallocateFlags::empty(), 0, bytes)).map_err(too_few)?;
@@ -156,33 +155,33 @@ mod tests {
     const GIB: u64 = 1 << 30;
 
     #[test]
-    fn more_than_there_is_is_refused_in_words_with_hugetlb() {
+    fn too_many_pages_are_rejected_with_hugetlb() {
         // More than any host has.
         let Err(error) = Reserved::take_from_host(HugePages::Mib2, 16 << 40) else { panic!("16 TiB of huge pages") };
-        let words = error.to_string();
+        let message = error.to_string();
         match error {
             HugePagesError::TooFew { needed, .. } => {
                 assert_eq!(needed, 8 << 20);
-                assert!(words.contains("needs 8388608 huge pages of 2 MiB and the host has"), "{words}");
-                assert!(words.contains("hugepages-2048kB"), "{words}");
+                assert!(message.contains("needs 8388608 huge pages of 2 MiB and the host has"), "{message}");
+                assert!(message.contains("hugepages-2048kB"), "{message}");
             }
             other => panic!("{other}"),
         }
     }
 
     #[test]
-    fn all_pages_are_there_from_the_start_and_clear_for_each_machine_with_huge_pages() {
+    fn pages_are_preallocated_and_zeroed_for_each_machine_with_huge_pages() {
         let pages = 8;
         let bytes = pages * HugePages::Mib2.bytes();
         let reserved = Reserved::take_from_host(HugePages::Mib2, bytes).unwrap();
         let blocks_of_512 = rustix::fs::fstat(&*reserved.file).unwrap().st_blocks as u64;
-        assert_eq!(blocks_of_512 * 512, bytes, "every page is there before it is touched");
+        assert_eq!(blocks_of_512 * 512, bytes, "all pages are preallocated");
         let layout = Layout::new(bytes, bytes);
         for _ in 0..2 {
             let memory = allocate(&layout, Some(&reserved)).unwrap();
             assert!(is_reserved(&memory));
             let last = GuestAddress(bytes - 1);
-            assert_eq!(memory.read_obj::<u8>(last).unwrap(), 0, "nothing is left of the last machine");
+            assert_eq!(memory.read_obj::<u8>(last).unwrap(), 0, "the memory is zeroed for each machine");
             memory.write_obj(7u8, last).unwrap();
         }
     }

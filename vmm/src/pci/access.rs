@@ -1,4 +1,4 @@
-//! The ways in: ports 0xCF8..0xCFF, and the memory windows of configuration space (ECAM) and of the BARs.
+//! Guest access paths: ports 0xCF8..0xCFF, and the memory windows for configuration space (ECAM) and BARs.
 
 use std::sync::{Arc, Mutex};
 
@@ -8,7 +8,7 @@ use crate::bus::{MmioBus, MmioDevice, PioBus, PioDevice};
 
 pub const CONFIG_PORT: u16 = 0xcf8;
 const CONFIG_PORTS: u16 = 8;
-/// Offset of the data register behind the address register.
+/// Offset of the data register from the address register.
 const DATA: u16 = 4;
 
 /// Ports 0xCF8 (address) and 0xCFC (data).
@@ -18,7 +18,7 @@ struct ConfigPorts {
 }
 
 impl ConfigPorts {
-    /// The function and register that a data access means; `None` while the enable bit is clear.
+    /// The function and register that a data access targets; `None` while the enable bit is clear.
     fn target(&self, port_offset: u16) -> Option<(PciAddress, u16)> {
         let (address, register) = PciAddress::from_config_port(self.latched)?;
         Some((address, register + (port_offset - DATA)))
@@ -28,7 +28,7 @@ impl ConfigPorts {
 impl PioDevice for ConfigPorts {
     fn read(&mut self, port_offset: u16, data: &mut [u8]) {
         if port_offset < DATA {
-            // Only the whole register is there: bytes of it belong to other devices (0xCF9).
+            // Only 32-bit accesses are decoded, because single bytes belong to other devices (0xCF9).
             match <&mut [u8; 4]>::try_from(data) {
                 Ok(all) if port_offset == 0 => *all = self.latched.to_le_bytes(),
                 Ok(all) => all.fill(0xff),
@@ -58,7 +58,7 @@ impl PioDevice for ConfigPorts {
     }
 }
 
-/// Addresses that are the bus's to answer.
+/// A memory window that is forwarded to the PCI bus.
 struct BusWindow {
     bus: Arc<PciBus>,
     base: u64,
@@ -74,7 +74,7 @@ impl MmioDevice for BusWindow {
     }
 }
 
-/// I/O ports that are the bus's to answer.
+/// An I/O port window that is forwarded to the PCI bus.
 struct PortWindow(Arc<PciBus>);
 
 impl PioDevice for PortWindow {
@@ -92,7 +92,7 @@ impl PciBus {
     pub fn insert_into(self: &Arc<Self>, pio: &PioBus, mmio: &MmioBus) -> Result<(), PciError> {
         let ports = ConfigPorts { bus: Arc::clone(self), latched: 0 };
         pio.insert(u64::from(CONFIG_PORT), u64::from(CONFIG_PORTS), Arc::new(Mutex::new(ports)))?;
-        if self.hands_ports_on() {
+        if self.forwards_io_ports() {
             let window = Arc::new(Mutex::new(PortWindow(Arc::clone(self))));
             pio.insert(PORTS.start, PORTS.end - PORTS.start, window)?;
         }

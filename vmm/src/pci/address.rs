@@ -1,10 +1,10 @@
-//! Bus, device, function: the name of a PCI function as guests and people write it.
+//! PCI addresses: bus, device and function.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// The address of one function, in the one segment that a guest has.
+/// The address of a function in the guest's only PCI segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct PciAddress {
     bus: u8,

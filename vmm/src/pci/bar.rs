@@ -1,4 +1,4 @@
-//! Base address registers: what a function asks for, and where the guest put it.
+//! Base address registers (BARs): their declaration by a function, and the ranges that the guest assigns.
 
 use super::config_space::register;
 
@@ -14,7 +14,7 @@ pub enum BarKind {
 }
 
 impl BarKind {
-    /// The low bits of the register, which tell the guest the kind.
+    /// The register's low bits, which encode the kind.
     pub const fn flag_bits(self) -> u32 {
         match self {
             Self::Memory32 => 0b0000,
@@ -41,7 +41,7 @@ impl Bar {
     }
 }
 
-/// Guest physical addresses, or I/O ports, that a BAR answers at.
+/// Guest physical addresses or I/O ports that a BAR decodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BarRange {
     pub bar: u8,

@@ -1,7 +1,7 @@
-//! The 256 bytes of configuration space of one function, with a mask on every bit that a guest may change.
+//! The 256-byte configuration space of one function, with a mask of the guest-writable bits.
 //!
-//! Pure: no bus, no device. A register that nothing declared writable stays what the device made it, whatever the
-//! guest writes (guest input is hostile). PCI Express extended space reads as zeros: no capability there.
+//! Independent of any bus or device. Guest input is untrusted, so writes to bits that were not declared writable are
+//! ignored. PCI Express extended space has no capabilities and reads as zeros.
 
 use std::ops::Range;
 
@@ -48,12 +48,13 @@ const FIRST_CAPABILITY: usize = 0x40;
 
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 pub enum ConfigError {
-    #[error("no room in configuration space for capability {id:#04x} of {len} bytes")]
+    #[error("configuration space is too small for capability {id:#04x} of {len} bytes")]
     NoRoom { id: u8, len: usize },
     #[error("saved configuration space is {found} bytes, not {CONFIG_BYTES}")]
     Length { found: usize },
     #[error(
-        "saved configuration space differs at {offset:#04x} in bits that never change: it is of another device or machine type"
+        "saved configuration space differs in read-only bits at {offset:#04x}: it belongs to another device or \
+         machine type"
     )]
     OtherDevice { offset: usize },
 }
@@ -73,11 +74,11 @@ pub struct Identity {
 #[derive(Debug, Clone)]
 pub struct ConfigSpace {
     bytes: [u8; CONFIG_BYTES],
-    /// After a reset.
+    /// Values after a reset.
     reset: [u8; CONFIG_BYTES],
-    /// Bits that a guest's write sets.
+    /// Guest-writable bits.
     writable: [u8; CONFIG_BYTES],
-    /// Bits that a guest's write of one clears.
+    /// Write-1-to-clear bits.
     clear_on_one: [u8; CONFIG_BYTES],
     locks: Vec<Lock>,
     bars: Vec<Bar>,
@@ -85,7 +86,7 @@ pub struct ConfigSpace {
     last_link: usize,
 }
 
-/// Registers that stay as they are once a bit is set.
+/// Registers that become read-only once a lock bit is set.
 #[derive(Debug, Clone)]
 struct Lock {
     at: usize,
@@ -93,7 +94,7 @@ struct Lock {
     registers: Range<usize>,
 }
 
-/// [`ConfigSpace`] as it is saved.
+/// Saved state of [`ConfigSpace`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SavedConfigSpace {
     pub version: Version<1>,
@@ -242,12 +243,12 @@ impl ConfigSpace {
         self.bars.push(bar);
     }
 
-    /// Memory ranges that the function answers at now: none while memory decoding is off.
+    /// Memory ranges that the function currently decodes; none while memory decoding is off.
     pub fn decoded(&self) -> Vec<BarRange> {
         self.ranges(command::MEMORY, |kind| kind != BarKind::Ports)
     }
 
-    /// I/O ports likewise.
+    /// I/O ports that the function currently decodes; none while I/O decoding is off.
     pub fn decoded_ports(&self) -> Vec<BarRange> {
         self.ranges(command::IO, |kind| kind == BarKind::Ports)
     }
@@ -262,14 +263,14 @@ impl ConfigSpace {
             if bar.kind == BarKind::Prefetchable64 {
                 base |= u64::from(self.u32(bar.register() + 4)) << 32;
             }
-            // Zero is "not assigned"; a range that wraps is what sizing leaves behind for a moment.
+            // Zero means unassigned. A range that wraps is a transient result of BAR sizing.
             base.checked_add(bar.size).filter(|_| base != 0)?;
             Some(BarRange { bar: bar.index, base, size: bar.size })
         })
         .collect()
     }
 
-    /// Every register as after power-on.
+    /// Resets all registers to their power-on values.
     pub fn reset(&mut self) {
         self.bytes = self.reset;
     }
@@ -301,8 +302,7 @@ impl ConfigSpace {
         SavedConfigSpace { version: Version, bytes: self.bytes.to_vec() }
     }
 
-    /// Takes the guest's settings from `saved`, after a look at the bits that only a device can change: a saved
-    /// state of other hardware is refused.
+    /// Restores the guest's settings. Rejects a state whose read-only bits show that it belongs to different hardware.
     pub fn restore(&mut self, saved: &SavedConfigSpace) -> Result<(), ConfigError> {
         let bytes: [u8; CONFIG_BYTES] =
             saved.bytes.as_slice().try_into().map_err(|_| ConfigError::Length { found: saved.bytes.len() })?;
@@ -315,7 +315,7 @@ impl ConfigSpace {
         }
         self.bytes = bytes;
         for at in 0..CONFIG_BYTES {
-            // BAR flags and hard-wired zeros are the device's whatever the file says.
+            // BAR flags and hard-wired zeros come from the device, not from the saved state.
             if (0x10..0x30).contains(&at) {
                 let mask = self.writable[at];
                 self.bytes[at] = (self.reset[at] & !mask) | (self.bytes[at] & mask);
@@ -397,14 +397,14 @@ mod tests {
     }
 
     #[test]
-    fn a_capability_that_does_not_fit_is_refused() {
+    fn oversized_capability_is_rejected() {
         let mut space = function();
         let error = space.add_capability(9, &[0; 250]).unwrap_err();
         assert_eq!(error, ConfigError::NoRoom { id: 9, len: 252 });
     }
 
     #[test]
-    fn state_of_another_device_is_refused() {
+    fn state_of_another_device_is_rejected() {
         let space = function();
         let mut saved = space.save();
         saved.bytes[2] ^= 1;

@@ -1,4 +1,4 @@
-//! The PCI Express capability (id 0x10, version 2) of endpoints, of those inside of the root complex, and of root ports.
+//! The PCI Express capability (ID 0x10, version 2) for endpoints, root complex integrated endpoints and root ports.
 
 use super::config_space::{ConfigError, ConfigSpace};
 
@@ -7,7 +7,7 @@ pub const CAPABILITY_ID: u8 = 0x10;
 const BODY_BYTES: usize = 0x3a;
 
 pub mod offset {
-    //! Registers, counted from the capability.
+    //! Register offsets from the start of the capability.
     pub const CAPABILITIES: u16 = 0x02;
     pub const DEVICE_CAPABILITIES: u16 = 0x04;
     pub const DEVICE_CONTROL: u16 = 0x08;
@@ -23,7 +23,7 @@ pub mod offset {
     pub const LINK_CONTROL_2: u16 = 0x30;
 }
 
-/// Bit of device control: reset this function.
+/// Device control bit that initiates a function level reset.
 pub const INITIATE_FUNCTION_RESET: u16 = 1 << 15;
 /// The link of a virtual device: 2.5 GT/s, one lane. Nothing depends on it, and it never changes.
 pub const LINK_SPEED_AND_WIDTH: u16 = 0x0011;
@@ -42,7 +42,7 @@ const LINK_ACTIVE_REPORTING: u32 = 1 << 20;
 /// Common clock, extended synch.
 const LINK_CONTROL_WRITABLE: u16 = 0x00c0;
 
-/// Adds the capability of an endpoint that can be reset by itself. Returns its offset.
+/// Adds the capability of an endpoint with function level reset. Returns its offset.
 pub fn add_endpoint(space: &mut ConfigSpace) -> Result<u16, ConfigError> {
     let at = add_function(space, TYPE_ENDPOINT)?;
     space.init_u32(at + offset::LINK_CAPABILITIES, u32::from(LINK_SPEED_AND_WIDTH));
@@ -51,8 +51,8 @@ pub fn add_endpoint(space: &mut ConfigSpace) -> Result<u16, ConfigError> {
     Ok(at)
 }
 
-/// Adds the capability of a function on bus 0, which can be reset by itself. It has no link: those registers stay zero
-/// (PCI Express Base 7.5.3). Returns its offset.
+/// Adds the capability of an integrated endpoint with function level reset. Such a function has no link, so the link
+/// registers stay zero (PCI Express Base 7.5.3). Returns its offset.
 pub fn add_integrated_endpoint(space: &mut ConfigSpace) -> Result<u16, ConfigError> {
     add_function(space, TYPE_INTEGRATED_ENDPOINT)
 }
@@ -65,7 +65,7 @@ fn add_function(space: &mut ConfigSpace, kind: u16) -> Result<u16, ConfigError> 
     Ok(at)
 }
 
-/// Adds the capability of a root port with a slot. Slot registers are the port's. Returns its offset.
+/// Adds the capability of a root port with a slot. The caller sets up the slot registers. Returns its offset.
 pub fn add_root_port(space: &mut ConfigSpace, port_number: u8) -> Result<u16, ConfigError> {
     let at = space.add_capability(CAPABILITY_ID, &[0; BODY_BYTES])?;
     space.init_u16(at + offset::CAPABILITIES, VERSION | TYPE_ROOT_PORT | SLOT_IMPLEMENTED);
@@ -74,7 +74,7 @@ pub fn add_root_port(space: &mut ConfigSpace, port_number: u8) -> Result<u16, Co
         at + offset::LINK_CAPABILITIES,
         u32::from(LINK_SPEED_AND_WIDTH) | LINK_ACTIVE_REPORTING | u32::from(port_number) << 24,
     );
-    // System error enables and the PME interrupt: kept for the guest, without effect.
+    // System error enables and the PME interrupt: writable, but without effect.
     space.allow_u16(at + offset::ROOT_CONTROL, 0x000f);
     add_device_control(space, at);
     add_link(space, at);

@@ -1,8 +1,9 @@
-//! What firmware would have done before a direct boot: number the buses, open the ports' windows, place the BARs.
+//! PCI resource assignment for direct kernel boot, which firmware would otherwise do: bus numbers, root port windows
+//! and BARs.
 //!
-//! It works through configuration space alone, as firmware does, so it holds for every function; and its result
-//! depends on the device number on bus 0 and the map alone, so a guest finds the same addresses at every start. Linux keeps what it
-//! finds when it is consistent: no `pci=` option is needed.
+//! Like firmware, it uses only configuration space, so it works for any function. The result depends only on the device
+//! number on bus 0 and the map, so addresses are the same at every start. Linux keeps a consistent assignment, so no
+//! `pci=` option is needed.
 
 use super::config_space::{command, register};
 use super::root_port::bridge_register::{
@@ -16,7 +17,7 @@ use super::{PciAddress, PciBus, PciError};
 const MIB: u64 = 1 << 20;
 const BAR_COUNT: u8 = 6;
 
-/// Memory that is given out from the bottom, in naturally aligned pieces.
+/// A bump allocator for naturally aligned ranges.
 struct Window {
     next: u64,
     end: u64,
@@ -88,7 +89,7 @@ impl PciBus {
         self.program_function(child, &mut low, &mut high)
     }
 
-    /// Places the BARs of one function and switches them on.
+    /// Assigns a function's BARs and enables memory decoding.
     fn program_function(&self, function: PciAddress, low: &mut Window, high: &mut Window) -> Result<(), PciError> {
         let mut bars = self.size_bars(function);
         // Largest first leaves no holes.
@@ -106,7 +107,7 @@ impl PciBus {
                 self.write_u32(function, at + 4, (base >> 32) as u32);
             }
         }
-        // Bus mastering is the driver's to enable.
+        // The driver enables bus mastering.
         self.write_u16(function, register::COMMAND, command::MEMORY);
         Ok(())
     }

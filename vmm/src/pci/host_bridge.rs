@@ -10,47 +10,47 @@ use crate::sync::locked;
 
 /// ACPI I/O block of the LPC bridge. The PM timer is at +8.
 pub const PMBASE: u16 = 0x600;
-/// Our vendor's subsystem id is what QEMU's machines show too: guests match on it.
+/// The same subsystem ID as in QEMU's machines, because guests match on it.
 const SUBSYSTEM: (u16, u16) = (0x1af4, 0x1100);
 
 /// PCIEXBAR: base of ECAM, its length in bits 2:1 and its enable in bit 0.
 const PCIEXBAR: u16 = 0x60;
-/// Of a window for 256 buses.
+/// Base address mask for a window of 256 buses.
 const PCIEXBAR_BASE: u64 = 0xf_f000_0000;
 const PCIEXBAR_ENABLE: u64 = 1;
-/// Interrupt routing of PIRQA..D and E..H: 0x80 = to no IRQ, which is right, as our functions use MSI.
+/// Interrupt routing of PIRQA..D and E..H. 0x80 means not routed, because the functions use MSI.
 const PIRQ_ROUTES: [u16; 2] = [0x60, 0x68];
 const LPC_PMBASE: u16 = 0x40;
 const LPC_ACPI_CONTROL: u16 = 0x44;
 /// ACPI enabled, SCI on IRQ 9.
 const ACPI_ENABLED_SCI_9: u8 = 0x80;
 
-/// GEN_PMCON_1 of the LPC bridge, and its bit after which system management interrupts cannot be turned off.
+/// GEN_PMCON_1 of the LPC bridge, and its bit that prevents SMIs from being disabled.
 const LPC_POWER: u16 = 0xa0;
 const SMI_LOCKED: u8 = 1 << 4;
 
-/// Follows what firmware sets up for system management mode. Called on vCPU threads, under the lock of configuration space: must not wait, and must not
-/// come back to the bus.
+/// Receives the firmware's system management mode settings. Called on vCPU threads with the configuration space lock
+/// held: must not block or call back into the bus.
 pub trait SmmSwitches: Send + Sync {
-    /// Whether all code sees the firmware's own memory, or only system management mode.
+    /// Whether SMRAM is visible outside system management mode.
     fn smram_is_open(&self, is_open: bool);
 
-    /// Whether the interrupts that lead there can no longer be turned off.
+    /// Whether SMIs can no longer be disabled.
     fn smi_is_locked(&self, is_locked: bool);
 }
 
-type Follower = Box<dyn Fn(&ConfigSpace) + Send + Sync>;
+type ChangeCallback = Box<dyn Fn(&ConfigSpace) + Send + Sync>;
 
-/// A function without BARs and almost without behaviour: registers, and who looks at them after each change.
+/// A function without BARs: only registers, and an optional callback that runs after each change.
 pub struct FixedFunction {
     space: Mutex<ConfigSpace>,
-    follower: Option<Follower>,
+    on_change: Option<ChangeCallback>,
 }
 
 impl FixedFunction {
-    /// 00:00.0. `ecam_buses` is 256, 128 or 64: what PCIEXBAR can say.
+    /// 00:00.0. `ecam_buses` is 256, 128 or 64, the sizes that PCIEXBAR can encode.
     ///
-    /// Firmware may move the window; in `q-direct-1` it is where the machine put it before the guest started.
+    /// Firmware may move the window; in `q-direct-1` it is fixed before the guest starts.
     pub fn host_bridge(ecam_base: u64, ecam_buses: u16, moves: bool) -> Self {
         let mut space = ConfigSpace::endpoint(Identity {
             vendor: 0x8086,
@@ -71,10 +71,10 @@ impl FixedFunction {
             space.allow_u32(PCIEXBAR, PCIEXBAR_BASE as u32 | PCIEXBAR_ENABLE as u32);
             space.allow_u32(PCIEXBAR + 4, (PCIEXBAR_BASE >> 32) as u32);
         }
-        Self { space: Mutex::new(space), follower: None }
+        Self { space: Mutex::new(space), on_change: None }
     }
 
-    /// 00:1f.0. To UEFI there is a serial port behind it only where it forwards ports, as the real one always does.
+    /// 00:1f.0. UEFI detects the serial port only if the bridge forwards I/O ports, as real hardware always does.
     pub fn lpc_bridge(forwards_ports: bool) -> Self {
         let mut space = ConfigSpace::endpoint(Identity {
             vendor: 0x8086,
@@ -86,20 +86,20 @@ impl FixedFunction {
         if forwards_ports {
             space.init_u16(register::COMMAND, command::IO | command::MEMORY | command::BUS_MASTER);
         }
-        // Bit 0 says I/O space.
+        // Bit 0 indicates I/O space.
         space.init_u32(LPC_PMBASE, u32::from(PMBASE) | 1);
         space.init_u8(LPC_ACPI_CONTROL, ACPI_ENABLED_SCI_9);
         for routes in PIRQ_ROUTES {
             space.init_u32(routes, 0x8080_8080);
         }
-        Self { space: Mutex::new(space), follower: None }
+        Self { space: Mutex::new(space), on_change: None }
     }
 
     /// The host bridge with registers for system management RAM.
     pub fn with_smram(self, switches: Arc<dyn SmmSwitches>) -> Self {
         smram::declare(&mut locked(&self.space));
-        let follower = move |space: &ConfigSpace| switches.smram_is_open(smram::is_open(space));
-        Self { follower: Some(Box::new(follower)), ..self }
+        let on_change = move |space: &ConfigSpace| switches.smram_is_open(smram::is_open(space));
+        Self { on_change: Some(Box::new(on_change)), ..self }
     }
 
     /// The LPC bridge with the register that locks system management interrupts.
@@ -109,23 +109,23 @@ impl FixedFunction {
             space.allow_u16(LPC_POWER, SMI_LOCKED.into());
             space.lock_by(LPC_POWER, SMI_LOCKED, LPC_POWER..LPC_POWER + 1);
         }
-        let follower = move |space: &ConfigSpace| switches.smi_is_locked(space.u8(LPC_POWER) & SMI_LOCKED != 0);
-        Self { follower: Some(Box::new(follower)), ..self }
+        let on_change = move |space: &ConfigSpace| switches.smi_is_locked(space.u8(LPC_POWER) & SMI_LOCKED != 0);
+        Self { on_change: Some(Box::new(on_change)), ..self }
     }
 
-    fn follow(&self, space: &ConfigSpace) {
-        if let Some(follower) = &self.follower {
-            follower(space);
+    fn notify_change(&self, space: &ConfigSpace) {
+        if let Some(on_change) = &self.on_change {
+            on_change(space);
         }
     }
 }
 
-/// Where the host bridge has configuration space in memory, if anywhere.
+/// The ECAM base address, if ECAM is enabled.
 pub fn ecam(host_bridge: &dyn PciFunction) -> Option<u64> {
     let mut register = [0; 8];
     host_bridge.config_read(PCIEXBAR, &mut register);
     let register = u64::from_le_bytes(register);
-    // Smaller windows have smaller bases, which nobody moves.
+    // The mask keeps the extra base bits of smaller windows, which are never moved.
     (register & PCIEXBAR_ENABLE != 0).then_some(register & !0x3ff_ffff)
 }
 
@@ -137,13 +137,13 @@ impl PciFunction for FixedFunction {
     fn config_write(&self, register: u16, data: &[u8]) {
         let mut space = locked(&self.space);
         space.write(register, data);
-        self.follow(&space);
+        self.notify_change(&space);
     }
 
     fn reset(&self) {
         let mut space = locked(&self.space);
         space.reset();
-        self.follow(&space);
+        self.notify_change(&space);
     }
 
     fn save(&self) -> Result<serde_json::Value, serde_json::Error> {
@@ -153,7 +153,7 @@ impl PciFunction for FixedFunction {
     fn restore(&self, saved: serde_json::Value) -> Result<(), super::PciError> {
         let mut space = locked(&self.space);
         space.restore(&serde_json::from_value(saved)?)?;
-        self.follow(&space);
+        self.notify_change(&space);
         Ok(())
     }
 }

@@ -1,16 +1,17 @@
-//! Interrupt lines of PCI functions (INTx), for drivers that know no messages.
+//! Legacy PCI interrupt lines (INTx), for drivers without MSI support.
 //!
-//! Functions share lines: one is held for as long as any of them holds it. Each function has pin A, and a bridge hands that of the device
-//! behind it on as its own; so which line is whose follows from the device number on bus 0, and ACPI says the same ([`gsi_of`]).
+//! Lines are shared: a line is asserted while any function asserts it. Every function uses pin A, and a bridge forwards
+//! its device's pin as its own. The line therefore depends only on the device number on bus 0, and ACPI declares the
+//! same mapping ([`gsi_of`]).
 
 use std::sync::{Arc, Mutex};
 
 use crate::interrupt::LevelLine;
 use crate::sync::locked;
 
-/// Pin A, as configuration space has it.
+/// Encoding of pin A in configuration space.
 pub const PIN_A: u8 = 1;
-/// Lines of the I/O APIC that are PCI's alone.
+/// I/O APIC lines reserved for PCI.
 const FIRST_GSI: u32 = 16;
 const LINES: u8 = 8;
 
@@ -24,7 +25,7 @@ pub struct Lines(Vec<Arc<Line>>);
 
 struct Line {
     level: Arc<dyn LevelLine>,
-    /// Device numbers on bus 0, a bit each.
+    /// Bitmap of the bus 0 devices that assert the line.
     holders: Mutex<u32>,
 }
 
@@ -40,33 +41,33 @@ impl Lines {
     }
 }
 
-/// A function's end of its line. Whoever drops it lets go.
+/// A function's connection to its line. Dropping it deasserts the pin.
 pub struct Pin {
     line: Arc<Line>,
     holder: u32,
 }
 
 impl Pin {
-    /// Holds the line, or lets go of it.
+    /// Asserts or deasserts the pin.
     pub fn hold(&self, is_held: bool) {
         let mut holders = locked(&self.line.holders);
         let before = *holders;
         *holders = if is_held { before | self.holder } else { before & !self.holder };
         if (before == 0) != (*holders == 0) {
-            self.line.say(*holders);
+            self.line.set_level(*holders);
         }
     }
 
-    /// Says again how the line is. In a guest from elsewhere the interrupt controllers know it as it was there.
+    /// Sets the line's level again, because the interrupt controllers of a restored guest have the source's level.
     pub fn say_again(&self) {
-        self.line.say(*locked(&self.line.holders));
+        self.line.set_level(*locked(&self.line.holders));
     }
 }
 
 impl Line {
-    fn say(&self, holders: u32) {
+    fn set_level(&self, holders: u32) {
         if let Err(error) = self.level.set(holders != 0) {
-            tracing::warn!(%error, "an interrupt of a PCI device was not delivered");
+            tracing::warn!(%error, "cannot deliver a PCI INTx interrupt");
         }
     }
 }
@@ -83,7 +84,7 @@ mod tests {
     use crate::interrupt::fake::FakeLine;
 
     #[test]
-    fn a_line_is_held_until_the_last_function_lets_go() {
+    fn line_is_asserted_until_the_last_function_deasserts() {
         let wires: Vec<Arc<FakeLine>> = (0..LINES).map(|_| Arc::default()).collect();
         let lines = Lines::new(|gsi| wires[(gsi - FIRST_GSI) as usize].clone());
         let held = || wires.iter().map(|wire| wire.asserted()).collect::<Vec<_>>();

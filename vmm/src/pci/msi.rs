@@ -1,4 +1,4 @@
-//! The one message that interrupts the driver (PCI 3.0, 6.8.1). Its address and data are in configuration space.
+//! Single-vector MSI (PCI 3.0, 6.8.1). The message address and data are in configuration space.
 
 use std::sync::Arc;
 
@@ -6,7 +6,7 @@ use crate::interrupt::{InterruptError, MsiSink, MsiVectors};
 use crate::pci::config_space::{ConfigError, ConfigSpace};
 
 const CAPABILITY_ID: u8 = 0x05;
-/// Counted from the capability.
+/// Register offsets from the start of the capability.
 const CONTROL: u16 = 2;
 const ADDRESS: u16 = 4;
 const ADDRESS_HIGH: u16 = 8;
@@ -17,14 +17,14 @@ const ENABLE: u16 = 1 << 0;
 const ADDRESS_HAS_64_BITS: u16 = 1 << 7;
 
 pub struct Msi {
-    /// Whose it is, for the log.
+    /// Device name for log messages.
     name: &'static str,
     vectors: Arc<dyn MsiVectors>,
     capability: u16,
     known: Message,
 }
 
-/// As the guest has set it.
+/// The MSI message as programmed by the guest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 struct Message {
     address: u64,
@@ -52,7 +52,7 @@ impl Msi {
         Ok(Self { name, vectors: sink.allocate(1)?, capability, known: Message::default() })
     }
 
-    /// Follows a change of configuration space.
+    /// Updates the interrupt route after a configuration space write.
     pub fn follow(&mut self, space: &ConfigSpace) {
         let register = |offset: u16| space.u32(self.capability + offset);
         let message = Message {
@@ -65,7 +65,7 @@ impl Msi {
         }
         self.known = message;
         if let Err(error) = self.vectors.configure(0, message.address, message.data, !message.is_enabled) {
-            tracing::warn!(device = self.name, %error, "the interrupt of a device could not be routed");
+            tracing::warn!(device = self.name, %error, "cannot route an MSI vector");
         }
     }
 
@@ -77,7 +77,7 @@ impl Msi {
         if self.known.is_enabled
             && let Err(error) = self.vectors.trigger(0)
         {
-            tracing::warn!(device = self.name, %error, "an interrupt of a device was not delivered");
+            tracing::warn!(device = self.name, %error, "cannot deliver an MSI interrupt");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! MSI-X: the table of a function's vectors, the pending bits, and the two mask levels over them.
+//! MSI-X: a function's vector table, pending bits, and per-vector and function masks.
 
 use std::sync::Arc;
 
@@ -18,7 +18,7 @@ const CONTROL_MASK_ALL: u16 = 1 << 14;
 /// Bytes of one table entry: address (8), data (4), vector control (4).
 const ENTRY_BYTES: u64 = 16;
 const VECTOR_MASKED: u32 = 1;
-/// Pending bits live in one word: no function of ours has more vectors.
+/// The pending bits fit in one `u64`; no function here needs more vectors.
 pub const MAX_VECTORS: u16 = 64;
 
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
@@ -44,7 +44,7 @@ pub struct Msix {
     state: SavedMsix,
 }
 
-/// All that is saved of [`Msix`].
+/// Saved state of [`Msix`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SavedMsix {
     pub version: Version<1>,
@@ -96,7 +96,7 @@ impl Msix {
         self.state.enabled
     }
 
-    /// Follows a write to message control.
+    /// Applies a write to the message control register.
     pub fn set_control(&mut self, control: u16) {
         let (enabled, masked) = (control & CONTROL_ENABLE != 0, control & CONTROL_MASK_ALL != 0);
         if (enabled, masked) != (self.state.enabled, self.state.masked) {
@@ -105,7 +105,7 @@ impl Msix {
         }
     }
 
-    /// Reads of the table are aligned words of 4 or 8 bytes; others find nothing.
+    /// Reads the table. Only aligned accesses of 4 or 8 bytes are valid; others read as all ones.
     pub fn table_read(&self, offset: u64, data: &mut [u8]) {
         let Some((entry, at)) = self.locate(offset, data.len()) else {
             data.fill(0xff);
@@ -133,8 +133,8 @@ impl Msix {
         read_registers(&self.state.pending.to_le_bytes(), offset, data);
     }
 
-    /// Delivers a vector, or remembers it while it is masked. A vector that does not exist is what "no vector" is
-    /// for a device: nothing happens.
+    /// Delivers a vector, or marks it pending while it is masked. An out-of-range index means "no vector" and is
+    /// ignored.
     pub fn trigger(&mut self, index: u16) {
         let Some(entry) = self.state.entries.get(usize::from(index)) else {
             return;
@@ -147,7 +147,7 @@ impl Msix {
             return;
         }
         if let Err(error) = self.vectors.trigger(index) {
-            tracing::warn!(vector = index, %error, "an interrupt of a device was not delivered");
+            tracing::warn!(vector = index, %error, "cannot deliver an MSI-X interrupt");
         }
     }
 
@@ -160,7 +160,7 @@ impl Msix {
         self.state.clone()
     }
 
-    /// Takes over a saved state and its side effects: routing, and delivery of what became pending.
+    /// Restores a saved state, updates the routes and delivers pending interrupts.
     pub fn restore(&mut self, saved: &SavedMsix) -> Result<(), MsixError> {
         if saved.entries.len() != self.state.entries.len() {
             return Err(MsixError::Vectors { found: saved.entries.len(), known: self.state.entries.len() });
@@ -174,12 +174,12 @@ impl Msix {
         (0..self.count()).for_each(|index| self.apply(index));
     }
 
-    /// Tells KVM what a vector is now, and delivers what waited for its unmasking.
+    /// Updates a vector's route in KVM, and delivers a pending interrupt if the vector is now unmasked.
     fn apply(&mut self, index: u16) {
         let entry = self.state.entries[usize::from(index)];
         let deliverable = self.state.enabled && !self.state.masked && entry.control & VECTOR_MASKED == 0;
         if let Err(error) = self.vectors.configure(index, entry.address, entry.data, !deliverable) {
-            tracing::warn!(vector = index, %error, "an interrupt vector could not be routed");
+            tracing::warn!(vector = index, %error, "cannot route an MSI-X vector");
         }
         let bit = 1 << index;
         if deliverable && self.state.pending & bit != 0 {
@@ -206,12 +206,12 @@ fn encode(entry: &Entry) -> [u8; ENTRY_BYTES as usize] {
 }
 
 fn decode(bytes: &[u8; ENTRY_BYTES as usize]) -> Entry {
-    let word = |at: usize| u32::from_le_bytes([bytes[at], bytes[at + 1], bytes[at + 2], bytes[at + 3]]);
+    let dword = |at: usize| u32::from_le_bytes([bytes[at], bytes[at + 1], bytes[at + 2], bytes[at + 3]]);
     Entry {
         // A message address is a multiple of four; the reserved bits of the control word stay zero.
-        address: u64::from(word(0) & !3) | u64::from(word(4)) << 32,
-        data: word(8),
-        control: word(12) & VECTOR_MASKED,
+        address: u64::from(dword(0) & !3) | u64::from(dword(4)) << 32,
+        data: dword(8),
+        control: dword(12) & VECTOR_MASKED,
     }
 }
 

@@ -1,4 +1,4 @@
-//! Hot plug as a guest's driver sees it: one that does what Linux's `pciehp` does, and hostile ones.
+//! Hot plug tests with a driver that imitates Linux's `pciehp`, and with hostile drivers.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
@@ -14,14 +14,14 @@ use super::*;
 use crate::interrupt::fake::{FakeMsi, FakeVectors};
 use crate::sync::locked;
 
-/// What the bus told of its slots.
+/// Records slot events.
 #[derive(Default)]
-struct Told {
+struct RecordedEvents {
     ejected: Mutex<Vec<(u8, SharedFunction)>>,
     kept: Mutex<Vec<u8>>,
 }
 
-impl SlotEvents for Told {
+impl SlotEvents for RecordedEvents {
     fn ejected(&self, slot: u8, device: SharedFunction) {
         locked(&self.ejected).push((slot, device));
     }
@@ -33,14 +33,14 @@ impl SlotEvents for Told {
 struct Machine {
     bus: Arc<PciBus>,
     msi: Arc<FakeMsi>,
-    told: Arc<Told>,
+    events: Arc<RecordedEvents>,
 }
 
-/// Devices in some slots, ports at all of them.
+/// Builds a machine with all root ports and the given devices.
 fn machine(devices: &[(u8, Arc<FakeDevice>)]) -> Machine {
-    let (msi, told) = (FakeMsi::new(), Arc::new(Told::default()));
+    let (msi, events) = (FakeMsi::new(), Arc::new(RecordedEvents::default()));
     let mut topology = Topology::new(map(), msi.clone()).unwrap();
-    topology.tell(told.clone());
+    topology.tell(events.clone());
     // In the order of the slots, so that the nth allocation of vectors is that of slot n.
     for slot in 0..MAX_SLOTS {
         match devices.iter().find(|(at, _)| *at == slot) {
@@ -50,10 +50,10 @@ fn machine(devices: &[(u8, Arc<FakeDevice>)]) -> Machine {
     }
     let bus = topology.build();
     bus.program().unwrap();
-    Machine { bus, msi, told }
+    Machine { bus, msi, events }
 }
 
-/// Linux's driver of one port, without its five seconds.
+/// Linux's driver for one port, without the 5 s delay.
 struct Pciehp<'a> {
     bus: &'a PciBus,
     vectors: Arc<FakeVectors>,
@@ -61,7 +61,7 @@ struct Pciehp<'a> {
     port: PciAddress,
     express: u16,
     msi: u16,
-    heard: u64,
+    last_delivered: u64,
 }
 
 const EVENTS: u16 = BUTTON_PRESSED | PRESENCE_CHANGED | COMMAND_COMPLETED | LINK_CHANGED;
@@ -80,7 +80,7 @@ impl<'a> Pciehp<'a> {
             at
         };
         let vectors = machine.msi.function(usize::from(slot)).unwrap();
-        let driver = Self { bus, vectors, slot, port, express: find(0x10), msi: find(0x05), heard: 0 };
+        let driver = Self { bus, vectors, slot, port, express: find(0x10), msi: find(0x05), last_delivered: 0 };
         driver.move_vector(0xfee0_1000, 0x41);
         driver.write(driver.msi + 2, 1);
         driver.command(ENABLES, ENABLES);
@@ -120,10 +120,10 @@ impl<'a> Pciehp<'a> {
         read(self.bus, self.port, self.express + 0x12, 2) & 1 << 13 != 0
     }
 
-    /// Messages since the last call.
+    /// Number of interrupts since the last call.
     fn interrupts(&mut self) -> u64 {
         let delivered = self.vectors.vector(0).unwrap().delivered;
-        delivered - std::mem::replace(&mut self.heard, delivered)
+        delivered - std::mem::replace(&mut self.last_delivered, delivered)
     }
 
     fn power_on(&self) {
@@ -158,7 +158,7 @@ fn a_device_is_plugged_found_and_used() {
     assert_eq!(driver.interrupts(), 1);
     let status = driver.status(EVENTS);
     assert_eq!(status & (EVENTS | PRESENT), BUTTON_PRESSED | PRESENCE_CHANGED | PRESENT);
-    assert!(!driver.link_is_up() && driver.device_id() == u32::MAX, "without power nobody answers");
+    assert!(!driver.link_is_up() && driver.device_id() == u32::MAX, "an unpowered device does not respond");
 
     driver.power_on();
     assert!(driver.link_is_up());
@@ -170,12 +170,12 @@ fn a_device_is_plugged_found_and_used() {
         | u64::from(read(&machine.bus, driver.port, bridge_register::PREFETCH_BASE_HIGH, 4)) << 32;
     machine.bus.config_write(address, register::BAR0, &window.to_le_bytes());
     machine.bus.config_write(address, register::COMMAND, &command::MEMORY.to_le_bytes());
-    assert_eq!(*locked(&disk.routed), Some(window), "the window was open before the device came");
+    assert_eq!(*locked(&disk.routed), Some(window), "the window was open before the device was plugged");
     assert!(matches!(machine.bus.insert(4, FakeDevice::new()), Err(PciError::SlotTaken { slot: 4 })));
 }
 
 #[test]
-fn a_device_goes_when_the_guest_powers_its_slot_off() {
+fn device_is_ejected_when_the_guest_powers_its_slot_off() {
     let disk = FakeDevice::new();
     let machine = machine(&[(2, disk.clone())]);
     let mut driver = Pciehp::probe(&machine, 2);
@@ -185,18 +185,18 @@ fn a_device_goes_when_the_guest_powers_its_slot_off() {
     assert_eq!((driver.interrupts(), driver.status(EVENTS) & EVENTS), (1, BUTTON_PRESSED));
     driver.command(INDICATOR_BLINK, INDICATOR);
     driver.status(EVENTS);
-    assert!(locked(&machine.told.ejected).is_empty(), "the guest uses it until it says otherwise");
+    assert!(locked(&machine.events.ejected).is_empty(), "the device stays until the guest powers the slot off");
     assert!(locked(&disk.routed).is_some());
 
     driver.power_off();
-    let (slot, device) = locked(&machine.told.ejected).pop().unwrap();
+    let (slot, device) = locked(&machine.events.ejected).pop().unwrap();
     assert!(slot == 2 && Arc::ptr_eq(&device, &(disk.clone() as SharedFunction)));
     assert_eq!((*locked(&disk.resets), *locked(&disk.routed)), (1, None));
     let status = driver.status(EVENTS);
     assert_eq!(status & (EVENTS | PRESENT), COMMAND_COMPLETED | LINK_CHANGED | PRESENCE_CHANGED);
     assert!(machine.bus.asked_for().is_empty());
 
-    // And the slot takes another one.
+    // The slot accepts another device.
     machine.bus.insert(2, FakeDevice::new()).unwrap();
     driver.power_on();
     assert_eq!(driver.device_id(), 0x1042_1af4);
@@ -210,17 +210,17 @@ fn a_device_that_the_guest_keeps_stays() {
     driver.status(EVENTS);
     driver.command(INDICATOR_BLINK, INDICATOR);
     driver.command(INDICATOR_ON, INDICATOR);
-    assert_eq!(*locked(&machine.told.kept), [2]);
+    assert_eq!(*locked(&machine.events.kept), [2]);
     assert!(machine.bus.asked_for().is_empty());
     driver.power_off();
-    assert!(locked(&machine.told.ejected).is_empty(), "power off alone pulls nothing");
-    // A slot without power gives its device at once.
+    assert!(locked(&machine.events.ejected).is_empty(), "power-off alone does not eject");
+    // A device in an unpowered slot is ejected immediately.
     machine.bus.ask_removal(2).unwrap();
-    assert_eq!(locked(&machine.told.ejected).len(), 1);
+    assert_eq!(locked(&machine.events.ejected).len(), 1);
 }
 
 #[test]
-fn a_device_that_is_pulled_is_gone_at_once() {
+fn forced_removal_is_immediate() {
     let disk = FakeDevice::new();
     let machine = machine(&[(2, disk.clone())]);
     let mut driver = Pciehp::probe(&machine, 2);
@@ -229,25 +229,25 @@ fn a_device_that_is_pulled_is_gone_at_once() {
     assert_eq!((*locked(&disk.resets), *locked(&disk.routed), driver.device_id()), (1, None, u32::MAX));
     assert_eq!(driver.interrupts(), 1);
     assert_eq!(driver.status(EVENTS) & (EVENTS | PRESENT), PRESENCE_CHANGED | LINK_CHANGED);
-    assert!(locked(&machine.told.ejected).is_empty(), "whoever pulls knows");
+    assert!(locked(&machine.events.ejected).is_empty(), "forced removal raises no slot event");
     assert!(matches!(machine.bus.take_out(2), Err(PciError::SlotEmpty { slot: 2 })));
     assert!(matches!(machine.bus.take_out(MAX_SLOTS), Err(PciError::NoSuchSlot { .. })));
 }
 
 #[test]
-fn a_message_is_sent_when_the_first_event_comes_and_not_for_each() {
+fn only_the_first_pending_event_interrupts() {
     let machine = machine(&[(2, FakeDevice::new())]);
     let mut driver = Pciehp::probe(&machine, 2);
     driver.interrupts();
     machine.bus.ask_removal(2).unwrap();
     machine.bus.take_out(2).unwrap();
-    assert_eq!(driver.interrupts(), 1, "the driver has not looked yet");
+    assert_eq!(driver.interrupts(), 1, "the driver has not read the status yet");
     driver.status(BUTTON_PRESSED);
     assert_eq!(driver.interrupts(), 0, "others are pending");
     driver.status(EVENTS);
     machine.bus.insert(2, FakeDevice::new()).unwrap();
     assert_eq!(driver.interrupts(), 1);
-    // A driver that enables events when some are pending is told.
+    // Enabling interrupts while events are pending raises one.
     driver.command(0, ENABLE_HOT_PLUG);
     driver.command(ENABLE_HOT_PLUG, ENABLE_HOT_PLUG);
     assert_eq!(driver.interrupts(), 1);
@@ -271,7 +271,7 @@ fn a_vector_is_moved_and_masked_by_the_guest() {
 }
 
 #[test]
-fn an_unplug_under_way_goes_on_after_a_restore() {
+fn pending_unplug_continues_after_restore() {
     let old = machine(&[(2, FakeDevice::new())]);
     let old_driver = Pciehp::probe(&old, 2);
     old.bus.ask_removal(2).unwrap();
@@ -282,10 +282,10 @@ fn an_unplug_under_way_goes_on_after_a_restore() {
     new.bus.restore(old.bus.save().unwrap()).unwrap();
     assert_eq!(new.bus.asked_for(), [2]);
     let vectors = new.msi.function(2).unwrap();
-    let mut driver = Pciehp { bus: &new.bus, vectors, heard: 0, ..old_driver };
-    assert_eq!(driver.interrupts(), 1, "the completion of the last command was pending: told again");
+    let mut driver = Pciehp { bus: &new.bus, vectors, last_delivered: 0, ..old_driver };
+    assert_eq!(driver.interrupts(), 1, "the pending command completion is signaled again");
     driver.power_off();
-    assert_eq!(locked(&new.told.ejected).len(), 1);
+    assert_eq!(locked(&new.events.ejected).len(), 1);
 }
 
 #[test]
@@ -307,7 +307,7 @@ fn a_plugged_device_is_saved_with_its_slot() {
 }
 
 #[test]
-fn a_state_that_lies_about_presence_is_not_believed() {
+fn saved_presence_bit_is_ignored() {
     let old = machine(&[(2, FakeDevice::new())]);
     let driver = Pciehp::probe(&old, 2);
     let mut saved = old.bus.save().unwrap();
@@ -344,7 +344,7 @@ fn a_reset_of_the_bus_keeps_what_was_plugged() {
     machine.bus.ask_removal(1).unwrap();
     machine.bus.reset().unwrap();
     assert!(locked(&disk.routed).is_some(), "found and programmed as any other");
-    assert!(machine.bus.asked_for().is_empty(), "the guest that was asked is gone");
+    assert!(machine.bus.asked_for().is_empty(), "a reset clears removal requests");
     let driver = Pciehp::probe(&machine, 9);
     assert_eq!((driver.link_is_up(), driver.control() & POWERED_OFF), (true, 0));
 }
@@ -353,7 +353,7 @@ fn a_reset_of_the_bus_keeps_what_was_plugged() {
 enum Step {
     Write(u8, u16, Vec<u8>),
     Insert(u8),
-    Ask(u8),
+    RequestRemoval(u8),
     TakeOut(u8),
 }
 
@@ -365,7 +365,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     let step = prop_oneof![
         6 => (slot.clone(), register, bytes).prop_map(|(slot, at, data)| Step::Write(slot, at, data)),
         1 => slot.clone().prop_map(Step::Insert),
-        2 => slot.clone().prop_map(Step::Ask),
+        2 => slot.clone().prop_map(Step::RequestRemoval),
         1 => slot.prop_map(Step::TakeOut),
     ];
     prop::collection::vec(step, 0..120)
@@ -374,8 +374,8 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
-    /// Whatever a guest does with its ports while devices come and go: no device is lost or leaves twice, one that is out answers
-    /// nowhere, and the state can be saved and taken over by a machine with the same devices.
+    /// For any guest writes during hot plug: no device is lost or removed twice, a removed device is unmapped, and the
+    /// state can be restored into a machine with the same devices.
     #[test]
     fn hostile_guests_lose_no_device(steps in steps()) {
         let machine = machine(&[]);
@@ -392,7 +392,7 @@ proptest! {
                     prop_assert_eq!(taken, place.is_some());
                     place.get_or_insert(device);
                 }
-                Step::Ask(slot) => machine.bus.ask_removal(slot).unwrap(),
+                Step::RequestRemoval(slot) => machine.bus.ask_removal(slot).unwrap(),
                 Step::TakeOut(slot) => {
                     let was = inside[usize::from(slot)].take();
                     prop_assert_eq!(machine.bus.take_out(slot).is_ok(), was.is_some());
@@ -401,7 +401,7 @@ proptest! {
                     }
                 }
             }
-            for (slot, device) in locked(&machine.told.ejected).drain(..) {
+            for (slot, device) in locked(&machine.events.ejected).drain(..) {
                 let was = inside[usize::from(slot)].take();
                 prop_assert!(was.is_some_and(|was| Arc::ptr_eq(&(was.clone() as SharedFunction), &device)
                     && locked(&was.routed).is_none()));

@@ -1,7 +1,8 @@
-//! A PCI Express root port with one slot: the place of every hot-pluggable device.
+//! A PCI Express root port with one slot. Every hot-pluggable device is behind one.
 //!
-//! Its slot has the controls of native hot plug ([`slot`](super::slot)), so that adding a device to a running guest changes no
-//! address. A slot that the guest powers off resets its device and hides it; one that the guest was asked to give up loses it.
+//! The slot supports native hot plug ([`slot`](super::slot)), so adding a device to a running guest changes no
+//! addresses. When the guest powers a slot off, the device is reset and hidden, or ejected if its removal was
+//! requested.
 
 use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -17,7 +18,7 @@ use crate::interrupt::MsiVectors;
 use crate::state::Version;
 use crate::sync::locked;
 
-/// Ids of QEMU's generic root port: guests need no driver that they do not have.
+/// The IDs of QEMU's generic root port, so that guests need no additional driver.
 const IDENTITY: Identity =
     Identity { vendor: 0x1b36, device: 0x000c, revision: 0, class: [0x06, 0x04, 0x00], subsystem: None };
 
@@ -59,9 +60,9 @@ mod msi {
     pub const BODY_BYTES: usize = 0x16;
 }
 
-/// A root port and what is in its slot.
+/// A root port and the device in its slot.
 pub struct RootPort {
-    /// As the machine counts slots, from 0.
+    /// Zero-based slot number.
     slot: u8,
     events: Arc<dyn SlotEvents>,
     inner: Mutex<Inner>,
@@ -74,25 +75,25 @@ struct Inner {
     vectors: Arc<dyn MsiVectors>,
     slot: Slot,
     child: Option<SharedFunction>,
-    /// The hot-plug interrupt was due when last looked at: a message is sent when it becomes so.
+    /// The last level of the hot plug interrupt. An MSI is sent on the rising edge.
     asserted: bool,
 }
 
-/// [`RootPort`] as it is saved.
+/// Saved state of [`RootPort`].
 #[derive(Debug, Serialize, Deserialize)]
 struct SavedRootPort {
     version: Version<1>,
     config: SavedConfigSpace,
     child: Option<serde_json::Value>,
-    /// An unplug that the guest was asked for goes on after a restore.
+    /// A pending removal request survives a restore.
     #[serde(default)]
     removal: Removal,
 }
 
-/// I/O ports that functions can have. What is below belongs to the board.
+/// I/O ports available to PCI functions. Lower ports belong to the board.
 pub const PORTS: Range<u64> = 0x1000..0x1_0000;
 
-/// The windows through which a port hands accesses on, both ends included.
+/// An inclusive address range that a root port forwards.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Window {
     pub base: u64,
@@ -106,8 +107,8 @@ impl Window {
 }
 
 impl RootPort {
-    /// `slot` is the machine's number, 0..=30. `events` is told when the guest gives a device up. With `has_ports` its device can have I/O
-    /// ports.
+    /// `slot` is the machine's slot number, 0..=30. `events` is notified when the guest releases a device. With
+    /// `has_ports`, the device may use I/O ports.
     pub fn new(
         slot: u8,
         has_ports: bool,
@@ -132,7 +133,7 @@ impl RootPort {
         space.allow_u32(PREFETCH_LIMIT_HIGH, u32::MAX);
         space.allow_u16(BRIDGE_CONTROL, BRIDGE_CONTROL_WRITABLE);
 
-        // The operator counts slots from 1, as slot number 0 means "none" to Linux.
+        // Physical slot numbers start at 1, because Linux treats 0 as "none".
         let number = slot + 1;
         let express = express::add_root_port(&mut space, number)?;
         let capabilities = bits::ATTENTION_BUTTON
@@ -154,7 +155,7 @@ impl RootPort {
         space.allow_u32(msi + msi::MASK, 1);
         let (state, registers) = Slot::power_on(child.is_some());
         let mut inner = Inner { space, express, msi, vectors, slot: state, child, asserted: false };
-        inner.show(registers);
+        inner.set_registers(registers);
         Ok(Self { slot, events, inner: Mutex::new(inner) })
     }
 
@@ -178,12 +179,12 @@ impl RootPort {
         locked(&self.inner).child.is_some()
     }
 
-    /// Whether the guest was asked for the device.
+    /// The state of the removal request.
     pub fn removal(&self) -> Removal {
         locked(&self.inner).slot.removal()
     }
 
-    /// Puts a device into the slot of a running guest. A device that finds the slot taken is given back.
+    /// Hot-plugs a device. Returns it as the error if the slot is occupied.
     pub(super) fn insert(&self, device: SharedFunction) -> Result<(), SharedFunction> {
         let mut inner = locked(&self.inner);
         if inner.child.is_some() {
@@ -194,15 +195,15 @@ impl RootPort {
         Ok(())
     }
 
-    /// Asks the guest for the device. One that has no power comes out at once.
-    pub(super) fn ask_removal(&self) {
+    /// Requests removal from the guest. An unpowered device is ejected immediately.
+    pub(super) fn request_removal(&self) {
         let mut inner = locked(&self.inner);
         let effect = inner.change(Slot::ask_removal);
-        self.carry_out(effect, inner);
+        self.apply_effect(effect, inner);
     }
 
-    /// Pulls the device out, without asking.
-    pub(super) fn take_out(&self) -> Option<SharedFunction> {
+    /// Removes the device without the guest's cooperation.
+    pub(super) fn force_remove(&self) -> Option<SharedFunction> {
         let mut inner = locked(&self.inner);
         let child = inner.child.take()?;
         inner.change(Slot::take_out);
@@ -211,8 +212,9 @@ impl RootPort {
         Some(child)
     }
 
-    /// Tells the device and whoever waits for it, outside of the lock: a device's reset may take its own.
-    fn carry_out(&self, effect: Effect, mut inner: MutexGuard<'_, Inner>) {
+    /// Resets the device and reports slot events after releasing the lock, because a device reset may take the device's
+    /// lock.
+    fn apply_effect(&self, effect: Effect, mut inner: MutexGuard<'_, Inner>) {
         match effect {
             Effect::Nothing => {}
             Effect::PoweredOff => {
@@ -255,13 +257,13 @@ impl RootPort {
         [memory, prefetch].into_iter().filter(|w| w.base <= w.last).collect()
     }
 
-    /// The I/O ports that it hands on, if any.
+    /// The I/O port window that the root port forwards, if any.
     pub fn ports(&self) -> Option<Window> {
         let inner = locked(&self.inner);
         let space = &inner.space;
         let page = |at: u16| u64::from(space.u8(at) & 0xf0) << 8;
         let window = Window { base: page(PORTS_BASE), last: page(PORTS_LIMIT) | 0xfff };
-        // Nobody's device is below: a port that was not asked hands nothing on.
+        // No device is below `PORTS`, so an unprogrammed window forwards nothing.
         let is_open = space.u16(register::COMMAND) & command::IO != 0 && PORTS.contains(&window.base);
         Some(window).filter(|window| is_open && window.base <= window.last)
     }
@@ -275,19 +277,19 @@ impl Inner {
         }
     }
 
-    /// Shows the guest the registers, and the link that follows from them.
-    fn show(&mut self, registers: Registers) {
+    /// Writes the slot registers and the derived link status to configuration space.
+    fn set_registers(&mut self, registers: Registers) {
         self.space.set_u16(self.express + express_offset::SLOT_CONTROL, registers.control);
         self.space.set_u16(self.express + express_offset::SLOT_STATUS, registers.status);
         let active = if self.slot.link_is_active(registers) { LINK_ACTIVE } else { 0 };
         self.space.set_u16(self.express + express_offset::LINK_STATUS, express::LINK_SPEED_AND_WIDTH | active);
     }
 
-    /// One step of the slot, with its interrupt.
+    /// Applies one slot transition and raises the interrupt if needed.
     fn change<T>(&mut self, step: impl FnOnce(&mut Slot, &mut Registers) -> T) -> T {
         let mut registers = self.registers();
         let result = step(&mut self.slot, &mut registers);
-        self.show(registers);
+        self.set_registers(registers);
         let due = registers.wants_interrupt();
         if due && !self.asserted {
             self.interrupt();
@@ -303,7 +305,7 @@ impl Inner {
         if self.space.u32(self.msi + msi::MASK) & 1 != 0 {
             self.space.set_u32(self.msi + msi::PENDING, 1);
         } else if let Err(error) = self.vectors.trigger(0) {
-            tracing::warn!(%error, "a hot plug interrupt was not delivered");
+            tracing::warn!(%error, "cannot deliver a hot plug interrupt");
         }
     }
 
@@ -315,12 +317,12 @@ impl Inner {
             u64::from(space.u32(self.msi + msi::ADDRESS)) | u64::from(space.u32(self.msi + msi::ADDRESS_HIGH)) << 32;
         let data = u32::from(space.u16(self.msi + msi::DATA));
         if let Err(error) = self.vectors.configure(0, address, data, !enabled || masked) {
-            tracing::warn!(%error, "a root port's interrupt could not be routed");
+            tracing::warn!(%error, "cannot route a root port's interrupt");
         }
         if enabled && !masked && self.space.u32(self.msi + msi::PENDING) & 1 != 0 {
             self.space.set_u32(self.msi + msi::PENDING, 0);
             if let Err(error) = self.vectors.trigger(0) {
-                tracing::warn!(%error, "a hot plug interrupt was not delivered");
+                tracing::warn!(%error, "cannot deliver a hot plug interrupt");
             }
         }
     }
@@ -358,10 +360,10 @@ impl PciFunction for RootPort {
             effect = inner.change(|slot, registers| slot.written(before, registers, command));
         }
         if effect == Effect::Nothing && inner.space.u16(BRIDGE_CONTROL) & SECONDARY_BUS_RESET != 0 {
-            // What a reset of the bus does to a device is what a loss of power does.
+            // A secondary bus reset affects the device like a power-off.
             effect = Effect::PoweredOff;
         }
-        self.carry_out(effect, inner);
+        self.apply_effect(effect, inner);
     }
 
     fn reset(&self) {
@@ -369,10 +371,10 @@ impl PciFunction for RootPort {
         inner.space.reset();
         let (slot, registers) = Slot::power_on(inner.child.is_some());
         inner.slot = slot;
-        inner.show(registers);
+        inner.set_registers(registers);
         inner.asserted = false;
         inner.apply_msi();
-        self.carry_out(Effect::PoweredOff, inner);
+        self.apply_effect(Effect::PoweredOff, inner);
     }
 
     fn bridge(&self) -> Option<&RootPort> {
@@ -398,8 +400,8 @@ impl PciFunction for RootPort {
         inner.apply_msi();
         let mut registers = inner.registers();
         inner.slot = Slot::restored(inner.child.is_some(), saved.removal, &mut registers);
-        inner.show(registers);
-        // A message that was on its way when the state was saved is lost: it is sent again.
+        inner.set_registers(registers);
+        // An interrupt that was in flight during the save is lost, so send it again.
         inner.asserted = false;
         inner.change(|_, _| ());
         let child = inner.child.clone();

@@ -1,18 +1,18 @@
-//! The hot-plug controls of one slot, as a pure state machine (PCI Express Base 6.0, 6.7.3 and 7.5.3.9 to 7.5.3.11).
+//! The hot plug controller of one slot, as a pure state machine (PCI Express Base 6.0, 6.7.3 and 7.5.3.9 to 7.5.3.11).
 //!
-//! What the guest sees is what it knows from QEMU's root port, which Linux (`pciehp`), Windows and OVMF are tested with:
-//! attention button, power controller, both indicators, presence, link state, and a completion for each command. The slot is
-//! not for surprise removal.
+//! It behaves like QEMU's root port, against which Linux (`pciehp`), Windows and OVMF are tested: attention button,
+//! power controller, both indicators, presence detection, link state and command completion. It does not advertise
+//! surprise removal.
 //!
 //! ```text
 //! plug    present, button pressed  ->  guest powers the slot on     ->  link is up
-//! unplug  button pressed           ->  guest blinks, waits 5 s, powers the slot off  ->  the device is out
-//!                                  ->  guest stops to blink: it keeps the device
+//! unplug  button pressed           ->  guest blinks, waits 5 s, powers the slot off  ->  the device is ejected
+//!                                  ->  guest stops blinking: it keeps the device
 //! ```
 //!
-//! A press that comes with a new device makes old drivers act, which ignore presence in slots without surprise removal; new ones
-//! take it as one event with the presence. A guest that powers a slot off by itself keeps its device: nobody has pulled the
-//! card, and it may power the slot on again.
+//! A plug also presses the button, because old drivers ignore presence changes in slots without surprise removal; new
+//! drivers treat both as one event. If the guest powers a slot off without a removal request, the device stays, and the
+//! guest may power it on again.
 
 use serde::{Deserialize, Serialize};
 
@@ -25,7 +25,7 @@ pub mod bits {
     pub const HOT_PLUG: u32 = 1 << 6;
     pub const NUMBER_SHIFT: u32 = 19;
 
-    /// Event enables, both indicators, power; the interlock is not there.
+    /// Event enables, both indicators and power. There is no interlock.
     pub const CONTROL_WRITABLE: u16 = 0x17ff;
     pub const ENABLE_HOT_PLUG: u16 = 1 << 5;
     pub const ATTENTION_OFF: u16 = 0b11 << 6;
@@ -36,14 +36,15 @@ pub mod bits {
     pub const POWERED_OFF: u16 = 1 << 10;
     pub const ENABLE_LINK: u16 = 1 << 12;
 
-    /// The events: each is enabled by the bit of control at the same place, but for the last one.
+    /// The event bits. Each is enabled by the control bit at the same position, except `LINK_CHANGED`.
     pub const STATUS_CLEARABLE: u16 = 0x011f;
     pub const BUTTON_PRESSED: u16 = 1 << 0;
     pub const PRESENCE_CHANGED: u16 = 1 << 3;
     pub const COMMAND_COMPLETED: u16 = 1 << 4;
     pub const PRESENT: u16 = 1 << 6;
     pub const LINK_CHANGED: u16 = 1 << 8;
-    /// Events whose enable is at their own place: button, presence, completion. Power faults and latches do not happen.
+    /// Events whose enable bit has the same position: button, presence and completion. Power faults and latch events
+    /// never occur.
     pub const SAME_PLACE: u16 = BUTTON_PRESSED | PRESENCE_CHANGED | COMMAND_COMPLETED;
 }
 use bits::*;
@@ -64,7 +65,7 @@ impl Registers {
         self.control & INDICATOR
     }
 
-    /// Whether a hot-plug interrupt is due. A message is sent each time that this becomes true (6.7.3.4).
+    /// Whether a hot plug interrupt is due. An MSI is sent each time this becomes true (6.7.3.4).
     pub fn wants_interrupt(self) -> bool {
         let enabled = self.control & self.status & SAME_PLACE != 0
             || (self.control & ENABLE_LINK != 0 && self.status & LINK_CHANGED != 0);
@@ -72,7 +73,7 @@ impl Registers {
     }
 }
 
-/// Where a request to let the device go stands.
+/// State of a removal request.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Removal {
@@ -80,23 +81,23 @@ pub enum Removal {
     NotAsked,
     /// The button was pressed.
     Asked,
-    /// The guest took note: since then its power indicator blinks.
+    /// The guest acknowledged the request by blinking the power indicator.
     Heard,
 }
 
-/// What follows from a guest's write or from a request.
+/// The result of a guest write or a removal request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Effect {
     Nothing,
     /// The device lost its power and stays in the slot.
     PoweredOff,
-    /// The device is out of the slot.
+    /// The device was removed from the slot.
     Ejected,
-    /// The guest was asked for the device and keeps it.
+    /// The guest declined the removal request.
     Kept,
 }
 
-/// What is in the slot, and what was asked of the guest. The rest is in [`Registers`].
+/// Occupancy and removal state of a slot. The remaining state is in [`Registers`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Slot {
     occupied: bool,
@@ -104,7 +105,7 @@ pub struct Slot {
 }
 
 impl Slot {
-    /// After power-on, together with its registers: a device that is there has power.
+    /// The power-on state and registers. An occupied slot is powered.
     pub fn power_on(occupied: bool) -> (Self, Registers) {
         let registers = if occupied {
             Registers { control: ATTENTION_OFF | INDICATOR_ON, status: PRESENT }
@@ -114,7 +115,7 @@ impl Slot {
         (Self { occupied, removal: Removal::NotAsked }, registers)
     }
 
-    /// As it was saved. What the state says of presence is not believed: `occupied` is what is here.
+    /// Restores a saved slot. Presence comes from `occupied`, not from the saved registers.
     pub fn restored(occupied: bool, removal: Removal, registers: &mut Registers) -> Self {
         registers.control &= CONTROL_WRITABLE;
         registers.status &= STATUS_CLEARABLE;
@@ -136,7 +137,7 @@ impl Slot {
         self.occupied && registers.is_powered()
     }
 
-    /// A device comes. The slot is empty.
+    /// Inserts a device. The slot must be empty.
     pub fn insert(&mut self, registers: &mut Registers) {
         self.occupied = true;
         self.removal = Removal::NotAsked;
@@ -146,8 +147,9 @@ impl Slot {
         }
     }
 
-    /// Asks the guest for the device. A slot without power gives it at once. Asked again, the button is pressed again unless the
-    /// guest is at it already: a second press within its five seconds would take the first one back.
+    /// Requests removal from the guest. A device in an unpowered slot is ejected immediately. A repeated request
+    /// presses the button again unless the guest is already handling it, because a second press within 5 s cancels the
+    /// first.
     pub fn ask_removal(&mut self, registers: &mut Registers) -> Effect {
         if !self.occupied {
             return Effect::Nothing;
@@ -156,15 +158,15 @@ impl Slot {
             self.take_out(registers);
             return Effect::Ejected;
         }
-        let at_it = self.removal == Removal::Heard && registers.indicator() == INDICATOR_BLINK;
-        if !at_it {
+        let in_progress = self.removal == Removal::Heard && registers.indicator() == INDICATOR_BLINK;
+        if !in_progress {
             self.removal = Removal::Asked;
             registers.status |= BUTTON_PRESSED;
         }
         Effect::Nothing
     }
 
-    /// The device is gone, whether the guest agreed or not.
+    /// Removes the device, with or without the guest's consent.
     pub fn take_out(&mut self, registers: &mut Registers) {
         if self.link_is_active(*registers) {
             registers.status |= LINK_CHANGED;
@@ -174,8 +176,8 @@ impl Slot {
         self.removal = Removal::NotAsked;
     }
 
-    /// The guest wrote one of the registers. `before` is how they were, `command` whether control was among them: a write to it is
-    /// a command even when it changes nothing (6.7.3.2), and ours complete at once.
+    /// Handles a guest write. `before` holds the previous registers, and `command` is true if slot control was written.
+    /// Such a write is a command even if it changes nothing (6.7.3.2); commands complete immediately.
     pub fn written(&mut self, before: Registers, registers: &mut Registers, command: bool) -> Effect {
         if command {
             registers.status |= COMMAND_COMPLETED;
@@ -216,7 +218,7 @@ mod tests {
 
     use super::*;
 
-    /// A guest's driver in the terms of the registers.
+    /// A register-level guest driver.
     struct Driver {
         slot: Slot,
         registers: Registers,
@@ -254,7 +256,7 @@ mod tests {
         assert_eq!(driver.indicate(INDICATOR_BLINK), Effect::Nothing);
         assert_eq!(driver.slot.removal(), Removal::Heard);
         assert_eq!(driver.indicate(INDICATOR_ON), Effect::Kept);
-        // Asked again it goes.
+        // A second request succeeds.
         driver.slot.ask_removal(&mut driver.registers);
         driver.acknowledge();
         driver.indicate(INDICATOR_BLINK);
@@ -263,14 +265,14 @@ mod tests {
     }
 
     #[test]
-    fn the_end_of_a_plug_is_no_answer_to_a_press_that_came_meanwhile() {
+    fn plug_completion_does_not_decline_a_removal() {
         let mut driver = Driver::new(false);
         driver.slot.insert(&mut driver.registers);
         driver.acknowledge();
         driver.write(ATTENTION_OFF | INDICATOR_BLINK, 0);
         driver.slot.ask_removal(&mut driver.registers);
         driver.acknowledge();
-        // The indicator of the plug goes on: the guest has not yet looked at the press.
+        // The indicator turns on because of the plug; the guest has not handled the button press yet.
         assert_eq!(driver.indicate(INDICATOR_ON), Effect::Nothing);
         assert_eq!(driver.slot.removal(), Removal::Asked);
         driver.indicate(INDICATOR_BLINK);
@@ -278,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn a_guest_that_blinks_for_a_plug_has_not_heard_a_press_that_it_has_not_read() {
+    fn blinking_for_a_plug_does_not_acknowledge_a_removal() {
         let mut driver = Driver::new(false);
         driver.slot.insert(&mut driver.registers);
         driver.acknowledge();
@@ -300,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn a_press_that_nobody_heard_is_repeated() {
+    fn unacknowledged_press_is_repeated() {
         let mut driver = Driver::new(true);
         driver.slot.ask_removal(&mut driver.registers);
         driver.acknowledge();
@@ -313,7 +315,7 @@ mod tests {
         let mut driver = Driver::new(true);
         assert_eq!(driver.write(ATTENTION_OFF | INDICATOR_OFF | POWERED_OFF, 0), Effect::PoweredOff);
         assert!(driver.slot.is_occupied() && !driver.slot.link_is_active(driver.registers));
-        // Now it can be pulled without asking.
+        // The unpowered device is ejected without the guest's involvement.
         assert_eq!(driver.slot.ask_removal(&mut driver.registers), Effect::Ejected);
     }
 
@@ -325,7 +327,7 @@ mod tests {
         let before = driver.registers;
         driver.registers.status &= !COMMAND_COMPLETED;
         driver.slot.written(before, &mut driver.registers, false);
-        assert_eq!(driver.registers.status & COMMAND_COMPLETED, 0, "status is no command");
+        assert_eq!(driver.registers.status & COMMAND_COMPLETED, 0, "a status write is not a command");
     }
 
     #[test]
@@ -341,7 +343,7 @@ mod tests {
     enum Step {
         Write(u16, u16),
         Insert,
-        Ask,
+        RequestRemoval,
         TakeOut,
         Restore(Removal),
     }
@@ -351,7 +353,7 @@ mod tests {
         let step = prop_oneof![
             4 => any::<(u16, u16)>().prop_map(|(control, clear)| Step::Write(control, clear)),
             1 => Just(Step::Insert),
-            2 => Just(Step::Ask),
+            2 => Just(Step::RequestRemoval),
             1 => Just(Step::TakeOut),
             1 => removal.prop_map(Step::Restore),
         ];
@@ -359,19 +361,19 @@ mod tests {
     }
 
     proptest! {
-        /// Whatever a guest writes and whoever plugs: presence tells the truth, a device leaves only when it was asked for or
-        /// pulled, and it leaves once.
+        /// For any guest writes and hot plug operations: the presence bit is accurate, and a device is removed only
+        /// once, on request or by force.
         #[test]
-        fn hostile_drivers_eject_only_what_was_asked_for(occupied in any::<bool>(), steps in steps()) {
+        fn hostile_drivers_eject_only_on_request(occupied in any::<bool>(), steps in steps()) {
             let mut driver = Driver::new(occupied);
             let mut inside = occupied;
             for step in steps {
-                let was_asked = driver.slot.removal() != Removal::NotAsked;
+                let was_requested = driver.slot.removal() != Removal::NotAsked;
                 let effect = match step {
                     Step::Write(control, clear) => {
                         let effect = driver.write(control, clear);
-                        prop_assert!(effect != Effect::Ejected || was_asked);
-                        prop_assert!(effect != Effect::Kept || was_asked);
+                        prop_assert!(effect != Effect::Ejected || was_requested);
+                        prop_assert!(effect != Effect::Kept || was_requested);
                         effect
                     }
                     Step::Insert if !inside => {
@@ -380,7 +382,7 @@ mod tests {
                         Effect::Nothing
                     }
                     Step::Insert => Effect::Nothing,
-                    Step::Ask => driver.slot.ask_removal(&mut driver.registers),
+                    Step::RequestRemoval => driver.slot.ask_removal(&mut driver.registers),
                     Step::TakeOut => {
                         driver.slot.take_out(&mut driver.registers);
                         inside = false;

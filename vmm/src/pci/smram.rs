@@ -1,26 +1,27 @@
-//! System management RAM in the registers of the host bridge: the top of low RAM ("TSEG"), which firmware fills, closes and locks before code of others
-//! runs. From then on only system management mode sees it.
+//! The host bridge's system management RAM registers. SMRAM is the top of low RAM (TSEG), which firmware fills, closes
+//! and locks before any other code runs. After that it is visible only in system management mode.
 //!
-//! The registers are those of Intel's 82Q35 as far as edk2's driver of them goes (`OvmfPkg/SmmAccess`), with QEMU's size beyond Intel's. The part at
-//! 0xA0000, and QEMU's at the place where processors first enter the mode, are not there, and firmware is told so.
+//! The registers are the subset of Intel's 82Q35 that edk2's driver uses (`OvmfPkg/SmmAccess`), with QEMU's extended
+//! size. The legacy SMRAM at 0xA0000 and QEMU's SMRAM at the default SMBASE are not implemented, which firmware can
+//! detect.
 
 use super::config_space::ConfigSpace;
 
 pub const TSEG_BYTES: u64 = 16 << 20;
 
-/// In MiB. Firmware writes all ones, and finds what there is.
+/// Extended TSEG size in MiB. Firmware writes all ones and reads the size back.
 const EXTENDED_SIZE: u16 = 0x50;
 const SMRAM: u16 = 0x9d;
 const SMRAM_ENABLED: u8 = 1 << 3;
 const SMRAM_LOCKED: u8 = 1 << 4;
 const EXTENDED: u16 = 0x9e;
-/// With this bit TSEG is not for everybody.
+/// Hides TSEG outside system management mode.
 const TSEG_CLOSED: u8 = 1;
-/// The size is that of [`EXTENDED_SIZE`].
+/// Selects the size in [`EXTENDED_SIZE`].
 const TSEG_EXTENDED: u8 = 0b11 << 1;
-/// By these firmware knows that there is system management RAM at all.
+/// Firmware detects SMRAM support by these bits.
 const CACHED: u8 = 0b111 << 3;
-/// Firmware keeps here where TSEG begins, and asks for it later. It knows that by itself, and so does the machine.
+/// Firmware stores the TSEG base here and reads it back later. The VMM computes the base independently.
 const TSEG_BASE: u16 = 0xac;
 const TSEG_BASE_BITS: u32 = 0xfff0_0000;
 
@@ -33,7 +34,7 @@ pub(super) fn declare(space: &mut ConfigSpace) {
     space.lock_by(SMRAM, SMRAM_LOCKED, SMRAM..TSEG_BASE + 4);
 }
 
-/// Whether all code sees what is in TSEG.
+/// Whether TSEG is visible outside system management mode.
 pub(super) fn is_open(space: &ConfigSpace) -> bool {
     space.u8(SMRAM) & SMRAM_ENABLED == 0 || space.u8(EXTENDED) & TSEG_CLOSED == 0
 }
@@ -53,7 +54,7 @@ mod tests {
         space
     }
 
-    /// What the drivers of edk2 do, one after the other.
+    /// The setup sequence of edk2's drivers.
     fn set_up(space: &mut ConfigSpace) {
         space.write(EXTENDED_SIZE, &[0xff, 0xff]);
         assert_eq!(space.u16(EXTENDED_SIZE), 16);
@@ -82,7 +83,7 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig { cases: 64, ..ProptestConfig::default() })]
 
-        /// In any width at any register, and after a move to another host too.
+        /// Holds for writes of any width to any register, and across migration.
         #[test]
         fn nothing_that_is_written_opens_what_is_locked(
             writes in prop::collection::vec((0u16..256, prop::collection::vec(any::<u8>(), 1..9)), 0..50)

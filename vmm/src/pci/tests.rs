@@ -111,7 +111,7 @@ fn machine() -> Machine {
     Machine { bus, pio, mmio, disk, fixed }
 }
 
-/// As firmware does, which has the whole window to divide.
+/// Moves ECAM as firmware does, which manages the whole window.
 #[test]
 fn configuration_space_in_memory_is_where_the_guest_puts_it() {
     let map = PciMap { ecam_buses: 256, mmio32: 0x8000_0000..0xfec0_0000, ..map() };
@@ -132,13 +132,13 @@ fn configuration_space_in_memory_is_where_the_guest_puts_it() {
     assert!(!host_bridge(0xb000_0000) && bus.ecam().is_none());
     write(0x60, 0xe000_0001);
     assert!(host_bridge(0xe000_0000) && !host_bridge(0xb000_0000));
-    // Outside of the window there is nothing to answer.
+    // ECAM outside the window is not decoded.
     write(0x64, 1);
     assert!(bus.ecam().is_none());
     let fixed = machine();
     fixed.pio.write(0xcf8, &0x8000_0060u32.to_le_bytes());
     fixed.pio.write(0xcfc, &0xe000_0001u32.to_le_bytes());
-    assert_eq!(fixed.bus.ecam(), Some(0xb000_0000), "the machine type has it there for good");
+    assert_eq!(fixed.bus.ecam(), Some(0xb000_0000), "ECAM is fixed for this machine type");
 }
 
 impl Machine {
@@ -244,7 +244,7 @@ fn a_bar_moved_out_of_the_window_of_its_port_is_gone() {
     let machine = machine();
     machine.mmio.write(0xb000_0000 + (1 << 20) + 0x10, &0x4f_0000_0000u64.to_le_bytes());
     assert_eq!(*locked(&machine.disk.routed), None);
-    // And no doorbell may be placed outside of the machine's windows, whatever the port says.
+    // A doorbell must also stay inside the machine's windows, regardless of the port's window.
     for register in [bridge_register::MEMORY_BASE, bridge_register::PREFETCH_BASE] {
         machine.ecam_write_u16(0, 3, register, 0);
     }
@@ -296,7 +296,7 @@ fn a_fixed_function_is_reachable_without_a_port_and_has_no_link() {
     let machine = machine();
     let low = machine.ecam_read(0, 0x1c, 0x10) & !0xf;
     let bar = u64::from(low) | u64::from(machine.ecam_read(0, 0x1c, 0x14)) << 32;
-    // Its share of the window, which is that of no slot: an address that guests know.
+    // The function's share of the window is separate from all slots. The address is part of the guest ABI.
     let share = (0x10_0000_0000 / 28) >> 20 << 20;
     assert_eq!(bar, map().mmio64.start + 25 * share);
     assert_eq!(*locked(&machine.fixed.routed), Some(bar));

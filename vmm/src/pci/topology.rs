@@ -1,4 +1,4 @@
-//! Which function is where, and where its memory can be reached.
+//! The PCI topology and bus: function addresses, and routing of accesses to BARs.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -16,9 +16,9 @@ use crate::sync::locked;
 
 /// Root ports that fit between the reserved devices and the fixed functions.
 pub const MAX_SLOTS: u8 = 24;
-/// Of a machine with firmware.
+/// Only on machines with firmware.
 pub const GRAPHICS_DEVICE: u8 = 1;
-/// Likewise, where the guest has a tablet.
+/// Only on machines with firmware and a tablet.
 pub const USB_DEVICE: u8 = 2;
 /// Device number of slot 0's root port.
 pub const FIRST_SLOT_DEVICE: u8 = 3;
@@ -36,7 +36,7 @@ pub(super) const SHARES: u8 = LAST_FIXED_DEVICE + 1 - FIRST_SLOT_DEVICE;
 /// One share of the 32-bit window.
 pub(super) const SHARE_OF_WINDOW_32: u64 = 2 << 20;
 
-/// Where PCI is in the guest's address space. Part of the machine type and the maximum memory, never of the host.
+/// PCI regions in the guest's address space. They depend on the machine type and the maximum memory, never on the host.
 #[derive(Debug, Clone)]
 pub struct PciMap {
     /// Base of ECAM, aligned to its size (1 MiB a bus).
@@ -57,19 +57,19 @@ impl PciMap {
     fn check(&self) -> Result<(), PciError> {
         let shares = u64::from(SHARES);
         let why = if !matches!(self.ecam_buses, 64 | 128 | 256) {
-            "ECAM covers 64, 128 or 256 buses"
+            "ECAM must cover 64, 128 or 256 buses"
         } else if !self.ecam_base.is_multiple_of(self.ecam_bytes())
             || self.ecam_base.checked_add(self.ecam_bytes()).is_none()
         {
             "ECAM must be aligned to its size"
         } else if self.mmio32.end > 1 << 32 || !self.mmio32.start.is_multiple_of(1 << 20) {
-            "the 32-bit window must lie below 4 GiB on a megabyte"
+            "the 32-bit window must be below 4 GiB and aligned to 1 MiB"
         } else if !self.mmio64.start.is_multiple_of(1 << 20) {
-            "the 64-bit window must start on a megabyte"
+            "the 64-bit window must be aligned to 1 MiB"
         } else if self.mmio32.end.saturating_sub(self.mmio32.start) < SHARE_OF_WINDOW_32 * shares {
-            "the 32-bit window needs 2 MiB a slot or fixed device"
+            "the 32-bit window needs 2 MiB per slot or fixed device"
         } else if self.mmio64.end.saturating_sub(self.mmio64.start) < shares << 20 {
-            "the 64-bit window needs 1 MiB a slot or fixed device"
+            "the 64-bit window needs 1 MiB per slot or fixed device"
         } else {
             return Ok(());
         };
@@ -81,7 +81,7 @@ impl PciMap {
         })
     }
 
-    /// Firmware has the window for 32-bit BARs to divide, and puts ECAM into it.
+    /// Whether firmware manages the 32-bit window, which then also contains ECAM.
     pub(super) fn serves_firmware(&self) -> bool {
         self.mmio32.contains(&self.ecam_base)
     }
@@ -91,14 +91,14 @@ impl PciMap {
     }
 }
 
-/// The hierarchy while it is put together.
+/// Builder for a [`PciBus`].
 pub struct Topology {
     map: PciMap,
     msi: Arc<dyn MsiSink>,
     /// By device number on bus 0.
     root: BTreeMap<u8, Arc<dyn PciFunction>>,
     events: Arc<dyn SlotEvents>,
-    hands_ports_on: bool,
+    forwards_io_ports: bool,
 }
 
 impl Topology {
@@ -108,15 +108,15 @@ impl Topology {
         let mut root: BTreeMap<u8, Arc<dyn PciFunction>> = BTreeMap::new();
         root.insert(0, Arc::new(host_bridge(&map)));
         root.insert(LPC_DEVICE, Arc::new(FixedFunction::lpc_bridge(map.serves_firmware())));
-        Ok(Self { map, msi, root, events: Arc::new(NoSlotEvents), hands_ports_on: false })
+        Ok(Self { map, msi, root, events: Arc::new(NoSlotEvents), forwards_io_ports: false })
     }
 
-    /// Has the slots that are added from now on take devices with I/O ports.
+    /// Enables I/O port forwarding for the slots that are added after this call.
     pub fn hand_ports_on(&mut self) {
-        self.hands_ports_on = true;
+        self.forwards_io_ports = true;
     }
 
-    /// Gives both bridges what firmware needs for system management mode.
+    /// Adds the system management mode registers to both bridges.
     pub fn offer_smm(&mut self, switches: &Arc<dyn SmmSwitches>) {
         let host = host_bridge(&self.map).with_smram(Arc::clone(switches));
         let lpc = FixedFunction::lpc_bridge(self.map.serves_firmware()).with_smi_lock(Arc::clone(switches));
@@ -124,7 +124,7 @@ impl Topology {
         self.root.insert(LPC_DEVICE, Arc::new(lpc));
     }
 
-    /// Has `events` told what the guest does with the slots that are added from now on.
+    /// Sets the event receiver for the slots that are added after this call.
     pub fn tell(&mut self, events: Arc<dyn SlotEvents>) {
         self.events = events;
     }
@@ -139,7 +139,7 @@ impl Topology {
         self.add_port(slot, None).map(|_| ())
     }
 
-    /// A function on bus 0, at one of the device numbers that are kept for such.
+    /// Adds a function on bus 0, at a device number that is reserved for fixed functions.
     pub fn add_fixed(&mut self, device: u8, function: Arc<dyn PciFunction>) -> Result<PciAddress, PciError> {
         if !matches!(device, GRAPHICS_DEVICE | USB_DEVICE | FIRST_FIXED_DEVICE..=LAST_FIXED_DEVICE) {
             return Err(PciError::NotAFixedDevice { device });
@@ -151,7 +151,8 @@ impl Topology {
         Ok(PciAddress::on_root_bus(device))
     }
 
-    /// A root port for each slot that has none: any of them can take a device later, and no address depends on how many do.
+    /// Adds the remaining root ports, so that any slot supports hot plug and addresses do not depend on the number of
+    /// devices.
     pub fn add_empty_root_ports(&mut self) -> Result<(), PciError> {
         for slot in 0..MAX_SLOTS {
             if !self.root.contains_key(&(FIRST_SLOT_DEVICE + slot)) {
@@ -167,7 +168,7 @@ impl Topology {
         if self.root.contains_key(&device) {
             return Err(PciError::SlotTaken { slot });
         }
-        let port = RootPort::new(slot, self.hands_ports_on, child, self.msi.allocate(1)?, Arc::clone(&self.events))?;
+        let port = RootPort::new(slot, self.forwards_io_ports, child, self.msi.allocate(1)?, Arc::clone(&self.events))?;
         self.root.insert(device, Arc::new(port));
         debug_assert_eq!(slot_address(slot).map(PciAddress::bus), Some(bus));
         slot_address(slot).ok_or(PciError::NoSuchSlot { slot })
@@ -179,7 +180,7 @@ impl Topology {
             map: self.map,
             root: self.root,
             config: Mutex::new(()),
-            hands_ports_on: self.hands_ports_on,
+            forwards_io_ports: self.forwards_io_ports,
             routes: RwLock::new(Vec::new()),
             ports: RwLock::new(Vec::new()),
         })
@@ -195,7 +196,7 @@ pub(super) fn secondary_bus(slot: u8) -> Result<u8, PciError> {
     if slot < MAX_SLOTS { Ok(slot + 1) } else { Err(PciError::NoSuchSlot { slot }) }
 }
 
-/// The address of the device in a slot, as [`PciBus::program`] numbers the buses. A guest may number them otherwise for itself.
+/// The address of the device in a slot, as numbered by [`PciBus::program`]. The guest may renumber buses.
 pub fn slot_address(slot: u8) -> Option<PciAddress> {
     PciAddress::new(secondary_bus(slot).ok()?, 0, 0)
 }
@@ -203,15 +204,15 @@ pub fn slot_address(slot: u8) -> Option<PciAddress> {
 /// The hierarchy of a running guest.
 pub struct PciBus {
     map: PciMap,
-    /// Where configuration space is in memory; 0 when it is nowhere.
+    /// The ECAM base address; 0 while ECAM is disabled.
     ecam: AtomicU64,
     root: BTreeMap<u8, Arc<dyn PciFunction>>,
     /// One configuration access at a time, as on hardware; routes are recomputed under it.
     config: Mutex<()>,
     routes: RwLock<Vec<Route>>,
-    /// Likewise of I/O ports.
+    /// Routes for I/O ports.
     ports: RwLock<Vec<Route>>,
-    hands_ports_on: bool,
+    forwards_io_ports: bool,
 }
 
 #[derive(Clone)]
@@ -241,9 +242,9 @@ impl PciBus {
         (offset < self.map.ecam_bytes()).then(|| PciAddress::from_ecam_offset(offset))
     }
 
-    /// All of the address space above 4 GiB that ports let through and functions answer at.
+    /// The smallest range above 4 GiB that covers all root port windows and decoded BARs.
     pub fn opened_above_4g(&self) -> Option<Window> {
-        let _one_at_a_time = locked(&self.config);
+        let _guard = locked(&self.config);
         let windows = self.root.values().filter_map(|function| function.bridge()).flat_map(|port| port.windows());
         let own = self.root.values().flat_map(|function| function.decoded()).map(|range| (range.base, range.last()));
         let ranges: Vec<(u64, u64)> =
@@ -257,7 +258,7 @@ impl PciBus {
         self.root.iter().map(|(device, function)| (PciAddress::on_root_bus(*device), function))
     }
 
-    /// Whether the guest knows a function with this device number on bus 0.
+    /// Whether a function with this device number on bus 0 is visible to the guest.
     pub fn has_device(&self, device: u8) -> bool {
         self.root.get(&device).is_some_and(|function| function.is_there())
     }
@@ -268,26 +269,27 @@ impl PciBus {
         port.filter(|port| port.slot() == slot).ok_or(PciError::NoSuchSlot { slot })
     }
 
-    /// Puts a device into an empty slot while the guest runs, and tells the guest.
+    /// Hot-plugs a device into an empty slot and notifies the guest.
     pub fn insert(&self, slot: u8, device: SharedFunction) -> Result<(), PciError> {
-        let _one_at_a_time = locked(&self.config);
+        let _guard = locked(&self.config);
         self.port(slot)?.insert(device).map_err(|_| PciError::SlotTaken { slot })?;
         self.reroute();
         Ok(())
     }
 
-    /// Asks the guest to give the device of a slot up; [`SlotEvents`] hears of the answer, if there ever is one.
+    /// Requests that the guest release a slot's device. [`SlotEvents`] receives the response, if the guest ever
+    /// responds.
     pub fn ask_removal(&self, slot: u8) -> Result<(), PciError> {
-        let _one_at_a_time = locked(&self.config);
-        self.port(slot)?.ask_removal();
+        let _guard = locked(&self.config);
+        self.port(slot)?.request_removal();
         self.reroute();
         Ok(())
     }
 
-    /// Takes the device of a slot away, whatever the guest thinks of it. It was reset and has no routes any more.
+    /// Removes a slot's device without the guest's cooperation. The returned device is reset and unmapped.
     pub fn take_out(&self, slot: u8) -> Result<SharedFunction, PciError> {
-        let _one_at_a_time = locked(&self.config);
-        let device = self.port(slot)?.take_out().ok_or(PciError::SlotEmpty { slot })?;
+        let _guard = locked(&self.config);
+        let device = self.port(slot)?.force_remove().ok_or(PciError::SlotEmpty { slot })?;
         self.reroute();
         Ok(device)
     }
@@ -297,14 +299,14 @@ impl PciBus {
         self.port(slot).is_ok_and(RootPort::is_occupied)
     }
 
-    /// Slots whose device the guest was asked for.
+    /// Slots with a pending removal request.
     pub fn asked_for(&self) -> Vec<u8> {
         let ports = self.root.values().filter_map(|function| function.bridge());
         ports.filter(|port| port.removal() != Removal::NotAsked).map(RootPort::slot).collect()
     }
 
     pub fn config_read(&self, address: PciAddress, register: u16, data: &mut [u8]) {
-        let _one_at_a_time = locked(&self.config);
+        let _guard = locked(&self.config);
         match self.function(address) {
             Some(function) => function.config_read(register, data),
             None => data.fill(0xff),
@@ -312,14 +314,14 @@ impl PciBus {
     }
 
     pub fn config_write(&self, address: PciAddress, register: u16, data: &[u8]) {
-        let _one_at_a_time = locked(&self.config);
+        let _guard = locked(&self.config);
         if let Some(function) = self.function(address) {
             function.config_write(register, data);
             self.reroute();
         }
     }
 
-    /// A load from configuration space or the windows. Nobody there: all ones.
+    /// Reads from ECAM or a BAR. Unmapped addresses read as all ones.
     pub fn mmio_read(&self, address: u64, data: &mut [u8]) {
         if let Some((function, register)) = self.in_ecam(address) {
             return self.config_read(function, register, data);
@@ -340,8 +342,8 @@ impl PciBus {
     }
 
     /// Whether functions can have I/O ports.
-    pub(super) fn hands_ports_on(&self) -> bool {
-        self.hands_ports_on
+    pub(super) fn forwards_io_ports(&self) -> bool {
+        self.forwards_io_ports
     }
 
     pub fn port_read(&self, port: u16, data: &mut [u8]) {
@@ -357,10 +359,10 @@ impl PciBus {
         }
     }
 
-    /// Every function as after power-on, then programmed again.
+    /// Resets every function and reassigns resources.
     pub fn reset(&self) -> Result<(), PciError> {
         {
-            let _one_at_a_time = locked(&self.config);
+            let _guard = locked(&self.config);
             for function in self.root.values() {
                 function.reset();
             }
@@ -371,13 +373,13 @@ impl PciBus {
 
     /// The state of every function, by its address on bus 0.
     pub fn save(&self) -> Result<BTreeMap<String, serde_json::Value>, PciError> {
-        let _one_at_a_time = locked(&self.config);
+        let _guard = locked(&self.config);
         let there = self.root_functions().filter(|(_, function)| function.is_there());
         there.map(|(address, function)| Ok((address.to_string(), function.save()?))).collect()
     }
 
     pub fn restore(&self, mut saved: BTreeMap<String, serde_json::Value>) -> Result<(), PciError> {
-        let _one_at_a_time = locked(&self.config);
+        let _guard = locked(&self.config);
         for (address, function) in self.root_functions() {
             match saved.remove(&address.to_string()) {
                 Some(state) => function.restore(state)?,
@@ -405,7 +407,7 @@ impl PciBus {
         port.child()
     }
 
-    /// Computes from the guest's settings which memory reaches which function, and tells those that changed.
+    /// Recomputes the routes from the guest's settings and notifies the functions whose routes changed.
     fn reroute(&self) {
         let ecam = self.root.get(&0).and_then(|host| host_bridge::ecam(&**host));
         let fits = |base: &u64| {
@@ -414,17 +416,17 @@ impl PciBus {
         };
         self.ecam.store(ecam.filter(fits).unwrap_or_default(), Ordering::SeqCst);
         let in_memory = self.routes_of(PciFunction::decoded, RootPort::windows, |range| self.map.holds(range));
-        follow(&self.routes, in_memory);
-        if self.hands_ports_on {
+        replace_routes(&self.routes, in_memory);
+        if self.forwards_io_ports {
             let behind = |port: &RootPort| port.ports().into_iter().collect();
             let in_ports = self.routes_of(PciFunction::decoded_ports, behind, |range| {
                 PORTS.contains(&range.base) && PORTS.contains(&range.last())
             });
-            follow(&self.ports, in_ports);
+            replace_routes(&self.ports, in_ports);
         }
     }
 
-    /// By address.
+    /// Computes routes, sorted by address.
     fn routes_of(
         &self,
         ranges: fn(&(dyn PciFunction + 'static)) -> Vec<BarRange>,
@@ -433,7 +435,7 @@ impl PciBus {
     ) -> Vec<Route> {
         let mut routes: Vec<Route> = Vec::new();
         let mut add = |range: BarRange, function: &Arc<dyn PciFunction>| {
-            // Two functions at one address are the guest's error: the lower device number answers.
+            // Overlapping BARs are a guest error; the lower device number wins.
             let free = routes.iter().all(|r| range.last() < r.range.base || range.base > r.range.last());
             if free && is_possible(&range) {
                 routes.push(Route { range, function: Arc::clone(function) });
@@ -461,17 +463,17 @@ impl PciBus {
     }
 }
 
-/// Puts new routes into the place of the old ones, and tells the functions whose routes changed.
-fn follow(routes: &RwLock<Vec<Route>>, new: Vec<Route>) {
+/// Replaces the routes and notifies the functions whose routes changed.
+fn replace_routes(routes: &RwLock<Vec<Route>>, new: Vec<Route>) {
     let old = {
         let mut routes = routes.write().unwrap_or_else(PoisonError::into_inner);
         std::mem::replace(&mut *routes, new.clone())
     };
-    for gone in old.iter().filter(|o| !new.iter().any(|n| n.same(o))) {
-        gone.function.routed(gone.range.bar, None);
+    for removed in old.iter().filter(|o| !new.iter().any(|n| n.same(o))) {
+        removed.function.routed(removed.range.bar, None);
     }
-    for come in new.iter().filter(|n| !old.iter().any(|o| o.same(n))) {
-        come.function.routed(come.range.bar, Some(come.range.base));
+    for added in new.iter().filter(|n| !old.iter().any(|o| o.same(n))) {
+        added.function.routed(added.range.bar, Some(added.range.base));
     }
 }
 

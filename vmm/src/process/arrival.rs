@@ -1,43 +1,44 @@
-//! The part of a process's life that only a guest from elsewhere has: it moves in, waits for its permit, and is let run.
+//! Startup of an incoming (migrated or restored) guest: load its state, wait for its permit, and resume it.
 
 use std::sync::Arc;
 
 use vmm_control::{ExitReason, Notice};
 
-use super::{Outcome, Prepared, mark};
+use super::{Outcome, Prepared, write_start_marker};
 use crate::cpu::gate::Stop;
 use crate::devices::net::announce;
 use crate::machine::{self, Beginning, Machine, MachineError};
 use crate::saved::incoming::{Incoming, RunOrder};
 
-/// Returns the machine with the guest in it: loaded, permitted, its disks open and its epoch used up. It stands until [`let_go`].
+/// Returns the machine with the guest loaded, the permit granted, the disks open and the epoch consumed. The guest
+/// stays paused until its vCPUs have started and the incoming stop reason is cleared.
 pub(super) fn receive(prepared: &Prepared, incoming: &Arc<Incoming>) -> Result<Machine, Outcome> {
     let context = &prepared.context;
     let mut machine = machine::build(context, Beginning::Incoming).map_err(start_failed)?;
     let source = match incoming.wait_source() {
         Ok(Some(source)) => source,
-        Ok(None) => return Err(not_wanted()),
+        Ok(None) => return Err(canceled()),
         Err(error) => return Err(Outcome::not_started(ExitReason::Internal, &error)),
     };
     let given = match incoming.load(source, &mut machine) {
         Ok(given) => given,
-        // Its connection was cut because it is not wanted.
-        Err(_) if incoming.has_ended() => return Err(not_wanted()),
+        // The connection was closed because the process was powered off.
+        Err(_) if incoming.has_ended() => return Err(canceled()),
         Err(error) => return Err(Outcome::not_started(ExitReason::RestoreFailed, &error)),
     };
-    // Nobody else sets it.
+    // This is the only place that sets it.
     let _ = context.given_cpuid.set(given);
-    tracing::info!("the guest is loaded, and waits for its permit");
+    tracing::info!("guest state loaded; waiting for the permit");
     incoming.is_loaded();
     let Some(order) = incoming.wait_order() else {
-        return Err(not_wanted());
+        return Err(canceled());
     };
-    permit(prepared, incoming, &machine, &order)?;
+    apply_permit(prepared, incoming, &machine, &order)?;
     Ok(machine)
 }
 
-/// The guest's vCPUs stand at the gate: nothing keeps them any more.
-pub(super) fn let_go(prepared: &Prepared) {
+/// Resumes an incoming guest whose vCPU threads are parked at the gate.
+pub(super) fn resume_incoming(prepared: &Prepared) {
     let (context, Some(incoming)) = (&prepared.context, &prepared.incoming) else {
         return;
     };
@@ -45,27 +46,27 @@ pub(super) fn let_go(prepared: &Prepared) {
         context.disk_gate.release();
         context.gate.open(Stop::Incoming);
         announce::start(context.devices.cables());
-        tracing::info!(epoch = context.lease.epoch(), "the guest goes on here");
+        tracing::info!(epoch = context.lease.epoch(), "incoming guest resumed");
         prepared.control.notify(Notice::Resumed);
     }
 }
 
-/// Everything that can fail, and last what cannot be undone: the epoch is used up.
-fn permit(prepared: &Prepared, incoming: &Incoming, machine: &Machine, order: &RunOrder) -> Result<(), Outcome> {
+/// Runs all fallible steps first, and the irreversible one, consuming the epoch, last.
+fn apply_permit(prepared: &Prepared, incoming: &Incoming, machine: &Machine, order: &RunOrder) -> Result<(), Outcome> {
     let lease = &prepared.context.lease;
     let failed = |error: &(dyn std::error::Error + 'static)| Outcome::not_started(ExitReason::StartFailed, error);
     lease.grant(order.epoch, order.deadline_ns).map_err(|error| failed(&error))?;
     if !prepared.context.devices.wait_for_files(|| incoming.has_ended()) {
-        return Err(not_wanted());
+        return Err(canceled());
     }
     machine.open_disks().map_err(|error| failed(&error))?;
-    mark(&order.started_marker, order.epoch)
+    write_start_marker(&order.started_marker, order.epoch)
 }
 
 fn start_failed(error: MachineError) -> Outcome {
     Outcome::not_started(ExitReason::StartFailed, &error)
 }
 
-fn not_wanted() -> Outcome {
+fn canceled() -> Outcome {
     Outcome { reason: ExitReason::PoweredOff, detail: String::new(), ran: false, drained: true, panics: 0 }
 }

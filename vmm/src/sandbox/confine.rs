@@ -1,5 +1,5 @@
-//! What the whole process gives up, in the order in which the kernel asks for it. Each is a property of the calling thread that
-//! later threads inherit, so this runs while there is one.
+//! The process-wide restrictions, applied in the order that the kernel requires. Each is a per-thread property that
+//! later threads inherit, so this runs while the process is single-threaded.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -15,53 +15,54 @@ use vmm_control::VmmConfig;
 
 use super::UserId;
 
-/// The newest rules of Landlock that are asked for. An older kernel holds those that it knows.
-const RULES: ABI = ABI::V6;
-/// The highest capability that a kernel can have, and one more: their sets are 64 bits wide.
+/// The newest Landlock ABI requested. An older kernel enforces the subset that it supports.
+const LANDLOCK_ABI: ABI = ABI::V6;
+/// Upper bound on capability numbers; the sets are 64 bits wide.
 const CAPABILITIES: u32 = 64;
 
 #[derive(Debug, thiserror::Error)]
 pub enum ConfineError {
-    #[error("the process has {0} threads, and the sandbox is entered with one: this is a mistake in the program")]
+    #[error("the process has {0} threads, but must be single-threaded; this is a bug in the VMM")]
     Threads(usize),
-    #[error("cannot look at this process's own threads in /proc; is it mounted?")]
+    #[error("cannot list this process's threads; check that /proc is mounted")]
     Proc(#[source] io::Error),
-    #[error("cannot give up {what}")]
+    #[error("cannot drop {what}")]
     GiveUp {
         what: &'static str,
         #[source]
         source: io::Error,
     },
-    #[error("the kernel refuses the rules of Landlock")]
+    #[error("the kernel rejected the Landlock rules")]
     Landlock(#[source] RulesetError),
 }
 
-/// What of the file system is left: files come, go and change in these directories. Disks are not among it: they are open, or are handed over.
+/// The directories in which the sandboxed process may create, change and remove files. Disks are not included: they are
+/// already open or are passed as descriptors.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Reach {
     directories: BTreeSet<PathBuf>,
 }
 
 impl Reach {
-    /// The directories of the process.
+    /// The directories that this configuration needs.
     pub fn of(config: &VmmConfig, control: &Path) -> Self {
         let parent = |path: &Path| path.parent().unwrap_or(Path::new("/")).to_owned();
         Self { directories: [config.run_dir.clone(), parent(&config.started_marker), parent(control)].into() }
     }
 }
 
-/// Everything but the filters.
+/// Applies all restrictions except the seccomp filters.
 pub(super) fn enter(reach: &Reach, user: Option<UserId>) -> Result<(), ConfineError> {
     let threads = fs::read_dir("/proc/self/task").map_err(ConfineError::Proc)?.count();
     if threads != 1 {
         return Err(ConfineError::Threads(threads));
     }
     let failed = |what| move |errno: rustix::io::Errno| ConfineError::GiveUp { what, source: errno.into() };
-    rustix::thread::set_no_new_privs(true).map_err(failed("new privileges"))?;
+    rustix::thread::set_no_new_privs(true).map_err(failed("the right to gain new privileges"))?;
     keep_priority();
     leave_network()?;
     restrict_files(reach)?;
-    // While a capability allows it.
+    // This needs a capability, so do it before dropping them.
     empty_bounding_set().map_err(failed("capabilities"))?;
     if let Some(user) = user {
         become_user(user).map_err(failed("root"))?;
@@ -69,7 +70,7 @@ pub(super) fn enter(reach: &Reach, user: Option<UserId>) -> Result<(), ConfineEr
     drop_capabilities().map_err(failed("capabilities"))
 }
 
-/// The lease thread may still stand above all ordinary ones when no capability says so.
+/// Sets RLIMIT_RTPRIO, so that the lease thread can get real-time priority without a capability.
 fn keep_priority() {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
     let current = getrlimit(Resource::Rtprio);
@@ -77,26 +78,28 @@ fn keep_priority() {
     if current.current.is_some()
         && let Err(error) = setrlimit(Resource::Rtprio, wanted)
     {
-        tracing::debug!(%error, "the lease thread will have ordinary priority");
+        tracing::debug!(%error, "cannot set RLIMIT_RTPRIO; the lease thread will have normal priority");
     }
 }
 
-/// Into a network with nothing in it. Taps stay where hostd put them, and open.
+/// Enters an empty network namespace. The taps stay open and in the namespace where hostd created them.
 fn leave_network() -> Result<(), ConfineError> {
     // SAFETY: a new network namespace shares nothing that memory safety depends on.
     match unsafe { rustix::thread::unshare_unsafe(UnshareFlags::NEWNET) } {
         Ok(()) => Ok(()),
         Err(rustix::io::Errno::PERM) => {
             tracing::warn!(
-                "the sandbox keeps the host's network namespace: leaving it takes root; no socket is allowed in it"
+                "the sandbox stays in the host's network namespace, because leaving it requires root; network \
+                 sockets are still denied"
             );
             Ok(())
         }
-        Err(errno) => Err(ConfineError::GiveUp { what: "the host's network", source: errno.into() }),
+        Err(errno) => Err(ConfineError::GiveUp { what: "access to the host's network", source: errno.into() }),
     }
 }
 
-/// With no group but its own. While there is one thread: each has its own credentials.
+/// Switches to `user` and the group of the same ID, with no supplementary groups. Credentials are per thread, so the
+/// process must be single-threaded.
 fn become_user(user: UserId) -> rustix::io::Result<()> {
     let (user, group) = (Uid::from_raw(user), Gid::from_raw(user));
     rustix::thread::set_thread_groups(&[])?;
@@ -112,8 +115,8 @@ fn restrict_files(reach: &Reach) -> Result<(), ConfineError> {
         | AccessFs::MakeReg
         | AccessFs::MakeSock
         | AccessFs::RemoveFile;
-    let places = reach.directories.iter().map(|path| (path.as_path(), rights));
-    if restrict(places).map_err(ConfineError::Landlock)? == RulesetStatus::NotEnforced {
+    let paths = reach.directories.iter().map(|path| (path.as_path(), rights));
+    if restrict(paths).map_err(ConfineError::Landlock)? == RulesetStatus::NotEnforced {
         tracing::warn!(
             "the sandbox does not restrict files: this kernel has no Landlock (5.13 or later, `landlock` in lsm=)"
         );
@@ -121,28 +124,29 @@ fn restrict_files(reach: &Reach) -> Result<(), ConfineError> {
     Ok(())
 }
 
-/// Leaves a program of the distribution its own files, and one directory to write in. Called in the process that is about to be it.
-pub(crate) fn restrict_program(directory: &Path) -> io::Result<()> {
+/// Restricts a helper binary to reading system files and writing in one directory. Called in the child process before
+/// exec.
+pub(crate) fn restrict_helper(directory: &Path) -> io::Result<()> {
     const SYSTEM: [&str; 7] = ["/usr", "/lib", "/lib64", "/etc", "/dev/null", "/dev/random", "/dev/urandom"];
     let reads = AccessFs::ReadFile | AccessFs::ReadDir | AccessFs::Execute;
-    let places = SYSTEM.map(|path| (Path::new(path), reads));
-    let own = (directory, AccessFs::from_all(RULES) & !AccessFs::Execute);
-    restrict(places.into_iter().chain([own])).map(drop).map_err(io::Error::other)
+    let paths = SYSTEM.map(|path| (Path::new(path), reads));
+    let own = (directory, AccessFs::from_all(LANDLOCK_ABI) & !AccessFs::Execute);
+    restrict(paths.into_iter().chain([own])).map(drop).map_err(io::Error::other)
 }
 
-/// Everything else is out of reach from here on.
-fn restrict<'a>(places: impl Iterator<Item = (&'a Path, BitFlags<AccessFs>)>) -> Result<RulesetStatus, RulesetError> {
+/// Denies all file access except to the given paths.
+fn restrict<'a>(paths: impl Iterator<Item = (&'a Path, BitFlags<AccessFs>)>) -> Result<RulesetStatus, RulesetError> {
     let mut ruleset = Ruleset::default()
         .set_compatibility(CompatLevel::BestEffort)
-        .handle_access(AccessFs::from_all(RULES))
-        .and_then(|ruleset| ruleset.scope(Scope::from_all(RULES)))
+        .handle_access(AccessFs::from_all(LANDLOCK_ABI))
+        .and_then(|ruleset| ruleset.scope(Scope::from_all(LANDLOCK_ABI)))
         .and_then(Ruleset::create)?;
-    for (path, rights) in places {
-        // What is not there cannot be opened later either, and is then missed in better words.
-        let Ok(place) = PathFd::new(path) else { continue };
+    for (path, rights) in paths {
+        // A missing path cannot be opened later either, and that failure gives a better message.
+        let Ok(path_fd) = PathFd::new(path) else { continue };
         let is_file = !path.is_dir();
-        let rights = if is_file { rights & AccessFs::from_file(RULES) } else { rights };
-        ruleset = ruleset.add_rule(PathBeneath::new(place, rights))?;
+        let rights = if is_file { rights & AccessFs::from_file(LANDLOCK_ABI) } else { rights };
+        ruleset = ruleset.add_rule(PathBeneath::new(path_fd, rights))?;
     }
     ruleset.restrict_self().map(|status| status.ruleset)
 }
@@ -151,7 +155,7 @@ fn empty_bounding_set() -> rustix::io::Result<()> {
     for bit in 0..CAPABILITIES {
         let capability = CapabilitySet::from_bits_retain(1 << bit);
         match rustix::thread::remove_capability_from_bounding_set(capability) {
-            // Behind the last one that this kernel has; or a user who has none to give up.
+            // Past the kernel's last capability, or the user is unprivileged.
             Err(rustix::io::Errno::INVAL | rustix::io::Errno::PERM) => break,
             other => other?,
         }
@@ -170,15 +174,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn of_files_only_the_directories_of_the_process_are_left_with_landlock() {
-        // SAFETY: asks for the version; no pointer.
+    fn only_configured_directories_are_accessible_with_landlock() {
+        // SAFETY: queries the ABI version; no pointer is passed.
         let version = unsafe { libc::syscall(libc::SYS_landlock_create_ruleset, 0, 0, 1) };
         assert!(version >= 1, "this kernel has no Landlock");
         let (own, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         let (mine, not_mine) = (own.path().join("console.log"), other.path().join("disk"));
         fs::write(&not_mine, "secret").unwrap();
         let reach = Reach { directories: [own.path().to_owned()].into() };
-        // Of this thread alone.
+        // Restrict only the spawned thread.
         let thread = std::thread::spawn(move || {
             rustix::thread::set_no_new_privs(true).unwrap();
             restrict_files(&reach).unwrap();

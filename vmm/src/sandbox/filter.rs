@@ -1,4 +1,4 @@
-//! From the tables to filters in the kernel.
+//! Compiles the rule tables to seccomp BPF filters and installs them.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,19 +10,19 @@ use seccompiler::{
 use super::role::Role;
 use super::tables::{self, Table};
 
-/// A table that makes no filter, or a kernel that takes none.
+/// A filter could not be compiled or installed.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum FilterError {
-    #[error("the system call filter of the thread {thread} cannot be made: {words}")]
+    #[error("cannot compile the seccomp filter of thread {thread}: {words}")]
     Compile { thread: &'static str, words: String },
     #[error(
-        "the kernel does not take a system call filter: {words}; it needs CONFIG_SECCOMP_FILTER; without \
-         `--sandbox` the guest runs with no filter"
+        "the kernel rejected the seccomp filter: {words}; CONFIG_SECCOMP_FILTER is required, or omit `--sandbox` to \
+         run the guest without a filter"
     )]
     Install { words: String },
 }
 
-/// Set once the main thread has its filter: from then on no thread starts without.
+/// Set once the main thread has its filter. Every later thread must then install one.
 static ACTIVE: AtomicBool = AtomicBool::new(false);
 static PROGRAMS: [OnceLock<Result<BpfProgram, FilterError>>; Role::ALL.len()] =
     [const { OnceLock::new() }; Role::ALL.len()];
@@ -39,7 +39,7 @@ fn compiled(role: Role) -> Result<&'static BpfProgram, FilterError> {
     PROGRAMS[role as usize].get_or_init(|| compile(role)).as_ref().map_err(Clone::clone)
 }
 
-/// Everything that is not on the role's lists is trapped.
+/// Compiles a role's filter. Any call that its tables do not allow traps.
 fn compile(role: Role) -> Result<BpfProgram, FilterError> {
     let failed = |error: seccompiler::BackendError| FilterError::Compile {
         thread: role.thread_name(),
@@ -60,7 +60,7 @@ fn compile(role: Role) -> Result<BpfProgram, FilterError> {
         }
         let rules = calls.entry(rule.call()).or_insert_with(|| Some(Vec::new()));
         match rules {
-            // One rule without a condition allows them all.
+            // A rule without conditions allows the call with any arguments.
             _ if conditions.is_empty() => *rules = None,
             Some(rules) => rules.push(SeccompRule::new(conditions).map_err(failed)?),
             None => {}
@@ -71,8 +71,8 @@ fn compile(role: Role) -> Result<BpfProgram, FilterError> {
     filter.and_then(BpfProgram::try_from).map_err(failed)
 }
 
-/// glibc starts threads with `clone3`, whose flags are in memory, where no filter sees them; told that there is none, it takes
-/// `clone`.
+/// Makes `clone3` fail with ENOSYS, so that glibc falls back to `clone`. The flags of `clone3` are in memory, where a
+/// filter cannot inspect them.
 fn without_clone3() -> Result<BpfProgram, FilterError> {
     let calls = [(libc::SYS_clone3, Vec::new())].into();
     let absent = SeccompAction::Errno(libc::ENOSYS as u32);
@@ -86,7 +86,7 @@ fn install(program: &BpfProgram) -> Result<(), FilterError> {
     seccompiler::apply_filter(program).map_err(|error| FilterError::Install { words: error.to_string() })
 }
 
-/// Filters the calling thread, which is the main one and alone, and from now on every thread that it starts.
+/// Installs the main thread's filter and enables filters for all later threads. The process must be single-threaded.
 pub(super) fn activate() -> Result<(), FilterError> {
     let program = compiled(Role::Main)?;
     install(&without_clone3()?)?;
@@ -95,7 +95,8 @@ pub(super) fn activate() -> Result<(), FilterError> {
     Ok(())
 }
 
-/// For a new thread. The kernel has taken filters before, so a refusal is one for want of memory: no thread runs without.
+/// Installs a new thread's filter or aborts, because no thread may run unfiltered. The kernel has accepted filters
+/// before, so a failure means lack of memory.
 pub(super) fn install_or_die(program: &BpfProgram) {
     if let Err(error) = install(program) {
         eprintln!("vmm: {error}");
@@ -109,7 +110,7 @@ mod tests {
 
     #[test]
     fn every_roles_tables_make_a_filter() {
-        // The kernel takes 4096 instructions a filter, and 32768 for a thread and those that it descends from.
+        // The kernel accepts 4096 instructions per filter, and 32768 per thread including inherited filters.
         for role in Role::ALL {
             assert!(compile(role).unwrap().len() < 4096, "{role:?}");
         }

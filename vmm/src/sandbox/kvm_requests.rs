@@ -1,4 +1,4 @@
-//! The numbers of the requests that we make of KVM (linux/kvm.h). kvm-ioctls keeps its own to itself.
+//! The KVM ioctl numbers that the VMM uses (linux/kvm.h). kvm-ioctls does not export them.
 
 use kvm_bindings::*;
 use libc::{_IO, _IOR, _IOW, _IOWR};
@@ -21,7 +21,7 @@ const fn both<T>(number: u32) -> u32 {
     _IOWR::<T>(KVM, number) as u32
 }
 
-// Of /dev/kvm.
+// System ioctls, on /dev/kvm.
 pub const KVM_CREATE_VM: u32 = none(0x01);
 pub const KVM_GET_MSR_INDEX_LIST: u32 = both::<kvm_msr_list>(0x02);
 pub const KVM_CHECK_EXTENSION: u32 = none(0x03);
@@ -29,7 +29,7 @@ pub const KVM_GET_VCPU_MMAP_SIZE: u32 = none(0x04);
 pub const KVM_GET_SUPPORTED_CPUID: u32 = both::<kvm_cpuid2>(0x05);
 pub const KVM_GET_SUPPORTED_HV_CPUID: u32 = both::<kvm_cpuid2>(0xc1);
 
-// Of a VM.
+// VM ioctls.
 pub const KVM_CREATE_VCPU: u32 = none(0x41);
 pub const KVM_GET_DIRTY_LOG: u32 = write::<kvm_dirty_log>(0x42);
 pub const KVM_SET_USER_MEMORY_REGION: u32 = write::<kvm_userspace_memory_region>(0x46);
@@ -49,7 +49,7 @@ pub const KVM_GET_PIT2: u32 = read::<kvm_pit_state2>(0x9f);
 pub const KVM_SET_PIT2: u32 = write::<kvm_pit_state2>(0xa0);
 pub const KVM_SIGNAL_MSI: u32 = write::<kvm_msi>(0xa5);
 
-// Of a vCPU.
+// vCPU ioctls.
 pub const KVM_RUN: u32 = none(0x80);
 pub const KVM_GET_REGS: u32 = read::<kvm_regs>(0x81);
 pub const KVM_SET_REGS: u32 = write::<kvm_regs>(0x82);

@@ -1,26 +1,28 @@
-//! What a vmm process gives up before it looks at anything that a guest, an image or a stream brings: with `vmm run --sandbox`, as hostd
-//! starts it (ADR 0016). Without the flag threads have their roles and their names, and may ask for everything.
+//! The VMM's sandbox (ADR 0016). With `vmm run --sandbox`, which hostd uses, the process drops its privileges before it
+//! parses any data from a guest, an image or a stream. Without the flag, threads still have roles and names but no
+//! restrictions.
 //!
 //! ```text
-//! hostd: fork, exec          root, the lock and the taps open
+//! hostd: fork, exec          root, with the lock and the taps open
 //!   main thread, alone       reads the configuration, takes the lock
-//!                            opens the taps, /dev/kvm, huge pages, kernel, initrd, disks, not a byte of which is looked at
-//!   sandbox::enter           no new privileges
-//!                            an empty network            [taps stay open]
+//!                            opens taps, /dev/kvm, huge pages, kernel, initrd and disks, and parses none of them
+//!   sandbox::enter           no_new_privs
+//!                            an empty network namespace  [taps stay open]
 //!                            Landlock: run directory, marker
-//!                            the VM's own user and group
-//!                            no capability
-//!                            system call filter of the main thread, which all others inherit
+//!                            a per-VM user and group
+//!                            no capabilities
+//!                            the main thread's seccomp filter, which all other threads inherit
 //!   first other thread       log
-//!   every thread             its own filter on top       [Role::spawn]
-//!   guest, stream, disks     parsed, run, served         [all of the above holds]
+//!   every thread             adds its role's filter      [Role::spawn]
+//!   guest, stream, disks     parsed, run, served         [all of the above applies]
 //! ```
 //!
-//! A call that no rule allows ends the process with SIGSYS, and with words on stderr that name the call ([`violation`]). That is a mistake
-//! in [`tables`] or an attack; both must be seen, and neither may go on.
+//! A system call that no rule allows kills the process with SIGSYS, after a message on stderr that names the call
+//! ([`violation`]). The cause is a mistake in [`tables`] or an attack; either must be visible and must not continue.
 //!
-//! [`role`] knows the threads, [`tables`] what each may ask for, [`rule`] what a rule is, [`filter`] how the kernel is told, [`confine`] the
-//! rest. `tests/vmm/sandbox.rs` shows that each role's filter holds, and that guests use every rule that gives no reason for being there without.
+//! [`role`] defines the thread roles, [`tables`] the calls that each may make, and [`rule`] a single rule. [`filter`]
+//! compiles and installs the filters, and [`confine`] applies the other restrictions. `tests/vmm/sandbox.rs` checks
+//! that each role's filter is enforced, and that every rule is used or has a documented reason.
 
 mod confine;
 mod filter;
@@ -32,7 +34,7 @@ mod violation;
 
 use crate::sys;
 
-pub(crate) use confine::restrict_program;
+pub(crate) use confine::restrict_helper;
 pub use confine::{ConfineError, Reach};
 pub use filter::FilterError;
 pub use role::Role;
@@ -45,21 +47,21 @@ pub enum SandboxError {
     Confine(#[from] ConfineError),
     #[error("cannot enter the sandbox")]
     Filter(#[from] FilterError),
-    #[error("cannot enter the sandbox: no handler for its end")]
+    #[error("cannot enter the sandbox: installing the SIGSYS handler failed")]
     Handler(#[source] std::io::Error),
 }
 
-/// Gives everything up that is not on the lists, for good. Called by the main thread before there is another one.
-/// `user` is who the process is from then on, if it may become another.
+/// Enters the sandbox irreversibly. Call on the main thread before any other thread exists. If `user` is set, the
+/// process switches to that user.
 pub fn enter(reach: &Reach, user: Option<UserId>) -> Result<(), SandboxError> {
     confine::enter(reach, user)?;
     filter_calls()
 }
 
-/// The filters alone, from now on for every thread that is started as a [`Role`].
+/// Installs only the seccomp filters, for this thread and every thread later spawned with a [`Role`].
 pub fn filter_calls() -> Result<(), SandboxError> {
     sys::prepare();
-    // A backtrace is made of files that are out of reach.
+    // Print no backtrace, which would need files that the sandbox blocks.
     std::panic::set_hook(Box::new(|panic| eprintln!("vmm: {panic}")));
     violation::install_handler().map_err(SandboxError::Handler)?;
     filter::activate()?;

@@ -1,7 +1,7 @@
-//! The threads of a vmm process by what they do: their names, who starts whom, and the one way to start one.
+//! The roles of the VMM's threads: their names, which role spawns which, and the only way to spawn a thread.
 //!
-//! A thread's filter is added to that of the thread that started it, and the kernel asks all of them. So a thread may ask for
-//! what it needs itself and for what those need that it starts; the main thread may ask for everything on the lists.
+//! A thread's seccomp filter stacks on its parent's, and the kernel evaluates all of them. A role's filter must
+//! therefore also allow the calls of the roles that it spawns, and the main thread's allows every listed call.
 
 use std::cell::Cell;
 use std::io;
@@ -11,27 +11,27 @@ use super::filter;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Role {
-    /// Builds machines, loads the guest from its kernel or from a stream, waits for the end.
+    /// Builds machines, boots or restores the guest, and waits for it to stop.
     Main,
     Log,
     ConsoleLog,
     Control,
-    /// A client of the control socket that has become a stream: console, agent, or the saver of the guest.
+    /// Serves a control connection that was upgraded to a stream: console, guest agent or save.
     Stream,
     Throttle,
     Lease,
     Vcpu,
-    /// The queue of one disk, and its I/O where that is io_uring.
+    /// Serves one disk's queue, and does its I/O if that uses io_uring.
     Disk,
-    /// Does the I/O of a disk where it is not.
+    /// Does a disk's I/O without io_uring.
     DiskWorker,
-    /// Reads what is in the CD-ROM drives.
+    /// Reads CD-ROM media.
     Cdrom,
-    /// Writes what UEFI firmware keeps.
+    /// Writes the UEFI variable store.
     Variables,
-    /// Speaks to the guest's TPM.
+    /// Communicates with the guest's TPM emulator.
     Tpm,
-    /// Interrupts the guest for its CMOS clock.
+    /// Raises the RTC interrupts.
     Clock,
     Nic,
     Announce,
@@ -43,16 +43,16 @@ pub enum Role {
     Unplug,
 }
 
-/// Stacks of threads that call nothing deep, of those that do, and of those that run the code of libraries. A stack of 2 MiB, the
-/// default, becomes a huge page where it happens to be aligned, and is resident whole from the first call.
+/// Stack sizes for shallow call chains, deep ones, and library code. The default 2 MiB stack can become a transparent
+/// huge page if it happens to be aligned, and is then fully resident from the first call.
 const SMALL_STACK: usize = 64 << 10;
 const MIDDLE_STACK: usize = 256 << 10;
 const LARGE_STACK: usize = 1 << 20;
-/// The kernel keeps no more of a name.
+/// The kernel's limit on thread names.
 const MAX_NAME_BYTES: usize = 15;
 
 thread_local! {
-    /// For the last words of a thread that breaks a rule. No destructor, so a signal handler may read it.
+    /// The thread's role, for the violation message. It has no destructor, so a signal handler may read it.
     static ROLE: Cell<Role> = const { Cell::new(Role::Main) };
 }
 
@@ -81,10 +81,10 @@ impl Role {
         Self::Unplug,
     ];
 
-    /// The name of its thread, or what the names of its threads begin with.
+    /// The thread's name, or the name prefix if the role has several threads.
     pub const fn thread_name(self) -> &'static str {
         match self {
-            // As the program is called.
+            // The name of the binary.
             Self::Main => "vmm",
             Self::Log => "log",
             Self::ConsoleLog => "console-log",
@@ -109,13 +109,13 @@ impl Role {
         }
     }
 
-    /// Whose threads it starts.
+    /// The roles that this role spawns.
     pub const fn starts(self) -> &'static [Self] {
         match self {
             Self::Main => &Self::ALL,
             Self::Control => &[Self::Stream, Self::PlugOpen],
             Self::Stream => &[Self::Throttle],
-            // Disks that are opened again.
+            // Workers of reopened disks.
             Self::Lease => &[Self::DiskWorker],
             Self::Plug => &[Self::Unplug],
             Self::PlugOpen => &[Self::Disk, Self::DiskWorker, Self::Nic],
@@ -131,11 +131,11 @@ impl Role {
         }
     }
 
-    /// Starts a thread under its filter; `which` follows in the name where there are several.
+    /// Spawns a thread under this role's filter. `which` is appended to the thread name.
     pub fn spawn<T: Send + 'static>(
         self,
         which: &str,
-        life: impl FnOnce() -> T + Send + 'static,
+        body: impl FnOnce() -> T + Send + 'static,
     ) -> io::Result<JoinHandle<T>> {
         let program = filter::program(self).map_err(io::Error::other)?;
         let mut name = format!("{}{which}", self.thread_name());
@@ -145,11 +145,11 @@ impl Role {
             if let Some(program) = program {
                 filter::install_or_die(program);
             }
-            life()
+            body()
         })
     }
 
-    /// That of the calling thread.
+    /// The role of the calling thread.
     pub fn current() -> Self {
         ROLE.get()
     }

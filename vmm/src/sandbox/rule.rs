@@ -1,14 +1,14 @@
-//! A rule: a system call that is allowed, and what some of its arguments must be.
+//! A seccomp rule: one allowed system call, with optional conditions on its arguments.
 
 use std::fmt;
 
 use libc::c_long;
 
-/// What is known of one argument. All that is asked about are 32-bit numbers to the kernel.
+/// A test on one argument. The kernel treats all tested arguments as 32-bit values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Test {
     Is(u32),
-    /// None of these bits.
+    /// None of these bits may be set.
     Without(u32),
 }
 
@@ -19,7 +19,7 @@ pub(super) struct Condition {
 }
 
 impl Condition {
-    /// For the filter: these bits of the argument must have this value.
+    /// The condition as a mask and the value that the masked argument must have.
     pub(super) fn bits(self) -> (u32, u32) {
         match self.test {
             Test::Is(value) => (u32::MAX, value),
@@ -37,7 +37,7 @@ pub struct Rule {
 }
 
 impl Rule {
-    /// Whatever the arguments are.
+    /// Allows the call with any arguments.
     pub(super) const fn any(call: c_long, name: &'static str) -> Self {
         Self { call, name, conditions: [None; 2], unseen: None }
     }
@@ -54,13 +54,13 @@ impl Rule {
         match self.conditions {
             [None, _] => self.conditions[0] = Some(condition),
             [_, None] => self.conditions[1] = Some(condition),
-            // At compile time: the tables are constants.
+            // Panics at compile time, because the tables are constants.
             _ => panic!("a rule has two conditions at most"),
         }
         self
     }
 
-    /// Needed, and yet not seen when the tests run guests: for this reason.
+    /// Marks a rule that is needed but not exercised by the tests, with the reason.
     pub(super) const fn unseen(mut self, reason: &'static str) -> Self {
         self.unseen = Some(reason);
         self
@@ -74,16 +74,16 @@ impl Rule {
         self.conditions.into_iter().flatten()
     }
 
-    /// Why no test sees it used.
+    /// The reason why no test exercises this rule.
     pub fn why_unseen(&self) -> Option<&'static str> {
         self.unseen
     }
 
-    /// Whether it allows this call.
+    /// Whether this rule allows the call.
     pub fn allows(&self, call: c_long, arguments: &[u64; 6]) -> bool {
         let fits = |condition: Condition| {
             let (mask, value) = condition.bits();
-            // The kernel looks at the lower half too.
+            // Like the kernel, compare only the low 32 bits.
             arguments[usize::from(condition.argument)] as u32 & mask == value
         };
         self.call == call && self.conditions().all(fits)

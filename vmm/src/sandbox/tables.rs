@@ -1,4 +1,4 @@
-//! What each role may ask the kernel for: what all threads do, what some do alike, and what one role alone does.
+//! The system calls that each role may make: tables for all threads, for groups of roles, and for single roles.
 
 use std::collections::BTreeSet;
 
@@ -21,11 +21,11 @@ macro_rules! ioctl {
     };
 }
 
-/// Of memory that is mapped, nothing may be carried out.
+/// No mapping may be made executable.
 const EXEC: u32 = libc::PROT_EXEC as u32;
-/// `sys::kick_signal`: glibc keeps the first two real-time signals to itself.
+/// `sys::kick_signal`. glibc reserves the first two real-time signals.
 pub const KICK: u32 = 35;
-/// A thread as glibc makes one.
+/// The `clone` flags with which glibc creates a thread.
 const THREAD: u32 = (libc::CLONE_VM
     | libc::CLONE_FS
     | libc::CLONE_FILES
@@ -36,10 +36,10 @@ const THREAD: u32 = (libc::CLONE_VM
     | libc::CLONE_PARENT_SETTID
     | libc::CLONE_CHILD_CLEARTID) as u32;
 
-/// The second of the two real-time signals that glibc keeps to itself.
+/// The second of the two real-time signals that glibc reserves.
 const SIGSETXID: u32 = 33;
-/// As `sys::raise_priority` asks for it.
-const FIRST: u32 = (libc::SCHED_FIFO | libc::SCHED_RESET_ON_FORK) as u32;
+/// The scheduling policy that `sys::raise_priority` requests.
+const REALTIME_POLICY: u32 = (libc::SCHED_FIFO | libc::SCHED_RESET_ON_FORK) as u32;
 /// Not in the libc crate yet.
 const MADV_GUARD_INSTALL: i32 = 102;
 
@@ -51,7 +51,7 @@ const fn fcntl(command: i32) -> Rule {
     Rule::any(libc::SYS_fcntl, "SYS_fcntl").is(1, command as u32)
 }
 
-/// Memory, locks, event descriptors, signals, the end.
+/// Calls of every thread: memory, locks, eventfds, signals and exit.
 const EVERY: &[Rule] = &[
     call!(SYS_read),
     call!(SYS_write),
@@ -61,33 +61,31 @@ const EVERY: &[Rule] = &[
     call!(SYS_mmap).without(2, EXEC),
     call!(SYS_mprotect).without(2, EXEC),
     call!(SYS_munmap),
-    call!(SYS_mremap).unseen("a list that grows beyond what the allocator takes from its heap"),
+    call!(SYS_mremap).unseen("reallocation of a buffer too large for the allocator's heap"),
     call!(SYS_brk),
     advice(libc::MADV_DONTNEED),
     fcntl(libc::F_GETFD),
     fcntl(libc::F_DUPFD_CLOEXEC),
-    call!(SYS_getrandom)
-        .unseen("the first hash table of a thread; and a guest's entropy, for which no test guest asks"),
+    call!(SYS_getrandom).unseen("a thread's first hash table, and guest entropy, which no test guest requests"),
     call!(SYS_rt_sigprocmask),
     call!(SYS_rt_sigreturn),
     call!(SYS_sigaltstack),
     call!(SYS_gettid),
     call!(SYS_getpid),
     call!(SYS_tgkill).is(2, KICK),
-    call!(SYS_tgkill).is(2, libc::SIGABRT as u32).unseen("the end of a panic within a panic"),
+    call!(SYS_tgkill).is(2, libc::SIGABRT as u32).unseen("abort after a double panic"),
     call!(SYS_clock_nanosleep),
-    call!(SYS_clock_gettime).unseen("the vDSO answers, but for clock sources that it cannot read"),
+    call!(SYS_clock_gettime).unseen("vDSO fallback for clock sources that it cannot read"),
     call!(SYS_restart_syscall).unseen("after a SIGSTOP"),
-    call!(SYS_sched_yield).unseen("a channel of the standard library whose other end is halfway through a message"),
+    call!(SYS_sched_yield).unseen("a std channel whose other end is in the middle of an operation"),
     call!(SYS_exit),
     call!(SYS_exit_group),
 ];
 
-/// The new thread begins under the filters of the one that starts it.
+/// Calls for spawning a thread, which starts under its parent's filters.
 const STARTS: &[Rule] = &[
     call!(SYS_clone).is(0, THREAD),
-    call!(SYS_clone3)
-        .unseen("another filter answers that it does not exist, as its flags are where no filter sees them"),
+    call!(SYS_clone3).unseen("another filter returns ENOSYS, because a filter cannot inspect its flags"),
     call!(SYS_set_robust_list),
     call!(SYS_rseq),
     call!(SYS_sched_getaffinity),
@@ -97,7 +95,7 @@ const STARTS: &[Rule] = &[
     call!(SYS_seccomp).is(0, libc::SECCOMP_SET_MODE_FILTER),
 ];
 
-/// Finds out what a disk is, and makes it ready for I/O in one of two ways.
+/// Calls for probing a disk and setting up either I/O backend.
 const OPENS_DISKS: &[Rule] = &[
     fcntl(libc::F_GETFL),
     fcntl(libc::F_SETFL),
@@ -107,13 +105,13 @@ const OPENS_DISKS: &[Rule] = &[
     call!(SYS_preadv),
     call!(SYS_fdatasync),
     call!(SYS_fallocate),
-    call!(SYS_pwritev2).unseen("the header of an image that another program has left in use"),
+    call!(SYS_pwritev2).unseen("the header of an image that another process left marked as in use"),
     call!(SYS_io_uring_setup),
     call!(SYS_io_uring_register),
     call!(SYS_eventfd2),
 ];
 
-/// Whoever holds a device may be the one that interrupts the guest, or the last that lets go of its doorbells and vectors.
+/// Any thread that holds a device may raise its interrupts, or drop the last reference to its doorbells and vectors.
 const HOLDS_DEVICES: &[Rule] = &[
     ioctl!(KVM_IRQ_LINE),
     ioctl!(KVM_SIGNAL_MSI),
@@ -122,8 +120,8 @@ const HOLDS_DEVICES: &[Rule] = &[
     ioctl!(KVM_SET_GSI_ROUTING),
 ];
 
-/// A byte stream to hostd.
-const SPEAKS: &[Rule] = &[
+/// Calls for a stream socket to hostd.
+const SOCKET_IO: &[Rule] = &[
     call!(SYS_sendto),
     call!(SYS_recvfrom),
     ioctl!(libc FIONBIO),
@@ -131,11 +129,11 @@ const SPEAKS: &[Rule] = &[
     call!(SYS_shutdown),
 ];
 
-/// The lease's two kinds of timers get another deadline.
+/// Calls for rearming the lease's two kinds of timer.
 const SETS_TIMERS: &[Rule] = &[call!(SYS_timerfd_settime), call!(SYS_timer_settime)];
 
 const MAIN: &[Rule] = &[
-    // The epoch's mark. The end of the guest: its report, its socket.
+    // The start marker, the exit report, and removal of the socket.
     call!(SYS_openat),
     call!(SYS_rename),
     call!(SYS_unlink),
@@ -148,16 +146,16 @@ const MAIN: &[Rule] = &[
     call!(SYS_signalfd4),
     call!(SYS_timerfd_create),
     call!(SYS_uname),
-    // glibc's handler for its own signal, with the first thread that is started.
+    // glibc installs this signal's handler when the first thread is spawned.
     call!(SYS_rt_sigaction).is(0, SIGSETXID),
-    // A machine.
+    // Building a machine.
     advice(libc::MADV_DONTDUMP),
     advice(libc::MADV_HUGEPAGE),
     ioctl!(KVM_CREATE_VM),
     ioctl!(KVM_CHECK_EXTENSION),
     ioctl!(KVM_GET_VCPU_MMAP_SIZE),
     ioctl!(KVM_GET_SUPPORTED_CPUID),
-    ioctl!(KVM_GET_SUPPORTED_HV_CPUID).unseen("test hosts whose KVM has nothing of Hyper-V"),
+    ioctl!(KVM_GET_SUPPORTED_HV_CPUID).unseen("test hosts whose KVM has no Hyper-V support"),
     ioctl!(KVM_GET_MSR_INDEX_LIST),
     ioctl!(KVM_SET_IDENTITY_MAP_ADDR),
     ioctl!(KVM_SET_TSS_ADDR),
@@ -166,7 +164,7 @@ const MAIN: &[Rule] = &[
     ioctl!(KVM_SET_USER_MEMORY_REGION),
     ioctl!(KVM_CREATE_VCPU),
     ioctl!(KVM_SET_CPUID2),
-    ioctl!(KVM_ENABLE_CAP).unseen("guests with Windows"),
+    ioctl!(KVM_ENABLE_CAP).unseen("Windows guests"),
     ioctl!(KVM_GET_TSC_KHZ),
     ioctl!(KVM_SET_MSRS),
     ioctl!(KVM_GET_MSRS),
@@ -175,7 +173,7 @@ const MAIN: &[Rule] = &[
     ioctl!(KVM_GET_SREGS),
     ioctl!(KVM_SET_SREGS),
     ioctl!(KVM_SET_REGS),
-    // A guest from elsewhere.
+    // Restoring an incoming guest.
     ioctl!(KVM_SET_CLOCK),
     ioctl!(KVM_SET_IRQCHIP),
     ioctl!(KVM_SET_PIT2),
@@ -184,18 +182,18 @@ const MAIN: &[Rule] = &[
     ioctl!(KVM_SET_XSAVE),
     ioctl!(KVM_SET_DEBUGREGS),
     ioctl!(KVM_SET_VCPU_EVENTS),
-    ioctl!(KVM_SET_SREGS2).unseen("guests with PAE that run, which flat ones are not"),
+    ioctl!(KVM_SET_SREGS2).unseen("guests that use PAE, which the flat test guests do not"),
     ioctl!(KVM_SET_ONE_REG).unseen("guests with shadow stacks"),
-    ioctl!(KVM_SET_TSC_KHZ).unseen("guests from a host with another frequency"),
+    ioctl!(KVM_SET_TSC_KHZ).unseen("guests from a host with another TSC frequency"),
 ];
 
 const CONTROL: &[Rule] = &[
     call!(SYS_accept4),
     call!(SYS_recvmsg),
     call!(SYS_eventfd2),
-    // Files that are handed over.
+    // Files passed by hostd.
     fcntl(libc::F_GETFL),
-    // The memory map, which is open.
+    // Reading the already open smaps file.
     call!(SYS_statx),
     call!(SYS_lseek),
 ];
@@ -210,13 +208,13 @@ const STREAM: &[Rule] = &[
 ];
 
 const VCPU: &[Rule] = &[
-    // First, because the kernel asks in this order.
+    // Listed first, because the filter checks the rules in this order.
     ioctl!(KVM_RUN),
     ioctl!(KVM_KVMCLOCK_CTRL),
-    ioctl!(KVM_SET_USER_MEMORY_REGION).unseen("a guest with firmware puts its screen elsewhere"),
+    ioctl!(KVM_SET_USER_MEMORY_REGION).unseen("a guest with firmware relocates its framebuffer"),
     call!(SYS_timer_create),
     call!(SYS_timer_delete),
-    // For a save; the first two for the report of a fault too.
+    // For a save; the first two also for fault reports.
     ioctl!(KVM_GET_REGS),
     ioctl!(KVM_GET_SREGS),
     ioctl!(KVM_GET_SREGS2),
@@ -224,7 +222,7 @@ const VCPU: &[Rule] = &[
     ioctl!(KVM_GET_MSRS),
     ioctl!(KVM_GET_LAPIC),
     ioctl!(KVM_GET_XSAVE),
-    ioctl!(KVM_GET_XSAVE2).unseen("processors whose state is longer than a page"),
+    ioctl!(KVM_GET_XSAVE2).unseen("CPUs whose XSAVE state exceeds one page"),
     ioctl!(KVM_GET_XCRS),
     ioctl!(KVM_GET_DEBUGREGS),
     ioctl!(KVM_GET_VCPU_EVENTS),
@@ -234,7 +232,7 @@ const VCPU: &[Rule] = &[
 
 const DISK: &[Rule] = &[call!(SYS_io_uring_enter)];
 
-const IMAGE_IO: &str = "the test guests read only what an image does not hold; Linux guests do all of it";
+const IMAGE_IO: &str = "the test guests read only unallocated clusters; Linux guests use all of these";
 
 const DISK_WORKER: &[Rule] = &[
     call!(SYS_preadv).unseen(IMAGE_IO),
@@ -251,7 +249,7 @@ const VARIABLES: &[Rule] = &[
     call!(SYS_fdatasync).unseen("the test guests have no UEFI"),
 ];
 
-/// A log that has grown long is renamed, and a new one begun.
+/// Calls for rotating the console log.
 const CONSOLE_LOG: &[Rule] = &[
     call!(SYS_rename).unseen("no test guest prints that much"),
     call!(SYS_openat).unseen("no test guest prints that much"),
@@ -261,16 +259,16 @@ const CONSOLE_LOG: &[Rule] = &[
 const NIC: &[Rule] =
     &[call!(SYS_readv).unseen(NO_FRAMES), call!(SYS_writev).unseen(NO_FRAMES), ioctl!(libc TUNSETOFFLOAD)];
 
-const NO_FRAMES: &str = "the test guests have no driver for their cards; Linux guests send and receive";
+const NO_FRAMES: &str = "the test guests have no NIC driver; Linux guests send and receive";
 
 const ANNOUNCE: &[Rule] = &[call!(SYS_writev)];
 
-/// Above all others, so that it takes a guest's disks away in time.
-const LEASE: &[Rule] = &[call!(SYS_sched_setscheduler).is(1, FIRST)];
+/// Real-time priority, so that the lease thread quiesces the disks in time.
+const LEASE: &[Rule] = &[call!(SYS_sched_setscheduler).is(1, REALTIME_POLICY)];
 
 const PLUG_OPEN: &[Rule] = &[ioctl!(libc TUNGETIFF), ioctl!(libc TUNSETVNETHDRSZ), ioctl!(libc TUNSETOFFLOAD)];
 
-/// Lists of rules. A role has several.
+/// A list of rules. Each role uses several.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Table {
     Every,
@@ -294,7 +292,7 @@ impl Table {
             Self::Starts => STARTS,
             Self::OpensDisks => OPENS_DISKS,
             Self::HoldsDevices => HOLDS_DEVICES,
-            Self::Speaks => SPEAKS,
+            Self::Speaks => SOCKET_IO,
             Self::SetsTimers => SETS_TIMERS,
             Self::Own(Role::Main) => MAIN,
             Self::Own(Role::Control) => CONTROL,
@@ -322,7 +320,7 @@ impl Table {
         }
     }
 
-    /// Whether it is for threads of this role themselves.
+    /// Whether threads of this role need the table directly.
     fn serves(self, role: Role) -> bool {
         use Role::{Cdrom, Control, Disk, Lease, Main, Nic, Plug, PlugOpen, Stream, Unplug, Vcpu, Virtio, Watchdog};
         match self {
@@ -340,12 +338,12 @@ impl Table {
     }
 }
 
-/// What a thread of this role needs itself.
+/// The tables that threads of this role need directly.
 pub fn of(role: Role) -> impl Iterator<Item = Table> {
     Table::all().filter(move |table| table.serves(role))
 }
 
-/// What the filter of this role allows: what it needs, and what those need whose threads it starts, and theirs.
+/// The tables that this role's filter allows: its own and, transitively, those of the roles that it spawns.
 pub fn allowed(role: Role) -> BTreeSet<Table> {
     let mut roles = vec![role];
     let mut at = 0;
@@ -358,7 +356,7 @@ pub fn allowed(role: Role) -> BTreeSet<Table> {
     roles.into_iter().flat_map(of).collect()
 }
 
-/// The rule by which a thread of this role itself may make this call.
+/// Finds the rule in this role's direct tables that allows the call.
 pub fn find(role: Role, call: libc::c_long, arguments: &[u64; 6]) -> Option<(Table, usize)> {
     of(role).find_map(|table| {
         let at = table.rules().iter().position(|rule| rule.allows(call, arguments))?;

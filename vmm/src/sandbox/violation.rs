@@ -1,5 +1,5 @@
-//! The last words of a thread that asks the kernel for what no rule allows: which call, with which arguments. hostd finds them at
-//! the end of the log of a process that left no report.
+//! The SIGSYS handler, which logs a forbidden system call and its arguments before the process dies. hostd finds the
+//! message at the end of the log of a process that left no exit report.
 
 use std::io::{self, Cursor, Write};
 use std::mem::MaybeUninit;
@@ -7,9 +7,9 @@ use std::ptr;
 
 use super::role::Role;
 
-const MAX_WORDS: usize = 512;
+const MAX_MESSAGE_BYTES: usize = 512;
 
-/// Has the process say why before it dies of SIGSYS. Once a process.
+/// Installs the SIGSYS handler. Call once per process.
 pub(super) fn install_handler() -> io::Result<()> {
     // SAFETY: a zeroed sigaction is valid, and `on_violation` does only what a signal handler may.
     let result = unsafe {
@@ -22,18 +22,18 @@ pub(super) fn install_handler() -> io::Result<()> {
     if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
-/// The kernel has put the registers back to what they were at the call.
+/// The kernel has restored the registers to their values at the system call.
 extern "C" fn on_violation(_signal: libc::c_int, _info: *mut libc::siginfo_t, context: *mut libc::c_void) {
     // SAFETY: with SA_SIGINFO the third argument is the context of the interrupted thread.
     let registers = unsafe { (*context.cast::<libc::ucontext_t>()).uc_mcontext.gregs };
-    let mut space = [0; MAX_WORDS];
-    let mut words = Cursor::new(&mut space[..]);
+    let mut space = [0; MAX_MESSAGE_BYTES];
+    let mut message = Cursor::new(&mut space[..]);
     let register = |at: libc::c_int| registers[at as usize];
-    // Into memory of this frame: nothing is allocated, and what does not fit is cut.
+    // Format into a stack buffer, without allocating; excess output is truncated.
     let _ = writeln!(
-        words,
-        "vmm: the sandbox ends this process: a thread of the kind {:?} asked for system call {} \
-         ({:#x}, {:#x}, {:#x}, {:#x}), which no rule allows",
+        message,
+        "vmm: killed by the sandbox: a {:?} thread made system call {} ({:#x}, {:#x}, {:#x}, {:#x}), which no rule \
+         allows",
         Role::current(),
         register(libc::REG_RAX),
         register(libc::REG_RDI),
@@ -41,9 +41,9 @@ extern "C" fn on_violation(_signal: libc::c_int, _info: *mut libc::siginfo_t, co
         register(libc::REG_RDX),
         register(libc::REG_R10),
     );
-    let len = words.position() as usize;
-    // SAFETY: the bytes are on this stack; reboot(2) is on no list, and with SIGSYS blocked, as it is in its own handler, a second
-    // violation ends the process whatever handler there is. Its arguments are not those that the call asks for.
+    let len = message.position() as usize;
+    // SAFETY: the buffer is on this stack. No rule allows reboot(2), and SIGSYS is blocked inside its handler, so this
+    // second violation kills the process regardless of the handler. The arguments are not valid for a reboot.
     unsafe {
         libc::write(libc::STDERR_FILENO, space.as_ptr().cast(), len);
         libc::syscall(libc::SYS_reboot, 0, 0, 0, 0);

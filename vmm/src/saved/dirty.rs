@@ -1,9 +1,9 @@
-//! Which pages of a running guest are still to be sent: what it wrote itself, as KVM logs it, and what devices wrote for it, which KVM
+//! Dirty page tracking for pre-copy. Combines KVM's log of guest writes with the bitmap of device writes, which KVM
 //! does not see.
 //!
-//! Both are asked for and cleared in one step, before a page is copied: a write that comes in between is noted for the
-//! next time. What was taken from them stays in here until it is sent, and with a copy that fails all of it is
-//! worthless: the next one begins with all of memory.
+//! Both are read and cleared atomically before a page is copied, so a later write is recorded for the next round.
+//! Collected pages stay pending until they are sent. A failed copy discards them; the next one starts with all of
+//! memory.
 
 use vm_memory::bitmap::AtomicBitmap;
 use vm_memory::{Address, GuestMemoryBackend, GuestMemoryRegion, MmapRegion};
@@ -12,35 +12,35 @@ use super::frame::PAGE_BYTES;
 use crate::machine::kvm::{KvmError, KvmVm};
 use crate::memory::{GuestMemory, GuestRegion};
 
-const WORD_PAGES: u64 = u64::BITS as u64;
+const PAGES_PER_WORD: u64 = u64::BITS as u64;
 
-/// Pages that follow each other.
+/// A run of consecutive pages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PageRun {
     pub address: u64,
     pub pages: u64,
 }
 
-/// Some pages of one region.
+/// A set of pages in one memory region.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct PageSet {
     base: u64,
     pages: u64,
-    /// One bit a page, the lowest first.
+    /// One bit per page, least significant first.
     bits: Vec<u64>,
 }
 
 impl PageSet {
     fn new(base: u64, pages: u64) -> Self {
-        Self { base, pages, bits: vec![0; pages.div_ceil(WORD_PAGES) as usize] }
+        Self { base, pages, bits: vec![0; pages.div_ceil(PAGES_PER_WORD) as usize] }
     }
 
-    /// Bits beyond the last page, and words beyond the last one, mean nothing.
+    /// Merges a bitmap into the set, ignoring bits beyond the last page.
     fn add(&mut self, bits: &[u64]) {
         for (word, more) in self.bits.iter_mut().zip(bits) {
             *word |= more;
         }
-        let beyond = self.pages % WORD_PAGES;
+        let beyond = self.pages % PAGES_PER_WORD;
         if let (Some(last), 1..) = (self.bits.last_mut(), beyond) {
             *last &= (1 << beyond) - 1;
         }
@@ -51,47 +51,47 @@ impl PageSet {
     }
 
     fn has(&self, page: u64) -> bool {
-        self.bits[(page / WORD_PAGES) as usize] >> (page % WORD_PAGES) & 1 == 1
+        self.bits[(page / PAGES_PER_WORD) as usize] >> (page % PAGES_PER_WORD) & 1 == 1
     }
 
     /// The first page from `page` on that is in the set.
     fn next(&self, page: u64) -> Option<u64> {
         let mut at = page;
         while at < self.pages {
-            let word = self.bits[(at / WORD_PAGES) as usize] >> (at % WORD_PAGES);
+            let word = self.bits[(at / PAGES_PER_WORD) as usize] >> (at % PAGES_PER_WORD);
             if word != 0 {
                 return Some(at + u64::from(word.trailing_zeros()));
             }
-            at = (at / WORD_PAGES + 1) * WORD_PAGES;
+            at = (at / PAGES_PER_WORD + 1) * PAGES_PER_WORD;
         }
         None
     }
 
-    /// Takes some neighbours out, from `page` on. Returns the first of them and their number.
+    /// Removes a run of at most `most` consecutive pages at or after `page`. Returns its first page and length.
     fn take_run(&mut self, page: u64, most: u64) -> Option<(u64, u64)> {
         let first = self.next(page)?;
         let mut end = first;
         while end < self.pages && end - first < most && self.has(end) {
-            self.bits[(end / WORD_PAGES) as usize] &= !(1 << (end % WORD_PAGES));
+            self.bits[(end / PAGES_PER_WORD) as usize] &= !(1 << (end % PAGES_PER_WORD));
             end += 1;
         }
         Some((first, end - first))
     }
 }
 
-/// The log of one copy. KVM's part of it is off again when this is dropped.
+/// The dirty log of one live save. Dropping it disables KVM's dirty logging.
 pub struct DirtyLog<'a> {
     vm: &'a KvmVm,
     memory: &'a GuestMemory,
-    /// Found and not sent.
+    /// Pages collected but not sent yet.
     pending: Vec<PageSet>,
 }
 
 impl<'a> DirtyLog<'a> {
-    /// From here on every write is noted. What was written before is the first pass's part.
+    /// Starts tracking writes. Earlier writes are covered by the first pass over all memory.
     pub fn start(vm: &'a KvmVm, memory: &'a GuestMemory) -> Result<Self, KvmError> {
         let sets = memory.iter().map(|region| PageSet::new(region.start_addr().raw_value(), region.len() / PAGE_BYTES));
-        // Made first: it ends the log also where that was begun for a part of memory.
+        // Construct first, so that drop also disables logging that was only partly enabled.
         let log = Self { vm, memory, pending: sets.collect() };
         vm.log_dirty_pages(memory, true)?;
         for region in memory.iter() {
@@ -100,7 +100,7 @@ impl<'a> DirtyLog<'a> {
         Ok(log)
     }
 
-    /// Asks for all that was written since. After an error nothing is lost but the order of time: ask again, or give up.
+    /// Collects the pages written since the last call. An error loses no pages, so the caller may retry or abort.
     pub fn collect(&mut self) -> Result<(), KvmError> {
         for (nth, (region, set)) in self.memory.iter().zip(&mut self.pending).enumerate() {
             set.add(&device_writes(region));
@@ -109,12 +109,12 @@ impl<'a> DirtyLog<'a> {
         Ok(())
     }
 
-    /// That are to be sent.
+    /// Number of pending pages.
     pub fn pages(&self) -> u64 {
         self.pending.iter().map(PageSet::count).sum()
     }
 
-    /// Hands out what is to be sent, in runs of so many pages at most, each page once.
+    /// Removes and yields the pending pages, each once, in runs of at most `most` pages.
     pub fn take(&mut self, most: u64) -> impl Iterator<Item = PageRun> {
         self.pending.iter_mut().flat_map(move |set| {
             let mut from = 0;
@@ -127,7 +127,7 @@ impl<'a> DirtyLog<'a> {
     }
 }
 
-/// Read and cleared word by word, in one step each.
+/// Reads and clears the bitmap of device writes, atomically per word.
 fn device_writes(region: &GuestRegion) -> Vec<u64> {
     let mapping: &MmapRegion<AtomicBitmap> = region;
     mapping.bitmap().get_and_reset()
@@ -137,7 +137,7 @@ impl Drop for DirtyLog<'_> {
     fn drop(&mut self) {
         if let Err(error) = self.vm.log_dirty_pages(self.memory, false) {
             let error = crate::error::chain(&error);
-            tracing::warn!(error, "the guest goes on slower than it could");
+            tracing::warn!(error, "cannot disable dirty page logging; the guest will run slower");
         }
     }
 }
@@ -161,7 +161,7 @@ mod tests {
     #[test]
     fn writes_of_devices_are_found_once_and_the_log_is_off_afterwards_with_kvm() {
         let kvm = kvm::open().unwrap();
-        // Above the hole too: two regions.
+        // Large enough for a second region above 4 GiB.
         let layout = Layout::new(5 << 30, 5 << 30);
         let memory = memory::allocate(&layout, None).unwrap();
         let vm = KvmVm::new(&kvm, &memory).unwrap();
@@ -175,7 +175,7 @@ mod tests {
         let mut log = DirtyLog::start(&vm, &memory).unwrap();
         assert!(is_logged(0) && is_logged(1));
         log.collect().unwrap();
-        assert_eq!(log.pages(), 0, "what was written before is sent with all the rest");
+        assert_eq!(log.pages(), 0, "earlier writes belong to the first pass");
         memory.write_slice(&[1; 8192], GuestAddress(0x2800)).unwrap();
         memory.write_slice(b"there", GuestAddress(high + 0x5000)).unwrap();
         log.collect().unwrap();
@@ -184,8 +184,8 @@ mod tests {
         assert_eq!(runs(&mut log), [(0x2000, 3), (high + 0x5000, 1)]);
         assert_eq!(log.pages(), 0);
         log.collect().unwrap();
-        assert_eq!(runs(&mut log), [(0x3000, 1)], "what came after the question is in the next answer");
-        // A copy that ends in the middle.
+        assert_eq!(runs(&mut log), [(0x3000, 1)], "a write after a collection appears in the next one");
+        // An aborted copy.
         memory.write_slice(b"lost", GuestAddress(0x3000)).unwrap();
         log.collect().unwrap();
         drop(log);
@@ -195,9 +195,9 @@ mod tests {
     }
 
     proptest! {
-        /// However pages come in and wherever runs are cut: each comes out once, in order, and none beyond the end.
+        /// For any input and run length, each page is returned once, in order, and none beyond the end.
         #[test]
-        fn pages_come_out_as_they_went_in(
+        fn page_set_round_trips(
             pages in 1u64..300,
             marked in proptest::collection::btree_set(0u64..320, 0..200),
             most in 1u64..20,

@@ -1,4 +1,4 @@
-//! Frames: how a saved guest is cut into pieces that can be checked one by one.
+//! The framing of a saved guest: a sequence of individually checksummed frames.
 //!
 //! ```text
 //! preamble   magic 8 | format version u32 | crc32c u32 of the 12 bytes before
@@ -6,13 +6,13 @@
 //! pages      address u64 | number u64 | xxh64 u64 of the pages | pages
 //! ```
 //!
-//! Of a body of pages the frame's sum covers what is before them, and the pages' own sum them: xxh64, seed 0. It is made of plain
-//! multiplications. CRC-32C has an instruction, which takes half the time on a processor (7 and 14 ms for 64 MiB) and thirty times as long
-//! on an emulated one (763 and 26 ms, where copying takes 62), on which every test with a host runs. Format 1 summed all with it.
+//! In a pages frame, the CRC covers only the fields before the page data, which has an xxh64 checksum with seed 0.
+//! xxh64 uses plain multiplications. The CRC-32C instruction takes half the time on real hardware (7 vs. 14 ms for 64
+//! MiB), but thirty times as long on an emulated CPU (763 vs. 26 ms, with 62 ms for copying), which all host tests use.
+//! Format 1 used CRC-32C for everything.
 //!
-//! Numbers are little endian. The sequence counts frames from 0, so that one that is missing, repeated or out of place is noticed
-//! though each by itself is whole. The sums are against accidents, not against a peer that means harm: what a frame says is checked by
-//! who uses it.
+//! Integers are little-endian. The sequence number starts at 0 and detects missing, repeated or reordered frames. The
+//! checksums protect against corruption, not against a malicious peer; each consumer validates the frame's contents.
 
 use std::io::{self, Read, Write};
 
@@ -20,49 +20,50 @@ use xxhash_rust::xxh64::xxh64;
 
 /// The first bytes of every saved guest.
 pub const MAGIC: [u8; 8] = *b"QUORSAVE";
-/// Grows when an older reader would misunderstand a newer stream. What devices keep has versions of its own.
+/// Incremented when an older reader would misinterpret a newer stream. Device states are versioned separately.
 pub const FORMAT_VERSION: u32 = 2;
-/// The oldest that is still read.
+/// The oldest format that can still be read.
 const OLDEST_FORMAT: u32 = 1;
 pub const PAGE_BYTES: u64 = 4096;
-/// Pages of one frame at most: a mebibyte.
+/// Maximum of pages per frame: 1 MiB.
 pub const MAX_RUN_PAGES: u64 = 256;
-/// All states of devices together. The picture of a large screen that hardly compresses is most of it, then the memory of firmware with Secure Boot.
+/// Limit on all device states together. The largest are a big framebuffer that compresses poorly, then the SMRAM of
+/// Secure Boot firmware.
 pub const MAX_STATE_BYTES: u64 = 64 << 20;
 pub const MAX_HEADER_BYTES: u64 = 512 << 10;
-/// Words of a refusal.
+/// Maximum length of a rejection message.
 pub const MAX_WORDS_BYTES: u64 = 4 << 10;
 
 const PREAMBLE_BYTES: usize = 16;
 const HEAD_BYTES: usize = 16;
 /// Address and number of pages.
 pub const RUN_HEAD_BYTES: usize = 16;
-/// What is before pages: the head of their run, and their sum.
+/// Size of the fields before the page data: the run header and the checksum.
 pub const PAGES_HEAD_BYTES: usize = RUN_HEAD_BYTES + 8;
 
-/// Room that a reader makes before anything of a body is here.
-const FIRST_ROOM_BYTES: usize = 64 << 10;
+/// Initial size of the reader's body buffer.
+const INITIAL_BUFFER_BYTES: usize = 64 << 10;
 
-/// What is in a frame.
+/// The type of a frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FrameKind {
-    /// What the guest needs to run: JSON.
+    /// The guest's requirements, as JSON.
     Header,
-    /// A run of pages, whole, as format 1 has them: without a sum of their own.
+    /// A run of pages in format 1, without a separate checksum.
     OldPages,
-    /// A run of pages, whole.
+    /// A run of pages with their contents.
     Pages,
-    /// A run of pages that hold zeros.
+    /// A run of zero pages.
     Zeros,
-    /// The state of one device or processor: JSON.
+    /// The state of one device or vCPU, as JSON.
     State,
     /// Totals. Nothing follows.
     End,
-    /// From the other side: the header is such that the guest can run there.
+    /// Response: the destination accepts the header.
     Accepted,
-    /// From the other side: everything has arrived and is in its place.
+    /// Response: the destination has received and restored everything.
     Loaded,
-    /// From the other side: it takes no more, in words.
+    /// Response: the destination rejects the guest. The body is the error message.
     Refused,
 }
 
@@ -97,7 +98,7 @@ impl FrameKind {
         Self::ALL.into_iter().find(|kind| kind.code() == code)
     }
 
-    /// The longest body that a reader makes room for.
+    /// The maximum body length for this kind.
     fn limit(self) -> u64 {
         match self {
             Self::Header => MAX_HEADER_BYTES,
@@ -113,25 +114,25 @@ impl FrameKind {
 
 #[derive(Debug, thiserror::Error)]
 pub enum FrameError {
-    #[error("this is not a saved guest: it begins with {found:02x?}")]
+    #[error("this is not a saved guest: it starts with {found:02x?}")]
     Magic { found: [u8; 8] },
-    #[error("the saved guest has format {found}; this program reads {OLDEST_FORMAT} to {FORMAT_VERSION}")]
+    #[error("the saved guest has format {found}; this VMM reads formats {OLDEST_FORMAT} to {FORMAT_VERSION}")]
     Format { found: u32 },
-    #[error("the first bytes of the saved guest are damaged")]
+    #[error("the preamble of the saved guest is corrupt")]
     DamagedPreamble,
     #[error("frame {sequence} has the unknown kind {kind:#x}")]
     Kind { sequence: u32, kind: u32 },
-    #[error("frame {found} comes where frame {expected} was due: a part is missing, or out of place")]
+    #[error("expected frame {expected} but got frame {found}: data is missing or out of order")]
     Sequence { expected: u32, found: u32 },
-    #[error("frame {sequence} ({kind:?}) says that it has {length} bytes; the most is {limit}")]
+    #[error("frame {sequence} ({kind:?}) has a length of {length} bytes; the maximum is {limit}")]
     TooLong { sequence: u32, kind: FrameKind, length: u64, limit: u64 },
-    #[error("frame {sequence} ({kind:?}) is damaged")]
+    #[error("frame {sequence} ({kind:?}) is corrupt")]
     Damaged { sequence: u32, kind: FrameKind },
-    #[error("the saved guest ends in the middle")]
+    #[error("the saved guest is truncated")]
     Truncated,
-    #[error("the saved guest cannot be read")]
+    #[error("cannot read the saved guest")]
     Read(#[source] io::Error),
-    #[error("the saved guest cannot be written")]
+    #[error("cannot write the saved guest")]
     Write(#[source] io::Error),
 }
 
@@ -145,7 +146,7 @@ fn word(bytes: &[u8], at: usize) -> u32 {
     u32::from_le_bytes(word)
 }
 
-fn pages_sum(pages: &[u8]) -> [u8; 8] {
+fn pages_checksum(pages: &[u8]) -> [u8; 8] {
     xxh64(pages, 0).to_le_bytes()
 }
 
@@ -157,18 +158,18 @@ pub struct FrameWriter<W> {
 }
 
 impl<W: Write> FrameWriter<W> {
-    /// Without a preamble: for answers, which travel the other way on a connection that was introduced.
+    /// Creates a writer without a preamble, for the destination's responses on an established connection.
     pub fn answers(out: W) -> Self {
         Self { out, sequence: 0, bytes: 0 }
     }
 
-    /// Begins a saved guest.
+    /// Starts a saved guest by writing the preamble.
     pub fn new(out: W) -> Result<Self, FrameError> {
         let mut preamble = [0; PREAMBLE_BYTES];
         preamble[..8].copy_from_slice(&MAGIC);
         preamble[8..12].copy_from_slice(&FORMAT_VERSION.to_le_bytes());
-        let sum = crc32c::crc32c(&preamble[..12]);
-        preamble[12..].copy_from_slice(&sum.to_le_bytes());
+        let checksum = crc32c::crc32c(&preamble[..12]);
+        preamble[12..].copy_from_slice(&checksum.to_le_bytes());
         let mut writer = Self::answers(out);
         writer.put(&preamble)?;
         Ok(writer)
@@ -180,19 +181,19 @@ impl<W: Write> FrameWriter<W> {
         Ok(())
     }
 
-    /// Writes a frame whose body is these parts, one behind the other.
+    /// Writes a frame whose body is the concatenation of `parts`.
     pub fn write(&mut self, kind: FrameKind, parts: &[&[u8]]) -> Result<(), FrameError> {
         self.frame(kind, parts, &[])
     }
 
     /// Writes a frame of pages.
     pub fn write_pages(&mut self, run: [u8; RUN_HEAD_BYTES], pages: &[u8]) -> Result<(), FrameError> {
-        self.frame(FrameKind::Pages, &[&run, &pages_sum(pages)], pages)
+        self.frame(FrameKind::Pages, &[&run, &pages_checksum(pages)], pages)
     }
 
-    /// Of the body, the frame's sum covers the parts and not the rest.
-    fn frame(&mut self, kind: FrameKind, parts: &[&[u8]], rest: &[u8]) -> Result<(), FrameError> {
-        let length = parts.iter().map(|part| part.len() as u64).sum::<u64>() + rest.len() as u64;
+    /// Writes a frame. Its CRC covers `parts` but not the trailing data.
+    fn frame(&mut self, kind: FrameKind, parts: &[&[u8]], trailer: &[u8]) -> Result<(), FrameError> {
+        let length = parts.iter().map(|part| part.len() as u64).sum::<u64>() + trailer.len() as u64;
         if length > kind.limit() {
             return Err(FrameError::TooLong { sequence: self.sequence, kind, length, limit: kind.limit() });
         }
@@ -200,13 +201,14 @@ impl<W: Write> FrameWriter<W> {
         head[..4].copy_from_slice(&kind.code().to_le_bytes());
         head[4..8].copy_from_slice(&self.sequence.to_le_bytes());
         head[8..12].copy_from_slice(&(length as u32).to_le_bytes());
-        let sum = parts.iter().fold(crc32c::crc32c(&head[..12]), |sum, part| crc32c::crc32c_append(sum, part));
-        head[12..].copy_from_slice(&sum.to_le_bytes());
+        let checksum =
+            parts.iter().fold(crc32c::crc32c(&head[..12]), |checksum, part| crc32c::crc32c_append(checksum, part));
+        head[12..].copy_from_slice(&checksum.to_le_bytes());
         self.put(&head)?;
         for part in parts {
             self.put(part)?;
         }
-        self.put(rest)?;
+        self.put(trailer)?;
         self.sequence = self.sequence.wrapping_add(1);
         Ok(())
     }
@@ -225,17 +227,17 @@ impl<W: Write> FrameWriter<W> {
     }
 }
 
-/// Reads frames. After an error it is of no use.
+/// Reads frames. Unusable after an error.
 pub struct FrameReader<R> {
     input: R,
     sequence: u32,
-    /// The last body, and room behind it.
+    /// Buffer holding the last body; may be longer than it.
     body: Vec<u8>,
     bytes: u64,
 }
 
 impl<R: Read> FrameReader<R> {
-    /// Without a preamble, as [`FrameWriter::answers`].
+    /// Creates a reader without a preamble, for the responses from [`FrameWriter::answers`].
     pub fn answers(input: R) -> Self {
         Self { input, sequence: 0, body: Vec::new(), bytes: 0 }
     }
@@ -265,12 +267,12 @@ impl<R: Read> FrameReader<R> {
         Ok(())
     }
 
-    /// The next frame. Its body is the reader's until the next call.
+    /// Reads the next frame. The body is valid until the next call.
     pub fn read(&mut self) -> Result<(FrameKind, &[u8]), FrameError> {
         let mut head = [0; HEAD_BYTES];
         self.take(&mut head)?;
         let expected = self.sequence;
-        let (code, found, length, sum) = (word(&head, 0), word(&head, 4), word(&head, 8), word(&head, 12));
+        let (code, found, length, checksum) = (word(&head, 0), word(&head, 4), word(&head, 8), word(&head, 12));
         let Some(kind) = FrameKind::of(code) else {
             return Err(FrameError::Kind { sequence: expected, kind: code });
         };
@@ -281,13 +283,15 @@ impl<R: Read> FrameReader<R> {
         let mut body = std::mem::take(&mut self.body);
         self.fill(&mut body, length as usize)?;
         let all = &body[..length as usize];
-        let is_summed = |part: &[u8]| crc32c::crc32c_append(crc32c::crc32c(&head[..12]), part) == sum;
-        let is_whole = match (kind, all.split_at_checked(PAGES_HEAD_BYTES)) {
-            (FrameKind::Pages, Some((head, pages))) => is_summed(head) && head[RUN_HEAD_BYTES..] == pages_sum(pages),
+        let crc_matches = |part: &[u8]| crc32c::crc32c_append(crc32c::crc32c(&head[..12]), part) == checksum;
+        let is_intact = match (kind, all.split_at_checked(PAGES_HEAD_BYTES)) {
+            (FrameKind::Pages, Some((head, pages))) => {
+                crc_matches(head) && head[RUN_HEAD_BYTES..] == pages_checksum(pages)
+            }
             (FrameKind::Pages, None) => false,
-            _ => is_summed(all),
+            _ => crc_matches(all),
         };
-        if !is_whole {
+        if !is_intact {
             return Err(FrameError::Damaged { sequence: expected, kind });
         }
         if found != expected {
@@ -298,12 +302,13 @@ impl<R: Read> FrameReader<R> {
         Ok((kind, &self.body[..length as usize]))
     }
 
-    /// Reads so many bytes to the front of `body`. Its room grows with what arrives: a length alone takes no memory.
+    /// Reads `length` bytes into `body`. The buffer grows only as data arrives, so a large length alone allocates
+    /// little.
     fn fill(&mut self, body: &mut Vec<u8>, length: usize) -> Result<(), FrameError> {
         let mut got = 0;
         while got < length {
             if body.len() == got {
-                body.resize(length.min((2 * got).max(FIRST_ROOM_BYTES)), 0);
+                body.resize(length.min((2 * got).max(INITIAL_BUFFER_BYTES)), 0);
             }
             let end = length.min(body.len());
             self.take(&mut body[got..end])?;
@@ -328,7 +333,7 @@ mod tests {
 
     use super::*;
 
-    /// Some frames of every kind that is not made by itself.
+    /// Generates frames of every kind except `Pages`, which needs a page checksum.
     fn frames() -> impl Strategy<Value = Vec<(FrameKind, Vec<u8>)>> {
         let body = proptest::collection::vec(any::<u8>(), 0..64);
         let kinds: Vec<FrameKind> = FrameKind::ALL.into_iter().filter(|kind| *kind != FrameKind::Pages).collect();
@@ -349,7 +354,7 @@ mod tests {
         writer.into_inner()
     }
 
-    /// As many frames as there are; the error says why there are no more.
+    /// Reads all frames, and returns them with the error that ended the stream.
     fn read(bytes: &[u8]) -> (Vec<(FrameKind, Vec<u8>)>, FrameError) {
         let mut found = Vec::new();
         let mut reader = match FrameReader::new(bytes) {
@@ -365,13 +370,13 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_saved_guest_is_named() {
+    fn invalid_preambles_are_rejected() {
         assert!(matches!(read(b"\x7fELF and some more").1, FrameError::Magic { .. }));
         let mut other = write(&[]);
         other[8] = 3;
-        let sum = crc32c::crc32c(&other[..12]);
+        let checksum = crc32c::crc32c(&other[..12]);
         assert!(matches!(read(&other).1, FrameError::DamagedPreamble));
-        other[12..16].copy_from_slice(&sum.to_le_bytes());
+        other[12..16].copy_from_slice(&checksum.to_le_bytes());
         assert!(matches!(read(&other).1, FrameError::Format { found: 3 }));
     }
 
@@ -381,14 +386,14 @@ mod tests {
         bytes[24..28].copy_from_slice(&u32::MAX.to_le_bytes());
         assert!(matches!(read(&bytes).1, FrameError::TooLong { kind: FrameKind::Header, .. }));
         let too_long = vec![0; MAX_WORDS_BYTES as usize + 1];
-        let refused = FrameWriter::answers(Vec::new()).write(FrameKind::Refused, &[&too_long]);
-        assert!(matches!(refused, Err(FrameError::TooLong { .. })));
+        let result = FrameWriter::answers(Vec::new()).write(FrameKind::Refused, &[&too_long]);
+        assert!(matches!(result, Err(FrameError::TooLong { .. })));
     }
 
     #[test]
     fn a_body_that_does_not_arrive_takes_little_memory() {
         let mut bytes = write(&[(FrameKind::State, vec![1; MAX_STATE_BYTES as usize])]);
-        for (arrives, most) in [(200 << 10, 512 << 10), (10, FIRST_ROOM_BYTES)] {
+        for (arrives, most) in [(200 << 10, 512 << 10), (10, INITIAL_BUFFER_BYTES)] {
             bytes.truncate(PREAMBLE_BYTES + HEAD_BYTES + arrives);
             let mut reader = FrameReader::new(&bytes[..]).unwrap();
             let mut body = Vec::new();
@@ -398,23 +403,23 @@ mod tests {
     }
 
     #[test]
-    fn frames_of_the_format_before_are_read() {
+    fn format_1_frames_are_read() {
         let mut bytes = write(&[(FrameKind::OldPages, vec![7; 40])]);
         bytes[8] = 1;
-        let sum = crc32c::crc32c(&bytes[..12]);
-        bytes[12..16].copy_from_slice(&sum.to_le_bytes());
+        let checksum = crc32c::crc32c(&bytes[..12]);
+        bytes[12..16].copy_from_slice(&checksum.to_le_bytes());
         assert_eq!(read(&bytes).0, [(FrameKind::OldPages, vec![7; 40])]);
     }
 
     #[test]
-    fn pages_without_room_for_their_sum_are_damaged() {
+    fn pages_frame_without_checksum_is_corrupt() {
         let short = write(&[(FrameKind::Pages, vec![0; PAGES_HEAD_BYTES - 1])]);
         assert!(matches!(read(&short).1, FrameError::Damaged { kind: FrameKind::Pages, .. }));
     }
 
     proptest! {
         #[test]
-        fn pages_come_back_and_every_bit_of_them_counts(
+        fn pages_round_trip_and_any_bit_flip_is_detected(
             pages in proptest::collection::vec(any::<u8>(), 0..600), at: prop::sample::Index, bit in 0..8
         ) {
             let mut writer = FrameWriter::new(Vec::new()).unwrap();
@@ -429,7 +434,7 @@ mod tests {
         }
 
         #[test]
-        fn frames_come_back(frames in frames()) {
+        fn frames_round_trip(frames in frames()) {
             let (found, end) = read(&write(&frames));
             prop_assert_eq!(found, frames);
             prop_assert!(matches!(end, FrameError::Truncated));
@@ -443,7 +448,7 @@ mod tests {
             let (found, end) = read(&bytes);
             prop_assert!(found.len() < frames.len());
             prop_assert_eq!(&found[..], &frames[..found.len()]);
-            // A longer length may run into the end; nothing else looks like one.
+            // A corrupted length may cause a truncation error; no other flip resembles one.
             prop_assert!(found.len() < frames.len(), "{end}");
         }
 
@@ -464,7 +469,7 @@ mod tests {
                 writer.write(frame.0, &[&frame.1]).unwrap();
                 writer.into_inner()
             };
-            // The frame at `at` is left out.
+            // Skip one sequence number at `at`.
             let mut bytes = write(&frames[..at]);
             bytes.extend(one(at as u32 + 1, &frames[at]));
             let (found, end) = read(&bytes);
@@ -475,9 +480,9 @@ mod tests {
 
         #[test]
         fn any_bytes_are_survived(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
-            let mut introduced = write(&[]);
-            introduced.extend(&bytes);
-            read(&introduced);
+            let mut with_preamble = write(&[]);
+            with_preamble.extend(&bytes);
+            read(&with_preamble);
             read(&bytes);
         }
     }

@@ -1,4 +1,5 @@
-//! The header of a saved guest: everything that decides whether a host can run it, before a byte of memory moves.
+//! The header of a saved guest. It holds everything that decides whether a host can run the guest, and is checked
+//! before any memory is transferred.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -12,37 +13,38 @@ use vmm_control::{CpuConfig, CpuModel, DiskBus, MachineType};
 use super::payload::PayloadKind;
 use super::processor::{self, Leaves, Model, ProcessorError};
 
-/// The part of a configuration that the guest sees, with what is only known once its devices are open. Two guests of equal
-/// shape have the same memory map, the same PCI addresses and the same tables.
+/// The guest-visible part of a configuration, including properties known only after the devices are open. Guests of
+/// equal shape have the same memory map, PCI addresses and tables.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Shape {
     pub vm: Uuid,
     pub machine: MachineType,
     pub vcpus: u16,
-    /// Left out where it is what every guest had before there was a choice, so that a vmm of then can read it.
+    /// Omitted if it is the default from before CPU configuration existed, so that older VMMs can read the header.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cpu: Option<CpuConfig>,
     pub memory_bytes: u64,
     pub max_memory_bytes: u64,
-    /// COM1 or virtio takes what is typed on the console.
+    /// Whether console input goes to virtio instead of COM1.
     pub virtio_keyboard: bool,
-    /// A guest can be without one.
+    /// Whether the guest has a watchdog.
     pub watchdog: bool,
-    /// A guest without one finds none where it goes on, whatever there is. Left out where there is none, for a vmm of before.
+    /// Whether the guest has a tablet. A guest without one gets none on restore, even if the destination is configured
+    /// with one. Omitted if false, for older VMMs.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub tablet: bool,
-    /// Left out where there is none, so that a vmm of before can read it.
+    /// Omitted if false, so that older VMMs can read the header.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub secure_boot: bool,
-    /// Likewise.
+    /// Omitted if false, so that older VMMs can read the header.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub virtio_transitional: bool,
-    /// By slot. An address that a guest knows has the same device everywhere.
+    /// Devices by slot. Each guest-visible address must have the same device on every host.
     pub slots: BTreeMap<u8, DeviceShape>,
 }
 
-/// What is in a slot. The console, which every guest has in slot 0, is not named.
+/// The device in a slot. The console, which is always in slot 0, is not listed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum DeviceShape {
@@ -58,12 +60,12 @@ impl fmt::Display for DeviceShape {
                 let bus = if *bus == DiskBus::Scsi { " on virtio-scsi" } else { "" };
                 write!(f, "{kind}{bus} of {bytes} bytes with the serial {serial:?}")
             }
-            Self::Nic(NicShape { mac, mtu }) => write!(f, "a network card {mac} with an MTU of {mtu}"),
+            Self::Nic(NicShape { mac, mtu }) => write!(f, "a NIC {mac} with an MTU of {mtu}"),
         }
     }
 }
 
-/// A disk as the guest knows it. Its name and its file are the host's.
+/// The guest-visible properties of a disk. Its id and file are host-specific.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct DiskShape {
@@ -85,7 +87,7 @@ pub struct NicShape {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct HostFacts {
-    /// Kernel release, as `uname` tells.
+    /// The kernel release from `uname`.
     pub kernel: String,
     pub processor: Model,
 }
@@ -95,14 +97,14 @@ pub struct HostFacts {
 pub struct Header {
     pub shape: Shape,
     pub host: HostFacts,
-    /// As the first vCPU was given it. The state of each vCPU has its own, which differs in where the vCPU is.
+    /// The first vCPU's CPUID. Each vCPU state has a copy that differs in the topology fields.
     pub cpuid: Leaves,
     pub tsc_khz: u32,
-    /// What the states are, and their versions.
+    /// The kinds of state in the stream, with their versions.
     pub payloads: BTreeMap<PayloadKind, u32>,
 }
 
-/// What a host has to offer to a guest that comes.
+/// The destination's configuration and capabilities.
 #[derive(Debug, Clone)]
 pub struct Here {
     pub shape: Shape,
@@ -113,26 +115,28 @@ pub struct Here {
     pub scales_tsc: bool,
 }
 
-/// Why a saved guest cannot run here.
+/// The reason why a saved guest cannot run on this host.
 #[derive(Debug, thiserror::Error)]
 pub enum HeaderError {
-    #[error("the header cannot be read")]
+    #[error("cannot parse the saved guest's header")]
     Form(#[source] serde_json::Error),
-    #[error("the saved guest is {saved}, this process is for {here}")]
+    #[error("the saved guest is VM {saved}, but this process is for VM {here}")]
     OtherVm { saved: Uuid, here: Uuid },
     #[error("the saved guest's {what} is {saved}, here it is {here}")]
     Differs { what: String, saved: String, here: String },
     #[error(transparent)]
     Processor(#[from] ProcessorError),
-    #[error("the guest's clock counts {saved} kHz, this host's {here} kHz, and its KVM cannot scale it")]
+    #[error(
+        "the guest's TSC runs at {saved} kHz and this host's at {here} kHz, and this host does not support TSC scaling"
+    )]
     Tsc { saved: u32, here: u32 },
-    #[error("the saved state of the {kind} has version {saved}; this program reads {known:?}")]
+    #[error("the saved state of the {kind} has version {saved}; this VMM reads version {known:?}")]
     Payload { kind: PayloadKind, saved: u32, known: Option<u32> },
 }
 
 impl Header {
     pub fn encode(&self) -> Vec<u8> {
-        // Maps with text keys and plain numbers: neither way in which JSON can fail.
+        // Cannot fail: the maps have string keys, and all numbers are integers.
         serde_json::to_vec(self).unwrap_or_default()
     }
 
@@ -140,7 +144,7 @@ impl Header {
         serde_json::from_slice(bytes).map_err(HeaderError::Form)
     }
 
-    /// Whether the guest can run here.
+    /// Checks that the guest can run on this host.
     pub fn check(&self, here: &Here) -> Result<(), HeaderError> {
         self.shape.check(&here.shape)?;
         processor::check(&self.cpuid, &here.cpuid)?;
@@ -155,27 +159,27 @@ impl Header {
             }
         }
         if self.host != here.host {
-            // Allowed: features were compared above, and KVM's own structs do not change. But a person who looks for the reason of
-            // a strange guest starts here.
+            // This is allowed, because the features were compared above and KVM's structs are stable. Log it as a
+            // starting point for debugging a misbehaving guest.
             tracing::warn!(
                 from_kernel = %self.host.kernel,
                 here_kernel = %here.host.kernel,
                 from_processor = %self.host.processor,
                 here_processor = %here.host.processor,
-                "the guest comes from a host that is not like this one"
+                "the source host has a different kernel or CPU"
             );
         }
         Ok(())
     }
 }
 
-/// As a shape has it.
+/// The CPU configuration as stored in a [`Shape`]: `None` for the default.
 pub fn chosen_cpu(cpu: CpuConfig, vcpus: u16) -> Option<CpuConfig> {
     Some(cpu).filter(|cpu| *cpu != CpuConfig::of(CpuModel::Host, vcpus))
 }
 
 impl Shape {
-    /// What the guest's processors are.
+    /// The guest's CPU model and topology.
     pub fn cpu(&self) -> CpuConfig {
         self.cpu.unwrap_or_else(|| CpuConfig::of(CpuModel::Host, self.vcpus))
     }
@@ -191,13 +195,13 @@ impl Shape {
         same("machine type", &self.machine, &here.machine)?;
         same("number of vCPUs", &self.vcpus, &here.vcpus)?;
         let (saved_cpu, here_cpu) = (self.cpu(), here.cpu());
-        same("model of processors", &saved_cpu.model.as_str(), &here_cpu.model.as_str())?;
+        same("CPU model", &saved_cpu.model.as_str(), &here_cpu.model.as_str())?;
         same("number of sockets", &saved_cpu.sockets, &here_cpu.sockets)?;
-        same("number of cores of a socket", &saved_cpu.cores, &here_cpu.cores)?;
-        same("number of threads of a core", &saved_cpu.threads, &here_cpu.threads)?;
+        same("number of cores per socket", &saved_cpu.cores, &here_cpu.cores)?;
+        same("number of threads per core", &saved_cpu.threads, &here_cpu.threads)?;
         same("memory in bytes", &self.memory_bytes, &here.memory_bytes)?;
-        same("most memory in bytes", &self.max_memory_bytes, &here.max_memory_bytes)?;
-        same("keyboard on virtio", &self.virtio_keyboard, &here.virtio_keyboard)?;
+        same("maximum memory in bytes", &self.max_memory_bytes, &here.max_memory_bytes)?;
+        same("virtio keyboard setting", &self.virtio_keyboard, &here.virtio_keyboard)?;
         same("watchdog", &self.watchdog, &here.watchdog)?;
         same("tablet", &self.tablet, &(self.tablet && here.tablet))?;
         same("Secure Boot", &self.secure_boot, &here.secure_boot)?;
@@ -206,10 +210,10 @@ impl Shape {
         for slot in slots {
             let (saved, here) = (self.slots.get(&slot), here.slots.get(&slot));
             if saved != here {
-                let words =
+                let describe =
                     |device: Option<&DeviceShape>| device.map_or_else(|| "none".to_owned(), DeviceShape::to_string);
                 let what = format!("device in slot {slot}");
-                return Err(HeaderError::Differs { what, saved: words(saved), here: words(here) });
+                return Err(HeaderError::Differs { what, saved: describe(saved), here: describe(here) });
             }
         }
         Ok(())
@@ -260,14 +264,14 @@ pub(super) mod tests {
         }
     }
 
-    /// The header of a guest that ran here.
+    /// The header of a guest that matches [`here`].
     pub fn header() -> Header {
         let Here { shape, host, cpuid, tsc_khz, .. } = here();
         Header { shape, host, cpuid, tsc_khz, payloads: PayloadKind::versions(|_| true) }
     }
 
     #[test]
-    fn a_guest_goes_on_where_it_was_and_on_another_kernel() {
+    fn header_is_accepted_on_the_same_host_and_another_kernel() {
         let mut header = header();
         assert_eq!(Header::decode(&header.encode()).unwrap(), header);
         header.check(&here()).unwrap();
@@ -280,48 +284,48 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_guest_without_a_choice_of_processors_has_the_header_of_before() {
+    fn default_cpu_config_is_omitted_from_the_header() {
         let mut header = header();
         assert_eq!((header.shape.cpu(), chosen_cpu(cpu(1, 2, 1), 2)), (cpu(1, 2, 1), None));
         assert!(!String::from_utf8(header.encode()).unwrap().contains("\"cpu\""));
         header.shape.cpu = chosen_cpu(cpu(2, 1, 1), 2);
         assert_eq!(Header::decode(&header.encode()).unwrap(), header);
-        // Said or left out, it is the same guest.
+        // An explicit default equals an omitted one.
         header.shape.cpu = Some(cpu(1, 2, 1));
         header.check(&here()).unwrap();
     }
 
     #[test]
-    fn a_named_model_moves_where_the_host_has_more_or_other_than_its_own_has() {
+    fn named_model_is_accepted_by_any_host_with_its_features() {
         let v3 = crate::cpu::model_tests::host("GenuineIntel");
         let mut guest = header();
         guest.cpuid = crate::cpu::model::leaves(CpuModel::X86_64V3, &v3, 39).unwrap();
         guest.shape.cpu = Some(CpuConfig::of(CpuModel::X86_64V3, 2));
         let here = |cpuid: Leaves| Here { shape: guest.shape.clone(), cpuid, ..here() };
         guest.check(&here(v3.clone())).unwrap();
-        // AVX-512 and another stepping there; and none of what is not in the model.
+        // A destination with AVX-512 and another stepping; neither is part of the model.
         let mut more = v3.clone();
         more.entry(0x7, 0).ebx |= 1 << 16;
         more.entry(0x1, 0).eax += 1;
         guest.check(&here(more.clone())).unwrap();
-        let of_the_host = Header { cpuid: more, ..guest.clone() };
-        assert!(matches!(of_the_host.check(&here(v3.clone())), Err(HeaderError::Processor(_))));
+        let host_model = Header { cpuid: more, ..guest.clone() };
+        assert!(matches!(host_model.check(&here(v3.clone())), Err(HeaderError::Processor(_))));
         let mut less = v3;
         less.entry(0x7, 0).ebx &= !(1 << 5);
         assert!(matches!(guest.check(&here(less)), Err(HeaderError::Processor(_))));
     }
 
     #[test]
-    fn whatever_the_guest_would_see_differ_is_refused_by_name() {
+    fn each_guest_visible_difference_is_rejected_by_name() {
         type Change = fn(&mut Header);
         let changes: [(Change, &str); 22] = [
             (|h| h.shape.vcpus = 3, "number of vCPUs is 3, here it is 2"),
             (|h| h.shape.cpu = Some(CpuConfig::of(CpuModel::X86_64V3, 2)), "\"x86-64-v3\", here it is \"host\""),
             (|h| h.shape.cpu = Some(cpu(2, 1, 1)), "number of sockets is 2, here it is 1"),
-            (|h| h.shape.cpu = Some(cpu(1, 1, 1)), "number of cores of a socket is 1, here it is 2"),
-            (|h| h.shape.cpu = Some(cpu(1, 2, 2)), "number of threads of a core is 2, here it is 1"),
+            (|h| h.shape.cpu = Some(cpu(1, 1, 1)), "number of cores per socket is 1, here it is 2"),
+            (|h| h.shape.cpu = Some(cpu(1, 2, 2)), "number of threads per core is 2, here it is 1"),
             (|h| h.shape.memory_bytes = 64 << 20, "memory in bytes is 67108864"),
-            (|h| h.shape.max_memory_bytes = 32 << 20, "most memory"),
+            (|h| h.shape.max_memory_bytes = 32 << 20, "maximum memory"),
             (|h| h.shape.virtio_keyboard = true, "keyboard"),
             (|h| h.shape.watchdog = true, "watchdog is true, here it is false"),
             (|h| h.shape.virtio_transitional = true, "transitional virtio is true, here it is false"),
@@ -332,7 +336,7 @@ pub(super) mod tests {
             (|h| drop(h.shape.slots.insert(1, disk(1 << 20, "d1", true))), "a read-only disk"),
             (|h| drop(h.shape.slots.insert(1, on_scsi(disk(1 << 20, "d1", false)))), "a disk on virtio-scsi"),
             (|h| drop(h.shape.slots.insert(5, disk(1 << 20, "d2", false))), "slot 5 is a disk of 1048576 bytes"),
-            (|h| drop(h.shape.slots.insert(1, nic(1, 1500))), "slot 1 is a network card"),
+            (|h| drop(h.shape.slots.insert(1, nic(1, 1500))), "slot 1 is a NIC"),
             (
                 |h| h.shape.slots = BTreeMap::from([(2, disk(1 << 20, "d1", false)), (23, nic(1, 1500))]),
                 "slot 1 is none",
@@ -341,16 +345,16 @@ pub(super) mod tests {
             (|h| drop(h.shape.slots.insert(23, nic(2, 1500))), "02:00:00:00:00:02"),
             (|h| h.shape.vm = Uuid::nil(), "this process is for"),
         ];
-        for (change, words) in changes {
+        for (change, expected) in changes {
             let mut header = header();
             change(&mut header);
-            let refusal = header.check(&here()).unwrap_err().to_string();
-            assert!(refusal.contains(words), "{refusal} does not say {words}");
+            let message = header.check(&here()).unwrap_err().to_string();
+            assert!(message.contains(expected), "{message} does not contain {expected}");
         }
     }
 
     #[test]
-    fn another_processor_clock_or_form_is_refused() {
+    fn incompatible_cpu_tsc_or_format_is_rejected() {
         let mut foreign = header();
         foreign.cpuid.0[2].ebx = u32::MAX;
         assert!(matches!(foreign.check(&here()), Err(HeaderError::Processor(_))));

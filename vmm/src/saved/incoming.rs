@@ -1,14 +1,14 @@
-//! A guest that comes from elsewhere: what a process does before it may run one.
+//! The state machine of an incoming guest, from waiting for the stream to running.
 //!
 //! ```text
-//!            restore_attach              all is in its place            run
+//!            restore_attach               state restored                run
 //!   Waiting ---------------> Loading --------------------------> Loaded -----> Running
 //!      |                        |                                   |
 //!      +------------------------+------- power_off, SIGTERM --------+--------> Ended
 //! ```
 //!
-//! The main thread waits here and loads; the control thread brings what hostd says. Whatever goes wrong while it loads ends the process: a
-//! guest that is not whole never runs, and who sent it still has it.
+//! The main thread waits here and loads the guest; the control thread delivers hostd's requests. Any load error ends
+//! the process, so an incomplete guest never runs, and the source still has it.
 
 use std::io::{self, BufReader, Chain, Cursor, Read as _};
 use std::net::Shutdown;
@@ -31,14 +31,14 @@ use crate::machine::Machine;
 use crate::machine::layout::Layout;
 use crate::sync::locked;
 
-/// A source that sends nothing for this long is gone.
-const NO_PROGRESS: Duration = Duration::from_secs(150);
-/// For the words that end a refused guest.
-const LAST_WORDS: Duration = Duration::from_secs(2);
+/// Read timeout, after which the source counts as gone.
+const READ_TIMEOUT: Duration = Duration::from_secs(150);
+/// Write timeout for responses, including the rejection message.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Debug, thiserror::Error)]
 pub enum LoadError {
-    #[error("the guest cannot run here")]
+    #[error("the guest cannot run on this host")]
     Header(#[from] HeaderError),
     #[error(transparent)]
     Stream(#[from] StreamError),
@@ -48,11 +48,11 @@ pub enum LoadError {
     Parts(#[from] PartsError),
     #[error(transparent)]
     Payload(#[from] PayloadError),
-    #[error("the connection cannot be used")]
+    #[error("cannot configure the restore connection")]
     Connection(#[source] io::Error),
 }
 
-/// The order to run.
+/// The parameters of the `run` request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RunOrder {
     pub epoch: u64,
@@ -60,18 +60,18 @@ pub struct RunOrder {
     pub started_marker: PathBuf,
 }
 
-/// Why a request comes at the wrong moment.
+/// The reason why a request is invalid in the current state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum IncomingRefusal {
-    #[error("this process does not wait for a guest")]
+    #[error("this VMM is not waiting for an incoming guest")]
     NotIncoming,
-    #[error("a guest comes over another connection")]
+    #[error("a guest is already being received on another connection")]
     Taken,
     #[error("no guest is loaded yet")]
     NotLoaded,
 }
 
-/// The connection that a guest comes over, with what came together with the request.
+/// The connection that carries the guest, and the bytes read together with the request.
 pub struct Source {
     pub socket: UnixStream,
     pub received: Vec<u8>,
@@ -79,7 +79,7 @@ pub struct Source {
 
 enum State {
     Waiting,
-    /// Promised to a client whose connection is being handed over.
+    /// Reserved for a client whose connection is being upgraded to a stream.
     Reserved,
     Arrived(Source),
     Loading(UnixStream),
@@ -108,7 +108,7 @@ impl Incoming {
 
     fn change(&self, to: State) {
         let mut state = self.state();
-        // The end is the end.
+        // `Ended` is final.
         if !matches!(*state, State::Ended) {
             *state = to;
         }
@@ -116,7 +116,7 @@ impl Incoming {
         self.changed.notify_all();
     }
 
-    /// A client wants to bring the guest.
+    /// Reserves the restore for one client.
     pub fn reserve(&self) -> Result<(), IncomingRefusal> {
         let mut state = self.state();
         match *state {
@@ -129,12 +129,13 @@ impl Incoming {
         }
     }
 
-    /// Its connection; `None` when it was lost before a byte came, and another client may try.
+    /// Delivers the reserved client's connection. `None` means that it was lost before any data, so another client may
+    /// try.
     pub fn deliver(&self, source: Option<Source>) {
         self.change(source.map_or(State::Waiting, State::Arrived));
     }
 
-    /// Says that the guest may run.
+    /// Allows the loaded guest to run.
     pub fn order(&self, order: RunOrder) -> Result<(), IncomingRefusal> {
         let mut state = self.state();
         match *state {
@@ -147,11 +148,11 @@ impl Incoming {
         Ok(())
     }
 
-    /// The guest is not wanted any more.
+    /// Cancels the restore.
     pub fn end(&self) {
         let mut state = self.state();
         if let State::Loading(socket) = &*state {
-            // Fails only when the other end is gone already.
+            // Fails only if the peer has already disconnected.
             let _ = socket.shutdown(Shutdown::Both);
         }
         if !matches!(*state, State::Running) {
@@ -161,7 +162,7 @@ impl Incoming {
         self.changed.notify_all();
     }
 
-    /// It runs: this is over. True the first time.
+    /// Marks the guest as running. Returns true on the first call.
     pub fn is_running(&self) -> bool {
         let before = std::mem::replace(&mut *self.state(), State::Running);
         !matches!(before, State::Running)
@@ -185,7 +186,7 @@ impl Incoming {
         Some(IncomingStatus { state, bytes_received: self.bytes.load(Ordering::Relaxed) })
     }
 
-    /// Waits for a client with a guest. `None` at the end.
+    /// Waits for a client to deliver a guest. Returns `None` if canceled.
     pub fn wait_source(&self) -> io::Result<Option<Source>> {
         let mut state = self.state();
         loop {
@@ -203,7 +204,7 @@ impl Incoming {
         }
     }
 
-    /// Waits for the order to run. `None` at the end.
+    /// Waits for the `run` request. Returns `None` if canceled.
     pub fn wait_order(&self) -> Option<RunOrder> {
         let mut state = self.state();
         loop {
@@ -215,34 +216,35 @@ impl Incoming {
         }
     }
 
-    /// Takes a guest into a machine that was built for one. Returns what its vCPUs were given as CPUID. The source is told how far it is.
+    /// Loads a guest into a machine built as incoming, and sends the responses to the source. Returns the CPUID of each
+    /// vCPU.
     pub fn load(&self, source: Source, machine: &mut Machine) -> Result<Vec<CpuId>, LoadError> {
         let socket = source.socket.try_clone().map_err(LoadError::Connection)?;
-        socket.set_read_timeout(Some(NO_PROGRESS)).map_err(LoadError::Connection)?;
-        socket.set_write_timeout(Some(LAST_WORDS)).map_err(LoadError::Connection)?;
-        let mut answers = FrameWriter::answers(&socket);
+        socket.set_read_timeout(Some(READ_TIMEOUT)).map_err(LoadError::Connection)?;
+        socket.set_write_timeout(Some(RESPONSE_TIMEOUT)).map_err(LoadError::Connection)?;
+        let mut responses = FrameWriter::answers(&socket);
         let input = Cursor::new(source.received).chain(BufReader::new(source.socket));
-        let result = self.take(input, &socket, &mut answers, machine);
-        let told = match &result {
-            Ok(_) => answers.write(FrameKind::Loaded, &[]),
+        let result = self.read_guest(input, &socket, &mut responses, machine);
+        let sent = match &result {
+            Ok(_) => responses.write(FrameKind::Loaded, &[]),
             Err(error) => {
-                let words = crate::error::chain(error);
-                let end = words.floor_char_boundary(words.len().min(MAX_WORDS_BYTES as usize));
-                answers.write(FrameKind::Refused, &[&words.as_bytes()[..end]])
+                let message = crate::error::chain(error);
+                let end = message.floor_char_boundary(message.len().min(MAX_WORDS_BYTES as usize));
+                responses.write(FrameKind::Refused, &[&message.as_bytes()[..end]])
             }
         };
-        if let Err(error) = told {
-            // The control socket says the same.
-            tracing::debug!(%error, "who brought the guest does not listen");
+        if let Err(error) = sent {
+            // The result is also available over the control socket.
+            tracing::debug!(%error, "cannot send the restore result to the source");
         }
         result
     }
 
-    fn take(
+    fn read_guest(
         &self,
         input: Chain<Cursor<Vec<u8>>, BufReader<UnixStream>>,
         socket: &UnixStream,
-        answers: &mut FrameWriter<&UnixStream>,
+        responses: &mut FrameWriter<&UnixStream>,
         machine: &mut Machine,
     ) -> Result<Vec<CpuId>, LoadError> {
         let parts = machine.parts();
@@ -250,8 +252,8 @@ impl Incoming {
         header.check(&parts.here())?;
         let shape = &header.shape;
         reader.accept(&Layout::new(shape.memory_bytes, shape.max_memory_bytes));
-        if let Err(error) = answers.write(FrameKind::Accepted, &[]) {
-            tracing::debug!(%error, "who brings the guest does not listen");
+        if let Err(error) = responses.write(FrameKind::Accepted, &[]) {
+            tracing::debug!(%error, "cannot send the header acceptance to the source");
         }
         let mut payloads = Payloads::default();
         loop {
@@ -292,7 +294,7 @@ mod tests {
         assert_eq!(incoming.order(order(42)), Err(IncomingRefusal::NotLoaded));
         incoming.reserve().unwrap();
         assert_eq!(incoming.reserve(), Err(IncomingRefusal::Taken));
-        // That client was lost: the next one comes.
+        // That client disconnected, so another may reserve.
         incoming.deliver(None);
         incoming.reserve().unwrap();
         let (near, _far) = source();
@@ -313,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn the_end_wakes_whoever_waits_and_cuts_the_stream() {
+    fn cancel_wakes_waiters_and_closes_the_stream() {
         let incoming = Arc::new(Incoming::default());
         let waiter = std::thread::spawn({
             let incoming = Arc::clone(&incoming);
@@ -323,7 +325,7 @@ mod tests {
         assert!(waiter.join().unwrap());
         assert_eq!(incoming.wait_order(), None);
         incoming.is_loaded();
-        assert!(incoming.has_ended(), "nothing comes after the end");
+        assert!(incoming.has_ended(), "cancellation is final");
 
         let incoming = Incoming::default();
         incoming.reserve().unwrap();

@@ -1,5 +1,5 @@
-//! The part of a live save in which the guest runs: all of memory once, then in rounds what was written meanwhile, until little enough is
-//! left. Whatever ends it early leaves the guest running as if nothing had been.
+//! The pre-copy phase of a live save: send all memory once, then the dirty pages in rounds until few enough remain. Any
+//! failure in this phase leaves the guest running unaffected.
 
 use std::io::Write;
 use std::os::fd::AsFd;
@@ -22,11 +22,11 @@ use super::stream::GuestWriter;
 use super::throttle::Throttle;
 use crate::devices::block::limit::Limiter;
 
-/// How often a copy that waits for its turn looks around.
-const LOOK: Duration = Duration::from_secs(1);
+/// How often a rate-limited copy checks for cancellation and timeouts.
+const CANCEL_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Copies until the guest may stop. What is left to send is in `log`, which was started before. The guest is held back as before until what
-/// this returns is dropped, which is for after it was stopped.
+/// Copies memory until the guest can be paused. The remaining pages are in `log`, which must already be started. The
+/// returned throttle stays in effect until it is dropped; drop it after pausing the guest.
 pub(super) fn copy<W: Write>(
     saves: &Saves,
     parts: &Parts,
@@ -39,42 +39,42 @@ pub(super) fn copy<W: Write>(
     let mut precopy =
         Precopy::new(Limits::new(Duration::from_millis(limits.downtime_ms), total, memory_bytes), memory_bytes);
     let rate = RateLimit { bytes_per_second: limits.bytes_per_second, ..RateLimit::default() };
-    let (began, limiter) = (Instant::now(), Limiter::new(&rate));
-    let mut pace = Pace { saves, socket, began, limiter, paid_bytes: writer.bytes() };
+    let (started, limiter) = (Instant::now(), Limiter::new(&rate));
+    let mut pace = Pace { saves, socket, started, limiter, paid_bytes: writer.bytes() };
     let mut throttle = Throttle::new(Arc::clone(&parts.shared.gate));
     let progress = saves.progress();
     loop {
         let nth = progress.round.fetch_add(1, Ordering::Relaxed) + 1;
-        let (began, before) = (Instant::now(), writer.bytes());
+        let (started, before) = (Instant::now(), writer.bytes());
         let pages = if nth == 1 { parts.pages() } else { log.pages() };
         let mut ended = Ok(());
-        let go_on = |done: u64, writer: &GuestWriter<W>| {
+        let should_continue = |done: u64, writer: &GuestWriter<W>| {
             if nth == 1 {
                 progress.pages_done.store(done, Ordering::Relaxed);
             }
             progress.remaining_bytes.store((pages - done) * PAGE_BYTES, Ordering::Relaxed);
             progress.has_sent(writer);
-            ended = pace.keep(&precopy, began, writer.bytes());
+            ended = pace.wait_for_budget(&precopy, started, writer.bytes());
             ended.is_ok()
         };
         let copied = match nth {
-            1 => memory::send_all(&parts.memory, writer, go_on),
-            _ => memory::send_again(&parts.memory, writer, log.take(MAX_RUN_PAGES), go_on),
+            1 => memory::send_all(&parts.memory, writer, should_continue),
+            _ => memory::send_again(&parts.memory, writer, log.take(MAX_RUN_PAGES), should_continue),
         };
-        // Why it does not go on says more than that it does not.
+        // Report the cause of an abort before the generic abort error.
         ended?;
         copied?;
         writer.flush()?;
-        let took = began.elapsed();
+        let took = started.elapsed();
         log.collect()?;
-        // Untouched memory costs nothing and says nothing about the connection. A page that has become zero counts as any other: in the
-        // last pass it may be none.
+        // In the first round, untouched memory is not sent and must not count towards the bandwidth. Later, a zeroed
+        // page counts like any other, because it may be non-zero in the final pass.
         let sent_bytes = if nth == 1 { writer.bytes() - before } else { pages * PAGE_BYTES };
         let dirty_bytes = log.pages() * PAGE_BYTES;
         progress.remaining_bytes.store(dirty_bytes, Ordering::Relaxed);
         progress.dirty_bytes_per_second.store(per_second(dirty_bytes, took), Ordering::Relaxed);
         let next = precopy.after(Round { sent_bytes, took, dirty_bytes });
-        tracing::debug!(round = nth, sent_bytes, ?took, dirty_bytes, ?next, "a round of the copy has ended");
+        tracing::debug!(round = nth, sent_bytes, ?took, dirty_bytes, ?next, "pre-copy round finished");
         match next {
             Next::Round { throttle_percent } => {
                 throttle.set(throttle_percent).map_err(SaveError::Throttle)?;
@@ -91,35 +91,35 @@ fn per_second(bytes: u64, time: Duration) -> u64 {
     u64::try_from(per_second).unwrap_or(u64::MAX)
 }
 
-/// How fast the copy may go, and whether it may go on.
+/// Rate limiting and cancellation for a copy.
 struct Pace<'a> {
     saves: &'a Saves,
     socket: &'a UnixStream,
-    began: Instant,
+    started: Instant,
     limiter: Option<Limiter>,
     paid_bytes: u64,
 }
 
 impl Pace<'_> {
-    /// Waits until what was sent last is paid for.
-    fn keep(&mut self, precopy: &Precopy, round: Instant, written_bytes: u64) -> Result<(), SaveError> {
-        let price = written_bytes - self.paid_bytes;
+    /// Waits until the rate limit covers the bytes written since the last call.
+    fn wait_for_budget(&mut self, precopy: &Precopy, round: Instant, written_bytes: u64) -> Result<(), SaveError> {
+        let new_bytes = written_bytes - self.paid_bytes;
         self.paid_bytes = written_bytes;
         loop {
-            if self.saves.is_given_up() {
+            if self.saves.is_aborted() {
                 return Err(SaveError::GivenUp);
             }
             if let Some(reason) = precopy.overtime(round.elapsed()) {
                 return Err(reason.into());
             }
             let paid = match &mut self.limiter {
-                Some(limiter) => limiter.pay(self.began.elapsed(), price),
+                Some(limiter) => limiter.pay(self.started.elapsed(), new_bytes),
                 None => Ok(()),
             };
-            let wait = paid.err().map_or(Duration::ZERO, |wait| wait.min(LOOK));
+            let wait = paid.err().map_or(Duration::ZERO, |wait| wait.min(CANCEL_POLL_INTERVAL));
             if hangs_up_within(self.socket, wait)? {
-                // Who gives a save up cuts its connection.
-                return Err(if self.saves.is_given_up() { SaveError::GivenUp } else { SaveError::ClientGone });
+                // Aborting a save also shuts its connection down.
+                return Err(if self.saves.is_aborted() { SaveError::GivenUp } else { SaveError::ClientGone });
             }
             if paid.is_ok() {
                 return Ok(());
@@ -128,7 +128,7 @@ impl Pace<'_> {
     }
 }
 
-/// Whether the other end of a connection is closed, or ours, as it is for a save that is given up. Waits at most so long for that.
+/// Waits up to `wait` and returns whether the connection was closed, by the peer or locally by an abort.
 fn hangs_up_within(socket: &UnixStream, wait: Duration) -> Result<bool, SaveError> {
     let millis = if wait.is_zero() { 0 } else { u16::try_from(wait.as_millis() + 1).unwrap_or(u16::MAX) };
     let mut fds = [PollFd::new(socket.as_fd(), PollFlags::empty())];
@@ -147,18 +147,18 @@ mod tests {
 
     #[test]
     fn a_client_that_is_gone_is_noticed_though_nothing_is_sent_to_it() {
-        let patience = Duration::from_secs(60);
+        let timeout = Duration::from_secs(60);
         let (near, far) = UnixStream::pair().unwrap();
         assert!(!hangs_up_within(&near, Duration::ZERO).unwrap());
-        // It has nothing more to say, and listens.
+        // A peer that has shut down only its write side is still connected.
         far.shutdown(Shutdown::Write).unwrap();
         assert!(!hangs_up_within(&near, Duration::from_micros(1)).unwrap());
         let client = std::thread::spawn(move || drop(far));
-        assert!(hangs_up_within(&near, patience).unwrap());
+        assert!(hangs_up_within(&near, timeout).unwrap());
         client.join().unwrap();
 
         let (near, _far) = UnixStream::pair().unwrap();
         near.shutdown(Shutdown::Both).unwrap();
-        assert!(hangs_up_within(&near, patience).unwrap());
+        assert!(hangs_up_within(&near, timeout).unwrap());
     }
 }

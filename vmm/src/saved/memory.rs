@@ -1,7 +1,7 @@
-//! Guest RAM, to and from a stream.
+//! Copies guest RAM to and from a saved guest stream.
 //!
-//! The guest may write to a page while it is looked at, or copied: what of it arrives then is unimportant, as the dirty log has the page
-//! sent again. What is summed and sent is always a copy.
+//! The guest may write to a page while it is scanned or copied. That is harmless, because the dirty log causes the page
+//! to be sent again. The data that is checksummed and sent is always a private copy.
 
 use std::io::Write;
 
@@ -18,13 +18,13 @@ use crate::memory::GuestMemory;
 
 const PAGE: usize = PAGE_BYTES as usize;
 static ZERO_PAGE: [u8; PAGE] = [0; PAGE];
-/// The C library copies more than this in one string instruction, which is as fast as any on a real processor and four times slower than
-/// words on an emulated one: 145 ms for 64 MiB, not 32.
-const PIECE: usize = 2048;
+/// Copy size. For larger blocks libc uses a string instruction, which is as fast as anything on real hardware but four
+/// times slower than word copies on an emulated CPU: 145 ms instead of 32 for 64 MiB.
+const COPY_CHUNK_BYTES: usize = 2048;
 
 #[derive(Debug, thiserror::Error)]
 pub enum MemoryCopyError {
-    #[error("guest memory at {address:#x} cannot be reached")]
+    #[error("cannot access guest memory at {address:#x}")]
     Memory {
         address: u64,
         #[source]
@@ -32,17 +32,17 @@ pub enum MemoryCopyError {
     },
     #[error(transparent)]
     Stream(#[from] StreamError),
-    #[error("saving was given up")]
+    #[error("the save was aborted")]
     GivenUp,
 }
 
-/// Whole pages of guest memory that follow each other, where they lie.
+/// Consecutive pages of guest memory, accessed in place.
 struct Pages<'a> {
     address: u64,
     slice: VolatileSlice<'a, BS<'a, AtomicBitmap>>,
 }
 
-/// Pages that follow each other.
+/// A run of pages that are all zero or all non-zero.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Run {
     first: usize,
@@ -64,7 +64,7 @@ impl<'a> Pages<'a> {
         self.slice.subslice(offset, bytes).map_err(failed)
     }
 
-    /// A page that is not zero is mostly known by its first words.
+    /// Usually returns after the first words of a non-zero page.
     fn is_zero(&self, page: usize) -> Result<bool, MemoryCopyError> {
         let failed =
             |error: VolatileMemoryError| MemoryCopyError::Memory { address: self.address, source: error.into() };
@@ -72,7 +72,7 @@ impl<'a> Pages<'a> {
         Ok((0..words.len()).all(|nth| words.load(nth) == 0))
     }
 
-    /// The runs of these pages: each as long as it can be.
+    /// Splits the pages into maximal runs.
     fn runs(&self) -> Result<Vec<Run>, MemoryCopyError> {
         let mut runs: Vec<Run> = Vec::new();
         for first in 0..self.slice.len() / PAGE {
@@ -85,18 +85,18 @@ impl<'a> Pages<'a> {
         Ok(runs)
     }
 
-    /// A copy of a run in `buffer`, which has room for it.
+    /// Copies a run into `buffer`, which must be large enough.
     fn copy<'b>(&self, run: Run, buffer: &'b mut [u8]) -> Result<&'b [u8], MemoryCopyError> {
         let (start, data) = (run.first * PAGE, &mut buffer[..run.pages * PAGE]);
-        for (nth, piece) in data.chunks_mut(PIECE).enumerate() {
-            self.part(start + nth * PIECE, piece.len())?.copy_to(piece);
+        for (nth, piece) in data.chunks_mut(COPY_CHUNK_BYTES).enumerate() {
+            self.part(start + nth * COPY_CHUNK_BYTES, piece.len())?.copy_to(piece);
         }
         Ok(data)
     }
 
     fn fill(&self, data: &[u8]) -> Result<(), MemoryCopyError> {
-        for (nth, piece) in data.chunks(PIECE).enumerate() {
-            self.part(nth * PIECE, piece.len())?.copy_from(piece);
+        for (nth, piece) in data.chunks(COPY_CHUNK_BYTES).enumerate() {
+            self.part(nth * COPY_CHUNK_BYTES, piece.len())?.copy_from(piece);
         }
         Ok(())
     }
@@ -106,20 +106,20 @@ fn buffer() -> Vec<u8> {
     vec![0; (MAX_RUN_PAGES * PAGE_BYTES) as usize]
 }
 
-/// Sends all of memory that is not zero: the target's is fresh. `go_on` is told how many pages were looked at, and says whether somebody
-/// still wants them.
+/// Sends all non-zero pages; the destination's memory starts zeroed. The callback receives the number of pages scanned,
+/// and returns false to abort.
 pub fn send_all<W: Write>(
     memory: &GuestMemory,
     writer: &mut GuestWriter<W>,
-    mut go_on: impl FnMut(u64, &GuestWriter<W>) -> bool,
+    mut should_continue: impl FnMut(u64, &GuestWriter<W>) -> bool,
 ) -> Result<(), MemoryCopyError> {
-    let mut seen = 0;
+    let mut scanned = 0;
     let mut buffer = buffer();
     for region in memory.iter() {
         let base = region.start_addr().raw_value();
         let pages = region.len() / PAGE_BYTES;
         for first in (0..pages).step_by(MAX_RUN_PAGES as usize) {
-            if !go_on(seen, writer) {
+            if !should_continue(scanned, writer) {
                 return Err(MemoryCopyError::GivenUp);
             }
             let now = (pages - first).min(MAX_RUN_PAGES);
@@ -127,25 +127,25 @@ pub fn send_all<W: Write>(
             for run in found.runs()?.into_iter().filter(|run| !run.is_zero) {
                 writer.pages(found.address + (run.first * PAGE) as u64, found.copy(run, &mut buffer)?)?;
             }
-            seen += now;
+            scanned += now;
         }
     }
-    go_on(seen, writer);
+    should_continue(scanned, writer);
     Ok(())
 }
 
-/// Sends pages that may have been sent before, so that those which are zero by now are told to be. Runs have at most [`MAX_RUN_PAGES`].
-/// `go_on` is told how many pages were looked at, and says whether somebody still wants them.
+/// Resends dirty pages, marking those that are now zero explicitly. Runs must have at most [`MAX_RUN_PAGES`] pages. The
+/// callback receives the number of pages scanned, and returns false to abort.
 pub fn send_again<W: Write>(
     memory: &GuestMemory,
     writer: &mut GuestWriter<W>,
     pages: impl Iterator<Item = PageRun>,
-    mut go_on: impl FnMut(u64, &GuestWriter<W>) -> bool,
+    mut should_continue: impl FnMut(u64, &GuestWriter<W>) -> bool,
 ) -> Result<(), MemoryCopyError> {
-    let mut seen = 0;
+    let mut scanned = 0;
     let mut buffer = buffer();
     for PageRun { address, pages } in pages {
-        if !go_on(seen, writer) {
+        if !should_continue(scanned, writer) {
             return Err(MemoryCopyError::GivenUp);
         }
         let found = Pages::at(memory, address, pages as usize * PAGE)?;
@@ -156,18 +156,18 @@ pub fn send_again<W: Write>(
                 false => writer.pages(at, found.copy(run, &mut buffer)?)?,
             }
         }
-        seen += pages;
+        scanned += pages;
     }
-    go_on(seen, writer);
+    should_continue(scanned, writer);
     Ok(())
 }
 
-/// Puts pages in their place. The stream has checked that it is one.
+/// Writes pages to guest memory. The stream reader has validated the address.
 pub fn put_pages(memory: &GuestMemory, address: u64, data: &[u8]) -> Result<(), MemoryCopyError> {
     Pages::at(memory, address, data.len())?.fill(data)
 }
 
-/// Clears pages. One that is zero already is only read, which takes no memory from the host.
+/// Zeroes pages. A page that is already zero is only read, which allocates no host memory.
 pub fn put_zeros(memory: &GuestMemory, address: u64, pages: u64) -> Result<(), MemoryCopyError> {
     for nth in 0..pages {
         let page = Pages::at(memory, address + nth * PAGE_BYTES, PAGE)?;
@@ -247,9 +247,10 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(24))]
 
-        /// A first pass, changes that make pages zero and not zero, and a second pass over what changed: equal memories.
+        /// Source and destination are equal after a first pass, changes that zero or fill pages, and a second pass over
+        /// those.
         #[test]
-        fn memory_comes_back_after_any_changes(
+        fn memory_round_trips_after_any_changes(
             first in proptest::collection::vec((4000usize..4096, 1u8..), 0..60),
             second in proptest::collection::vec((4000usize..4096, 0u8..4), 0..60),
         ) {
@@ -266,7 +267,7 @@ mod tests {
             send_all(&source, &mut writer, |_, _| true).unwrap();
             fill(&second);
             let changed = second.iter().map(|(page, _)| PageRun { address: (page * PAGE) as u64, pages: 1 });
-            // And neighbours with them, some of which are zero.
+            // Also resend a run of neighbors, some of which are zero.
             let changed = changed.chain([PageRun { address: 4032 << 12, pages: 64 }]);
             send_again(&source, &mut writer, changed, |_, _| true).unwrap();
             end(&mut writer);

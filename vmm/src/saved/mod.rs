@@ -1,23 +1,25 @@
-//! A guest as bytes: saved to a file, or on its way to another host. One format for both.
+//! Saving and restoring a guest. Suspend to a file and live migration use the same stream format.
 //!
-//! The path of a guest from one process to another:
+//! How a guest gets from one process to another:
 //!
-//! 1. hostd asks for `save_attach`; [`session`] stops the guest, and sends what [`parts`] reads of its machine. Live, [`live`] copies memory
-//!    in rounds before that while the guest runs: [`precopy`] decides when they end, [`dirty`] knows what the guest wrote meanwhile, and
-//!    [`throttle`] slows it down where it writes too fast;
-//! 2. [`stream`] puts header, memory and states in order, [`frame`] cuts them into pieces that are checked one by one;
-//! 3. a process that was started with `--incoming` is asked for `restore_attach`; [`incoming`] compares the [`header`] with its own host and
-//!    configuration before it takes a byte of [`memory`];
-//! 4. [`parts`] writes the states in their order; `run` names the permit, and the guest goes on between the same two instructions.
+//! 1. hostd calls `save_attach`. [`session`] pauses the guest and sends the state that [`parts`] reads from the
+//!    machine. For a live save, [`live`] first copies memory in rounds while the guest runs: [`precopy`] decides when
+//!    to stop, [`dirty`] tracks the guest's writes, and [`throttle`] slows a guest that writes too fast.
+//! 2. [`stream`] orders the header, memory and states, and [`frame`] splits them into checksummed frames.
+//! 3. hostd calls `restore_attach` on a process started with `--incoming`. [`incoming`] checks the [`header`] against
+//!    the host and the configuration before it accepts any [`memory`].
+//! 4. [`parts`] restores the states in order. `run` supplies the permit, and the guest resumes at the instruction where
+//!    it stopped.
 //!
-//! What a state looks like, and why:
-//! - each part of the machine is a [`payload`] of JSON with a version of its own, because what cannot evolve has to be thrown away at each
-//!   upgrade;
-//! - devices of ours have structs with named fields, next to the device;
-//! - the kernel's structs are kept as bytes ([`Blob`](crate::state::Blob) says why) in structs of ours: [`vcpu`], [`vm`];
-//! - CPUID is kept leaf by leaf ([`processor`]), because it is what hosts are compared by.
+//! State formats:
+//! - Each part of the machine is a JSON [`payload`] with an independent version, so that saved state can survive an
+//!   upgrade.
+//! - Emulated devices use structs with named fields, defined next to the device.
+//! - Kernel structs are stored as bytes (see [`Blob`](crate::state::Blob) for why) inside the structs of [`vcpu`] and
+//!   [`vm`].
+//! - CPUID is stored leaf by leaf ([`processor`]), because hosts are compared by it.
 //!
-//! What all of this rests on is in docs/design/machine.md, *A guest as bytes*.
+//! The design is in docs/design/machine.md, *A guest as bytes*.
 
 pub mod dirty;
 pub mod frame;

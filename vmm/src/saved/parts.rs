@@ -1,9 +1,10 @@
-//! A machine as far as it is saved, and the orders in which its parts are read and written.
+//! The components of a machine that are saved, and the order in which they are saved and restored.
 //!
-//! Read: no device comes or goes, vCPUs stand and have finished what KVM left them with, disks are drained, then
-//! devices, then vCPUs and KVM's interrupt controllers: an interrupt that a device raised last is in one of those by
-//! then. Written: vCPUs, interrupt controllers, clock and what counts in it, then the devices, which raise their interrupts again; each of
-//! them does that itself, because only it knows what its driver may wait for.
+//! Save: block hot plug, park the vCPUs and complete their pending accesses, and drain the disks. Then save the
+//! devices, then the vCPUs and KVM's interrupt controllers, which by then hold any interrupt that a device raised last.
+//!
+//! Restore: vCPUs, interrupt controllers, the clock and the timers that depend on it, then the devices. Each device
+//! raises its interrupts again, because only it knows what its driver may be waiting for.
 
 use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::sync::{Arc, Mutex};
@@ -39,19 +40,19 @@ use crate::pci::topology::USB_DEVICE;
 use crate::pci::{PciBus, PciError};
 use crate::sync::locked;
 
-/// A vCPU leaves the guest in microseconds once kicked, and its state is read in milliseconds.
-const VCPUS: Duration = Duration::from_secs(5);
-/// For storage that works.
-const DRAIN: Duration = Duration::from_secs(30);
-const PAUSE: Duration = Duration::from_millis(1);
+/// Timeout for vCPUs, which normally park in microseconds and save their state in milliseconds.
+const VCPU_TIMEOUT: Duration = Duration::from_secs(5);
+/// Timeout for draining the disks; ample for healthy storage.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
+const SUBMITTER_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 #[derive(Debug, thiserror::Error)]
 pub enum PartsError {
-    #[error("the guest does not stop")]
+    #[error("timed out waiting for the guest to pause")]
     NotParked,
-    #[error("vCPU {index} does not answer; it has ended or hangs in the kernel")]
+    #[error("vCPU {index} does not respond; its thread has exited or is hung in the kernel")]
     NoVcpu { index: u16 },
-    #[error("a thread hangs while it submits I/O")]
+    #[error("a thread is hung in an I/O submission")]
     HangingSubmission,
     #[error(transparent)]
     Disk(#[from] QuiesceError),
@@ -90,7 +91,7 @@ pub struct LegacyParts {
     pub reset: Arc<Mutex<ResetPort>>,
     pub pvpanic: Arc<Mutex<PvPanic>>,
     pub generation: Arc<VmGeneration>,
-    /// Of a machine with firmware.
+    /// Set if the machine boots firmware.
     pub fw_cfg: Option<Arc<Mutex<FwCfg>>>,
 }
 
@@ -101,24 +102,24 @@ pub struct Parts {
     pub legacy: LegacyParts,
     pub shared: Arc<Shared>,
     pub devices: Arc<DeviceManager>,
-    /// What UEFI firmware keeps.
+    /// The UEFI variable store.
     pub variables: Option<Arc<Variables>>,
     pub tpm: Option<Arc<Tpm>>,
     pub graphics: Option<Arc<Graphics>>,
     pub smm: Option<Arc<Smm>>,
     pub disk_gate: Arc<DiskGate>,
-    /// But for what the bus knows: its slots, whose devices come and go, and the tablet.
+    /// The static part of the shape. The slots and the tablet are read from the bus.
     pub shape: Shape,
-    /// What KVM supports here.
+    /// The CPUID leaves that this host's KVM supports.
     pub supported: Leaves,
     pub abilities: VcpuAbilities,
     pub processor: Mutex<GivenProcessor>,
 }
 
-/// What the guest was given, here or where it began.
+/// The CPU as the guest sees it, set at boot or by a restore.
 #[derive(Debug, Clone)]
 pub struct GivenProcessor {
-    /// Of the first vCPU, with what it is told beside CPUID.
+    /// The first vCPU's CPUID, including pseudo-leaves.
     pub cpuid: Leaves,
     pub tsc_khz: u32,
 }
@@ -133,12 +134,12 @@ impl Parts {
         HostFacts { kernel, processor: Model::of(&self.supported) }
     }
 
-    /// With the devices of now.
+    /// The shape including the current devices.
     fn shape(&self) -> Shape {
         Shape { slots: self.devices.shapes(&self.pci), tablet: self.pci.has_device(USB_DEVICE), ..self.shape.clone() }
     }
 
-    /// What this machine can take over. Before it has.
+    /// This machine as a restore destination. Call before restoring.
     pub fn here(&self) -> Here {
         Here {
             shape: self.shape(),
@@ -163,7 +164,7 @@ impl Parts {
         Header { shape, host, cpuid, tsc_khz, payloads }
     }
 
-    /// Does while the guest runs what takes long and seldom has to be done again.
+    /// Precomputes expensive, rarely changing state while the guest still runs.
     pub fn look_ahead(&self) {
         if let Some(graphics) = &self.graphics {
             graphics.look_ahead();
@@ -181,20 +182,20 @@ impl Parts {
         self.memory.iter().map(|region| region.len() / PAGE_BYTES).sum()
     }
 
-    /// Has every vCPU's thread do something, and returns the results in order of the vCPUs.
+    /// Runs `work` on every vCPU thread and returns the results in vCPU order.
     fn on_vcpus<T: Send + 'static>(
         &self,
         work: impl Fn(u16, &VcpuFd, &CpuId) -> T + Clone + Send + 'static,
     ) -> Result<Vec<T>, PartsError> {
-        let until = Instant::now() + VCPUS;
+        let until = Instant::now() + VCPU_TIMEOUT;
         let (done, results) = channel();
         for index in 0..self.shape.vcpus {
             let (work, done) = (work.clone(), done.clone());
-            let errand = move |vcpu: &VcpuFd, cpuid: &CpuId| {
-                // Nobody there: the caller has given up waiting.
+            let task = move |vcpu: &VcpuFd, cpuid: &CpuId| {
+                // A send error means that the caller has timed out.
                 let _ = done.send((index, work(index, vcpu, cpuid)));
             };
-            self.shared.errands.put(index, Box::new(errand));
+            self.shared.errands.put(index, Box::new(task));
         }
         drop(done);
         self.shared.gate.send_on_errands();
@@ -208,33 +209,34 @@ impl Parts {
         (0u16..).zip(found).map(|(index, result)| result.ok_or(PartsError::NoVcpu { index })).collect()
     }
 
-    /// Waits until the guest stands, between two instructions, and none of its requests is in the kernel. The gate is shut, and `disk_gate`
-    /// is held.
+    /// Waits until all vCPUs are parked at an instruction boundary and no disk request is in the kernel. The run gate
+    /// must be closed and `disk_gate` held.
     pub fn settle(&self) -> Result<(), PartsError> {
-        if !self.shared.gate.wait_parked(Instant::now() + VCPUS) {
+        if !self.shared.gate.wait_parked(Instant::now() + VCPU_TIMEOUT) {
             return Err(PartsError::NotParked);
         }
         self.on_vcpus(|_, _, _| ())?;
-        let until = Instant::now() + DRAIN;
+        let until = Instant::now() + DRAIN_TIMEOUT;
         while self.disk_gate.submitters() > 0 {
             if Instant::now() >= until {
                 return Err(PartsError::HangingSubmission);
             }
-            std::thread::sleep(PAUSE);
+            std::thread::sleep(SUBMITTER_POLL_INTERVAL);
         }
-        // Those too that the guest has given up and that still read into its memory.
+        // Includes unplugged disks that may still be reading into guest memory.
         for disk in self.devices.storage() {
             disk.cancel_and_drain(until)?;
         }
         Ok(())
     }
 
-    /// An unplug that was asked for is one of the guest's states from here on.
+    /// Signals pending unplug requests to the guest, so that they are part of the saved state.
     pub fn ask_for_leaving(&self) -> Result<(), PartsError> {
         Ok(self.devices.ask_for_leaving(&self.pci)?)
     }
 
-    /// Everything but memory, of a guest that was settled. Devices may have written to memory until this returns.
+    /// Saves all state except memory; call after [`settle`](Self::settle). Devices may write to memory until this
+    /// returns.
     pub fn save(&self) -> Result<Vec<Payload>, PartsError> {
         use PayloadKind as Kind;
         let legacy = &self.legacy;
@@ -274,8 +276,8 @@ impl Parts {
         Ok(payloads)
     }
 
-    /// Takes everything over but memory, which is in its place. `vcpus` are those of this machine, and have not run. Returns what they
-    /// were given as CPUID. After an error the machine is of no use.
+    /// Restores all state except memory, which must already be loaded. `vcpus` belong to this machine and must not have
+    /// run. Returns the CPUID of each. The machine is unusable after an error.
     pub fn restore(&self, vcpus: &mut [Vcpu], mut payloads: Payloads) -> Result<Vec<CpuId>, PartsError> {
         use PayloadKind as Kind;
         let (mut given, mut restored) = (Vec::with_capacity(vcpus.len()), Vec::with_capacity(vcpus.len()));
@@ -306,10 +308,10 @@ impl Parts {
         locked(&legacy.serial).restore(payloads.take(Kind::Serial, 0)?)?;
         locked(&legacy.reset).restore(payloads.take(Kind::ResetPort, 0)?);
         locked(&legacy.pvpanic).restore(&payloads.take(Kind::PanicPort, 0)?)?;
-        // It raises an event of power management, which is in its place.
+        // This raises a power management event, so it comes after that device.
         legacy.generation.restore(payloads.take(Kind::Generation, 0)?)?;
         self.pci.restore(payloads.take(Kind::Pci, 0)?)?;
-        // What it tells of the bus is as the bus is.
+        // fw_cfg describes the bus, so it comes after the bus.
         if let Some(device) = &legacy.fw_cfg {
             locked(device).restore(payloads.take(Kind::FwCfg, 0)?);
         }

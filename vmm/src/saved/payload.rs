@@ -1,7 +1,7 @@
-//! The state of one part of a guest, with the version of its form.
+//! The versioned state of one component of a guest.
 //!
-//! Each part has its own version, so that one of them can change without the others. A part is
-//! JSON: a field that is added has a default, and what an older program cannot read it refuses by the version.
+//! Each component has an independent version. States are JSON: an added field has a default, and an older VMM rejects
+//! by version what it cannot read.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -9,15 +9,15 @@ use std::fmt;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-/// Whose state it is.
+/// The component that a state belongs to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum PayloadKind {
-    /// One processor; the instance is its number.
+    /// One vCPU; the instance is its index.
     Vcpu,
     /// KVM's two PICs and the I/O APIC.
     Irqchip,
-    /// KVM's timer chip.
+    /// KVM's PIT.
     Pit,
     /// The guest's paravirtual clock.
     Clock,
@@ -28,16 +28,17 @@ pub enum PayloadKind {
     PanicPort,
     /// The VM generation ID.
     Generation,
-    /// Everything on the PCI bus. Its functions have versions of their own inside.
+    /// Everything on the PCI bus. Each function's state is versioned separately.
     Pci,
-    /// Where firmware is in what it reads. Guests without firmware do not have it, and no word of it: an older vmm takes them.
+    /// The fw_cfg read position. Absent from the stream and the header of guests without firmware, so that older VMMs
+    /// accept them.
     FwCfg,
-    /// What UEFI firmware keeps, likewise.
+    /// The UEFI variable store. Optional, like `FwCfg`.
     Variables,
-    /// Screen, keyboard and mouse, likewise.
+    /// Display, keyboard and mouse. Optional, like `FwCfg`.
     Graphics,
     Tpm,
-    /// System management mode, with the memory that only it sees, likewise.
+    /// System management mode, including SMRAM. Optional, like `FwCfg`.
     Smm,
 }
 
@@ -61,12 +62,12 @@ impl PayloadKind {
         Self::Smm,
     ];
 
-    /// The form that this program writes, and the only one that it reads so far.
+    /// The version that this VMM writes, and so far the only one that it reads.
     pub fn version(self) -> u32 {
         1
     }
 
-    /// Those that a guest has, as its header tells.
+    /// The versions of the kinds selected by `has`, as listed in the header.
     pub fn versions(has: impl Fn(Self) -> bool) -> BTreeMap<PayloadKind, u32> {
         Self::ALL.into_iter().filter(|kind| has(*kind)).map(|kind| (kind, kind.version())).collect()
     }
@@ -86,9 +87,9 @@ impl fmt::Display for PayloadKind {
             Self::PanicPort => "panic port",
             Self::Generation => "VM generation",
             Self::Pci => "PCI bus",
-            Self::FwCfg => "firmware's questions",
+            Self::FwCfg => "fw_cfg device",
             Self::Variables => "UEFI variables",
-            Self::Graphics => "screen and keyboard",
+            Self::Graphics => "display and keyboard",
             Self::Tpm => "TPM",
             Self::Smm => "system management mode",
         })
@@ -106,26 +107,26 @@ pub struct Payload {
 
 #[derive(Debug, thiserror::Error)]
 pub enum PayloadError {
-    #[error("the saved state of the {kind} cannot be written")]
+    #[error("cannot serialize the state of the {kind}")]
     Encode {
         kind: PayloadKind,
         #[source]
         source: serde_json::Error,
     },
-    #[error("the saved state of the {kind} (number {instance}) cannot be read")]
+    #[error("cannot parse the saved state of the {kind} (number {instance})")]
     Decode {
         kind: PayloadKind,
         instance: u32,
         #[source]
         source: serde_json::Error,
     },
-    #[error("the saved state of the {kind} has version {found}; this program reads {known}")]
+    #[error("the saved state of the {kind} has version {found}; this VMM reads version {known}")]
     Version { kind: PayloadKind, found: u32, known: u32 },
     #[error("the saved guest has no state of the {kind} (number {instance})")]
     Missing { kind: PayloadKind, instance: u32 },
     #[error("the saved guest has two states of the {kind} (number {instance})")]
     Twice { kind: PayloadKind, instance: u32 },
-    #[error("the saved guest has a state of the {kind} (number {instance}), and there is none here")]
+    #[error("the saved guest has a state of the {kind} (number {instance}), but this machine has no such device")]
     Surplus { kind: PayloadKind, instance: u32 },
 }
 
@@ -161,7 +162,7 @@ impl Payloads {
         self.0.remove(&(kind, instance)).ok_or(PayloadError::Missing { kind, instance })?.decode()
     }
 
-    /// Whether everything was taken.
+    /// Fails if any payload was not taken.
     pub fn finish(self) -> Result<(), PayloadError> {
         match self.0.into_keys().next() {
             None => Ok(()),
@@ -189,16 +190,16 @@ mod tests {
     }
 
     #[test]
-    fn another_version_or_form_is_refused() {
+    fn wrong_version_or_format_is_rejected() {
         let mut payloads = Payloads::default();
         let mut newer = Payload::new(PayloadKind::Clock, 0, &1u32).unwrap();
         newer.version = 2;
         payloads.add(newer).unwrap();
         payloads.add(Payload::new(PayloadKind::Pit, 0, &"text").unwrap()).unwrap();
-        let refused = payloads.take::<u32>(PayloadKind::Clock, 0);
-        assert!(matches!(refused, Err(PayloadError::Version { found: 2, known: 1, .. })));
-        let refused = payloads.take::<u32>(PayloadKind::Pit, 0);
-        assert!(matches!(refused, Err(PayloadError::Decode { kind: PayloadKind::Pit, .. })));
+        let result = payloads.take::<u32>(PayloadKind::Clock, 0);
+        assert!(matches!(result, Err(PayloadError::Version { found: 2, known: 1, .. })));
+        let result = payloads.take::<u32>(PayloadKind::Pit, 0);
+        assert!(matches!(result, Err(PayloadError::Decode { kind: PayloadKind::Pit, .. })));
         payloads.finish().unwrap();
     }
 }

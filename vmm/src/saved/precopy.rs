@@ -1,94 +1,94 @@
-//! When a guest that is copied while it runs may stop: the decisions of pre-copy, pure. No clock, no memory, no socket.
+//! The convergence policy of pre-copy, as pure logic without clock, memory or socket access.
 //!
-//! A round sends what was dirty when it began, and leaves what the guest has written meanwhile. The guest stops for the last of it once
-//! that can be sent within the downtime that was granted; not at once, while another round makes the stop shorter still. Where rounds do
-//! not shrink, the vCPUs are slowed down, step by step, as by QEMU's auto-converge; where that does not help either, the copy is given up
-//! and the guest goes on where it is. The bounds in time are KubeVirt's defaults: 150 seconds without progress, 800 seconds for each GiB
+//! Each round sends the pages that were dirty when it started. The guest is paused once the remainder can be sent
+//! within the allowed downtime, unless another round would shorten the pause further. If rounds do not shrink, the
+//! vCPUs are throttled in steps, like QEMU's auto-converge. If that fails too, the copy is aborted and the guest keeps
+//! running on the source. The timeouts are KubeVirt's defaults: 150 seconds without progress, and 800 seconds per GiB
 //! in total.
 
 use std::time::Duration;
 
-/// What is sent in no time worth measuring.
+/// A remainder that is always small enough for the final pass.
 const SMALL_BYTES: u64 = 1 << 20;
-const NO_PROGRESS: Duration = Duration::from_secs(150);
+const PROGRESS_TIMEOUT: Duration = Duration::from_secs(150);
 const SECONDS_PER_GIB: u64 = 800;
-const LEAST_TOTAL: Duration = Duration::from_secs(150);
-/// Rounds after what is left could be sent within the downtime: each makes it half as much at least, or was the last.
+const MIN_TOTAL_TIMEOUT: Duration = Duration::from_secs(150);
+/// Maximum of extra rounds once the remainder fits in the downtime. Each must at least halve it, or is the last.
 const SHORTENING_ROUNDS: u32 = 2;
-/// A round that leaves more than this share of what it began with has not shrunk it.
-const SHRUNK_OF_EIGHT: u64 = 7;
-/// Rounds that may fail to shrink before the first step of the throttle.
-const PATIENT_ROUNDS: u32 = 1;
+/// A round counts as shrinking only if it leaves at most this many eighths of the dirty memory.
+const SHRINK_THRESHOLD_EIGHTHS: u64 = 7;
+/// Number of non-shrinking rounds tolerated before throttling starts.
+const ROUNDS_BEFORE_THROTTLE: u32 = 1;
 const FIRST_THROTTLE_PERCENT: u8 = 20;
 const THROTTLE_STEP_PERCENT: u8 = 10;
-/// A vCPU that never runs could not finish what others wait for.
+/// Below 100, because a vCPU that never runs could not finish work that others wait for.
 pub const MAX_THROTTLE_PERCENT: u8 = 99;
 
-/// What a copy may cost.
+/// The time limits of a copy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
-    /// The guest may stand for this long while the last of its memory is sent.
+    /// Maximum pause for sending the remaining memory.
     pub downtime: Duration,
-    /// From the first byte to the stop of the guest.
+    /// Maximum time from the first byte until the guest is paused.
     pub total: Duration,
 }
 
 impl Limits {
-    /// For a guest of so much memory. `total` is by its size when nobody says otherwise.
+    /// Limits for a guest of `memory_bytes`. `total` defaults to a value proportional to that size.
     pub fn new(downtime: Duration, total: Option<Duration>, memory_bytes: u64) -> Self {
         let by_size = (u128::from(memory_bytes) * u128::from(SECONDS_PER_GIB)) >> 30;
-        let by_size = Duration::from_secs(u64::try_from(by_size).unwrap_or(u64::MAX)).max(LEAST_TOTAL);
+        let by_size = Duration::from_secs(u64::try_from(by_size).unwrap_or(u64::MAX)).max(MIN_TOTAL_TIMEOUT);
         Self { downtime, total: total.unwrap_or(by_size) }
     }
 }
 
-/// A round that has ended.
+/// The measurements of a finished round.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Round {
     pub sent_bytes: u64,
     pub took: Duration,
-    /// What the guest has written since the round began.
+    /// Memory that the guest dirtied during the round.
     pub dirty_bytes: u64,
 }
 
-/// What comes after a round.
+/// The decision after a round.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Next {
-    /// Another one, while vCPUs are kept from running for this share of the time.
+    /// Run another round, with the vCPUs stopped for this share of the time.
     Round {
         throttle_percent: u8,
     },
-    /// Stop the guest and send the rest.
+    /// Pause the guest and send the remainder.
     Final,
     GiveUp(GiveUp),
 }
 
-/// Why a copy does not come to its end.
+/// The reason why pre-copy was aborted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum GiveUp {
     #[error(
-        "the guest writes to its memory faster than it is sent: nothing was gained in {seconds} seconds, with its processors held back \
-         for {throttle_percent} % of the time"
+        "the guest dirties memory faster than it can be sent: no progress in {seconds} seconds, with its vCPUs \
+         throttled by {throttle_percent} %"
     )]
     NoProgress { seconds: u64, throttle_percent: u8 },
-    #[error("the guest could not be copied within {seconds} seconds while it runs")]
+    #[error("pre-copy did not converge within {seconds} seconds")]
     TooLong { seconds: u64 },
 }
 
-/// One copy.
+/// The convergence state of one copy.
 #[derive(Debug, Clone)]
 pub struct Precopy {
     limits: Limits,
     elapsed: Duration,
-    /// What the last round left; at first everything.
+    /// Dirty memory after the last round; initially all memory.
     dirty_bytes: u64,
-    /// The least that any round has left, and when.
+    /// The smallest remainder of any round, and when it was reached.
     least_bytes: u64,
     least_at: Duration,
-    /// Rounds that were taken though the guest could have stopped.
+    /// Extra rounds run although the guest could have been paused.
     shortening_rounds: u32,
-    /// Rounds that did not shrink what was dirty.
-    stubborn_rounds: u32,
+    /// Rounds that did not shrink the dirty set.
+    non_shrinking_rounds: u32,
     throttle_percent: u8,
 }
 
@@ -101,18 +101,18 @@ impl Precopy {
             least_bytes: memory_bytes,
             least_at: Duration::ZERO,
             shortening_rounds: 0,
-            stubborn_rounds: 0,
+            non_shrinking_rounds: 0,
             throttle_percent: 0,
         }
     }
 
-    /// Why the round that has taken so long is not to be ended.
+    /// Returns the abort reason if the current round, after `in_round`, exceeds the total timeout.
     pub fn overtime(&self, in_round: Duration) -> Option<GiveUp> {
         let seconds = self.limits.total.as_secs();
         (self.elapsed.saturating_add(in_round) > self.limits.total).then_some(GiveUp::TooLong { seconds })
     }
 
-    /// Decides after a round.
+    /// Decides the next step after a round.
     pub fn after(&mut self, round: Round) -> Next {
         let Round { sent_bytes, took, dirty_bytes } = round;
         self.elapsed = self.elapsed.saturating_add(took);
@@ -134,13 +134,13 @@ impl Precopy {
             (self.least_bytes, self.least_at) = (dirty_bytes, self.elapsed);
         }
         let stuck = self.elapsed.saturating_sub(self.least_at);
-        if stuck >= NO_PROGRESS {
+        if stuck >= PROGRESS_TIMEOUT {
             let (seconds, throttle_percent) = (stuck.as_secs(), self.throttle_percent);
             return Next::GiveUp(GiveUp::NoProgress { seconds, throttle_percent });
         }
-        if dirty_bytes > self.dirty_bytes / 8 * SHRUNK_OF_EIGHT {
-            self.stubborn_rounds = self.stubborn_rounds.saturating_add(1);
-            if self.stubborn_rounds > PATIENT_ROUNDS {
+        if dirty_bytes > self.dirty_bytes / 8 * SHRINK_THRESHOLD_EIGHTHS {
+            self.non_shrinking_rounds = self.non_shrinking_rounds.saturating_add(1);
+            if self.non_shrinking_rounds > ROUNDS_BEFORE_THROTTLE {
                 self.throttle_percent = match self.throttle_percent {
                     0 => FIRST_THROTTLE_PERCENT,
                     now => now.saturating_add(THROTTLE_STEP_PERCENT).min(MAX_THROTTLE_PERCENT),
@@ -152,7 +152,7 @@ impl Precopy {
     }
 }
 
-/// Whether so much goes within `budget`, as fast as the last round went. A round that sent nothing has measured nothing.
+/// Whether `dirty_bytes` can be sent within `budget` at the last round's rate. A round that sent nothing gives no rate.
 fn fits(dirty_bytes: u64, sent_bytes: u64, took: Duration, budget: Duration) -> bool {
     sent_bytes > 0
         && u128::from(dirty_bytes).saturating_mul(took.as_nanos())
@@ -181,32 +181,32 @@ mod tests {
     fn a_guest_that_hardly_writes_stops_after_the_first_round() {
         assert_eq!(precopy().after(round(1024, 1000, 0)), Next::Final);
         assert_eq!(precopy().after(round(1024, 1000, 310)), Next::Round { throttle_percent: 0 });
-        // Nothing is known of the bandwidth, and it does not matter.
+        // The bandwidth is unknown, but the remainder is negligible.
         let little = Round { dirty_bytes: MIB - 1, ..round(0, 1000, 0) };
         assert_eq!(precopy().after(little), Next::Final);
         assert_eq!(precopy().after(round(0, 0, 2)), Next::Round { throttle_percent: 0 });
-        // All of it was written meanwhile, and goes in no time.
+        // All memory is dirty again, but the measured bandwidth is unlimited.
         assert_eq!(precopy().after(round(1, 0, 1024)), Next::Final);
     }
 
     #[test]
-    fn a_guest_that_could_stop_is_copied_on_while_that_halves_what_is_left() {
+    fn extra_rounds_run_while_they_halve_the_remainder() {
         let on = Next::Round { throttle_percent: 0 };
         let mut halving = precopy();
         assert_eq!(halving.after(round(1024, 1000, 300)), on);
         assert_eq!(halving.after(round(300, 300, 150)), on);
-        assert_eq!(halving.after(round(150, 150, 75)), Next::Final, "not for ever");
+        assert_eq!(halving.after(round(150, 150, 75)), Next::Final, "extra rounds are limited");
 
         let mut steady = precopy();
         assert_eq!(steady.after(round(1024, 1000, 300)), on);
         assert_eq!(steady.after(round(300, 300, 160)), Next::Final);
 
         let mut late = precopy();
-        assert_eq!(late.after(round(8192, 801_000, 2)), Next::Final, "what can end now is not given up");
+        assert_eq!(late.after(round(8192, 801_000, 2)), Next::Final, "a copy that can finish is not aborted");
     }
 
     #[test]
-    fn processors_are_held_back_from_the_second_round_that_did_not_shrink() {
+    fn throttling_starts_at_the_second_non_shrinking_round() {
         let mut precopy = precopy();
         let mut throttle = Vec::new();
         for dirty_mib in [500, 500, 500, 400, 500, 500, 500, 500, 500, 500, 500, 500, 500] {
@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_that_gains_nothing_is_given_up() {
+    fn copy_without_progress_is_aborted() {
         let mut precopy = precopy();
         assert!(matches!(precopy.after(round(1024, 100_000, 500)), Next::Round { .. }));
         assert!(matches!(precopy.after(round(500, 100_000, 500)), Next::Round { .. }));
@@ -234,11 +234,11 @@ mod tests {
         assert_eq!(gaining.overtime(SECOND * 101), Some(GiveUp::TooLong { seconds: 800 }));
         let too_long = Next::GiveUp(GiveUp::TooLong { seconds: 800 });
         assert_eq!(gaining.after(round(500, 101_000, 400)), too_long);
-        assert_eq!(gaining.after(round(500, 1, 0)), Next::Final, "what can end now is not given up");
+        assert_eq!(gaining.after(round(500, 1, 0)), Next::Final, "a copy that can finish is not aborted");
     }
 
     #[test]
-    fn the_time_for_all_grows_with_the_memory() {
+    fn total_timeout_scales_with_memory() {
         let total = |memory| Limits::new(SECOND, None, memory).total;
         assert_eq!(total(16 * MIB), SECOND * 150);
         assert_eq!(total(2 << 30), SECOND * 1600);
@@ -247,8 +247,8 @@ mod tests {
     }
 
     proptest! {
-        /// Whatever is measured: the throttle only grows and has its bounds; a guest is stopped only for what fits in its downtime; and the
-        /// copy ends when its time is over.
+        /// For any measurements, the throttle only increases and stays in bounds, the guest is paused only if the
+        /// remainder fits in the downtime, and the copy ends at its timeout.
         #[test]
         fn every_copy_ends_within_its_bounds(
             rounds in proptest::collection::vec((any::<u64>(), 1u64..40_000_000, prop_oneof![0..4 * MIB, any::<u64>()]), 1..60),
@@ -278,17 +278,17 @@ mod tests {
                         break;
                     }
                     Next::GiveUp(GiveUp::NoProgress { .. }) => {
-                        prop_assert!(elapsed >= NO_PROGRESS);
+                        prop_assert!(elapsed >= PROGRESS_TIMEOUT);
                         break;
                     }
                 }
             }
         }
 
-        /// A guest that writes at a rate, and less of it the more it is held back: it moves if at the last step it writes clearly
-        /// less than the downtime lets through, and is left alone otherwise; in a bounded number of rounds.
+        /// A guest whose dirty rate falls with throttling migrates if full throttling brings it clearly below the
+        /// bandwidth. Either way, the number of rounds is bounded.
         #[test]
-        fn a_guest_that_can_be_slowed_enough_moves(writes_mib in 0u64..100_000, mib_per_second in 10u64..1000) {
+        fn sufficiently_throttled_guest_converges(writes_mib in 0u64..100_000, mib_per_second in 10u64..1000) {
             let mut precopy = precopy();
             let (mut sending, mut throttle) = (MEMORY, 0u8);
             let mut end = None;

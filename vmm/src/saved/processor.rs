@@ -1,8 +1,8 @@
-//! What the guest knows of its processor, and whether another host's KVM can keep the promise.
+//! The CPU compatibility check for migration and restore.
 //!
-//! A guest finds its processor's features out once, when it boots, and uses them for ever. So it keeps the CPUID that
-//! it was started with, and a host takes it only when its own KVM supports every feature bit in there. More features,
-//! another stepping or another model of the same vendor do no harm.
+//! A guest detects its CPU features once at boot and relies on them afterwards. It therefore keeps its initial CPUID,
+//! and a host accepts it only if its KVM supports every feature bit in it. Extra features, or another stepping or model
+//! of the same vendor, are harmless.
 
 use std::fmt;
 
@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::cpu::hyperv;
 pub use crate::cpu::leaves::{Leaf, Leaves, Register};
 
-/// Who made the processor, and which one it is.
+/// A CPU's vendor and model.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Model {
@@ -32,7 +32,8 @@ impl Model {
         let vendor = leaf(0);
         let signature = leaf(1).eax;
         let (family, model) = ((signature >> 8) & 0xf, (signature >> 4) & 0xf);
-        // Extended fields count for family 15, the model's for 6 too (Intel SDM, CPUID leaf 1).
+        // The extended family applies to family 15, and the extended model to families 6 and 15 (Intel SDM, CPUID leaf
+        // 1).
         let full_family = if family == 0xf { family + ((signature >> 20) & 0xff) } else { family };
         let full_model = if matches!(family, 6 | 0xf) { model | ((signature >> 16) & 0xf) << 4 } else { model };
         let brand = [0x8000_0002, 0x8000_0003, 0x8000_0004].map(leaf);
@@ -55,33 +56,31 @@ impl fmt::Display for Model {
     }
 }
 
-/// Why a processor cannot take the place of another.
+/// The reason why this host's CPU is incompatible with a guest.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ProcessorError {
-    #[error("the guest runs on a processor of {saved}, this host has one of {here}")]
+    #[error("the guest's CPU vendor is {saved}, but this host's is {here}")]
     Vendor { saved: String, here: String },
     #[error(
         "this host's KVM lacks features that the guest uses: CPUID {function:#x}.{index} {register:?} bits {missing:#010x}"
     )]
     Features { function: u32, index: u32, register: Register, missing: u32 },
     #[error(
-        "the guest was told that its processor does not have faults which this host's has, or that its KVM does not know to be absent: \
-         bits {missing:#x} of IA32_ARCH_CAPABILITIES; bring this host's kernel and microcode up to date"
+        "the guest relies on CPU vulnerability fixes that this host lacks or that its KVM does not report: bits \
+         {missing:#x} of IA32_ARCH_CAPABILITIES; update this host's kernel and microcode"
     )]
     Vulnerable { missing: u64 },
     #[error(
-        "this host's KVM lacks what Windows was told of when it started: {}; move the VM to a host whose Linux was built with \
-         CONFIG_KVM_HYPERV and is no older, or shut it down and start it here",
+        "this host's KVM lacks Hyper-V enlightenments that the guest uses: {}; migrate the VM to a host whose kernel \
+         has CONFIG_KVM_HYPERV and is no older than the source's, or shut it down and start it here",
         .missing.join(", ")
     )]
     HyperV { missing: Vec<&'static str> },
-    #[error("the guest addresses {saved} bits of memory, this host's processor {here}")]
+    #[error("the guest uses {saved} physical address bits, but this host's CPU has {here}")]
     AddressBits { saved: u32, here: u32 },
-    #[error(
-        "part {component} of the extended processor state lies at {here:?} here, at {saved:?} in the guest (offset, bytes)"
-    )]
+    #[error("XSAVE component {component} is at {here:?} on this host, but at {saved:?} in the guest (offset, bytes)")]
     StateLayout { component: u32, saved: (u32, u32), here: Option<(u32, u32)> },
-    #[error("the guest has {count} leaves of CPUID, more than KVM takes")]
+    #[error("the guest has {count} CPUID leaves, more than KVM accepts")]
     TooManyLeaves { count: usize },
 }
 
@@ -89,8 +88,8 @@ const SIZES: u32 = 0x8000_0008;
 const EXTENDED_STATE: u32 = 0xd;
 const MAX_STATE_COMPONENTS: u32 = 63;
 
-/// Registers whose every bit is a promise, with the bits that are none: they say where in the machine the processor is, or
-/// follow the guest's own settings.
+/// The feature registers that are compared, each with a mask of ignored bits. Those describe the topology or reflect
+/// the guest's settings.
 const FEATURES: &[(u32, u32, Register, u32)] = {
     use Register::*;
     const OSXSAVE: u32 = 1 << 27;
@@ -98,13 +97,13 @@ const FEATURES: &[(u32, u32, Register, u32)] = {
     const TSC_DEADLINE: u32 = 1 << 24;
     const MONITOR: u32 = 1 << 3;
     const LOCAL_APIC: u32 = 1 << 9;
-    const MANY_PROCESSORS: u32 = 1 << 28;
+    const HTT: u32 = 1 << 28;
     const OSPKE: u32 = 1 << 4;
-    const CORES_ARE_CORES: u32 = 1 << 1;
+    const CMP_LEGACY: u32 = 1 << 1;
     const TOPOLOGY_LEAVES: u32 = 1 << 22;
     &[
         (0x1, 0, Ecx, OSXSAVE | HYPERVISOR | MONITOR | TSC_DEADLINE),
-        (0x1, 0, Edx, LOCAL_APIC | MANY_PROCESSORS),
+        (0x1, 0, Edx, LOCAL_APIC | HTT),
         (0x7, 0, Ebx, 0),
         (0x7, 0, Ecx, OSPKE),
         (0x7, 0, Edx, 0),
@@ -125,7 +124,7 @@ const FEATURES: &[(u32, u32, Register, u32)] = {
         (0x1e, 1, Eax, 0),
         (0x24, 0, Ebx, 0),
         (0x4000_0001, 0, Eax, 0),
-        (0x8000_0001, 0, Ecx, CORES_ARE_CORES | TOPOLOGY_LEAVES),
+        (0x8000_0001, 0, Ecx, CMP_LEGACY | TOPOLOGY_LEAVES),
         (0x8000_0001, 0, Edx, LOCAL_APIC),
         (0x8000_0007, 0, Edx, 0),
         (SIZES, 0, Ebx, 0),
@@ -136,24 +135,25 @@ const FEATURES: &[(u32, u32, Register, u32)] = {
 
 /// Bits of IA32_ARCH_CAPABILITIES that spare the guest's kernel a mitigation: RDCL_NO, IBRS_ALL, SKIP_L1DFL_VMENTRY, SSB_NO, MDS_NO,
 /// PSCHANGE_MC_NO, TAA_NO, SBDR_SSDP_NO, FBSDP_NO, PSDP_NO, BHI_NO, PBRSB_NO, GDS_NO, RFDS_NO, ITS_NO.
-const HAS_NO_FAULT: u64 =
+const NOT_VULNERABLE: u64 =
     1 | 1 << 1 | 0b1111 << 3 | 1 << 8 | 0b111 << 13 | 1 << 20 | 1 << 24 | 1 << 26 | 1 << 27 | 1 << 62;
-/// Those that say what microcode does about one: FB_CLEAR, RFDS_CLEAR.
-const CURED: u64 = 1 << 17 | 1 << 28;
+/// Bits that advertise a microcode mitigation: FB_CLEAR, RFDS_CLEAR.
+const MICROCODE_MITIGATIONS: u64 = 1 << 17 | 1 << 28;
 
-/// Which of them a guest relies on in vain here. The same processor has the same faults, also where an older kernel does not know them yet.
-/// AMD's have no such register: KVM makes one up, and kernels know those processors by their model.
-fn missing_safety(saved: &Leaves, here: &Leaves) -> u64 {
+/// Returns the bits that the guest relies on and this host lacks. An identical CPU has the same vulnerabilities even if
+/// an older kernel does not report them yet. AMD CPUs lack this MSR: KVM synthesizes it, and guest kernels identify
+/// them by model.
+fn missing_mitigations(saved: &Leaves, here: &Leaves) -> u64 {
     let (theirs, ours) = (Model::of(saved), Model::of(here));
     let relied_on = match theirs.vendor.as_str() {
-        "GenuineIntel" if theirs == ours => CURED,
-        "GenuineIntel" => CURED | HAS_NO_FAULT,
+        "GenuineIntel" if theirs == ours => MICROCODE_MITIGATIONS,
+        "GenuineIntel" => MICROCODE_MITIGATIONS | NOT_VULNERABLE,
         _ => 0,
     };
     saved.arch_capabilities() & relied_on & !here.arch_capabilities()
 }
 
-/// Whether a guest with the CPUID `saved` can go on where KVM supports `here`.
+/// Checks that a guest with CPUID `saved` can run on a host whose KVM supports `here`.
 pub fn check(saved: &Leaves, here: &Leaves) -> Result<(), ProcessorError> {
     let (theirs, ours) = (Model::of(saved), Model::of(here));
     if theirs.vendor != ours.vendor {
@@ -168,13 +168,13 @@ pub fn check(saved: &Leaves, here: &Leaves) -> Result<(), ProcessorError> {
         return Err(ProcessorError::HyperV { missing });
     }
     let saved = &hyperv::without(saved);
-    for (function, index, register, no_promise) in FEATURES.iter().copied() {
-        let missing = saved.value(function, index, register) & !here.value(function, index, register) & !no_promise;
+    for (function, index, register, ignored_bits) in FEATURES.iter().copied() {
+        let missing = saved.value(function, index, register) & !here.value(function, index, register) & !ignored_bits;
         if missing != 0 {
             return Err(ProcessorError::Features { function, index, register, missing });
         }
     }
-    let missing = missing_safety(saved, here);
+    let missing = missing_mitigations(saved, here);
     if missing != 0 {
         return Err(ProcessorError::Vulnerable { missing });
     }
@@ -183,10 +183,14 @@ pub fn check(saved: &Leaves, here: &Leaves) -> Result<(), ProcessorError> {
     }
     // XSAVE areas are in guest memory too, so their layout cannot be translated.
     for component in 2..=MAX_STATE_COMPONENTS {
-        if let Some(theirs) = state_place(saved, component).filter(|(_, bytes)| *bytes > 0)
-            && state_place(here, component) != Some(theirs)
+        if let Some(theirs) = xsave_component(saved, component).filter(|(_, bytes)| *bytes > 0)
+            && xsave_component(here, component) != Some(theirs)
         {
-            return Err(ProcessorError::StateLayout { component, saved: theirs, here: state_place(here, component) });
+            return Err(ProcessorError::StateLayout {
+                component,
+                saved: theirs,
+                here: xsave_component(here, component),
+            });
         }
     }
     Ok(())
@@ -196,21 +200,22 @@ fn address_bits(leaves: &Leaves) -> u32 {
     leaves.get(SIZES, 0).map_or(36, |leaf| leaf.eax & 0xff)
 }
 
-/// Offset and bytes.
-fn state_place(leaves: &Leaves, component: u32) -> Option<(u32, u32)> {
+/// Offset and size of an XSAVE component.
+fn xsave_component(leaves: &Leaves, component: u32) -> Option<(u32, u32)> {
     leaves.get(EXTENDED_STATE, component).map(|leaf| (leaf.ebx, leaf.eax))
 }
 
-/// Of all that [`check`] compares: with equal ones, what a guest was told on one host another host keeps.
+/// A hash of the CPUID properties that [`check`] compares. Hosts with equal fingerprints offer guests the same
+/// features.
 pub fn fingerprint(supported: &Leaves) -> String {
     let mut hasher = blake3::Hasher::new();
     hasher.update(Model::of(supported).vendor.as_bytes());
-    for (function, index, register, no_promise) in FEATURES.iter().copied() {
-        hasher.update(&(supported.value(function, index, register) & !no_promise).to_le_bytes());
+    for (function, index, register, ignored_bits) in FEATURES.iter().copied() {
+        hasher.update(&(supported.value(function, index, register) & !ignored_bits).to_le_bytes());
     }
     hasher.update(&address_bits(supported).to_le_bytes());
     for component in 2..=MAX_STATE_COMPONENTS {
-        let (offset, bytes) = state_place(supported, component).unwrap_or_default();
+        let (offset, bytes) = xsave_component(supported, component).unwrap_or_default();
         hasher.update(&offset.to_le_bytes()).update(&bytes.to_le_bytes());
     }
     hasher.finalize().to_hex().to_string()
@@ -226,7 +231,7 @@ pub(super) mod tests {
         Leaf { function, index, flags: 0, eax, ebx, ecx, edx }
     }
 
-    /// A processor with a few features.
+    /// A CPU with a few features.
     pub fn processor() -> Leaves {
         let word = |text: &[u8; 4]| u32::from_le_bytes(*text);
         Leaves(vec![
@@ -254,11 +259,11 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_processor_replaces_itself_and_one_that_can_less() {
+    fn cpu_is_compatible_with_itself_and_with_subsets() {
         let here = processor();
         check(&here, &here).unwrap();
         check(&change(&here, 7, 0, |l| l.ebx = 1), &here).unwrap();
-        // Another APIC id, OSXSAVE set by the guest, a smaller memory.
+        // Another APIC ID, OSXSAVE set by the guest, and fewer address bits.
         let moved = change(&here, 1, 0, |l| {
             l.ebx |= 7 << 24;
             l.ecx |= 1 << 27;
@@ -303,7 +308,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_guest_never_comes_where_it_is_less_safe_than_it_believes() {
+    fn missing_mitigations_are_rejected() {
         const RDCL_NO: u64 = 1;
         const TSX_CTRL: u64 = 1 << 7;
         const FB_CLEAR: u64 = 1 << 17;
@@ -316,7 +321,7 @@ pub(super) mod tests {
         );
         check(&with(&other, RDCL_NO), &with(&intel, RDCL_NO | FB_CLEAR)).unwrap();
         check(&other, &with(&intel, 0)).unwrap();
-        // The same processor under an older kernel, and with older microcode.
+        // The same CPU with an older kernel, then with older microcode.
         check(&with(&intel, RDCL_NO), &intel).unwrap();
         assert_eq!(
             check(&with(&intel, RDCL_NO | FB_CLEAR), &intel),
@@ -325,30 +330,31 @@ pub(super) mod tests {
         let amd =
             |leaves: &Leaves| change(leaves, 0, 0, |l| (l.ebx, l.edx, l.ecx) = (0x6874_7541, 0x6974_6e65, 0x444d_4163));
         check(&with(&amd(&other), RDCL_NO), &amd(&intel)).unwrap();
-        // Known to the cluster by what it always was, so that hosts of two releases are alike.
+        // The MSR is not part of the fingerprint, so that hosts of different releases still match.
         assert_eq!(fingerprint(&with(&intel, RDCL_NO)), fingerprint(&intel));
     }
 
     proptest! {
-        /// Whatever differs in what is compared: another fingerprint; and equal ones mean that each takes the other's place.
+        /// Any difference in a compared bit changes the fingerprint, and CPUs with equal fingerprints are
+        /// interchangeable.
         #[test]
-        fn equal_fingerprints_can_take_each_others_place(at in 0..FEATURES.len(), bit in 0u32..32, set: bool) {
-            let (function, index, register, no_promise) = FEATURES[at];
+        fn equal_fingerprints_are_interchangeable(at in 0..FEATURES.len(), bit in 0u32..32, set: bool) {
+            let (function, index, register, ignored_bits) = FEATURES[at];
             let one = processor();
             let mut other = one.clone();
             let value = register.of_mut(other.entry(function, index));
             *value = if set { *value | 1 << bit } else { *value & !(1 << bit) };
-            let promised = |leaves: &Leaves| leaves.value(function, index, register) & !no_promise;
-            prop_assert_eq!(fingerprint(&one) == fingerprint(&other), promised(&one) == promised(&other));
+            let required = |leaves: &Leaves| leaves.value(function, index, register) & !ignored_bits;
+            prop_assert_eq!(fingerprint(&one) == fingerprint(&other), required(&one) == required(&other));
             if fingerprint(&one) == fingerprint(&other) {
                 prop_assert!(check(&one, &other).is_ok() && check(&other, &one).is_ok());
             }
         }
 
-        /// Whatever differs: accepted exactly when every promised bit is there.
+        /// A guest is accepted exactly if the host has every required bit.
         #[test]
-        fn a_promise_is_kept_or_refused(at in 0..FEATURES.len(), saved: u32, here: u32) {
-            let (function, index, register, no_promise) = FEATURES[at];
+        fn guest_is_accepted_iff_all_features_are_present(at in 0..FEATURES.len(), saved: u32, here: u32) {
+            let (function, index, register, ignored_bits) = FEATURES[at];
             let with = |value: u32| {
                 let mut leaves = processor();
                 leaves.0.retain(|l| (l.function, l.index) != (function, index));
@@ -362,7 +368,7 @@ pub(super) mod tests {
                 leaves.0.push(new);
                 leaves
             };
-            let kept = saved & !here & !no_promise == 0;
+            let kept = saved & !here & !ignored_bits == 0;
             prop_assert_eq!(check(&with(saved), &with(here)).is_ok(), kept);
         }
     }

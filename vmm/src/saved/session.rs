@@ -1,16 +1,17 @@
-//! The save of a running guest: who may begin one, what becomes of it, and the thread that carries it out.
+//! The state machine of a save, and the session that sends the guest on a stream thread.
 //!
 //! ```text
-//!            begin                     all is sent
+//!            begin                     all sent
 //!   Idle --------------> Saving ---------------------> Saved
-//!    ^                     |  anything fails             |  begin: once more
+//!    ^                     |  any error                  |  begin again
 //!    |                     v                             v
 //!    +----- resume ----- Failed ------- begin -------> Saving
 //! ```
 //!
-//! From the beginning until `resume` the guest stands ([`Stop::Saved`]) and its disks are held: what was sent stays true for as long as
-//! nobody says that it does not matter. A live save copies the guest while it runs ([`live`]), and stops it for the last of its memory; one
-//! that fails before that leaves it running. The machine may be taken down in any state; a save that is under way is given up then.
+//! From the start of a save until `resume`, the guest is paused ([`Stop::Saved`]) and its disk gate is held, so that
+//! the sent state stays current until it is explicitly discarded. A live save copies memory while the guest runs
+//! ([`live`]) and pauses it only for the final pass; an earlier failure leaves it running. The machine may be torn down
+//! in any state, which aborts a save in progress.
 
 use std::io::{BufWriter, Write};
 use std::net::Shutdown;
@@ -35,10 +36,10 @@ use crate::lease::quiesce::DiskGate;
 use crate::machine::kvm::KvmError;
 use crate::sync::locked;
 
-/// A client that takes nothing for this long is gone. What it writes to may be slow storage.
-const NO_PROGRESS: Duration = Duration::from_secs(150);
-/// How long the end of a machine waits for a save to let go of it.
-const LET_GO: Duration = Duration::from_secs(5);
+/// Write timeout, after which the client counts as gone. It is long because the client may write to slow storage.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(150);
+/// How long machine teardown waits for an aborted save to finish.
+const ABORT_TIMEOUT: Duration = Duration::from_secs(5);
 const BUFFER_BYTES: usize = 64 << 10;
 
 #[derive(Debug, thiserror::Error)]
@@ -49,26 +50,26 @@ pub enum SaveError {
     Stream(#[from] StreamError),
     #[error(transparent)]
     Memory(#[from] MemoryCopyError),
-    #[error("the connection cannot be used")]
+    #[error("cannot use the save connection")]
     Connection(#[source] std::io::Error),
-    #[error("the machine was taken down")]
+    #[error("the machine was reset or powered off")]
     GivenUp,
-    #[error("the client is gone")]
+    #[error("the client disconnected")]
     ClientGone,
     #[error(transparent)]
     TooBusy(#[from] GiveUp),
     #[error(transparent)]
     Kvm(#[from] KvmError),
-    #[error("cannot start the thread that slows the guest down")]
+    #[error("cannot start the vCPU throttle thread")]
     Throttle(#[source] std::io::Error),
 }
 
-/// Why a save does not begin, or does not end.
+/// The reason why a save cannot be started or a guest resumed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum SaveRefusal {
-    #[error("the guest is being saved over another connection")]
+    #[error("the guest is already being saved on another connection")]
     Taken,
-    #[error("the guest is being saved; end the connection that it is saved over first")]
+    #[error("the guest is being saved; close the save connection first")]
     UnderWay,
 }
 
@@ -82,12 +83,12 @@ enum Phase {
 
 struct State {
     phase: Phase,
-    /// That the present or last save is for.
+    /// The migration that the current or last save belongs to.
     migration: Option<u64>,
-    given_up: bool,
-    /// Since when the guest is kept from running by a save: this one or one before it. `None` while it may run.
-    stands_since: Option<Instant>,
-    /// Where the guest goes, to be cut when it is given up.
+    aborted: bool,
+    /// When this or an earlier save paused the guest. `None` while it may run.
+    paused_since: Option<Instant>,
+    /// The save connection, kept so that an abort can shut it down.
     stream: Option<UnixStream>,
 }
 
@@ -107,7 +108,7 @@ pub(super) struct Progress {
 }
 
 impl Progress {
-    fn forget(&self) {
+    fn reset(&self) {
         let Self { pages_total, pages_done, pages_sent, bytes_sent, .. } = self;
         let Self { round, remaining_bytes, dirty_bytes_per_second, throttle_percent, settled_us, downtime_us, .. } =
             self;
@@ -124,7 +125,7 @@ impl Progress {
     }
 }
 
-/// The saves of one process.
+/// The save state of one process.
 pub struct Saves {
     gate: Arc<RunGate>,
     disk_gate: Arc<DiskGate>,
@@ -133,7 +134,7 @@ pub struct Saves {
     progress: Progress,
 }
 
-/// One save. Dropped before its end, it has failed.
+/// One save. Dropping it before completion marks it as failed.
 pub struct Session {
     saves: Arc<Saves>,
     live: Option<LiveLimits>,
@@ -141,7 +142,7 @@ pub struct Session {
 
 impl Saves {
     pub fn new(gate: Arc<RunGate>, disk_gate: Arc<DiskGate>) -> Arc<Self> {
-        let state = State { phase: Phase::Idle, migration: None, given_up: false, stands_since: None, stream: None };
+        let state = State { phase: Phase::Idle, migration: None, aborted: false, paused_since: None, stream: None };
         let (state, changed, progress) = (Mutex::new(state), Condvar::new(), Progress::default());
         Arc::new(Self { gate, disk_gate, state, changed, progress })
     }
@@ -150,15 +151,15 @@ impl Saves {
         locked(&self.state)
     }
 
-    /// Begins a save, for this migration if it is for one. The guest is stopped, unless it is to be copied live; this does not wait for it.
+    /// Starts a save, optionally for a migration. Unless it is live, pauses the guest without waiting for it to stop.
     pub fn begin(self: &Arc<Self>, migration: Option<u64>, live: Option<LiveLimits>) -> Result<Session, SaveRefusal> {
         let mut state = self.state();
         if state.phase == Phase::Saving {
             return Err(SaveRefusal::Taken);
         }
-        let stands_since = state.stands_since;
-        *state = State { phase: Phase::Saving, migration, given_up: false, stands_since, stream: None };
-        self.progress.forget();
+        let paused_since = state.paused_since;
+        *state = State { phase: Phase::Saving, migration, aborted: false, paused_since, stream: None };
+        self.progress.reset();
         if live.is_none() {
             self.stop_guest(&mut state);
         }
@@ -166,23 +167,23 @@ impl Saves {
     }
 
     fn stop_guest(&self, state: &mut State) {
-        state.stands_since = Some(Instant::now());
+        state.paused_since = Some(Instant::now());
         self.gate.shut(Stop::Saved);
         self.disk_gate.hold();
     }
 
-    /// Lets a guest go on that was saved for this migration, or for none, or was not saved after all. True when there was one. A guest
-    /// that is copied while it runs needs no leave to.
+    /// Resumes the guest after a finished or failed save for `migration`. Returns true if there was such a save. Has no
+    /// effect during pre-copy, when the guest still runs.
     pub fn resume(&self, migration: Option<u64>) -> Result<bool, SaveRefusal> {
         let mut state = self.state();
         match state.phase {
-            Phase::Saving if state.stands_since.is_some() => Err(SaveRefusal::UnderWay),
+            Phase::Saving if state.paused_since.is_some() => Err(SaveRefusal::UnderWay),
             Phase::Saving | Phase::Idle => Ok(false),
-            // The other end may run it by now.
+            // The destination may already be running the guest.
             _ if state.migration != migration => Ok(false),
             Phase::Saved | Phase::Failed(_) => {
                 state.phase = Phase::Idle;
-                if state.stands_since.take().is_some() {
+                if state.paused_since.take().is_some() {
                     self.disk_gate.release();
                     self.gate.open(Stop::Saved);
                 }
@@ -191,22 +192,23 @@ impl Saves {
         }
     }
 
-    /// The machine ends: cuts a save short, and waits a moment until it has let go.
+    /// Aborts any save for machine teardown, and waits briefly for it to finish.
     pub fn give_up(&self) {
         let mut state = self.state();
-        state.given_up = true;
+        state.aborted = true;
         if let Some(stream) = &state.stream {
-            // Fails only when the other end is gone already.
+            // Fails only if the peer has already disconnected.
             let _ = stream.shutdown(Shutdown::Both);
         }
         let is_saving = |state: &mut State| state.phase == Phase::Saving;
-        let waited = self.changed.wait_timeout_while(state, LET_GO, is_saving).unwrap_or_else(PoisonError::into_inner);
+        let waited =
+            self.changed.wait_timeout_while(state, ABORT_TIMEOUT, is_saving).unwrap_or_else(PoisonError::into_inner);
         if waited.1.timed_out() {
-            tracing::warn!("a save goes on though its machine ends: its storage does not answer");
+            tracing::warn!("a save is still running during machine teardown: storage does not respond");
         }
     }
 
-    /// The save that is under way or was the last one, until the guest is resumed.
+    /// The status of the current or last save, until the guest is resumed.
     pub fn status(&self) -> Option<SaveStatus> {
         let (state, error, migration) = {
             let state = self.state();
@@ -214,7 +216,7 @@ impl Saves {
                 Phase::Idle => return None,
                 Phase::Saving => (SaveState::Saving, None),
                 Phase::Saved => (SaveState::Saved, None),
-                Phase::Failed(words) => (SaveState::Failed, Some(words.clone())),
+                Phase::Failed(message) => (SaveState::Failed, Some(message.clone())),
             };
             (now, error, state.migration)
         };
@@ -244,8 +246,8 @@ impl Saves {
         let mut state = self.state();
         if state.phase == Phase::Saving {
             state.phase = phase;
-            if state.stands_since.is_none() {
-                // It runs on, and as fast as it likes.
+            if state.paused_since.is_none() {
+                // The guest keeps running, unthrottled.
                 self.progress.throttle_percent.store(0, Ordering::Relaxed);
             }
         }
@@ -254,24 +256,24 @@ impl Saves {
         self.changed.notify_all();
     }
 
-    pub(super) fn is_given_up(&self) -> bool {
-        self.state().given_up
+    pub(super) fn is_aborted(&self) -> bool {
+        self.state().aborted
     }
 }
 
 impl Session {
-    /// Sends the guest, and says how that ended. `stopped` is called when a guest that was copied live is stopped.
+    /// Sends the guest and records the result. For a live save, `stopped` is called when the guest is paused.
     pub fn run(self, parts: &Parts, socket: &UnixStream, stopped: impl FnOnce()) -> Result<(), SaveError> {
         let result = self.send(parts, socket, stopped);
         match &result {
             Ok(()) => {
-                tracing::info!("the guest is saved");
+                tracing::info!("guest saved");
                 self.saves.finish(Phase::Saved);
             }
             Err(error) => {
-                let words = crate::error::chain(error);
-                tracing::error!(error = words, "the guest is not saved");
-                self.saves.finish(Phase::Failed(words));
+                let message = crate::error::chain(error);
+                tracing::error!(error = message, "cannot save the guest");
+                self.saves.finish(Phase::Failed(message));
             }
         }
         result
@@ -281,18 +283,18 @@ impl Session {
         let (saves, progress) = (&self.saves, &self.saves.progress);
         progress.pages_total.store(parts.pages(), Ordering::Relaxed);
         progress.remaining_bytes.store(parts.pages() * PAGE_BYTES, Ordering::Relaxed);
-        socket.set_write_timeout(Some(NO_PROGRESS)).map_err(SaveError::Connection)?;
+        socket.set_write_timeout(Some(WRITE_TIMEOUT)).map_err(SaveError::Connection)?;
         saves.state().stream = Some(socket.try_clone().map_err(SaveError::Connection)?);
         let out = || BufWriter::with_capacity(BUFFER_BYTES, socket);
         let Some(limits) = self.live else {
-            let (named, payloads) = settle(parts)?;
-            let mut writer = GuestWriter::start(out(), &named)?;
+            let (saved_header, payloads) = settle(parts)?;
+            let mut writer = GuestWriter::start(out(), &saved_header)?;
             memory::send_all(&parts.memory, &mut writer, |done, writer| {
-                self.still_wanted(done, parts.pages(), writer)
+                self.report_progress(done, parts.pages(), writer)
             })?;
             return self.end(&payloads, writer, socket);
         };
-        // Ends after everything else: turning it off takes a while, and the other side has the guest by then.
+        // Dropped last: disabling dirty logging takes a while, and the destination has the guest by then.
         let mut log = DirtyLog::start(&parts.vm, &parts.memory)?;
         let mut writer = GuestWriter::start(out(), &header(parts))?;
         parts.look_ahead();
@@ -302,37 +304,37 @@ impl Session {
         drop(throttle);
         stopped();
         let (_, payloads) = settle(parts)?;
-        progress.settled_us.store(self.stands_us(), Ordering::Relaxed);
+        progress.settled_us.store(self.paused_us(), Ordering::Relaxed);
         log.collect()?;
         let pages = log.pages();
         memory::send_again(&parts.memory, &mut writer, log.take(MAX_RUN_PAGES), |done, writer| {
-            self.still_wanted(parts.pages() - pages + done, parts.pages(), writer)
+            self.report_progress(parts.pages() - pages + done, parts.pages(), writer)
         })?;
         self.end(&payloads, writer, socket)
     }
 
-    /// Stops a guest that was copied live. From here on it stands, whatever becomes of the save.
+    /// Pauses the guest after pre-copy. It stays paused even if the save then fails.
     fn stop(&self) -> Result<(), SaveError> {
         let mut state = self.saves.state();
-        if state.given_up {
+        if state.aborted {
             return Err(SaveError::GivenUp);
         }
         self.saves.stop_guest(&mut state);
         Ok(())
     }
 
-    /// For how long the guest stands. 0 when it does not.
-    fn stands_us(&self) -> u64 {
-        let since = self.saves.state().stands_since;
+    /// How long the guest has been paused, or 0 if it is running.
+    fn paused_us(&self) -> u64 {
+        let since = self.saves.state().paused_since;
         since.map_or(0, |since| u64::try_from(since.elapsed().as_micros()).unwrap_or(u64::MAX))
     }
 
-    fn still_wanted<W: Write>(&self, done: u64, pages: u64, writer: &GuestWriter<W>) -> bool {
+    fn report_progress<W: Write>(&self, done: u64, pages: u64, writer: &GuestWriter<W>) -> bool {
         let progress = &self.saves.progress;
         progress.pages_done.store(done, Ordering::Relaxed);
         progress.remaining_bytes.store((pages - done) * PAGE_BYTES, Ordering::Relaxed);
         progress.has_sent(writer);
-        !self.saves.is_given_up()
+        !self.saves.is_aborted()
     }
 
     fn end<W: Write>(
@@ -344,36 +346,37 @@ impl Session {
         for payload in payloads {
             writer.state(payload)?;
         }
-        if self.saves.is_given_up() {
+        if self.saves.is_aborted() {
             return Err(SaveError::GivenUp);
         }
         writer.end()?;
         let progress = &self.saves.progress;
         progress.has_sent(&writer);
-        progress.downtime_us.store(self.stands_us(), Ordering::Relaxed);
+        progress.downtime_us.store(self.paused_us(), Ordering::Relaxed);
         socket.shutdown(Shutdown::Write).map_err(SaveError::Connection)
     }
 }
 
-/// Has the guest stand, and returns all of it but its memory. From here on nothing writes to that: what of it is sent after this is sent
-/// for the last time.
+/// Waits for the guest to pause, and returns all its state except memory. Nothing writes to memory afterwards, so pages
+/// sent from here on are final.
 fn settle(parts: &Parts) -> Result<(Header, Vec<Payload>), PartsError> {
     parts.settle()?;
-    // What the header names is what there is a state of. Not for the time of the drain: whoever takes the machine down waits for it.
-    let _nobody_connects = parts.devices.hold();
+    // Block hot plug so that the header matches the states. Not during the drain, because machine teardown waits for
+    // this lock.
+    let _hotplug_guard = parts.devices.hold();
     parts.ask_for_leaving()?;
     Ok((parts.header(), parts.save()?))
 }
 
-/// Of a guest that runs on. A device that it gives up meanwhile makes the target refuse it.
+/// The header of a running guest. If it releases a device during pre-copy, the destination rejects it.
 fn header(parts: &Parts) -> Header {
-    let _nobody_connects = parts.devices.hold();
+    let _hotplug_guard = parts.devices.hold();
     parts.header()
 }
 
 impl Drop for Session {
     fn drop(&mut self) {
-        self.saves.finish(Phase::Failed("the client was gone before the guest was saved".to_owned()));
+        self.saves.finish(Phase::Failed("the client disconnected before the guest was saved".to_owned()));
     }
 }
 
@@ -393,7 +396,7 @@ mod tests {
     }
 
     #[test]
-    fn a_guest_stands_from_the_beginning_of_a_save_until_it_is_resumed() {
+    fn guest_is_paused_from_save_start_until_resume() {
         let (saves, gate, disk_gate) = saves();
         assert_eq!(saves.resume(None), Ok(false));
         let session = saves.begin(None, None).unwrap();
@@ -405,14 +408,14 @@ mod tests {
         saves.finish(Phase::Saved);
         drop(session);
         assert_eq!(state_of(&saves), Some(SaveState::Saved));
-        assert!(gate.holds(Stop::Saved) && !disk_gate.is_open(), "what was sent stays true");
+        assert!(gate.holds(Stop::Saved) && !disk_gate.is_open(), "the sent state stays current");
         assert_eq!(saves.resume(None), Ok(true));
         assert!(gate.is_open() && disk_gate.is_open());
         assert_eq!(saves.status(), None);
     }
 
     #[test]
-    fn a_guest_that_stands_for_a_migration_goes_on_when_that_one_came_to_nothing_and_for_no_other_reason() {
+    fn guest_saved_for_a_migration_resumes_only_for_that_migration() {
         let (saves, gate, disk_gate) = saves();
         let session = saves.begin(Some(7), None).unwrap();
         saves.finish(Phase::Saved);
@@ -432,7 +435,7 @@ mod tests {
         drop(saves.begin(None, None).unwrap());
         let status = saves.status().unwrap();
         assert_eq!(status.state, SaveState::Failed);
-        assert!(status.error.unwrap().contains("client was gone"));
+        assert!(status.error.unwrap().contains("client disconnected"));
         assert!(gate.holds(Stop::Saved));
 
         let again = saves.begin(None, None).unwrap();
@@ -440,17 +443,17 @@ mod tests {
         drop(again);
         gate.shut(Stop::Lease);
         assert_eq!(saves.resume(None), Ok(true));
-        assert!(!gate.is_open(), "the lease is a reason of its own");
+        assert!(!gate.is_open(), "the lease is a separate stop reason");
     }
 
     #[test]
-    fn a_guest_that_is_copied_live_runs_until_it_is_stopped_for_the_last_of_it() {
+    fn live_save_pauses_only_for_the_final_pass() {
         let (saves, gate, disk_gate) = saves();
         let live = Some(LiveLimits::default());
         let session = saves.begin(Some(7), live).unwrap();
         assert!(gate.is_open() && disk_gate.is_open());
         assert_eq!(saves.begin(None, live).err(), Some(SaveRefusal::Taken));
-        assert_eq!(saves.resume(None), Ok(false), "a pause that somebody asked for may end");
+        assert_eq!(saves.resume(None), Ok(false), "a requested pause can be resumed during pre-copy");
         saves.progress.throttle_percent.store(30, Ordering::Relaxed);
         drop(session);
         let failed = saves.status().unwrap();
@@ -462,35 +465,35 @@ mod tests {
         assert!(gate.holds(Stop::Saved) && !disk_gate.is_open());
         assert_eq!(saves.resume(None), Err(SaveRefusal::UnderWay));
         drop(session);
-        assert!(gate.holds(Stop::Saved), "what was sent last may have arrived");
-        // Nothing runs meanwhile that a live copy could leave running.
+        assert!(gate.holds(Stop::Saved), "the final pass may have arrived");
+        // The guest is already paused, so a failed live save leaves it paused.
         drop(saves.begin(None, live).unwrap());
         assert!(gate.holds(Stop::Saved) && !disk_gate.is_open());
         assert_eq!(saves.resume(None), Ok(true));
         assert!(gate.is_open() && disk_gate.is_open());
 
         let session = saves.begin(None, live).unwrap();
-        saves.state().given_up = true;
+        saves.state().aborted = true;
         assert!(matches!(session.stop(), Err(SaveError::GivenUp)));
         assert!(gate.is_open() && disk_gate.is_open());
     }
 
     #[test]
-    fn the_end_of_a_machine_cuts_a_save_short() {
+    fn machine_teardown_aborts_a_save() {
         let (saves, gate, _) = saves();
         saves.give_up();
         let session = saves.begin(None, None).unwrap();
         let (near, far) = UnixStream::pair().unwrap();
         saves.state().stream = Some(near.try_clone().unwrap());
         let saver = std::thread::spawn(move || {
-            // As a save does: it writes until it cannot.
+            // Like a save, write until the connection fails.
             let mut written = &near;
             while std::io::Write::write_all(&mut written, &[0; 4096]).is_ok() {}
             drop(session);
         });
         let before = Instant::now();
         saves.give_up();
-        assert!(before.elapsed() < LET_GO);
+        assert!(before.elapsed() < ABORT_TIMEOUT);
         saver.join().unwrap();
         assert_eq!(state_of(&saves), Some(SaveState::Failed));
         assert!(gate.holds(Stop::Saved));

@@ -1,9 +1,8 @@
-//! A saved guest as a stream: header, memory, states, end, in this order and no other.
+//! The structure of a saved guest stream: header, memory, states and end marker, strictly in this order.
 //!
-//! The same for a file and for a connection to another host. Memory may come more than once: a page that changed after it was sent is
-//! sent again, and the last one counts. The target begins with memory of zeros, so a page of zeros is only told when it was something
-//! else before. States are read when all memory is there, because they point into it; that they were *taken* before the last pages is
-//! the writer's part.
+//! Files and migration connections use the same stream. A page may be sent repeatedly, and the last copy wins. The
+//! destination starts with zeroed memory, so a zero page is sent only if it may have been non-zero before. States
+//! follow all memory because they point into it; the writer must *capture* them before it sends the last pages.
 
 use std::io::{self, Read, Write};
 
@@ -21,28 +20,28 @@ pub enum StreamError {
     Frame(#[from] FrameError),
     #[error(transparent)]
     Header(#[from] HeaderError),
-    #[error("a frame of kind {kind:?} has no place {place}")]
+    #[error("unexpected {kind:?} frame {place}")]
     OutOfPlace { kind: FrameKind, place: &'static str },
-    #[error("a frame of kind {kind:?} has {length} bytes, which is no whole number of what it holds")]
+    #[error("a {kind:?} frame has an invalid length of {length} bytes")]
     Length { kind: FrameKind, length: usize },
-    #[error("{pages} pages at {address:#x} are not guest memory")]
+    #[error("{pages} pages at {address:#x} are not in guest memory")]
     NotMemory { address: u64, pages: u64 },
-    #[error("a state of {bytes} bytes is the one too many: all together may have {MAX_STATE_BYTES}")]
+    #[error("a state of {bytes} bytes exceeds the total limit of {MAX_STATE_BYTES} bytes for all states")]
     TooMuchState { bytes: u64 },
-    #[error("a state cannot be read")]
+    #[error("cannot encode or decode a device state")]
     State(#[source] serde_json::Error),
-    #[error("the end counts {said} {what}, {found} have come")]
+    #[error("the end frame reports {said} {what}, but {found} were received")]
     Totals { what: &'static str, said: u64, found: u64 },
-    #[error("something follows the end of the saved guest")]
+    #[error("unexpected data after the end of the saved guest")]
     Trailing,
 }
 
-/// What has been written or read.
+/// Page counts written or read so far.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Totals {
     /// Pages with their content.
     pub pages: u64,
-    /// Pages told to be zero.
+    /// Pages sent as zero runs.
     pub zeros: u64,
 }
 
@@ -53,12 +52,12 @@ fn run_head(address: u64, pages: u64) -> [u8; RUN_HEAD_BYTES] {
     head
 }
 
-fn two_words(body: &[u8]) -> Option<(u64, u64)> {
+fn two_u64s(body: &[u8]) -> Option<(u64, u64)> {
     let word = |at: usize| Some(u64::from_le_bytes(body.get(at..at + 8)?.try_into().ok()?));
     Some((word(0)?, word(8)?))
 }
 
-/// Writes a guest. Its caller keeps the order.
+/// Writes a saved guest. The caller must keep the stream order.
 pub struct GuestWriter<W> {
     frames: FrameWriter<W>,
     totals: Totals,
@@ -73,7 +72,7 @@ impl<W: Write> GuestWriter<W> {
         Ok(Self { frames, totals: Totals::default(), state_bytes: 0 })
     }
 
-    /// At most [`MAX_RUN_PAGES`] whole pages.
+    /// Writes at most [`MAX_RUN_PAGES`] whole pages.
     pub fn pages(&mut self, address: u64, data: &[u8]) -> Result<(), StreamError> {
         let pages = data.len() as u64 / PAGE_BYTES;
         self.frames.write_pages(run_head(address, pages), data)?;
@@ -96,7 +95,7 @@ impl<W: Write> GuestWriter<W> {
         Ok(self.frames.write(FrameKind::State, &[&body])?)
     }
 
-    /// Hands over what the buffers below hold.
+    /// Flushes the underlying writer.
     pub fn flush(&mut self) -> Result<(), StreamError> {
         Ok(self.frames.flush()?)
     }
@@ -120,7 +119,7 @@ impl<W: Write> GuestWriter<W> {
     }
 }
 
-/// One piece of a guest.
+/// One item of a saved guest stream.
 #[derive(Debug, PartialEq)]
 pub enum Item<'a> {
     Pages { address: u64, data: &'a [u8] },
@@ -130,26 +129,26 @@ pub enum Item<'a> {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Place {
+enum Section {
     Memory,
     States,
     Ended,
 }
 
-impl Place {
-    fn words(self) -> &'static str {
+impl Section {
+    fn description(self) -> &'static str {
         match self {
-            Self::Memory => "in the memory",
-            Self::States => "behind the first state",
-            Self::Ended => "behind the end",
+            Self::Memory => "in the memory section",
+            Self::States => "after the first state",
+            Self::Ended => "after the end frame",
         }
     }
 }
 
-/// Reads a guest, and hands out nothing that is out of place or out of bounds.
+/// Reads a saved guest, rejecting anything that is out of order or out of bounds.
 pub struct GuestReader<R> {
     frames: FrameReader<R>,
-    place: Place,
+    place: Section,
     /// Empty until the header was accepted.
     ram: Vec<Window>,
     totals: Totals,
@@ -165,10 +164,10 @@ impl<R: Read> GuestReader<R> {
             (kind, _) => return Err(StreamError::OutOfPlace { kind, place: "before the header" }),
         };
         let (totals, state_bytes) = (Totals::default(), 0);
-        Ok((header, Self { frames, place: Place::Memory, ram: Vec::new(), totals, state_bytes }))
+        Ok((header, Self { frames, place: Section::Memory, ram: Vec::new(), totals, state_bytes }))
     }
 
-    /// The header was accepted: this is where memory may be.
+    /// Accepts the header and sets the valid RAM ranges.
     pub fn accept(&mut self, layout: &Layout) {
         self.ram = layout.ram();
     }
@@ -177,8 +176,8 @@ impl<R: Read> GuestReader<R> {
         let place = self.place;
         let (kind, body) = self.frames.read()?;
         match (kind, place) {
-            (FrameKind::Pages | FrameKind::OldPages, Place::Memory) => {
-                let (address, pages) = two_words(body).ok_or(StreamError::Length { kind, length: body.len() })?;
+            (FrameKind::Pages | FrameKind::OldPages, Section::Memory) => {
+                let (address, pages) = two_u64s(body).ok_or(StreamError::Length { kind, length: body.len() })?;
                 let data = &body[if kind == FrameKind::Pages { PAGES_HEAD_BYTES } else { RUN_HEAD_BYTES }..];
                 if pages > MAX_RUN_PAGES || data.len() as u64 != pages * PAGE_BYTES {
                     return Err(StreamError::Length { kind, length: body.len() });
@@ -187,38 +186,38 @@ impl<R: Read> GuestReader<R> {
                 self.totals.pages += pages;
                 Ok(Item::Pages { address, data })
             }
-            (FrameKind::Zeros, Place::Memory) => {
-                let (address, pages) = two_words(body).ok_or(StreamError::Length { kind, length: body.len() })?;
+            (FrameKind::Zeros, Section::Memory) => {
+                let (address, pages) = two_u64s(body).ok_or(StreamError::Length { kind, length: body.len() })?;
                 check_run(&self.ram, address, pages)?;
-                // Each run is bounded by memory, and their number by the bytes that came.
+                // Each run is bounded by the RAM size, and the number of runs by the bytes received.
                 self.totals.zeros = self.totals.zeros.saturating_add(pages);
                 Ok(Item::Zeros { address, pages })
             }
-            (FrameKind::State, Place::Memory | Place::States) => {
-                self.place = Place::States;
+            (FrameKind::State, Section::Memory | Section::States) => {
+                self.place = Section::States;
                 self.state_bytes += body.len() as u64;
                 if self.state_bytes > MAX_STATE_BYTES {
                     return Err(StreamError::TooMuchState { bytes: body.len() as u64 });
                 }
                 serde_json::from_slice(body).map(Item::State).map_err(StreamError::State)
             }
-            (FrameKind::End, Place::States) => {
-                self.place = Place::Ended;
-                let (pages, zeros) = two_words(body).ok_or(StreamError::Length { kind, length: body.len() })?;
-                for (what, said, found) in
-                    [("pages", pages, self.totals.pages), ("pages of zeros", zeros, self.totals.zeros)]
+            (FrameKind::End, Section::States) => {
+                self.place = Section::Ended;
+                let (pages, zeros) = two_u64s(body).ok_or(StreamError::Length { kind, length: body.len() })?;
+                for (what, reported, found) in
+                    [("pages", pages, self.totals.pages), ("zero pages", zeros, self.totals.zeros)]
                 {
-                    if said != found {
-                        return Err(StreamError::Totals { what, said, found });
+                    if reported != found {
+                        return Err(StreamError::Totals { what, said: reported, found });
                     }
                 }
                 Ok(Item::End)
             }
-            (kind, place) => Err(StreamError::OutOfPlace { kind, place: place.words() }),
+            (kind, place) => Err(StreamError::OutOfPlace { kind, place: place.description() }),
         }
     }
 
-    /// Whether nothing follows the end: a file is over, and a connection that does not block has nothing to read.
+    /// Checks that no data follows the end: a file is at EOF, or a non-blocking connection has nothing to read.
     pub fn nothing_follows(&mut self) -> Result<(), StreamError> {
         match self.frames.input().read(&mut [0]) {
             Ok(0) => Ok(()),
@@ -283,7 +282,7 @@ mod tests {
         })
     }
 
-    /// Reads to the end: what came, in words, or why not.
+    /// Reads the whole stream and describes each item.
     fn read(bytes: &[u8]) -> Result<Vec<String>, StreamError> {
         let (_, mut reader) = GuestReader::start(bytes)?;
         reader.accept(&layout());
@@ -301,13 +300,13 @@ mod tests {
     }
 
     #[test]
-    fn a_guest_comes_back_in_its_order() {
+    fn stream_round_trips_in_order() {
         let items = read(&whole()).unwrap();
         assert_eq!(items, ["0x1000+0x2000 of 7", "0x200000+3 zeros", "0x1000+0x1000 of 8", "timer chip"]);
     }
 
     #[test]
-    fn nothing_is_taken_out_of_its_place() {
+    fn out_of_order_frames_are_rejected() {
         let late = write(|w| {
             w.state(&state()).unwrap();
             w.pages(0, &[0; 4096]).unwrap();
@@ -336,7 +335,7 @@ mod tests {
         }
         let bytes = write(|w| w.pages(MEMORY - PAGE_BYTES, &[1; 8192]).unwrap());
         assert!(matches!(read(&bytes), Err(StreamError::NotMemory { .. })));
-        // Before the header was accepted there is no memory at all.
+        // No address is valid before the header is accepted.
         let whole = whole();
         let (_, mut reader) = GuestReader::start(&whole[..]).unwrap();
         assert!(matches!(reader.item(), Err(StreamError::NotMemory { .. })));
@@ -352,12 +351,12 @@ mod tests {
         assert!(matches!(read(&headless), Err(StreamError::Length { .. })));
         let huge = write(|w| w.frames.write_pages(run_head(0, 1 << 52), &[]).unwrap());
         assert!(matches!(read(&huge), Err(StreamError::Length { .. })));
-        let liar = write(|w| {
+        let wrong_totals = write(|w| {
             w.state(&state()).unwrap();
             w.totals.pages = 1;
             w.end().unwrap();
         });
-        assert!(matches!(read(&liar), Err(StreamError::Totals { what: "pages", said: 1, found: 0 })));
+        assert!(matches!(read(&wrong_totals), Err(StreamError::Totals { what: "pages", said: 1, found: 0 })));
         let no_json = write(|w| w.frames.write(FrameKind::State, &[b"{"]).unwrap());
         assert!(matches!(read(&no_json), Err(StreamError::State(_))));
     }
@@ -376,9 +375,9 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(512))]
 
-        /// Every byte of a saved guest matters.
+        /// Corrupting any byte is detected.
         #[test]
-        fn a_changed_guest_is_refused(at: prop::sample::Index, flip in 1u8..) {
+        fn corrupted_stream_is_rejected(at: prop::sample::Index, flip in 1u8..) {
             let mut bytes = whole();
             let at = at.index(bytes.len());
             bytes[at] ^= flip;
@@ -386,12 +385,12 @@ mod tests {
         }
 
         #[test]
-        fn a_cut_guest_is_refused(at: prop::sample::Index) {
+        fn truncated_stream_is_rejected(at: prop::sample::Index) {
             let bytes = whole();
             prop_assert!(read(&bytes[..at.index(bytes.len())]).is_err());
         }
 
-        /// Frames that are whole but make no sense: an error at the latest at the end, never a panic.
+        /// Well-formed frames with nonsensical contents cause an error, never a panic.
         #[test]
         fn hostile_frames_are_survived(
             frames in proptest::collection::vec((0usize..6, any::<u64>(), 0u64..1 << 14, 0usize..9000), 0..6)

@@ -1,4 +1,4 @@
-//! Slows the vCPUs of a guest down: in each period of a tenth of a second they stand for a share of it.
+//! Auto-converge throttle: stops a guest's vCPUs for a share of every 100 ms period.
 
 use std::io;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
@@ -13,18 +13,18 @@ use crate::sync::locked;
 const PERIOD: Duration = Duration::from_millis(100);
 
 #[derive(Default)]
-struct Order {
+struct Settings {
     percent: u8,
     ended: bool,
 }
 
 #[derive(Default)]
 struct Shared {
-    order: Mutex<Order>,
+    settings: Mutex<Settings>,
     changed: Condvar,
 }
 
-/// The vCPUs run as they like again when this is dropped.
+/// Dropping it ends the throttling.
 pub struct Throttle {
     gate: Arc<RunGate>,
     shared: Arc<Shared>,
@@ -36,9 +36,9 @@ impl Throttle {
         Self { gate, shared: Arc::default(), thread: None }
     }
 
-    /// The share of time that vCPUs stand. Its thread starts with the first that is not 0.
+    /// Sets the share of time for which vCPUs are stopped. The first non-zero value starts the thread.
     pub fn set(&mut self, percent: u8) -> io::Result<()> {
-        self.shared.order().percent = percent.min(MAX_THROTTLE_PERCENT);
+        self.shared.settings().percent = percent.min(MAX_THROTTLE_PERCENT);
         if percent > 0 && self.thread.is_none() {
             let (gate, shared) = (Arc::clone(&self.gate), Arc::clone(&self.shared));
             self.thread = Some(Role::Throttle.spawn("", move || shared.run(&gate))?);
@@ -48,39 +48,39 @@ impl Throttle {
 }
 
 impl Shared {
-    fn order(&self) -> MutexGuard<'_, Order> {
-        locked(&self.order)
+    fn settings(&self) -> MutexGuard<'_, Settings> {
+        locked(&self.settings)
     }
 
     fn run(&self, gate: &RunGate) {
         loop {
-            let standing = PERIOD * u32::from(self.order().percent) / 100;
+            let stopped_time = PERIOD * u32::from(self.settings().percent) / 100;
             gate.shut(Stop::Throttled);
-            if self.ends_within(standing) {
+            if self.ends_within(stopped_time) {
                 return;
             }
             gate.open(Stop::Throttled);
-            if self.ends_within(PERIOD - standing) {
+            if self.ends_within(PERIOD - stopped_time) {
                 return;
             }
         }
     }
 
     fn ends_within(&self, time: Duration) -> bool {
-        let order = self.order();
-        let waited = self.changed.wait_timeout_while(order, time, |order| !order.ended);
+        let settings = self.settings();
+        let waited = self.changed.wait_timeout_while(settings, time, |settings| !settings.ended);
         waited.unwrap_or_else(PoisonError::into_inner).0.ended
     }
 }
 
 impl Drop for Throttle {
     fn drop(&mut self) {
-        self.shared.order().ended = true;
+        self.shared.settings().ended = true;
         self.shared.changed.notify_all();
         if let Some(thread) = self.thread.take()
             && thread.join().is_err()
         {
-            tracing::error!("the thread that slows a guest down ended by a panic");
+            tracing::error!("the vCPU throttle thread panicked");
         }
         self.gate.open(Stop::Throttled);
     }
@@ -91,14 +91,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn vcpus_stand_and_go_in_turns_and_go_at_the_end() {
+    fn throttle_alternates_and_ends_on_drop() {
         let gate = RunGate::new();
         let mut throttle = Throttle::new(Arc::clone(&gate));
         throttle.set(0).unwrap();
-        assert!(throttle.thread.is_none(), "nothing is slowed down");
+        assert!(throttle.thread.is_none(), "no thread starts at 0 %");
         throttle.set(50).unwrap();
-        for stands in [true, false, true, false, true] {
-            while gate.holds(Stop::Throttled) != stands {
+        for is_throttled in [true, false, true, false, true] {
+            while gate.holds(Stop::Throttled) != is_throttled {
                 std::thread::yield_now();
             }
         }

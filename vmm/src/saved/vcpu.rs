@@ -1,8 +1,8 @@
-//! One processor as KVM has it.
+//! Saves and restores the KVM state of one vCPU.
 //!
-//! Read when all vCPUs stand and all devices are quiet, on the thread that runs the vCPU, after KVM has finished the
-//! last access that it left the guest for. MP_STATE is read first, because reading it may change the local APIC, and
-//! events last; what depends on something is written after it.
+//! The state is read on the vCPU's thread while all vCPUs are parked and all devices are quiet, after KVM has completed
+//! any pending access. MP_STATE is read first, because reading it may change the local APIC, and events last. State is
+//! restored in dependency order.
 
 use std::collections::BTreeMap;
 
@@ -18,12 +18,12 @@ use super::processor::{self, Leaves, ProcessorError};
 use crate::cpu::msr::{self, MsrError};
 use crate::cpu::sregs::{self, Pdptrs};
 use crate::cpu::{hyperv, shadow_stack};
-use crate::machine::kvm::{KvmError, refused};
+use crate::machine::kvm::{KvmError, ioctl_failed};
 use crate::state::Blob;
 
-/// The size of `kvm_xsave` before processors had more to save.
+/// The size of the legacy `kvm_xsave` struct.
 const XSAVE_BYTES: usize = size_of::<kvm_xsave>();
-/// More than any processor has: with AMX it is below 12 KiB.
+/// More than any CPU needs; with AMX the state is below 12 KiB.
 const MAX_XSAVE_BYTES: usize = 64 << 10;
 
 const CR4_VMXE: u64 = 1 << 13;
@@ -58,38 +58,40 @@ pub enum VcpuStateError {
         source: ProcessorError,
     },
     #[error(
-        "vCPU {index} has nested virtualization turned on, whose state cannot be saved; unload KVM in the guest (modprobe -r kvm_amd, \
-         or kvm_intel), or shut the VM down and start it again: only the CPU model host-nested has it"
+        "vCPU {index} has nested virtualization enabled, whose state cannot be saved; unload KVM in the guest \
+         (modprobe -r kvm_amd or kvm_intel), or shut the VM down and start it again: only CPU model host-nested \
+         exposes it"
     )]
     Nested { index: u32 },
-    #[error("vCPU {index}: KVM refused to move the pointer of the shadow stack")]
+    #[error("vCPU {index}: cannot get or set the shadow stack pointer")]
     ShadowStack {
         index: u32,
         #[source]
         source: std::io::Error,
     },
-    #[error("vCPU {index}: KVM refused to move the page directory pointers of PAE")]
+    #[error("vCPU {index}: cannot get or set the PAE page directory pointers")]
     Pdptrs {
         index: u32,
         #[source]
         source: std::io::Error,
     },
-    #[error("vCPU {index}: its extended state has {found} bytes, here it has {here}")]
+    #[error("vCPU {index}: the saved XSAVE state has {found} bytes and does not fit this host's {here}")]
     ExtendedState { index: u32, found: usize, here: usize },
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SavedVcpu {
-    /// As the vCPU was given it: KVM shows what the guest's settings make of it, which it would take for a change.
+    /// The CPUID as originally set. KVM's copy reflects the guest's runtime settings, and KVM would treat setting that
+    /// as a change.
     cpuid: Leaves,
     mp_state: Blob<kvm_mp_state>,
     regs: Blob<kvm_regs>,
     sregs: Blob<kvm_sregs>,
-    /// Only where the guest uses PAE and KVM tells them.
+    /// Present only if the guest uses PAE and KVM reports them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pdptrs: Option<Pdptrs>,
-    /// As many bytes as the processor saves.
+    /// The XSAVE area, in the source CPU's size.
     #[serde(with = "crate::state::bytes")]
     xsave: Vec<u8>,
     xcrs: Blob<kvm_xcrs>,
@@ -98,7 +100,7 @@ pub struct SavedVcpu {
     tsc_khz: u32,
     /// By index.
     msrs: BTreeMap<u32, u64>,
-    /// The pointer, which no MSR holds. Left out where there is none, so that a vmm of before can read it.
+    /// The shadow stack pointer, which no MSR holds. Omitted if zero, so that older VMMs can read the state.
     #[serde(default, skip_serializing_if = "is_zero")]
     shadow_stack: u64,
     events: Blob<kvm_vcpu_events>,
@@ -108,12 +110,12 @@ fn is_zero(value: &u64) -> bool {
     *value == 0
 }
 
-/// What a host's KVM has of this, asked once for all vCPUs.
+/// The host's KVM capabilities for vCPU state, queried once for all vCPUs.
 #[derive(Debug, Clone)]
 pub struct VcpuAbilities {
     xsave_bytes: usize,
     msrs: Vec<u32>,
-    tells_pdptrs: bool,
+    has_sregs2: bool,
     pub scales_tsc: bool,
 }
 
@@ -123,47 +125,53 @@ impl VcpuAbilities {
         Ok(Self {
             xsave_bytes: bytes.clamp(XSAVE_BYTES, MAX_XSAVE_BYTES),
             msrs: msr::to_save(kvm)?,
-            tells_pdptrs: vm.check_extension_raw(KVM_CAP_SREGS2.into()) > 0,
+            has_sregs2: vm.check_extension_raw(KVM_CAP_SREGS2.into()) > 0,
             scales_tsc: scales_tsc(kvm),
         })
     }
 }
 
-/// Whether KVM can have a guest's time stamp counter count at another rate than the host's.
+/// Whether KVM supports TSC scaling.
 pub fn scales_tsc(kvm: &Kvm) -> bool {
     kvm.check_extension(Cap::TscControl)
 }
 
-/// Reads a vCPU. `given` is the CPUID that it was made with.
-pub fn save(index: u32, vcpu: &VcpuFd, given: &CpuId, able: &VcpuAbilities) -> Result<SavedVcpu, VcpuStateError> {
+/// Saves a vCPU. `given` is the CPUID that it was created with.
+pub fn save(
+    index: u32,
+    vcpu: &VcpuFd,
+    given: &CpuId,
+    capabilities: &VcpuAbilities,
+) -> Result<SavedVcpu, VcpuStateError> {
     let kvm = |source| VcpuStateError::Kvm { index, source };
-    let told = Leaves::from(given);
-    let mp_state = vcpu.get_mp_state().map_err(refused("read whether a vCPU runs")).map_err(kvm)?;
-    let regs = vcpu.get_regs().map_err(refused("read registers")).map_err(kvm)?;
-    let control = vcpu.get_sregs().map_err(refused("read the control registers")).map_err(kvm)?;
+    let guest_cpuid = Leaves::from(given);
+    let mp_state = vcpu.get_mp_state().map_err(ioctl_failed("read the vCPU run state")).map_err(kvm)?;
+    let regs = vcpu.get_regs().map_err(ioctl_failed("read registers")).map_err(kvm)?;
+    let control = vcpu.get_sregs().map_err(ioctl_failed("read the control registers")).map_err(kvm)?;
     if control.cr4 & CR4_VMXE != 0 || control.efer & EFER_SVME != 0 {
         return Err(VcpuStateError::Nested { index });
     }
-    let pdptrs = if able.tells_pdptrs {
+    let pdptrs = if capabilities.has_sregs2 {
         sregs::pdptrs(vcpu).map_err(|source| VcpuStateError::Pdptrs { index, source })?
     } else {
         None
     };
-    let xsave = read_xsave(vcpu, able.xsave_bytes).map_err(kvm)?;
-    let xcrs = vcpu.get_xcrs().map_err(refused("read the extended control registers")).map_err(kvm)?;
-    let debug_registers = vcpu.get_debug_regs().map_err(refused("read the debug registers")).map_err(kvm)?;
-    let local_apic = vcpu.get_lapic().map_err(refused("read the local interrupt controller")).map_err(kvm)?;
-    let tsc_khz = vcpu.get_tsc_khz().map_err(refused("read the frequency of the TSC")).map_err(kvm)?;
-    let wanted: Vec<u32> = able.msrs.iter().copied().filter(|register| msr::is_told(*register, &told)).collect();
+    let xsave = read_xsave(vcpu, capabilities.xsave_bytes).map_err(kvm)?;
+    let xcrs = vcpu.get_xcrs().map_err(ioctl_failed("read the extended control registers")).map_err(kvm)?;
+    let debug_registers = vcpu.get_debug_regs().map_err(ioctl_failed("read the debug registers")).map_err(kvm)?;
+    let local_apic = vcpu.get_lapic().map_err(ioctl_failed("read the local APIC state")).map_err(kvm)?;
+    let tsc_khz = vcpu.get_tsc_khz().map_err(ioctl_failed("read the TSC frequency")).map_err(kvm)?;
+    let wanted: Vec<u32> =
+        capabilities.msrs.iter().copied().filter(|register| msr::is_told(*register, &guest_cpuid)).collect();
     let mut msrs = msr::read(vcpu, &wanted).map_err(|source| VcpuStateError::Msr { index, source })?;
     rearm_timer(&local_apic, &mut msrs);
-    let shadow_stack = match shadow_stack::is_told(&told) {
+    let shadow_stack = match shadow_stack::is_told(&guest_cpuid) {
         true => shadow_stack::pointer(vcpu).map_err(|source| VcpuStateError::ShadowStack { index, source })?,
         false => 0,
     };
-    let events = vcpu.get_vcpu_events().map_err(refused("read pending events")).map_err(kvm)?;
+    let events = vcpu.get_vcpu_events().map_err(ioctl_failed("read pending events")).map_err(kvm)?;
     Ok(SavedVcpu {
-        cpuid: told,
+        cpuid: guest_cpuid,
         mp_state: Blob(mp_state),
         regs: Blob(regs),
         sregs: Blob(control),
@@ -179,8 +187,8 @@ pub fn save(index: u32, vcpu: &VcpuFd, given: &CpuId, able: &VcpuAbilities) -> R
     })
 }
 
-/// A deadline of 0 is a timer that fired or was never set. The two look alike, and a timer that fired without its interrupt being
-/// delivered would be lost; one interrupt too many does no harm.
+/// A TSC deadline of 0 means that the timer fired or was never set. A fired timer whose interrupt was not delivered
+/// would be lost, so rearm it; a spurious interrupt is harmless.
 fn rearm_timer(local_apic: &kvm_lapic_state, msrs: &mut BTreeMap<u32, u64>) {
     let mut timer = [0; 4];
     for (to, from) in timer.iter_mut().zip(&local_apic.regs[LAPIC_TIMER..]) {
@@ -195,21 +203,21 @@ fn rearm_timer(local_apic: &kvm_lapic_state, msrs: &mut BTreeMap<u32, u64>) {
 
 fn read_xsave(vcpu: &VcpuFd, bytes: usize) -> Result<Vec<u8>, KvmError> {
     if bytes <= XSAVE_BYTES {
-        let xsave = vcpu.get_xsave().map_err(refused("read the extended state"))?;
+        let xsave = vcpu.get_xsave().map_err(ioctl_failed("read the extended state"))?;
         return Ok(xsave.as_bytes().to_vec());
     }
     let words = (bytes - XSAVE_BYTES).div_ceil(4);
-    let mut xsave = Xsave::new(words).map_err(|_| KvmError::Missing("room for the extended state"))?;
-    // SAFETY: the buffer has the number of bytes that KVM asked for.
-    unsafe { vcpu.get_xsave2(&mut xsave) }.map_err(refused("read the extended state"))?;
+    let mut xsave = Xsave::new(words).map_err(|_| KvmError::Missing("a buffer for the XSAVE state"))?;
+    // SAFETY: the buffer has the size that KVM reported.
+    unsafe { vcpu.get_xsave2(&mut xsave) }.map_err(ioctl_failed("read the extended state"))?;
     let header = xsave.as_fam_struct_ref();
     let mut all = header.xsave.as_bytes().to_vec();
     all.extend(xsave.as_slice().iter().flat_map(|word| word.to_ne_bytes()));
     Ok(all)
 }
 
-/// The extended state in as many bytes as the processor here saves. Parts that the guest has lie at the same place (`processor::check`);
-/// what is longer on one of the hosts belongs to parts that it has not, and is zero. `None` where it is not.
+/// Resizes an XSAVE area to this host's size. The guest's components have the same offsets (`processor::check`); any
+/// excess belongs to components that it lacks and must be zero. Returns `None` otherwise.
 fn fit_xsave(saved: &[u8], bytes: usize) -> Option<Vec<u8>> {
     let is_state = (XSAVE_BYTES..=MAX_XSAVE_BYTES).contains(&saved.len());
     let nothing_lost = saved.iter().skip(bytes).all(|byte| *byte == 0);
@@ -223,11 +231,11 @@ fn fit_xsave(saved: &[u8], bytes: usize) -> Option<Vec<u8>> {
 fn write_xsave(vcpu: &VcpuFd, bytes: &[u8]) -> Result<(), KvmError> {
     let region = <[u8; XSAVE_BYTES]>::try_from(&bytes[..XSAVE_BYTES]);
     let Some(region) = region.ok().and_then(|region| kvm_xsave::read_from_bytes(&region).ok()) else {
-        return Err(KvmError::Missing("room for the extended state"));
+        return Err(KvmError::Missing("a buffer for the XSAVE state"));
     };
     if bytes.len() == XSAVE_BYTES {
-        // SAFETY: KVM reads as much as `check` has compared with what it asks for.
-        return unsafe { vcpu.set_xsave(&region) }.map_err(refused("set the extended state"));
+        // SAFETY: KVM reads the size that it reported, and the state was fitted to that size.
+        return unsafe { vcpu.set_xsave(&region) }.map_err(ioctl_failed("set the extended state"));
     }
     let words: Vec<u32> = bytes[XSAVE_BYTES..]
         .chunks(4)
@@ -237,22 +245,22 @@ fn write_xsave(vcpu: &VcpuFd, bytes: &[u8]) -> Result<(), KvmError> {
             u32::from_ne_bytes(word)
         })
         .collect();
-    let mut xsave = Xsave::from_entries(&words).map_err(|_| KvmError::Missing("room for the extended state"))?;
+    let mut xsave = Xsave::from_entries(&words).map_err(|_| KvmError::Missing("a buffer for the XSAVE state"))?;
     // SAFETY: the length of the array, the only field that must stay, is not in `xsave`.
     unsafe { xsave.as_mut_fam_struct() }.xsave = region;
     // SAFETY: as above.
-    unsafe { vcpu.set_xsave2(&xsave) }.map_err(refused("set the extended state"))
+    unsafe { vcpu.set_xsave2(&xsave) }.map_err(ioctl_failed("set the extended state"))
 }
 
 impl SavedVcpu {
-    /// The CPUID that the vCPU was given and gets again.
+    /// The CPUID to restore.
     pub fn cpuid(&self, index: u32) -> Result<CpuId, VcpuStateError> {
         let count = self.cpuid.0.len();
         let too_many = ProcessorError::TooManyLeaves { count };
         self.cpuid.to_kvm().ok_or(VcpuStateError::Processor { index, source: too_many })
     }
 
-    /// What the guest was told of its processor, by CPUID and beside it.
+    /// The guest's CPUID, with IA32_ARCH_CAPABILITIES as a pseudo-leaf.
     pub fn told(&self) -> Leaves {
         match self.msrs.get(&msr::ARCH_CAPABILITIES) {
             Some(value) => self.cpuid.clone().with_arch_capabilities(*value),
@@ -260,49 +268,49 @@ impl SavedVcpu {
         }
     }
 
-    /// Puts the state into a vCPU that has not run. `supported` is what this host's KVM offers.
+    /// Restores the state into a vCPU that has not run. `supported` is what this host's KVM offers.
     pub fn restore(
         &self,
         index: u32,
         vcpu: &VcpuFd,
         supported: &Leaves,
-        able: &VcpuAbilities,
+        capabilities: &VcpuAbilities,
     ) -> Result<(), VcpuStateError> {
         let kvm = |source| VcpuStateError::Kvm { index, source };
         processor::check(&self.told(), supported).map_err(|source| VcpuStateError::Processor { index, source })?;
-        let misfit = VcpuStateError::ExtendedState { index, found: self.xsave.len(), here: able.xsave_bytes };
-        let xsave = fit_xsave(&self.xsave, able.xsave_bytes).ok_or(misfit)?;
-        vcpu.set_cpuid2(&self.cpuid(index)?).map_err(refused("set CPUID")).map_err(kvm)?;
+        let misfit = VcpuStateError::ExtendedState { index, found: self.xsave.len(), here: capabilities.xsave_bytes };
+        let xsave = fit_xsave(&self.xsave, capabilities.xsave_bytes).ok_or(misfit)?;
+        vcpu.set_cpuid2(&self.cpuid(index)?).map_err(ioctl_failed("set CPUID")).map_err(kvm)?;
         hyperv::turn_on(vcpu, &self.cpuid).map_err(kvm)?;
-        if able.scales_tsc {
-            vcpu.set_tsc_khz(self.tsc_khz).map_err(refused("set the frequency of the TSC")).map_err(kvm)?;
+        if capabilities.scales_tsc {
+            vcpu.set_tsc_khz(self.tsc_khz).map_err(ioctl_failed("set the TSC frequency")).map_err(kvm)?;
         }
-        vcpu.set_mp_state(self.mp_state.0).map_err(refused("set whether a vCPU runs")).map_err(kvm)?;
-        vcpu.set_regs(&self.regs.0).map_err(refused("set registers")).map_err(kvm)?;
-        match self.pdptrs.filter(|_| able.tells_pdptrs) {
+        vcpu.set_mp_state(self.mp_state.0).map_err(ioctl_failed("set the vCPU run state")).map_err(kvm)?;
+        vcpu.set_regs(&self.regs.0).map_err(ioctl_failed("set registers")).map_err(kvm)?;
+        match self.pdptrs.filter(|_| capabilities.has_sregs2) {
             Some(pdptrs) => sregs::set_with_pdptrs(vcpu, &self.sregs.0, pdptrs)
                 .map_err(|source| VcpuStateError::Pdptrs { index, source })?,
-            None => vcpu.set_sregs(&self.sregs.0).map_err(refused("set the control registers")).map_err(kvm)?,
+            None => vcpu.set_sregs(&self.sregs.0).map_err(ioctl_failed("set the control registers")).map_err(kvm)?,
         }
         write_xsave(vcpu, &xsave).map_err(kvm)?;
-        vcpu.set_xcrs(&self.xcrs.0).map_err(refused("set the extended control registers")).map_err(kvm)?;
-        vcpu.set_debug_regs(&self.debug_registers.0).map_err(refused("set the debug registers")).map_err(kvm)?;
-        vcpu.set_lapic(&self.local_apic.0).map_err(refused("set the local interrupt controller")).map_err(kvm)?;
+        vcpu.set_xcrs(&self.xcrs.0).map_err(ioctl_failed("set the extended control registers")).map_err(kvm)?;
+        vcpu.set_debug_regs(&self.debug_registers.0).map_err(ioctl_failed("set the debug registers")).map_err(kvm)?;
+        vcpu.set_lapic(&self.local_apic.0).map_err(ioctl_failed("set the local APIC state")).map_err(kvm)?;
         msr::write(vcpu, &self.entries(false)).map_err(|source| VcpuStateError::Msr { index, source })?;
         if self.shadow_stack != 0 {
             let set = shadow_stack::set_pointer(vcpu, self.shadow_stack);
             set.map_err(|source| VcpuStateError::ShadowStack { index, source })?;
         }
-        vcpu.set_vcpu_events(&self.events.0).map_err(refused("set pending events")).map_err(kvm)?;
+        vcpu.set_vcpu_events(&self.events.0).map_err(ioctl_failed("set pending events")).map_err(kvm)?;
         Ok(())
     }
 
-    /// Puts the rest of the state into the vCPU, once the guest's clock is set: what Windows reads its time from, and counts by.
+    /// Restores the Hyper-V reference TSC page and timers. Call after the guest's clock is set.
     pub fn restore_after_clock(&self, index: u32, vcpu: &VcpuFd) -> Result<(), VcpuStateError> {
         msr::write(vcpu, &self.entries(true)).map_err(|source| VcpuStateError::Msr { index, source })
     }
 
-    /// In the order in which they are written. The deadline counts in the guest's TSC, so it comes after it.
+    /// The MSRs in restore order. The TSC deadline is relative to the guest's TSC, so it comes last.
     fn entries(&self, after_clock: bool) -> Vec<kvm_msr_entry> {
         let entry = |(index, data): (&u32, &u64)| kvm_msr_entry { index: *index, data: *data, ..Default::default() };
         let now = self.msrs.iter().filter(|(index, _)| hyperv::follows_clock(**index) == after_clock);
@@ -333,16 +341,16 @@ mod tests {
     const CR4_PAE: u64 = 1 << 5;
 
     /// A vCPU that has not run. Fields are dropped in this order.
-    struct One {
+    struct TestVcpu {
         vcpu: VcpuFd,
         given: CpuId,
         supported: Leaves,
-        able: VcpuAbilities,
+        capabilities: VcpuAbilities,
         _vm: std::sync::Arc<KvmVm>,
         _memory: GuestMemory,
     }
 
-    fn one(kvm: &Kvm) -> One {
+    fn one(kvm: &Kvm) -> TestVcpu {
         let memory = allocate(&Layout::new(16 << 20, 16 << 20), None).unwrap();
         let vm = KvmVm::new(kvm, &memory).unwrap();
         let vcpu = vm.create_vcpu(0).unwrap();
@@ -351,22 +359,22 @@ mod tests {
         vcpu.set_cpuid2(&given).unwrap();
         msr::set_capabilities(&vcpu, &supported).unwrap();
         msr::set_as_firmware_does(&vcpu).unwrap();
-        let able = VcpuAbilities::of(kvm, vm.fd()).unwrap();
-        One { vcpu, given, supported, able, _vm: vm, _memory: memory }
+        let capabilities = VcpuAbilities::of(kvm, vm.fd()).unwrap();
+        TestVcpu { vcpu, given, supported, capabilities, _vm: vm, _memory: memory }
     }
 
-    fn two() -> (One, One) {
+    fn two() -> (TestVcpu, TestVcpu) {
         let kvm = open().unwrap();
         (one(&kvm), one(&kvm))
     }
 
-    impl One {
+    impl TestVcpu {
         fn save(&self) -> SavedVcpu {
-            save(0, &self.vcpu, &self.given, &self.able).unwrap()
+            save(0, &self.vcpu, &self.given, &self.capabilities).unwrap()
         }
 
         fn restore(&self, saved: &SavedVcpu) -> Result<(), VcpuStateError> {
-            saved.restore(0, &self.vcpu, &self.supported, &self.able)
+            saved.restore(0, &self.vcpu, &self.supported, &self.capabilities)
         }
     }
 
@@ -374,14 +382,14 @@ mod tests {
         serde_json::from_str(&serde_json::to_string(saved).unwrap()).unwrap()
     }
 
-    /// Without what goes on while it is looked at.
-    fn at_rest(mut saved: SavedVcpu) -> SavedVcpu {
+    /// Removes the TSC, which keeps running.
+    fn without_tsc(mut saved: SavedVcpu) -> SavedVcpu {
         saved.msrs.remove(&MSR_TSC);
         saved
     }
 
     #[test]
-    fn a_vcpu_comes_back_in_another_machine_with_kvm() {
+    fn vcpu_state_round_trips_with_kvm() {
         let (old, new) = two();
         let mut regs = old.vcpu.get_regs().unwrap();
         (regs.rax, regs.r15, regs.rip, regs.rflags) = (1, 15, 0x10_0000, 2);
@@ -390,7 +398,7 @@ mod tests {
         sregs.cs.base = 0x1234_0000;
         old.vcpu.set_sregs(&sregs).unwrap();
         let mut xsave = old.vcpu.get_xsave().unwrap();
-        // XMM0, and SSE in use: it is in the 512 bytes that every processor has.
+        // Set XMM0 and mark SSE as in use; it is in the 512-byte legacy region of every CPU.
         xsave.region[40] = 0x5555_aaaa;
         xsave.region[128] |= 0b10;
         // SAFETY: no feature beyond the region is enabled for this process.
@@ -400,15 +408,19 @@ mod tests {
 
         let saved = old.save();
         assert_eq!(saved.msrs[&0xc000_0081], 0x0023_0010_0000_0000);
-        assert!(saved.msrs.contains_key(&0x2ff), "memory types are in no list of KVM's: {:x?}", saved.msrs.keys());
+        assert!(
+            saved.msrs.contains_key(&0x2ff),
+            "MTRRs are saved although KVM does not list them: {:x?}",
+            saved.msrs.keys()
+        );
         new.restore(&over_the_wire(&saved)).unwrap();
         let again = new.save();
         assert!(again.msrs[&MSR_TSC] >= saved.msrs[&MSR_TSC], "the TSC never goes back");
-        assert_eq!(at_rest(again), at_rest(saved));
+        assert_eq!(without_tsc(again), without_tsc(saved));
     }
 
     #[test]
-    fn a_vcpu_in_system_management_mode_comes_back_in_it_with_smm() {
+    fn smm_state_round_trips_with_smm() {
         let (old, new) = two();
         smm::check(&open().unwrap()).unwrap();
         const SMBASE: u32 = 0x9e;
@@ -422,14 +434,15 @@ mod tests {
     }
 
     #[test]
-    fn what_windows_has_set_up_comes_back_in_its_order_with_hyperv() {
+    fn hyperv_msrs_round_trip_with_hyperv() {
         let (mut old, new) = two();
-        let told = hyperv::tell(Leaves::from(&old.given), &old.supported);
-        assert!(hyperv::is_told(&told), "this KVM has no Hyper-V support");
-        old.given = told.to_kvm().unwrap();
+        let guest_cpuid = hyperv::tell(Leaves::from(&old.given), &old.supported);
+        assert!(hyperv::is_told(&guest_cpuid), "this KVM has no Hyper-V support");
+        old.given = guest_cpuid.to_kvm().unwrap();
         old.vcpu.set_cpuid2(&old.given).unwrap();
-        hyperv::turn_on(&old.vcpu, &told).unwrap();
-        // The pages are in guest memory. A timer that is far away: count, then periodic and enabled, by source 2.
+        hyperv::turn_on(&old.vcpu, &guest_cpuid).unwrap();
+        // The pages are in guest memory. The timer has a distant count, set first, and is periodic and enabled on
+        // source 2.
         let set = [
             (0x4000_0000, 0x0001_0a00_0000_3839),
             (0x4000_0001, 0x1000 | 1),
@@ -461,7 +474,7 @@ mod tests {
         let mut sregs = old.vcpu.get_sregs().unwrap();
         (sregs.cr3, sregs.cr4) = (0x8000, CR4_PAE);
         sregs.cr0 |= CR0_PAGING | 1;
-        assert!(old.able.tells_pdptrs, "this KVM has no KVM_CAP_SREGS2");
+        assert!(old.capabilities.has_sregs2, "this KVM has no KVM_CAP_SREGS2");
         old.vcpu.set_sregs(&sregs).unwrap();
         let pointers = [0x9001, 0xa001, 0xb001, 0xc001];
         sregs::set_with_pdptrs(&old.vcpu, &sregs, pointers).unwrap();
@@ -473,27 +486,28 @@ mod tests {
     }
 
     #[test]
-    fn what_this_kvm_does_not_take_is_refused_by_name_with_kvm() {
+    fn unsupported_state_is_rejected_by_name_with_kvm() {
         let (old, new) = two();
         let saved = old.save();
-        let refused = |change: &dyn Fn(&mut SavedVcpu)| {
+        let restore_error = |change: &dyn Fn(&mut SavedVcpu)| {
             let mut other = saved.clone();
             change(&mut other);
             new.restore(&other).unwrap_err()
         };
-        let msr = refused(&|s| {
+        let msr = restore_error(&|s| {
             s.msrs.insert(0x4b56_4d7f, 7);
         });
         let named =
             matches!(msr, VcpuStateError::Msr { source: MsrError::Refused { index: 0x4b56_4d7f, value: 7 }, .. });
         assert!(named, "{msr}");
-        let short = refused(&|s| s.xsave.truncate(100));
+        let short = restore_error(&|s| s.xsave.truncate(100));
         assert!(matches!(short, VcpuStateError::ExtendedState { found: 100, .. }), "{short}");
-        let feature = refused(&|s| s.cpuid.0.iter_mut().filter(|l| l.function == 7).for_each(|l| l.ebx = u32::MAX));
+        let feature =
+            restore_error(&|s| s.cpuid.0.iter_mut().filter(|l| l.function == 7).for_each(|l| l.ebx = u32::MAX));
         assert!(matches!(feature, VcpuStateError::Processor { .. }), "{feature}");
-        let no_leaves = refused(&|s| s.cpuid.0.clear());
+        let no_leaves = restore_error(&|s| s.cpuid.0.clear());
         assert!(matches!(no_leaves, VcpuStateError::Processor { .. }), "{no_leaves}");
-        // Nothing of the above has broken it.
+        // The failed attempts have left the vCPU usable.
         new.restore(&saved).unwrap();
 
         let mut text: Value = serde_json::to_value(&saved).unwrap();
@@ -502,12 +516,12 @@ mod tests {
     }
 
     #[test]
-    fn what_a_guest_was_told_by_a_register_is_compared_too_with_kvm() {
+    fn arch_capabilities_are_part_of_the_guest_cpuid_with_kvm() {
         let (old, _) = two();
         let mut saved = old.save();
         saved.msrs.insert(msr::ARCH_CAPABILITIES, 1 << 62 | 1);
         assert_eq!(saved.told().arch_capabilities(), 1 << 62 | 1);
-        assert_eq!(saved.told().to_kvm(), saved.cpuid.to_kvm(), "KVM hears of leaves only");
+        assert_eq!(saved.told().to_kvm(), saved.cpuid.to_kvm(), "pseudo-leaves are not passed to KVM");
     }
 
     #[test]
@@ -516,7 +530,7 @@ mod tests {
         let msrs = BTreeMap::from([(MSR_TSC, 1000), (MSR_TSC_DEADLINE, 0)]);
         let mut other_mode = msrs.clone();
         rearm_timer(&apic, &mut other_mode);
-        assert_eq!(other_mode[&MSR_TSC_DEADLINE], 0, "the timer does not count in TSC");
+        assert_eq!(other_mode[&MSR_TSC_DEADLINE], 0, "the timer is not in TSC deadline mode");
         // Mode 2 in bits 18:17.
         apic.regs[LAPIC_TIMER + 2] = 0b100;
         let mut fired = msrs.clone();
@@ -528,7 +542,7 @@ mod tests {
     }
 
     #[test]
-    fn extended_state_fits_where_a_host_saves_more_or_less_of_nothing() {
+    fn xsave_state_is_resized_only_over_zeros() {
         let mut saved = vec![7; XSAVE_BYTES];
         assert_eq!(fit_xsave(&saved, XSAVE_BYTES).as_ref(), Some(&saved));
         let longer = fit_xsave(&saved, XSAVE_BYTES + 8).unwrap();
@@ -538,7 +552,7 @@ mod tests {
         );
         assert_eq!(fit_xsave(&longer, XSAVE_BYTES).as_ref(), Some(&saved));
         saved.push(1);
-        assert_eq!(fit_xsave(&saved, XSAVE_BYTES), None, "a part of the guest's state has no place here");
+        assert_eq!(fit_xsave(&saved, XSAVE_BYTES), None, "non-zero state would be lost");
         assert_eq!(fit_xsave(&saved[..100], XSAVE_BYTES), None);
         assert_eq!(fit_xsave(&vec![0; MAX_XSAVE_BYTES + 1], XSAVE_BYTES), None);
     }

@@ -1,4 +1,4 @@
-//! What KVM keeps of a guest beside its processors: interrupt controllers, timer chip, clock.
+//! Saves and restores KVM's VM-wide state: the interrupt controllers, the PIT and kvmclock.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -6,10 +6,10 @@ use kvm_bindings::{KVM_CLOCK_REALTIME, kvm_clock_data, kvm_irqchip, kvm_pit_stat
 use kvm_ioctls::{Cap, VmFd};
 use serde::{Deserialize, Serialize};
 
-use crate::machine::kvm::{KvmError, refused};
+use crate::machine::kvm::{KvmError, ioctl_failed};
 use crate::state::Blob;
 
-/// Two PICs and the I/O APIC, by KVM's numbers.
+/// Two PICs and the I/O APIC, in KVM's numbering.
 const CHIPS: u32 = 3;
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -23,7 +23,7 @@ impl SavedIrqchip {
         let mut chips = [Blob(kvm_irqchip::default()); CHIPS as usize];
         for (chip_id, chip) in (0..CHIPS).zip(&mut chips) {
             chip.0.chip_id = chip_id;
-            vm.get_irqchip(&mut chip.0).map_err(refused("read an interrupt controller"))?;
+            vm.get_irqchip(&mut chip.0).map_err(ioctl_failed("read an interrupt controller"))?;
         }
         Ok(Self { chips })
     }
@@ -31,7 +31,7 @@ impl SavedIrqchip {
     pub fn restore(&self, vm: &VmFd) -> Result<(), KvmError> {
         for (chip_id, chip) in (0..CHIPS).zip(&self.chips) {
             let chip = kvm_irqchip { chip_id, ..chip.0 };
-            vm.set_irqchip(&chip).map_err(refused("set an interrupt controller"))?;
+            vm.set_irqchip(&chip).map_err(ioctl_failed("set an interrupt controller"))?;
         }
         Ok(())
     }
@@ -45,20 +45,20 @@ pub struct SavedPit {
 
 impl SavedPit {
     pub fn save(vm: &VmFd) -> Result<Self, KvmError> {
-        let state = vm.get_pit2().map_err(refused("read the timer chip"))?;
+        let state = vm.get_pit2().map_err(ioctl_failed("read the PIT state"))?;
         Ok(Self { state: Blob(state) })
     }
 
-    /// KVM starts the counts anew: the moment that they began at is one of the other host's clock.
+    /// KVM restarts the counters, because their start times refer to the source host's clock.
     pub fn restore(&self, vm: &VmFd) -> Result<(), KvmError> {
-        vm.set_pit2(&self.state.0).map_err(refused("set the timer chip"))
+        vm.set_pit2(&self.state.0).map_err(ioctl_failed("set the PIT state"))
     }
 }
 
-/// kvmclock: nanoseconds since the guest began.
+/// kvmclock: nanoseconds since the guest started.
 ///
-/// The guest's wall clock is right after a restore, because its clock goes forward by the time that has passed.
-/// Its monotonic clock is the same clock: it goes forward with it, as over a suspend, and never back.
+/// A restore advances it by the elapsed real time, so the guest's wall clock stays correct. The guest's monotonic clock
+/// advances with it, as across a suspend, and never goes back.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SavedClock {
@@ -69,8 +69,9 @@ pub struct SavedClock {
 
 impl SavedClock {
     pub fn save(vm: &VmFd) -> Result<Self, KvmError> {
-        let clock = vm.get_clock().map_err(refused("read the guest's clock"))?;
-        // KVM tells both of one moment where the host's TSC is stable; else they are apart by the time of a system call.
+        let clock = vm.get_clock().map_err(ioctl_failed("read the guest's clock"))?;
+        // With a stable host TSC, KVM samples both clocks at once. Otherwise they differ by the duration of a system
+        // call.
         let real_ns = if clock.flags & KVM_CLOCK_REALTIME != 0 { clock.realtime } else { real_time_ns() };
         Ok(Self { guest_ns: clock.clock, real_ns })
     }
@@ -78,10 +79,10 @@ impl SavedClock {
     pub fn restore(&self, vm: &VmFd) -> Result<(), KvmError> {
         let flags = vm.check_extension_int(Cap::AdjustClock) as u32;
         let clock = self.to_kvm(flags & KVM_CLOCK_REALTIME != 0, real_time_ns());
-        vm.set_clock(&clock).map_err(refused("set the guest's clock"))
+        vm.set_clock(&clock).map_err(ioctl_failed("set the guest's clock"))
     }
 
-    /// KVM adds the time that has passed, if it can; Linux before 5.16 cannot.
+    /// KVM adds the elapsed time if it supports that; before Linux 5.16 the VMM adds it.
     fn to_kvm(self, kvm_adds: bool, now_ns: u64) -> kvm_clock_data {
         let Self { guest_ns, real_ns } = self;
         if kvm_adds {
@@ -118,10 +119,10 @@ mod tests {
     }
 
     #[test]
-    fn chips_and_clock_come_back_in_another_machine_with_kvm() {
+    fn irqchip_pit_and_clock_round_trip_with_kvm() {
         let kvm = open().unwrap();
         let ((old, _old_memory), (new, _new_memory)) = (vm(&kvm), vm(&kvm));
-        // The I/O APIC with a line that is routed and held, the PIC with a mask, the timer with a count.
+        // Modify an I/O APIC route, a PIC mask and a PIT counter.
         let mut chip = kvm_irqchip { chip_id: 2, ..Default::default() };
         old.fd().get_irqchip(&mut chip).unwrap();
         // SAFETY: chip 2 is the I/O APIC.

@@ -1,7 +1,7 @@
-//! One guest's screen, between its machine and the viewers.
+//! Connects one guest's display and input devices to its VNC viewers.
 //!
-//! It outlives machines: a guest that restarts stays in front of who watches it. Viewers share all of it, and none waits for another: each has
-//! its own thread, its own session and its own account of what the guest wrote.
+//! It outlives machines, so viewers stay connected across a reset. All viewers share the console, and none waits for
+//! another: each has a separate thread, session and set of dirty pages.
 
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -16,28 +16,29 @@ use super::tiles::Pages;
 use crate::devices::vga::Display;
 use crate::sync::locked;
 
-/// Viewers at one time.
+/// Maximum of concurrent viewers.
 pub const MAX_VIEWERS: usize = 8;
-/// Between two looks at what the guest wrote: 25 pictures a second. Each look makes the guest leave for its next write to each page.
+/// Interval between dirty page scans: 25 frames per second. After each scan, the guest's next write to each page causes
+/// a VM exit.
 pub const LOOK_EVERY: Duration = Duration::from_millis(40);
-/// Keys that one viewer may hold.
+/// Maximum of keys that one viewer may hold down.
 const HELD_KEYS: usize = 32;
 
-/// Tells which pages of the framebuffer the guest wrote to. Called under a lock that only viewers take.
+/// Tracks the framebuffer pages that the guest writes. Called under a lock that only viewers take.
 pub trait Damage: Send + Sync {
-    /// Somebody looks from now on, or nobody does. What is written while nobody looks need not be known.
+    /// Enables tracking while a viewer is connected. Writes made while it is disabled need not be recorded.
     fn watch(&self, is_watched: bool);
 
-    /// Adds the pages that were written since the last call. One that cannot tell, because the framebuffer was just mapped elsewhere,
-    /// adds them all.
+    /// Adds the pages written since the last call, or all pages if that is unknown because the framebuffer was just
+    /// remapped.
     fn take(&self, pages: &mut Pages);
 }
 
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
-#[error("{MAX_VIEWERS} viewers watch this screen already; close one")]
+#[error("the graphical console already has the maximum of {MAX_VIEWERS} viewers; close one")]
 pub struct TooManyViewers;
 
-/// What a machine has for viewers.
+/// A machine's display, input and dirty tracking handles.
 #[derive(Clone)]
 pub struct Shown {
     pub display: Display,
@@ -45,18 +46,18 @@ pub struct Shown {
     pub damage: Arc<dyn Damage>,
 }
 
-/// One guest's screen.
+/// One guest's graphical console.
 pub struct Screen {
     name: Arc<str>,
     state: Mutex<State>,
-    /// A viewer has all of an update.
+    /// Signaled when a viewer has received a complete update.
     sent: Condvar,
 }
 
-/// What the screen knows of a viewer.
-struct Watcher {
+/// Per-viewer state kept by the screen.
+struct ViewerState {
     number: u64,
-    /// What it has yet to look at.
+    /// Dirty pages that the viewer has not scanned yet.
     unseen: Pages,
     is_sending: bool,
 }
@@ -64,13 +65,13 @@ struct Watcher {
 #[derive(Default)]
 struct State {
     machine: Option<Shown>,
-    /// How many there were.
+    /// Machine generation counter.
     machines: u64,
-    viewers: Vec<Watcher>,
-    /// No update begins any more.
+    viewers: Vec<ViewerState>,
+    /// Set when no further update may start.
     is_over: bool,
     next_viewer: u64,
-    last_look: Option<Instant>,
+    last_scan: Option<Instant>,
 }
 
 impl State {
@@ -82,12 +83,12 @@ impl State {
 }
 
 impl Screen {
-    /// `name` is what viewers write above their window.
+    /// `name` is the desktop name, which viewers show as their window title.
     pub fn new(name: &str) -> Arc<Self> {
         Arc::new(Self { name: name.into(), state: Mutex::default(), sent: Condvar::new() })
     }
 
-    /// Shows this machine from now on, or darkness. The one before is let go, with its memory.
+    /// Switches to this machine, or to a blank display. Releases the previous machine and its memory.
     pub fn show(&self, machine: Option<Shown>) {
         let mut state = locked(&self.state);
         let is_watched = !state.viewers.is_empty();
@@ -101,24 +102,24 @@ impl Screen {
         }
     }
 
-    /// The guest ends here: no update begins any more.
+    /// Prevents new updates, because the guest is stopping on this host.
     pub fn end(&self) {
         locked(&self.state).is_over = true;
     }
 
-    /// Each viewer gets the rest of what it is being sent, so that the guest's next host can go on with it.
+    /// Waits for updates in progress to complete, so that a migration destination can continue each connection.
     pub fn finish(&self, at_most: Duration) {
         let state = locked(&self.state);
         let is_sending = |state: &mut State| state.viewers.iter().any(|viewer| viewer.is_sending);
         drop(self.sent.wait_timeout_while(state, at_most, is_sending).unwrap_or_else(PoisonError::into_inner));
     }
 
-    /// The present picture, as PNG.
+    /// A screenshot as PNG.
     pub fn picture(&self) -> Vec<u8> {
         picture::png(&self.scene())
     }
 
-    /// A new viewer, whose first bytes are the server's greeting, or one that another vmm has greeted.
+    /// Attaches a viewer. A new one starts with the RFB handshake; a continued one has done that with another VMM.
     pub fn attach(self: &Arc<Self>, since: Since) -> Result<Viewer, TooManyViewers> {
         let mut state = locked(&self.state);
         if state.viewers.len() >= MAX_VIEWERS {
@@ -126,7 +127,7 @@ impl Screen {
         }
         let number = state.next_viewer;
         state.next_viewer += 1;
-        state.viewers.push(Watcher { number, unseen: Pages::NONE, is_sending: false });
+        state.viewers.push(ViewerState { number, unseen: Pages::NONE, is_sending: false });
         if state.viewers.len() == 1 {
             state.watch(true);
         }
@@ -139,7 +140,7 @@ impl Screen {
             is_sending: false,
             held: Vec::new(),
             pressed: None,
-            next_look: None,
+            next_scan: None,
         })
     }
 
@@ -151,11 +152,11 @@ impl Screen {
         Scene::new(Arc::clone(&self.name), machines, machine.map(|machine| (machine.display, machine.input.leds())))
     }
 
-    /// What the guest wrote since this viewer's last look. The first of several viewers asks KVM, for all.
+    /// The pages written since this viewer's last scan. The first viewer in each interval queries KVM for all.
     fn written(&self, viewer: u64, now: Instant) -> Pages {
         let mut state = locked(&self.state);
-        if state.last_look.is_none_or(|last| now.saturating_duration_since(last) >= LOOK_EVERY) {
-            state.last_look = Some(now);
+        if state.last_scan.is_none_or(|last| now.saturating_duration_since(last) >= LOOK_EVERY) {
+            state.last_scan = Some(now);
             let mut pages = Pages::NONE;
             if let Some(machine) = &state.machine {
                 machine.damage.take(&mut pages);
@@ -166,7 +167,8 @@ impl Screen {
         watcher.map_or(Pages::NONE, |watcher| std::mem::replace(&mut watcher.unseen, Pages::NONE))
     }
 
-    /// Whether this viewer may be sent an update, which counts as begun from then on. One that comes along with its guest waits until that is here.
+    /// Whether an update may start for this viewer; if so, marks it as sending. A continued viewer waits until the
+    /// migrated guest runs.
     fn may_begin(&self, viewer: u64, since: Since) -> bool {
         let mut state = locked(&self.state);
         if state.is_over || since == Since::Before && state.machine.is_none() {
@@ -187,22 +189,22 @@ impl Screen {
     }
 }
 
-/// One viewer. Dropping it detaches it, and lets go of the keys and buttons that it holds.
+/// One viewer. Dropping it detaches it and releases its pressed keys and buttons.
 pub struct Viewer {
     screen: Arc<Screen>,
     number: u64,
     since: Since,
     session: Session,
-    /// As the screen knows it.
+    /// The sending state last reported to the screen.
     is_sending: bool,
     held: Vec<Key>,
-    /// Where its pointer is while a button is pressed.
+    /// The last pointer event, while a button is pressed.
     pressed: Option<PointerEvent>,
-    next_look: Option<Instant>,
+    next_scan: Option<Instant>,
 }
 
 impl Viewer {
-    /// Takes what the viewer sent.
+    /// Processes bytes received from the viewer.
     pub fn receive(&mut self, mut bytes: &[u8]) -> Result<(), RfbError> {
         while let Some(event) = self.session.receive(&mut bytes)? {
             match event {
@@ -233,43 +235,44 @@ impl Viewer {
         }
     }
 
-    /// Makes what is to be sent next. Returns how long the viewer may sleep if nothing comes from it: for ever, unless it waits for news.
+    /// Produces the next output. Returns how long the caller may sleep without viewer input, or `None` if no update
+    /// request is pending.
     pub fn go_on(&mut self, now: Instant) -> Option<Duration> {
         let wants_news = self.session.wants_news();
-        if wants_news && self.next_look.is_none_or(|next| now >= next) && self.screen.may_begin(self.number, self.since)
+        if wants_news && self.next_scan.is_none_or(|next| now >= next) && self.screen.may_begin(self.number, self.since)
         {
             self.is_sending = true;
-            self.next_look = Some(now + LOOK_EVERY);
-            // First what was written, then the pixels: a later write is in the next account.
+            self.next_scan = Some(now + LOOK_EVERY);
+            // Collect the dirty pages before reading pixels, so that a later write appears in the next scan.
             let written = self.screen.written(self.number, now);
             self.session.look(&self.screen.scene(), &written);
         }
         self.session.go_on(&self.screen.scene());
-        self.tell();
-        // Where no update may begin, there will be a next time to ask.
-        self.session.wants_news().then(|| match self.next_look {
+        self.report_sending();
+        // If no update may start now, poll again after the interval.
+        self.session.wants_news().then(|| match self.next_scan {
             Some(next) if next > now => next - now,
             _ => LOOK_EVERY,
         })
     }
 
-    /// Making that took so much time. It rests for longer than it worked: the guest's processors may be waiting for this one.
+    /// Delays the next scan by twice the encoding time, because the guest's vCPUs may be waiting for this CPU.
     pub fn worked(&mut self, time: Duration) {
-        self.next_look = self.next_look.map(|next| next + 2 * time);
+        self.next_scan = self.next_scan.map(|next| next + 2 * time);
     }
 
-    /// What the viewer is to get.
+    /// The bytes to send to the viewer.
     pub fn output(&self) -> &[u8] {
         self.session.output()
     }
 
-    /// It has taken so much of it.
+    /// Consumes `bytes` of the output.
     pub fn taken(&mut self, bytes: usize) {
         self.session.taken(bytes);
-        self.tell();
+        self.report_sending();
     }
 
-    fn tell(&mut self) {
+    fn report_sending(&mut self) {
         if std::mem::replace(&mut self.is_sending, self.session.is_sending()) != self.is_sending {
             self.screen.is_sending(self.number, self.is_sending);
         }

@@ -1,14 +1,14 @@
-//! What people do at a screen, as viewers tell it and as devices take it.
+//! Keyboard and pointer events, as viewers send them and as input devices receive them.
 
 use serde::{Deserialize, Serialize};
 
-/// A key by its place on the keyboard: a scan code of set 1, with the highest bit for the prefix 0xE0. What the guest makes of it is the
-/// guest's keyboard layout's business.
+/// A physical key: a set 1 scan code, with the high bit standing for the 0xE0 prefix. The guest's keyboard layout
+/// interprets it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Scancode(pub u8);
 
 impl Scancode {
-    /// As viewers send it: one byte, or the prefix in the byte above.
+    /// Parses a viewer's key code: one byte, or the prefix in the next higher byte.
     pub fn from_viewer(code: u32) -> Option<Self> {
         match code {
             0x01..=0xff if code != 0x80 => Some(Self(code as u8)),
@@ -22,22 +22,22 @@ impl Scancode {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Key {
     Place(Scancode),
-    /// What it writes, as the X Window System numbers it. For viewers that do not know places.
+    /// An X11 keysym, from viewers that do not send scan codes.
     Keysym(u32),
 }
 
-/// Where a viewer's pointer is, and what is pressed on it.
+/// A viewer's pointer position and button state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PointerEvent {
     pub x: u16,
     pub y: u16,
-    /// Of the picture that it is in.
+    /// The size of the display that the position refers to.
     pub width: u16,
     pub height: u16,
     pub buttons: Buttons,
 }
 
-/// A bit for each button, as RFB has them. A turn of the wheel is a press.
+/// The RFB button mask. A wheel step is a button press.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Buttons(pub u8);
 
@@ -53,7 +53,7 @@ impl Buttons {
     }
 }
 
-/// The lights of the keyboard, which the guest turns on.
+/// The keyboard LEDs, which the guest controls.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Leds {
@@ -62,7 +62,7 @@ pub struct Leds {
     pub caps: bool,
 }
 
-/// Keyboard and pointer of a guest. Never blocks: what the guest does not take in time is lost.
+/// A guest's keyboard and pointer. Never blocks; events that the guest does not consume in time are dropped.
 pub trait Input: Send + Sync {
     fn key(&self, key: Key, down: bool);
     fn pointer(&self, event: PointerEvent);

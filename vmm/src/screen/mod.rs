@@ -1,19 +1,19 @@
-//! A guest's screen for people: an RFB ("VNC") server without a network, and screenshots.
+//! A guest's graphical console: an RFB (VNC) server on a Unix socket, and screenshots.
 //!
 //! ```text
 //! guest -> framebuffer -> scene -> session (tiles, zrle, pixels) -> socket -> hostd -> viewer
 //! guest <- devices     <- hub   <- session (protocol)            <- socket <- hostd <- viewer
 //! ```
 //!
-//! - [`hub`]: one guest's [`Screen`], which outlives its machines, and its [`Viewer`]s. Start here.
-//! - [`session`]: a viewer's connection as a pure state machine; [`protocol`] takes its messages apart.
-//! - [`tiles`]: what a viewer has yet to see. [`zrle`], [`pixels`]: how it gets it.
-//! - [`scene`]: the picture at one moment; [`picture`] makes a PNG of it.
-//! - [`serve`]: the loop between a viewer and its socket, a thread each.
-//! - [`input`]: keys and pointers, for whichever device takes them.
+//! - [`hub`]: one guest's [`Screen`], which persists across resets, and its [`Viewer`]s. Start here.
+//! - [`session`]: a viewer's connection as a pure state machine; [`protocol`] parses its messages.
+//! - [`tiles`]: tracks what a viewer has not received yet. [`zrle`] and [`pixels`] encode it.
+//! - [`scene`]: the display at one moment; [`picture`] encodes it as PNG.
+//! - [`serve`]: the socket loop, with one thread per viewer.
+//! - [`input`]: key and pointer events for the input devices.
 //!
-//! hostd has checked who the viewer is, and carries the bytes: here nobody is asked for a password. A viewer is hostile all the same. It can
-//! only slow down its own thread, and hold no more memory than its session has.
+//! hostd authenticates the viewer and proxies the bytes, so this server uses no password. A viewer is still untrusted:
+//! it can slow down only its thread, and use no more memory than its session.
 
 pub mod hub;
 pub mod input;
@@ -35,11 +35,11 @@ mod tests_of_pictures;
 #[cfg(test)]
 mod tests_of_zrle;
 
-/// When a viewer's connection began.
+/// Whether a viewer's connection is new or continued.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Since {
     Now,
-    /// Another vmm greeted it and sent it pictures, until the guest moved.
+    /// The source VMM did the handshake and sent updates until the guest migrated.
     Before,
 }
 

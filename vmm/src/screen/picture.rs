@@ -1,4 +1,4 @@
-//! The screen as a picture in a file: PNG (W3C recommendation, third edition), 8 bits a colour.
+//! Encodes a screenshot as PNG (W3C recommendation, third edition), with 8 bits per channel.
 
 use std::io::Write;
 
@@ -10,15 +10,15 @@ use super::tiles::Area;
 
 const SIGNATURE: [u8; 8] = *b"\x89PNG\r\n\x1a\n";
 const BITS: u8 = 8;
-const TRUE_COLOUR: u8 = 2;
-/// Before each line: it is as it is.
+const TRUE_COLOR: u8 = 2;
+/// The filter type that precedes each line: none.
 const UNFILTERED: u8 = 0;
 
 pub fn png(scene: &Scene) -> Vec<u8> {
     let (width, height) = scene.size();
     let mut header = [width, height].map(u32::from).map(u32::to_be_bytes).concat();
-    // Then the only methods of compression and filtering that there are, and lines from top to bottom.
-    header.extend([BITS, TRUE_COLOUR, 0, 0, 0]);
+    // The zeros select the only compression and filter methods, and no interlacing.
+    header.extend([BITS, TRUE_COLOR, 0, 0, 0]);
     let mut file = SIGNATURE.to_vec();
     chunk(&mut file, b"IHDR", &header);
     chunk(&mut file, b"IDAT", &compressed(scene, usize::from(width), usize::from(height)));

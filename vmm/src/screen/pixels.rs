@@ -1,64 +1,64 @@
-//! Pixels as a viewer wants them.
+//! Converts pixels to the format that a viewer requests.
 
-/// True colour of 8, 16 or 32 bits, as RFB describes it.
+/// An RFB true color pixel format of 8, 16 or 32 bits.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PixelLayout {
     bits: u8,
     big_endian: bool,
-    /// The largest value, and its place, of red, green and blue.
-    colours: [(u16, u8); 3],
+    /// The maximum and the shift of red, green and blue.
+    colors: [(u16, u8); 3],
 }
 
-/// Pixels that cannot be made.
+/// An unsupported pixel format.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 pub enum UnusableLayout {
-    #[error("a palette is not offered, only true colour")]
+    #[error("color maps are not supported, only true color")]
     Palette,
-    #[error("a pixel has 8, 16 or 32 bits, not {0}")]
+    #[error("a pixel must have 8, 16 or 32 bits, not {0}")]
     Bits(u8),
-    #[error("a colour of up to {max}, {shift} bits to the left, does not fit into a pixel of {bits} bits")]
+    #[error("a color with maximum {max} and shift {shift} does not fit in a pixel of {bits} bits")]
     Colour { max: u16, shift: u8, bits: u8 },
 }
 
-/// As the server has them, and as most viewers want them: 0x00RRGGBB, lowest byte first.
+/// The server's native format, which most viewers also use: little-endian 0x00RRGGBB.
 impl Default for PixelLayout {
     fn default() -> Self {
-        Self { bits: 32, big_endian: false, colours: [(255, 16), (255, 8), (255, 0)] }
+        Self { bits: 32, big_endian: false, colors: [(255, 16), (255, 8), (255, 0)] }
     }
 }
 
 impl PixelLayout {
     pub fn parse(bytes: &[u8; 16]) -> Result<Self, UnusableLayout> {
-        let [bits, _depth, big_endian, true_colour, ..] = *bytes;
-        if true_colour == 0 {
+        let [bits, _depth, big_endian, true_color, ..] = *bytes;
+        if true_color == 0 {
             return Err(UnusableLayout::Palette);
         }
         if !matches!(bits, 8 | 16 | 32) {
             return Err(UnusableLayout::Bits(bits));
         }
-        let colours = [0, 1, 2].map(|n| (u16::from_be_bytes([bytes[4 + 2 * n], bytes[5 + 2 * n]]), bytes[10 + n]));
-        for (max, shift) in colours {
+        let colors = [0, 1, 2].map(|n| (u16::from_be_bytes([bytes[4 + 2 * n], bytes[5 + 2 * n]]), bytes[10 + n]));
+        for (max, shift) in colors {
             if shift >= bits || u64::from(max) << shift >= 1 << bits {
                 return Err(UnusableLayout::Colour { max, shift, bits });
             }
         }
-        Ok(Self { bits, big_endian: big_endian != 0, colours })
+        Ok(Self { bits, big_endian: big_endian != 0, colors })
     }
 
     pub fn to_bytes(&self) -> [u8; 16] {
         let depth = if self.bits == 32 { 24 } else { self.bits };
         let mut bytes = [0; 16];
         bytes[..4].copy_from_slice(&[self.bits, depth, u8::from(self.big_endian), 1]);
-        for (n, (max, shift)) in self.colours.into_iter().enumerate() {
+        for (n, (max, shift)) in self.colors.into_iter().enumerate() {
             bytes[4 + 2 * n..][..2].copy_from_slice(&max.to_be_bytes());
             bytes[10 + n] = shift;
         }
         bytes
     }
 
-    /// The bytes of a pixel that ZRLE sends: of 32 bits three, where the colours lie in the lower or the upper three.
+    /// The byte range of a ZRLE compact pixel: three of four bytes if the colors fit in the lower or upper three.
     fn compact(&self) -> (usize, usize) {
-        let used = self.colours.iter().fold(0, |used, (max, shift)| used | u32::from(*max) << shift);
+        let used = self.colors.iter().fold(0, |used, (max, shift)| used | u32::from(*max) << shift);
         let (in_low, in_high) = (used >> 24 == 0, used & 0xff == 0);
         match (self.bits, self.big_endian) {
             (32, false) if in_low => (0, 3),
@@ -69,29 +69,29 @@ impl PixelLayout {
     }
 }
 
-/// Turns 0x00RRGGBB into the pixels of a layout, by a table for each colour.
+/// Converts 0x00RRGGBB to a pixel format, with a lookup table per channel.
 pub struct PixelWriter {
     layout: PixelLayout,
-    colours: Box<[[u32; 256]; 3]>,
+    colors: Box<[[u32; 256]; 3]>,
     compact: (usize, usize),
 }
 
 impl PixelWriter {
     pub fn new(layout: PixelLayout) -> Self {
-        let mut colours = Box::new([[0; 256]; 3]);
-        for (table, (max, shift)) in colours.iter_mut().zip(layout.colours) {
+        let mut colors = Box::new([[0; 256]; 3]);
+        for (table, (max, shift)) in colors.iter_mut().zip(layout.colors) {
             for (value, pixel) in table.iter_mut().enumerate() {
                 let scaled = ((value as u32 * u32::from(max) + 127) / 255) << shift;
-                // Lowest byte first is how they are written below.
+                // Pixels are written in little-endian order below.
                 *pixel = if layout.big_endian { scaled.swap_bytes() >> (32 - layout.bits) } else { scaled };
             }
         }
-        Self { compact: layout.compact(), layout, colours }
+        Self { compact: layout.compact(), layout, colors }
     }
 
     fn pixel(&self, rgb: u32) -> [u8; 4] {
         let [blue, green, red, _] = rgb.to_le_bytes().map(usize::from);
-        (self.colours[0][red] | self.colours[1][green] | self.colours[2][blue]).to_le_bytes()
+        (self.colors[0][red] | self.colors[1][green] | self.colors[2][blue]).to_le_bytes()
     }
 
     pub fn write(&self, pixels: &[u32], out: &mut Vec<u8>) {
@@ -101,7 +101,7 @@ impl PixelWriter {
         }
     }
 
-    /// As ZRLE wants them.
+    /// Writes ZRLE compact pixels.
     pub fn write_compact(&self, pixels: &[u32], out: &mut Vec<u8>) {
         for rgb in pixels {
             out.extend_from_slice(&self.pixel(*rgb)[self.compact.0..self.compact.1]);
@@ -117,8 +117,8 @@ impl PixelWriter {
 mod tests {
     use super::*;
 
-    fn layout(bits: u8, big_endian: bool, colours: [(u16, u8); 3]) -> PixelLayout {
-        let layout = PixelLayout { bits, big_endian, colours };
+    fn layout(bits: u8, big_endian: bool, colors: [(u16, u8); 3]) -> PixelLayout {
+        let layout = PixelLayout { bits, big_endian, colors };
         assert_eq!(PixelLayout::parse(&layout.to_bytes()), Ok(layout.clone()));
         layout
     }
@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn viewers_get_the_pixels_that_they_ask_for() {
+    fn pixels_are_converted_to_the_requested_format() {
         let rgb = [(255, 16), (255, 8), (255, 0)];
         assert_eq!(written(layout(32, false, rgb)), (vec![0x01, 0x80, 0xff, 0], vec![0x01, 0x80, 0xff]));
         assert_eq!(written(layout(32, true, rgb)), (vec![0, 0xff, 0x80, 0x01], vec![0xff, 0x80, 0x01]));
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn pixels_that_cannot_be_made_are_refused() {
+    fn unsupported_formats_are_rejected() {
         let mut bytes = PixelLayout::default().to_bytes();
         bytes[10] = 32;
         assert_eq!(PixelLayout::parse(&bytes), Err(UnusableLayout::Colour { max: 255, shift: 32, bits: 32 }));

@@ -1,11 +1,11 @@
-//! What viewers send: messages of RFB (RFC 6143, and the community's `rfbproto.rst` for the extensions), taken from a stream that may stop
-//! anywhere. Lengths are the viewer's claims: nothing is kept that is longer than the longest head of a message.
+//! Incremental parser for RFB client messages (RFC 6143, and the community's `rfbproto.rst` for extensions). Lengths
+//! are untrusted, so it buffers no more than the longest message header.
 
 use super::input::{Key, Scancode};
 use super::pixels::{PixelLayout, UnusableLayout};
 
 pub mod encoding {
-    //! Ways to send pixels, and things that viewers can do beside.
+    //! Pixel encodings, and pseudo-encodings that announce viewer capabilities.
     pub const RAW: i32 = 0;
     pub const ZRLE: i32 = 16;
     pub const DESKTOP_SIZE: i32 = -223;
@@ -16,7 +16,7 @@ pub mod encoding {
 }
 
 mod kind {
-    //! Types of messages.
+    //! Client message types.
     pub const SET_PIXEL_FORMAT: u8 = 0;
     pub const SET_ENCODINGS: u8 = 2;
     pub const UPDATE_REQUEST: u8 = 3;
@@ -28,25 +28,25 @@ mod kind {
     pub const QEMU_KEY: u8 = 0;
 }
 
-/// The longest head of a message: that of a pixel format.
+/// The longest message header, which is that of SetPixelFormat.
 const LONGEST_HEAD: usize = 20;
-/// What tells of one screen in a request for another size.
+/// Size of one screen description in a SetDesktopSize request.
 const SCREEN_BYTES: u64 = 16;
 
-/// Why a viewer is sent away.
+/// A protocol error, for which the viewer is disconnected.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 pub enum RfbError {
-    #[error("it does not speak RFB 3")]
+    #[error("unsupported protocol version; RFB 3 is required")]
     Version,
-    #[error("it chose security type {0}, which it was not offered")]
+    #[error("unsupported security type {0}")]
     Security(u8),
-    #[error("it sent a message of type {0}, which it was not offered")]
+    #[error("unsupported message type {0}")]
     Message(u8),
-    #[error("it asks for pixels that cannot be made")]
+    #[error("unsupported pixel format")]
     PixelFormat(#[from] UnusableLayout),
 }
 
-/// A part of the screen, as viewers name it.
+/// A rectangle of the display in RFB coordinates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Region {
     pub x: u16,
@@ -58,7 +58,7 @@ pub struct Region {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Message {
     PixelFormat(PixelLayout),
-    /// The encodings that follow replace all before.
+    /// The following encodings replace all earlier ones.
     BeginEncodings,
     Encoding(i32),
     UpdateRequest {
@@ -74,7 +74,7 @@ pub enum Message {
     SetDesktopSize,
 }
 
-/// Bytes of something whose length is known, until it is whole.
+/// Accumulates a fixed-length header across reads.
 #[derive(Default)]
 pub struct Head {
     bytes: [u8; LONGEST_HEAD],
@@ -82,12 +82,12 @@ pub struct Head {
 }
 
 impl Head {
-    /// Takes from `input` up to `len` bytes in all, and returns them once they are there.
+    /// Consumes `input` until `len` bytes are buffered, and returns them once complete.
     pub fn collect(&mut self, input: &mut &[u8], len: usize) -> Option<&[u8; LONGEST_HEAD]> {
-        let (taken, rest) = input.split_at(len.saturating_sub(self.len).min(input.len()));
+        let (taken, remaining) = input.split_at(len.saturating_sub(self.len).min(input.len()));
         self.bytes[self.len..][..taken.len()].copy_from_slice(taken);
         self.len += taken.len();
-        *input = rest;
+        *input = remaining;
         (self.len >= len).then_some(&self.bytes)
     }
 
@@ -96,11 +96,11 @@ impl Head {
     }
 }
 
-/// Takes messages from a stream.
+/// Parses messages from a byte stream.
 #[derive(Default)]
 pub struct MessageReader {
     head: Head,
-    /// Of a message that nobody needs.
+    /// Remaining bytes of an ignored message.
     to_skip: u64,
     encodings_to_come: u16,
 }
@@ -114,7 +114,7 @@ fn u32_at(bytes: &[u8], at: usize) -> u32 {
 }
 
 impl MessageReader {
-    /// The next message, and `input` behind it. None: it goes on with the next bytes.
+    /// Parses the next message and advances `input`. Returns `None` if more bytes are needed.
     pub fn next(&mut self, input: &mut &[u8]) -> Result<Option<Message>, RfbError> {
         loop {
             let skipped = usize::try_from(self.to_skip).unwrap_or(usize::MAX).min(input.len());
@@ -162,7 +162,7 @@ impl MessageReader {
             kind::KEY => Message::Key(Key::Keysym(u32_at(head, 4)), head[1] != 0),
             kind::POINTER => Message::Pointer { buttons: head[1], x: u16_at(head, 2), y: u16_at(head, 4) },
             kind::CUT_TEXT => {
-                // A negative length says that the text is of another kind.
+                // A negative length indicates the extended clipboard format.
                 self.to_skip = u64::from((u32_at(head, 4) as i32).unsigned_abs());
                 return Ok(None);
             }
@@ -171,8 +171,8 @@ impl MessageReader {
                 Message::SetDesktopSize
             }
             kind::QEMU if head[1] == kind::QEMU_KEY => {
-                let place = Scancode::from_viewer(u32_at(head, 8)).map(Key::Place);
-                Message::Key(place.unwrap_or(Key::Keysym(u32_at(head, 4))), u16_at(head, 2) != 0)
+                let scancode = Scancode::from_viewer(u32_at(head, 8)).map(Key::Place);
+                Message::Key(scancode.unwrap_or(Key::Keysym(u32_at(head, 4))), u16_at(head, 2) != 0)
             }
             other => return Err(RfbError::Message(other)),
         };
@@ -180,7 +180,7 @@ impl MessageReader {
     }
 }
 
-/// How long a message is up to where its length is told, or all of it.
+/// The length of a message's fixed part.
 fn head_bytes(kind: u8) -> Result<usize, RfbError> {
     Ok(match kind {
         kind::SET_PIXEL_FORMAT => 20,

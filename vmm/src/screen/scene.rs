@@ -1,4 +1,4 @@
-//! What there is to see at one moment: a guest's screen, or darkness between two machines.
+//! The display at one moment: the guest's screen, or a blank one between two machines.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use crate::devices::vga::{Display, Mode};
 #[derive(Clone)]
 pub struct Scene {
     name: Arc<str>,
-    /// Of the machine that shows it.
+    /// The generation of the machine that is shown.
     machine: u64,
     display: Option<Display>,
     mode: Mode,
@@ -17,7 +17,7 @@ pub struct Scene {
 }
 
 impl Scene {
-    /// `machine` differs for each machine, so that a picture of the last one is not taken for one of this.
+    /// `machine` must differ for each machine, so that the previous machine's image is not mistaken for this one's.
     pub fn new(name: Arc<str>, machine: u64, shown: Option<(Display, Leds)>) -> Self {
         let (display, leds) = shown.unzip();
         let mode = display.as_ref().map_or(Mode::DARK, Display::mode);
@@ -40,12 +40,12 @@ impl Scene {
         (self.mode.width, self.mode.height)
     }
 
-    /// While it is the same, only pages that the guest wrote to have changed.
+    /// While this value is unchanged, only pages that the guest wrote have changed.
     pub fn revision(&self) -> (u64, u64) {
         (self.machine, self.mode.generation)
     }
 
-    /// Reads a part of the picture, line by line, as 0x00RRGGBB. What is beyond its edges is black.
+    /// Reads an area line by line as 0x00RRGGBB. Pixels outside the display are black.
     pub fn read(&self, area: Area, pixels: &mut Vec<u32>) {
         pixels.clear();
         pixels.resize(area.width * area.height, 0);

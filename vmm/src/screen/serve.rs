@@ -1,4 +1,4 @@
-//! Joins a viewer's socket to the screen.
+//! The I/O loop between a viewer's socket and the graphical console.
 
 use std::io::{self, Read, Write};
 use std::os::fd::AsFd;
@@ -12,24 +12,25 @@ use super::hub::Viewer;
 use super::protocol::RfbError;
 use crate::event_notifier::poll_timeout;
 
-/// Why a viewer is gone that did not hang up.
+/// The reason why a viewer's connection ended abnormally.
 #[derive(Debug, thiserror::Error)]
 pub enum ViewerError {
     #[error("the connection to a viewer failed")]
     Connection(#[from] io::Error),
-    #[error("a viewer is sent away")]
+    #[error("viewer disconnected for a protocol error")]
     Protocol(#[from] RfbError),
 }
 
-/// Serves a viewer until it hangs up. `received` came before. Blocks: give it a thread.
+/// Serves a viewer until it disconnects. `received` was read together with the attach request. Blocks, so run it on a
+/// dedicated thread.
 pub fn serve_viewer(mut viewer: Viewer, mut stream: UnixStream, received: &[u8]) -> Result<(), ViewerError> {
     stream.set_nonblocking(true)?;
     viewer.receive(received)?;
     let mut buffer = [0; 4096];
     loop {
-        let begun = Instant::now();
-        let sleep = viewer.go_on(begun);
-        viewer.worked(begun.elapsed());
+        let started = Instant::now();
+        let sleep = viewer.go_on(started);
+        viewer.worked(started.elapsed());
         let mut wanted = PollFlags::POLLIN;
         wanted.set(PollFlags::POLLOUT, !viewer.output().is_empty());
         let mut fds = [PollFd::new(stream.as_fd(), wanted)];
@@ -52,7 +53,7 @@ pub fn serve_viewer(mut viewer: Viewer, mut stream: UnixStream, received: &[u8])
     }
 }
 
-/// None: try again later.
+/// Maps `WouldBlock` and `Interrupted` to `None`.
 fn unless_busy(result: io::Result<usize>) -> io::Result<Option<usize>> {
     match result {
         Ok(bytes) => Ok(Some(bytes)),

@@ -1,7 +1,7 @@
-//! One viewer's connection: bytes in, events and bytes out. Pure: no socket, no clock, no thread.
+//! The RFB state machine of one viewer: bytes in, events and bytes out. It uses no socket, clock or thread.
 //!
-//! An update is made while it is sent, tile by tile, and only when the viewer has taken what was made before: so a viewer that does not read
-//! costs no more memory than one that does, and sees what is there when it reads again.
+//! An update is encoded tile by tile as the viewer consumes the output. A viewer that does not read therefore costs no
+//! extra memory, and gets current pixels when it reads again.
 
 use std::collections::VecDeque;
 
@@ -15,15 +15,15 @@ use super::zrle::Zrle;
 
 const VERSION: &[u8; 12] = b"RFB 003.008\n";
 const SECURITY_NONE: u8 = 1;
-/// No more tiles are made while so much waits for the viewer.
+/// Encoding stops while this much output is pending.
 const OUTPUT_BYTES: usize = 64 << 10;
-/// As the number of rectangles: the last one says so itself.
+/// The rectangle count of an update that ends with a LastRect marker.
 const UNTIL_LAST: u16 = u16::MAX;
-/// How the server answers who wants another size of the screen: it is the guest's.
-const ASKED_BY_VIEWER: u16 = 1;
+/// ExtendedDesktopSize reason and status for denying a viewer's resize request; the guest controls the size.
+const REASON_CLIENT_REQUEST: u16 = 1;
 const PROHIBITED: u16 = 1;
 
-/// Minor versions of the protocol that differ in their greeting.
+/// Minor protocol versions that differ in their handshake.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Version {
     Three,
@@ -36,33 +36,33 @@ enum Phase {
     Version,
     Security(Version),
     Init,
-    /// The viewer waits for the size of the screen.
+    /// The viewer is waiting for ServerInit.
     Greeting,
     Running,
 }
 
-/// What a viewer can do.
+/// The encodings that a viewer supports.
 #[derive(Debug, Clone, Copy, Default)]
-struct Abilities {
-    /// Of the encodings that both know, the viewer's favourite.
+struct Capabilities {
+    /// The viewer's preferred pixel encoding among the supported ones.
     pixels: Option<i32>,
     resize: bool,
     extended_resize: bool,
     last_rect: bool,
-    key_places: bool,
+    scancodes: bool,
     leds: bool,
 }
 
-/// What the viewer was told beside pixels.
+/// State other than pixels that has been sent to the viewer.
 #[derive(Debug, Default)]
-struct Told {
+struct Announced {
     size: (u16, u16),
     extended_resize: bool,
-    key_places: bool,
+    scancodes: bool,
     leds: Option<Leds>,
 }
 
-/// What a viewer does.
+/// An input event from a viewer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Event {
     Key(Key, bool),
@@ -74,21 +74,21 @@ pub struct Session {
     phase: Phase,
     head: Head,
     reader: MessageReader,
-    abilities: Abilities,
-    told: Told,
-    /// Its request for another size waits for an answer.
-    refuses_size: bool,
-    /// What it wants to be told of.
+    capabilities: Capabilities,
+    announced: Announced,
+    /// Whether a resize request is waiting for its denial.
+    resize_requested: bool,
+    /// The region of the pending update request.
     request: Option<Region>,
     writer: PixelWriter,
     zrle: Option<Box<Zrle>>,
     tiles: Tiles,
-    /// Of the scene that `tiles` were last compared with.
+    /// The scene revision that `tiles` were last compared with.
     revision: (u64, u64),
-    /// Tiles of the update that is being sent, and whether that ends by itself.
+    /// The remaining tiles of the current update; `is_open` is set if it ends with LastRect.
     plan: VecDeque<u16>,
     is_open: bool,
-    /// One tile.
+    /// Pixel buffer for one tile.
     pixels: Vec<u32>,
     output: Vec<u8>,
 }
@@ -104,9 +104,9 @@ impl Session {
             phase,
             head: Head::default(),
             reader: MessageReader::default(),
-            abilities: Abilities::default(),
-            told: Told::default(),
-            refuses_size: false,
+            capabilities: Capabilities::default(),
+            announced: Announced::default(),
+            resize_requested: false,
             request: None,
             writer: PixelWriter::new(PixelLayout::default()),
             zrle: None,
@@ -119,24 +119,24 @@ impl Session {
         }
     }
 
-    /// Takes bytes of the viewer up to the next event, and leaves the others in `input`. None: all are taken.
+    /// Consumes `input` up to the next event. Returns `None` when all input is consumed.
     pub fn receive(&mut self, input: &mut &[u8]) -> Result<Option<Event>, RfbError> {
         while !input.is_empty() {
             if !matches!(self.phase, Phase::Greeting | Phase::Running) {
-                self.shake_hands(input)?;
+                self.handshake(input)?;
                 continue;
             }
             let Some(message) = self.reader.next(input)? else {
                 break;
             };
-            if let Some(event) = self.obey(message) {
+            if let Some(event) = self.handle_message(message) {
                 return Ok(Some(event));
             }
         }
         Ok(None)
     }
 
-    fn shake_hands(&mut self, input: &mut &[u8]) -> Result<(), RfbError> {
+    fn handshake(&mut self, input: &mut &[u8]) -> Result<(), RfbError> {
         let len = if self.phase == Phase::Version { VERSION.len() } else { 1 };
         let Some(head) = self.head.collect(input, len) else {
             return Ok(());
@@ -163,56 +163,56 @@ impl Session {
                 }
                 Phase::Init
             }
-            // Whoever wants the screen for itself alone shares it all the same.
+            // The shared flag is ignored: the console is always shared.
             _ => Phase::Greeting,
         };
         Ok(())
     }
 
-    fn obey(&mut self, message: Message) -> Option<Event> {
+    fn handle_message(&mut self, message: Message) -> Option<Event> {
         match message {
             Message::PixelFormat(layout) => self.writer = PixelWriter::new(layout),
-            Message::BeginEncodings => self.abilities = Abilities::default(),
-            Message::Encoding(encoding) => self.learn(encoding),
+            Message::BeginEncodings => self.capabilities = Capabilities::default(),
+            Message::Encoding(encoding) => self.add_encoding(encoding),
             Message::UpdateRequest { incremental, region } => {
                 if !incremental {
                     self.tiles.forget(region);
                 }
-                self.request = Some(self.request.map_or(region, |earlier| around(earlier, region)));
+                self.request = Some(self.request.map_or(region, |earlier| bounding_box(earlier, region)));
             }
-            Message::SetDesktopSize => self.refuses_size = true,
+            Message::SetDesktopSize => self.resize_requested = true,
             Message::Key(key, down) => return Some(Event::Key(key, down)),
             Message::Pointer { buttons, x, y } => {
-                let (width, height) = self.told.size;
+                let (width, height) = self.announced.size;
                 return Some(Event::Pointer(PointerEvent { x, y, width, height, buttons: Buttons(buttons) }));
             }
         }
         None
     }
 
-    fn learn(&mut self, encoding: i32) {
+    fn add_encoding(&mut self, encoding: i32) {
         match encoding {
-            encoding::RAW | encoding::ZRLE => _ = self.abilities.pixels.get_or_insert(encoding),
-            encoding::DESKTOP_SIZE => self.abilities.resize = true,
-            encoding::EXTENDED_DESKTOP_SIZE => self.abilities.extended_resize = true,
-            encoding::LAST_RECT => self.abilities.last_rect = true,
-            encoding::QEMU_KEY_EVENT => self.abilities.key_places = true,
-            encoding::QEMU_LED_STATE => self.abilities.leds = true,
+            encoding::RAW | encoding::ZRLE => _ = self.capabilities.pixels.get_or_insert(encoding),
+            encoding::DESKTOP_SIZE => self.capabilities.resize = true,
+            encoding::EXTENDED_DESKTOP_SIZE => self.capabilities.extended_resize = true,
+            encoding::LAST_RECT => self.capabilities.last_rect = true,
+            encoding::QEMU_KEY_EVENT => self.capabilities.scancodes = true,
+            encoding::QEMU_LED_STATE => self.capabilities.leds = true,
             _ => {}
         }
     }
 
-    /// Whether the viewer waits for news, and has taken all that was.
+    /// Whether an update request is pending and all earlier output has been consumed.
     pub fn wants_news(&self) -> bool {
         self.phase == Phase::Running && self.request.is_some() && self.plan.is_empty() && self.output.is_empty()
     }
 
-    /// Whether a message is under way: another vmm could not go on from here.
+    /// Whether a message is incomplete, so that another VMM could not continue the connection.
     pub fn is_sending(&self) -> bool {
         !self.plan.is_empty() || !self.output.is_empty()
     }
 
-    /// Begins an update if there is one. `written` are the pages that the guest wrote since the last call.
+    /// Starts an update if anything has changed. `written` holds the pages that the guest wrote since the last call.
     pub fn look(&mut self, scene: &Scene, written: &Pages) {
         if std::mem::replace(&mut self.revision, scene.revision()) == scene.revision() {
             self.tiles.touch(scene.mode(), written);
@@ -222,24 +222,24 @@ impl Session {
         let Some(region) = self.request.filter(|_| self.wants_news()) else {
             return;
         };
-        let can_resize = self.abilities.resize || self.abilities.extended_resize;
-        if self.told.size == (0, 0) && !can_resize {
-            // It was told by another vmm, and the guest came with its screen as it was.
-            self.told.size = scene.size();
-            self.tiles = Tiles::new(self.told.size.0, self.told.size.1);
+        let can_resize = self.capabilities.resize || self.capabilities.extended_resize;
+        if self.announced.size == (0, 0) && !can_resize {
+            // A continued viewer got the size from the source VMM, and migration does not change it.
+            self.announced.size = scene.size();
+            self.tiles = Tiles::new(self.announced.size.0, self.announced.size.1);
         }
         let mut rectangles = 0;
         let start = self.begin_update();
-        let is_resized = self.told.size != scene.size() && can_resize;
-        rectangles += self.tell_size(scene, is_resized);
-        rectangles += self.tell_others(scene);
+        let is_resized = self.announced.size != scene.size() && can_resize;
+        rectangles += self.send_size(scene, is_resized);
+        rectangles += self.send_keyboard_state(scene);
         if is_resized {
-            // Nothing of the old picture counts. The new one comes with the next request.
-            self.tiles = Tiles::new(self.told.size.0, self.told.size.1);
+            // Discard the old tiles. The new image is sent on the next request.
+            self.tiles = Tiles::new(self.announced.size.0, self.announced.size.1);
         } else {
             self.plan(scene, region);
         }
-        self.is_open = self.abilities.last_rect && !self.plan.is_empty();
+        self.is_open = self.capabilities.last_rect && !self.plan.is_empty();
         let count = if self.is_open { UNTIL_LAST } else { rectangles + self.plan.len() as u16 };
         if count == 0 {
             return self.output.clear();
@@ -248,7 +248,7 @@ impl Session {
         self.request = None;
     }
 
-    /// Returns where the number of rectangles goes.
+    /// Writes the update header and returns the offset of its rectangle count.
     fn begin_update(&mut self) -> usize {
         self.output.extend([0; 4]);
         self.output.len() - 2
@@ -259,25 +259,27 @@ impl Session {
         self.output.extend(encoding.to_be_bytes());
     }
 
-    /// Tells the size of the screen where it is new or asked for. Returns how many rectangles that took.
-    fn tell_size(&mut self, scene: &Scene, is_resized: bool) -> u16 {
-        let is_asked = std::mem::take(&mut self.refuses_size);
+    /// Sends the display size if it has changed or a resize was requested. Returns the number of rectangles written.
+    fn send_size(&mut self, scene: &Scene, is_resized: bool) -> u16 {
+        let was_requested = std::mem::take(&mut self.resize_requested);
         if is_resized {
-            self.told.size = scene.size();
+            self.announced.size = scene.size();
         }
-        let (width, height) = self.told.size;
-        if !self.abilities.extended_resize {
+        let (width, height) = self.announced.size;
+        if !self.capabilities.extended_resize {
             if is_resized {
                 self.rectangle([0, 0, width, height], encoding::DESKTOP_SIZE);
             }
             return u16::from(is_resized);
         }
         let mut rectangles = 0;
-        let is_first = !std::mem::replace(&mut self.told.extended_resize, true);
-        for (is_due, why, status) in [(is_asked, ASKED_BY_VIEWER, PROHIBITED), (is_resized || is_first, 0, 0)] {
+        let is_first = !std::mem::replace(&mut self.announced.extended_resize, true);
+        for (is_due, why, status) in
+            [(was_requested, REASON_CLIENT_REQUEST, PROHIBITED), (is_resized || is_first, 0, 0)]
+        {
             if is_due {
                 self.rectangle([why, status, width, height], encoding::EXTENDED_DESKTOP_SIZE);
-                // One screen, number 0, at the corner.
+                // One screen with id 0 at the origin.
                 self.output.extend([1, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0]);
                 self.output.extend([width, height].into_iter().flat_map(u16::to_be_bytes));
                 self.output.extend([0; 4]);
@@ -287,14 +289,14 @@ impl Session {
         rectangles
     }
 
-    /// Tells what the keyboard is and shows.
-    fn tell_others(&mut self, scene: &Scene) -> u16 {
+    /// Announces scan code support and sends LED changes. Returns the number of rectangles written.
+    fn send_keyboard_state(&mut self, scene: &Scene) -> u16 {
         let mut rectangles = 0;
-        if self.abilities.key_places && !std::mem::replace(&mut self.told.key_places, true) {
+        if self.capabilities.scancodes && !std::mem::replace(&mut self.announced.scancodes, true) {
             self.rectangle([0; 4], encoding::QEMU_KEY_EVENT);
             rectangles += 1;
         }
-        if self.abilities.leds && self.told.leds.replace(scene.leds()) != Some(scene.leds()) {
+        if self.capabilities.leds && self.announced.leds.replace(scene.leds()) != Some(scene.leds()) {
             let Leds { scroll, num, caps } = scene.leds();
             self.rectangle([0; 4], encoding::QEMU_LED_STATE);
             self.output.push(u8::from(scroll) | u8::from(num) << 1 | u8::from(caps) << 2);
@@ -303,11 +305,11 @@ impl Session {
         rectangles
     }
 
-    /// Finds the tiles to send. A viewer that is told the number of rectangles first has them all looked at now; for others the first
-    /// one that changed is enough.
+    /// Selects the tiles to send. Without LastRect the count comes first, so all tiles are compared now; with it,
+    /// finding the first changed one is enough.
     fn plan(&mut self, scene: &Scene, region: Region) {
         let mut stale = VecDeque::from(self.tiles.stale(region));
-        if self.abilities.last_rect {
+        if self.capabilities.last_rect {
             while stale.front().is_some_and(|tile| !self.has_changed(scene, *tile)) {
                 stale.pop_front();
             }
@@ -322,10 +324,10 @@ impl Session {
         self.tiles.is_new(tile, &self.pixels)
     }
 
-    /// Goes on with the greeting or the update, as far as there is room.
+    /// Continues the handshake or the current update until the output buffer is full.
     pub fn go_on(&mut self, scene: &Scene) {
         if self.phase == Phase::Greeting {
-            self.greet(scene);
+            self.send_server_init(scene);
         }
         while self.output.len() < OUTPUT_BYTES
             && let Some(tile) = self.plan.pop_front()
@@ -339,43 +341,43 @@ impl Session {
         }
     }
 
-    fn greet(&mut self, scene: &Scene) {
+    fn send_server_init(&mut self, scene: &Scene) {
         let (width, height) = scene.size();
         self.output.extend([width, height].into_iter().flat_map(u16::to_be_bytes));
         self.output.extend(PixelLayout::default().to_bytes());
         self.output.extend((scene.name().len() as u32).to_be_bytes());
         self.output.extend(scene.name().bytes());
-        self.told.size = (width, height);
+        self.announced.size = (width, height);
         self.tiles = Tiles::new(width, height);
         self.phase = Phase::Running;
     }
 
-    /// Sends the tile whose pixels were just read.
+    /// Encodes the tile whose pixels were just read.
     fn send_tile(&mut self, tile: u16) {
         let area = self.tiles.area(tile);
-        let place = [area.x, area.y, area.width, area.height].map(|value| value as u16);
+        let bounds = [area.x, area.y, area.width, area.height].map(|value| value as u16);
         self.tiles.sent(tile, &self.pixels);
-        if self.abilities.pixels == Some(encoding::ZRLE) {
-            self.rectangle(place, encoding::ZRLE);
+        if self.capabilities.pixels == Some(encoding::ZRLE) {
+            self.rectangle(bounds, encoding::ZRLE);
             let zrle = self.zrle.get_or_insert_with(|| Box::new(Zrle::new(self.since)));
             zrle.encode(&self.pixels, area.width, &self.writer, &mut self.output);
         } else {
-            self.rectangle(place, encoding::RAW);
+            self.rectangle(bounds, encoding::RAW);
             self.writer.write(&self.pixels, &mut self.output);
         }
     }
 
-    /// What the viewer is to get next.
+    /// The bytes to send to the viewer.
     pub fn output(&self) -> &[u8] {
         &self.output
     }
 
-    /// It has taken so much of it.
+    /// Consumes `bytes` of the output.
     pub fn taken(&mut self, bytes: usize) {
         self.output.drain(..bytes);
     }
 
-    /// What this viewer costs, without the compressor's own memory.
+    /// This session's memory use, excluding the compressor's.
     #[cfg(test)]
     pub fn buffer_bytes(&self) -> usize {
         let zrle = self.zrle.as_ref().map_or(0, |zrle| zrle.buffer_bytes());
@@ -389,9 +391,9 @@ impl Session {
     }
 }
 
-/// Viewers name the newest version that they know. What is older than 3.7 greets as 3.3 did.
+/// Parses the viewer's protocol version. Versions before 3.7 use the 3.3 handshake.
 fn version(line: &[u8]) -> Result<Version, RfbError> {
-    let minor = line.strip_prefix(b"RFB 003.").and_then(|rest| rest.strip_suffix(b"\n"));
+    let minor = line.strip_prefix(b"RFB 003.").and_then(|tail| tail.strip_suffix(b"\n"));
     let minor = minor.and_then(|digits| std::str::from_utf8(digits).ok()?.parse::<u16>().ok());
     match minor.ok_or(RfbError::Version)? {
         0..7 => Ok(Version::Three),
@@ -400,8 +402,8 @@ fn version(line: &[u8]) -> Result<Version, RfbError> {
     }
 }
 
-/// The smallest region with both in it.
-fn around(a: Region, b: Region) -> Region {
+/// The bounding box of two regions.
+fn bounding_box(a: Region, b: Region) -> Region {
     let joined = |a: (u16, u16), b: (u16, u16)| {
         let start = a.0.min(b.0);
         let end = a.0.saturating_add(a.1).max(b.0.saturating_add(b.1));

@@ -1,4 +1,4 @@
-//! A viewer for tests, which decodes by itself what it is sent, and a guest that draws.
+//! Test fixtures: a viewer with an independent RFB decoder, and a fake guest that draws.
 
 use std::io::{self, Read, Write};
 use std::sync::{Arc, Mutex};
@@ -15,7 +15,7 @@ use super::tiles::{PAGE_BYTES, Pages};
 use crate::devices::vga::{FramebufferSlot, Source, Vga};
 use crate::pci::PciFunction;
 
-/// What the machine would do for a guest.
+/// A fake machine with a display.
 pub struct Guest {
     pub screen: Arc<Screen>,
     pub vga: Arc<Vga>,
@@ -23,7 +23,7 @@ pub struct Guest {
     clock: Arc<Mutex<Instant>>,
 }
 
-/// The devices and KVM, as far as a screen has to do with them.
+/// Fakes for the input devices and KVM's dirty tracking.
 pub struct World {
     pub written: Mutex<Pages>,
     pub watched: Mutex<Vec<bool>>,
@@ -61,7 +61,7 @@ impl Input for World {
 }
 
 impl Guest {
-    /// A guest that shows a black picture of this size.
+    /// A guest with a black display of this size.
     pub fn new(width: u16, height: u16) -> Self {
         let world = Arc::new(World {
             written: Mutex::new(Pages::NONE),
@@ -95,7 +95,7 @@ impl Guest {
         }
     }
 
-    /// Draws a part of a line, as 0x00RRGGBB.
+    /// Draws pixels (0x00RRGGBB) starting at the given position.
     pub fn draw(&self, x: usize, y: usize, pixels: &[u32]) {
         let offset = self.place(x, y);
         let bytes: Vec<u8> = pixels.iter().flat_map(|pixel| pixel.to_le_bytes()).collect();
@@ -104,7 +104,7 @@ impl Guest {
         (offset / PAGE_BYTES..=(offset + bytes.len() - 1) / PAGE_BYTES).for_each(|page| written.insert(page));
     }
 
-    /// The whole picture, read pixel by pixel.
+    /// The whole display, read pixel by pixel.
     pub fn picture(&self) -> Vec<u32> {
         let mode = self.vga.display().mode();
         let memory = self.vga.display().memory().clone();
@@ -122,7 +122,7 @@ impl Guest {
     }
 }
 
-/// A viewer without a socket. The clock of all goes on with each read. Nothing to read is the end of the stream.
+/// A viewer connection without a socket. Each read of empty output advances the shared clock; no output reads as EOF.
 pub struct Direct {
     pub viewer: Viewer,
     clock: Arc<Mutex<Instant>>,
@@ -159,7 +159,7 @@ impl Write for Direct {
     }
 }
 
-/// How pixels are to come: bits, big endian, and the largest value and the place of each colour.
+/// A pixel format: bits, big-endian, and the maximum and shift of each channel.
 pub type Layout = (u8, bool, [(u16, u8); 3]);
 pub const RGB: Layout = (32, false, [(255, 16), (255, 8), (255, 0)]);
 
@@ -167,12 +167,12 @@ pub struct TestViewer<S> {
     pub stream: S,
     zlib: Decompress,
     pub size: (usize, usize),
-    /// As the layout has them.
+    /// The decoded pixels, in `layout` format.
     pub pixels: Vec<u32>,
     pub layout: Layout,
     pub leds: Option<u8>,
     pub knows_places: bool,
-    /// Reason and status of each size that was told.
+    /// Reason and status of each ExtendedDesktopSize received.
     pub sizes: Vec<(usize, usize)>,
 }
 
@@ -229,10 +229,10 @@ impl<S: Read + Write> TestViewer<S> {
     }
 
     pub fn set_layout(&mut self, layout: Layout) {
-        let (bits, big_endian, colours) = layout;
+        let (bits, big_endian, colors) = layout;
         let mut message = vec![0, 0, 0, 0, bits, bits.min(24), u8::from(big_endian), 1];
-        message.extend(colours.iter().flat_map(|(max, _)| max.to_be_bytes()));
-        message.extend(colours.iter().map(|(_, shift)| shift));
+        message.extend(colors.iter().flat_map(|(max, _)| max.to_be_bytes()));
+        message.extend(colors.iter().map(|(_, shift)| shift));
         message.extend([0; 3]);
         self.send(&message);
         self.layout = layout;
@@ -244,7 +244,7 @@ impl<S: Read + Write> TestViewer<S> {
         self.send(&[3, u8::from(incremental), 0, 0, 0, 0, w[0], w[1], h[0], h[1]]);
     }
 
-    /// Asks for news and takes them. Returns how many rectangles of pixels there were.
+    /// Requests and decodes an update. Returns the number of pixel rectangles.
     pub fn update(&mut self, incremental: bool) -> usize {
         self.request(incremental);
         self.receive()
@@ -285,7 +285,7 @@ impl<S: Read + Write> TestViewer<S> {
                     self.put((x, y), width, pixels);
                     with_pixels += 1;
                 }
-                other => panic!("encoding {other} was not asked for"),
+                other => panic!("encoding {other} was not requested"),
             }
         }
         with_pixels

@@ -1,4 +1,5 @@
-//! The screen as viewers see it: one that decodes what it is sent and has the guest's picture, and ones that do anything.
+//! Tests of the graphical console with well-behaved viewers, whose decoded image must match the guest's, and with
+//! misbehaving ones.
 
 use std::io::Read;
 use std::os::unix::net::UnixStream;
@@ -17,32 +18,32 @@ use crate::pci::PciFunction;
 use crate::sandbox::Role;
 use crate::virtio::testing::PATIENCE;
 
-/// What a compressor of flate2 keeps, rounded up: a window of 32 KiB, what was seen in it, and a block before it is written.
+/// Memory of a flate2 compressor, rounded up: the 32 KiB window, its hash tables, and a pending block.
 const COMPRESSOR_BYTES: usize = 384 << 10;
 
-/// Colours that do not compress, the same each time.
+/// Deterministic, incompressible colors.
 fn noise(len: usize) -> Vec<u32> {
     let next = |state: &u32| Some(state.wrapping_mul(1_664_525).wrapping_add(1_013_904_223));
     std::iter::successors(Some(1u32), next).map(|state| state >> 8).take(len).collect()
 }
 
 #[test]
-fn a_viewer_sees_what_the_guest_draws_and_hears_nothing_when_it_does_not() {
+fn viewer_gets_updates_only_for_changes() {
     let guest = Guest::new(300, 200);
     for encodings in [&[ZRLE, RAW][..], &[RAW], &[], &[ZRLE, LAST_RECT]] {
         let mut viewer = guest.connect(encodings);
         assert_eq!(viewer.update(false), 20);
         assert_eq!(viewer.pixels, guest.picture());
         viewer.request(true);
-        assert_eq!(viewer.stream.read(&mut [0; 9]).unwrap(), 0, "no news");
+        assert_eq!(viewer.stream.read(&mut [0; 9]).unwrap(), 0, "no update");
         // Written, but not changed.
         guest.draw(0, 0, &guest.picture()[..300]);
-        assert_eq!(viewer.stream.read(&mut [0; 9]).unwrap(), 0, "no news");
-        let colour = guest.picture()[150] + 0x40;
-        guest.draw(150, 0, &[colour]);
+        assert_eq!(viewer.stream.read(&mut [0; 9]).unwrap(), 0, "no update");
+        let color = guest.picture()[150] + 0x40;
+        guest.draw(150, 0, &[color]);
         assert_eq!(viewer.receive(), 1, "one tile");
         assert_eq!(viewer.pixels, guest.picture());
-        assert_eq!(viewer.update(false), 20, "all of it when the viewer lost it");
+        assert_eq!(viewer.update(false), 20, "a full update resends everything");
     }
 }
 
@@ -56,14 +57,14 @@ fn a_text_that_stays_costs_its_viewers_nothing() {
     assert_eq!((viewer.size, viewer.update(false)), ((720, 400), 84));
     viewer.request(true);
     bios.store(TEXT, b" \x07");
-    assert_eq!(viewer.stream.read(&mut [0; 9]).unwrap(), 0, "no news");
+    assert_eq!(viewer.stream.read(&mut [0; 9]).unwrap(), 0, "no update");
     bios.store(TEXT, b"Q");
     assert_eq!(viewer.receive(), 1, "one tile");
     assert_eq!(viewer.pixels[..10], [[0xff_ffff; 8].as_slice(), &[0; 2]].concat());
 }
 
 #[test]
-fn viewers_get_the_pixels_they_ask_for() {
+fn viewers_get_their_requested_pixel_format() {
     let guest = Guest::new(130, 70);
     guest.draw(0, 0, &noise(130 * 70));
     let layouts: [Layout; 6] = [
@@ -109,9 +110,9 @@ fn the_guest_decides_how_large_its_screen_is() {
     // One screen of 320x200.
     viewer.send(&[251, 0, 1, 64, 0, 200, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1, 64, 0, 200, 0, 0, 0, 0]);
     viewer.update(true);
-    assert_eq!((viewer.sizes, viewer.size), (vec![(0, 0), (1, 1)], (800, 600)), "refused");
+    assert_eq!((viewer.sizes, viewer.size), (vec![(0, 0), (1, 1)], (800, 600)), "the resize is denied");
 
-    // A viewer that cannot resize sees a part, or black around.
+    // A viewer that cannot resize sees a cropped or black-padded image.
     let mut viewer = guest.connect(&[ZRLE]);
     viewer.update(false);
     guest.set_mode(320, 200);
@@ -134,7 +135,7 @@ fn a_page_flip_is_seen_though_nothing_is_written() {
 }
 
 #[test]
-fn a_viewer_goes_on_where_the_guest_goes() {
+fn viewer_continues_after_migration() {
     for encodings in [&[ZRLE, DESKTOP_SIZE][..], &[ZRLE], &[EXTENDED_DESKTOP_SIZE]] {
         let (here, there) = (Guest::new(200, 100), Guest::new(200, 100));
         for guest in [&here, &there] {
@@ -144,7 +145,7 @@ fn a_viewer_goes_on_where_the_guest_goes() {
         viewer.update(false);
         here.screen.end();
         viewer.request(true);
-        assert_eq!(viewer.stream.read(&mut [0; 9]).unwrap(), 0, "the next host answers");
+        assert_eq!(viewer.stream.read(&mut [0; 9]).unwrap(), 0, "the destination sends the next update");
 
         viewer.stream = there.direct(Since::Before);
         viewer.can(encodings);
@@ -154,7 +155,7 @@ fn a_viewer_goes_on_where_the_guest_goes() {
 }
 
 #[test]
-fn keys_go_in_and_lights_come_out() {
+fn keys_and_leds_are_forwarded() {
     let guest = Guest::new(64, 64);
     let mut viewer = guest.connect(&[QEMU_KEY_EVENT, QEMU_LED_STATE]);
     viewer.update(false);
@@ -170,12 +171,12 @@ fn keys_go_in_and_lights_come_out() {
     drop(viewer);
     assert_eq!(*guest.world.keys.lock().unwrap(), [(control, true), (a, true), (a, false), (control, false)]);
     let event = PointerEvent { x: 10, y: 20, width: 64, height: 64, buttons: Buttons(Buttons::RIGHT) };
-    let let_go = PointerEvent { buttons: Buttons::default(), ..event };
-    assert_eq!(*guest.world.pointer.lock().unwrap(), [event, let_go]);
+    let released = PointerEvent { buttons: Buttons::default(), ..event };
+    assert_eq!(*guest.world.pointer.lock().unwrap(), [event, released]);
 }
 
 #[test]
-fn writes_are_followed_only_while_somebody_looks() {
+fn dirty_tracking_is_on_only_with_viewers() {
     let guest = Guest::new(64, 64);
     let viewers: Vec<_> = (0..MAX_VIEWERS).map(|_| guest.screen.attach(Since::Now).unwrap()).collect();
     assert!(guest.screen.attach(Since::Now).is_err());
@@ -205,24 +206,24 @@ fn viewers_stay_while_the_guest_starts_again() {
 }
 
 #[test]
-fn a_viewer_that_does_not_read_holds_up_nobody_and_costs_little() {
+fn stalled_viewer_blocks_no_other_and_uses_little_memory() {
     let guest = Guest::new(1280, 800);
     guest.draw(0, 0, &noise(1280 * 800));
-    for (encoding, colours) in [(ZRLE, 1..4), (RAW, 4..7)] {
+    for (encoding, colors) in [(ZRLE, 1..4), (RAW, 4..7)] {
         let (mut slow, mut quick) = (guest.connect(&[encoding]), guest.connect(&[encoding]));
         slow.request(false);
-        for colour in colours {
+        for color in colors {
             slow.request(true);
             slow.stream.go_on();
             let waiting = slow.stream.viewer.output().len();
             assert!((60 << 10..100 << 10).contains(&waiting), "{waiting}");
-            guest.draw(0, 0, &vec![colour; 1280 * 30]);
+            guest.draw(0, 0, &vec![color; 1280 * 30]);
             quick.update(true);
             assert_eq!(quick.pixels, guest.picture());
         }
         let bytes = [&slow, &quick].map(|viewer| viewer.stream.viewer.session().buffer_bytes());
         assert!(bytes[0].max(bytes[1]) + COMPRESSOR_BYTES < 1 << 20, "{bytes:?}");
-        // What it reads late is what is there then.
+        // A late reader gets the current pixels.
         slow.receive();
         slow.receive();
         assert_eq!(slow.pixels, guest.picture());
@@ -230,15 +231,15 @@ fn a_viewer_that_does_not_read_holds_up_nobody_and_costs_little() {
 }
 
 #[test]
-fn a_viewer_rests_longer_than_it_worked() {
+fn encoding_time_delays_the_next_scan() {
     let guest = Guest::new(64, 64);
     let mut viewer = guest.connect(&[ZRLE]);
     viewer.update(false);
     viewer.stream.viewer.worked(LOOK_EVERY);
     viewer.request(true);
     guest.draw(0, 0, &[1]);
-    let looks = (0..).find(|_| viewer.stream.read(&mut [0; 1]).unwrap() > 0);
-    assert_eq!(looks, Some(2));
+    let scans = (0..).find(|_| viewer.stream.read(&mut [0; 1]).unwrap() > 0);
+    assert_eq!(scans, Some(2));
 }
 
 #[test]
@@ -257,25 +258,22 @@ fn a_socket_carries_it_all() {
     viewer.receive();
     assert_eq!(viewer.pixels, guest.picture());
     viewer.send(&[77]);
-    let sent_away = thread.join().unwrap().unwrap_err();
-    assert_eq!(
-        std::error::Error::source(&sent_away).unwrap().to_string(),
-        "it sent a message of type 77, which it was not offered"
-    );
+    let error = thread.join().unwrap().unwrap_err();
+    assert_eq!(std::error::Error::source(&error).unwrap().to_string(), "unsupported message type 77");
 }
 
 #[test]
-fn old_viewers_are_greeted_as_they_know_it() {
-    for (version, answers) in [(b"RFB 003.003\n", vec![0, 0, 0, 1]), (b"RFB 003.007\n", vec![1, 1])] {
+fn old_protocol_versions_get_their_handshake() {
+    for (version, response) in [(b"RFB 003.003\n", vec![0, 0, 0, 1]), (b"RFB 003.007\n", vec![1, 1])] {
         let mut session = Session::new(Since::Now);
         session.taken(12);
         assert_eq!(session.receive(&mut &version[..]), Ok(None));
-        assert_eq!(session.output(), answers);
+        assert_eq!(session.output(), response);
     }
     assert!(Session::new(Since::Now).receive(&mut &b"GET / HTTP/1.1\r\n"[..]).is_err());
 }
 
-/// Messages that make sense, and pieces that do not.
+/// Generates valid messages with arbitrary field values.
 fn messages() -> impl Strategy<Value = Vec<u8>> {
     let request = (any::<bool>(), any::<[u8; 8]>())
         .prop_map(|(incremental, region)| [&[3, u8::from(incremental)], &region[..]].concat());
@@ -289,8 +287,8 @@ fn messages() -> impl Strategy<Value = Vec<u8>> {
         4 => request,
         2 => encodings,
         1 => cut_text,
-        1 => any::<[u8; 5]>().prop_map(|rest| [&[5][..], &rest].concat()),
-        1 => any::<[u8; 7]>().prop_map(|rest| [&[4][..], &rest].concat()),
+        1 => any::<[u8; 5]>().prop_map(|remaining| [&[5][..], &remaining].concat()),
+        1 => any::<[u8; 7]>().prop_map(|remaining| [&[4][..], &remaining].concat()),
         1 => Just(vec![251, 0, 1, 64, 0, 200, 0, 0]),
     ]
 }
@@ -298,7 +296,7 @@ fn messages() -> impl Strategy<Value = Vec<u8>> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(48))]
 
-    /// Whatever the guest draws between updates, the viewer has the guest's picture after each.
+    /// After each update, the viewer's image matches whatever the guest drew.
     #[test]
     fn no_change_is_missed(
         encodings in prop::sample::subsequence(vec![ZRLE, RAW, LAST_RECT], 0..=3),
@@ -309,9 +307,9 @@ proptest! {
         let mut viewer = guest.connect(&encodings);
         viewer.update(false);
         for drawings in rounds {
-            for (x, y, len, colours) in drawings {
+            for (x, y, len, colors) in drawings {
                 let len = len.min(200 * 150 - y * 200 - x);
-                let pixels = noise(len).into_iter().map(|colour| if colours == 0 { colour } else { colour % colours });
+                let pixels = noise(len).into_iter().map(|color| if colors == 0 { color } else { color % colors });
                 guest.draw(x, y, &pixels.collect::<Vec<u32>>());
             }
             let is_new = viewer.pixels != guest.picture();
@@ -324,7 +322,7 @@ proptest! {
         }
     }
 
-    /// It does not matter where the stream stops, and whatever comes, little is kept for it.
+    /// Parsing does not depend on how the stream is split, and buffering stays small for any input.
     #[test]
     fn messages_may_come_in_pieces(
         messages in prop::collection::vec(messages(), 0..40),
@@ -336,13 +334,13 @@ proptest! {
         let (mut whole, mut parts) = (guest.connect(&[ZRLE]), guest.connect(&[ZRLE]));
         let of_whole = whole.stream.viewer.receive(&stream);
         let keys = std::mem::take(&mut *guest.world.keys.lock().unwrap());
-        let mut rest = &stream[..];
+        let mut remaining = &stream[..];
         let mut of_parts = Ok(());
         for len in pieces.iter().cycle() {
-            let (piece, later) = rest.split_at(*len.min(&rest.len()));
+            let (piece, later) = remaining.split_at(*len.min(&remaining.len()));
             of_parts = parts.stream.viewer.receive(piece);
-            rest = later;
-            if rest.is_empty() || of_parts.is_err() {
+            remaining = later;
+            if remaining.is_empty() || of_parts.is_err() {
                 break;
             }
         }

@@ -1,4 +1,4 @@
-//! The other half of the encodings: pixels taken apart by the words of RFC 6143, for the viewer of the tests.
+//! A ZRLE decoder written from RFC 6143 for the test viewer, and round-trip tests of the encoder.
 
 use proptest::prelude::*;
 
@@ -7,7 +7,7 @@ use super::pixels::{PixelLayout, PixelWriter};
 use super::testing::{Layout, RGB};
 use super::zrle::Zrle;
 
-/// Pixels as they came.
+/// A cursor over encoded pixels.
 pub struct Bytes<'a> {
     pub bytes: &'a [u8],
     pub layout: Layout,
@@ -15,15 +15,15 @@ pub struct Bytes<'a> {
 
 impl Bytes<'_> {
     fn byte(&mut self) -> usize {
-        let (first, rest) = self.bytes.split_first().expect("too few bytes");
-        self.bytes = rest;
+        let (first, remaining) = self.bytes.split_first().expect("too few bytes");
+        self.bytes = remaining;
         usize::from(*first)
     }
 
-    /// `len` bytes of a pixel, of which `below` lower ones were left out.
+    /// Reads a pixel of `len` bytes, of which the `below` low bytes were omitted.
     fn value(&mut self, len: usize, below: usize) -> u32 {
-        let (pixel, rest) = self.bytes.split_at(len);
-        self.bytes = rest;
+        let (pixel, remaining) = self.bytes.split_at(len);
+        self.bytes = remaining;
         let add = |value, byte: &u8| value << 8 | u32::from(*byte);
         let value = if self.layout.1 { pixel.iter().fold(0, add) } else { pixel.iter().rev().fold(0, add) };
         value << (8 * below)
@@ -53,23 +53,23 @@ impl Bytes<'_> {
         }
     }
 
-    /// One tile.
+    /// Decodes one tile.
     pub fn zrle(&mut self, width: usize, height: usize) -> Vec<u32> {
         let count = width * height;
         let form = self.byte();
-        let colours = match form {
+        let colors = match form {
             0 | 128 => 0,
             1..=16 => form,
             130..=255 => form - 128,
             _ => panic!("form {form} is not used"),
         };
-        let palette: Vec<u32> = (0..colours).map(|_| self.compact()).collect();
+        let palette: Vec<u32> = (0..colors).map(|_| self.compact()).collect();
         let mut pixels = Vec::new();
         match form {
             0 => pixels.extend((0..count).map(|_| self.compact())),
             1 => pixels.resize(count, palette[0]),
             2..=16 => {
-                let bits = [1, 2, 4][usize::from(colours > 2) + usize::from(colours > 4)];
+                let bits = [1, 2, 4][usize::from(colors > 2) + usize::from(colors > 4)];
                 for _ in 0..height {
                     let line: Vec<usize> = (0..(width * bits).div_ceil(8)).map(|_| self.byte()).collect();
                     let number = |x: usize| line[x * bits / 8] >> (8 - bits - x * bits % 8) & ((1 << bits) - 1);
@@ -78,14 +78,14 @@ impl Bytes<'_> {
             }
             _ => {
                 while pixels.len() < count {
-                    let (colour, is_run) = if form == 128 {
+                    let (color, is_run) = if form == 128 {
                         (self.compact(), true)
                     } else {
                         let number = self.byte();
                         (palette[number & 0x7f], number & 0x80 != 0)
                     };
                     let len = if is_run { self.run() } else { 1 };
-                    pixels.extend(std::iter::repeat_n(colour, len));
+                    pixels.extend(std::iter::repeat_n(color, len));
                 }
             }
         }
@@ -94,22 +94,22 @@ impl Bytes<'_> {
     }
 }
 
-/// Tiles that make each form the shortest: how many colours, and how long a run is.
+/// Generates tiles with varying color counts and run lengths, so that each subencoding is sometimes the shortest.
 fn tiles() -> impl Strategy<Value = (usize, Vec<u32>)> {
     let run = prop_oneof![Just(1usize), 1usize..4, 1usize..2000];
     (1usize..=64, 1usize..=64, 1u32..300, prop::collection::vec((any::<u32>(), run), 1..500)).prop_map(
-        |(width, height, colours, runs)| {
-            let colour = |n: u32| (n % colours).wrapping_mul(0x01_23_45) & 0xff_ffff;
-            let pixels = runs.iter().cycle().flat_map(|(n, len)| std::iter::repeat_n(colour(*n), *len));
+        |(width, height, colors, runs)| {
+            let color = |n: u32| (n % colors).wrapping_mul(0x01_23_45) & 0xff_ffff;
+            let pixels = runs.iter().cycle().flat_map(|(n, len)| std::iter::repeat_n(color(*n), *len));
             (width, pixels.take(width * height).collect())
         },
     )
 }
 
 proptest! {
-    /// Several tiles through one stream: each comes out as it went in, and none is longer than its pixels.
+    /// Several tiles in one stream each round-trip, and none is longer than its raw pixels.
     #[test]
-    fn every_tile_comes_out_as_it_went_in(tiles in prop::collection::vec(tiles(), 1..4)) {
+    fn every_tile_round_trips(tiles in prop::collection::vec(tiles(), 1..4)) {
         let (mut zrle, writer) = (Zrle::new(Since::Now), PixelWriter::new(PixelLayout::default()));
         let mut zlib = flate2::Decompress::new(true);
         for (width, pixels) in tiles {
@@ -135,7 +135,7 @@ fn each_form_is_used_where_it_is_the_shortest() {
         flate2::Decompress::new(true).decompress_vec(&sent[4..], &mut bytes, flate2::FlushDecompress::Sync).unwrap();
         bytes[0]
     };
-    let tile = |colour: fn(u32) -> u32| (0..4096).map(colour).collect::<Vec<u32>>();
+    let tile = |color: fn(u32) -> u32| (0..4096).map(color).collect::<Vec<u32>>();
     assert_eq!(form(&tile(|_| 5)), 1, "solid");
     assert_eq!(form(&tile(|n| n % 2)), 2, "a packed palette");
     assert_eq!(form(&tile(|n| n * 77)), 0, "raw");

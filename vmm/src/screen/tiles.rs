@@ -1,7 +1,7 @@
-//! What a viewer has yet to see, in tiles of 64 by 64 pixels.
+//! Tracks which 64x64 pixel tiles a viewer still needs.
 //!
-//! The guest's writes are known by pages of 4 KiB, which is most of a line across the whole screen. So a tile in which something was written
-//! is looked at, and sent only when its pixels are not those that the viewer has: a sum of each tile tells.
+//! Dirty tracking works on 4 KiB pages, each covering most of a line across the display. A tile that overlaps a dirty
+//! page is therefore only a candidate, and is sent only if its checksum differs from what the viewer has.
 
 use xxhash_rust::xxh64::xxh64;
 use zerocopy::IntoBytes;
@@ -14,10 +14,10 @@ use crate::devices::vga::{FRAMEBUFFER_BYTES, Linear, Mode, Source};
 pub const SIDE: usize = 64;
 pub const PAGE_BYTES: usize = 4096;
 const PAGES: usize = FRAMEBUFFER_BYTES / PAGE_BYTES;
-/// Those that have text and pictures of old modes.
+/// The pages that hold the planes of text and legacy VGA modes.
 const PLANE_PAGES: usize = WORDS * size_of::<u32>() / PAGE_BYTES;
 
-/// A bit for each page of the framebuffer, the first page in the lowest bit of the first word: what KVM_GET_DIRTY_LOG fills in.
+/// One bit per framebuffer page, least significant first, as KVM_GET_DIRTY_LOG returns it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Pages(pub [u64; PAGES / 64]);
 
@@ -39,7 +39,7 @@ impl Pages {
     }
 }
 
-/// Where a tile is, in pixels. Those at the right and lower edge may be smaller.
+/// A tile's rectangle in pixels. Tiles at the right and bottom edges may be smaller.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Area {
     pub x: usize,
@@ -50,8 +50,8 @@ pub struct Area {
 
 #[derive(Debug, Clone, Copy)]
 struct Tile {
-    /// Of the pixels that the viewer has. 0: none.
-    sum: u64,
+    /// Checksum of the pixels that the viewer has, or 0 if it has none.
+    checksum: u64,
     is_stale: bool,
 }
 
@@ -63,16 +63,16 @@ pub struct Tiles {
     tiles: Vec<Tile>,
 }
 
-fn sum(pixels: &[u32]) -> u64 {
+fn checksum(pixels: &[u32]) -> u64 {
     xxh64(pixels.as_bytes(), 0) | 1
 }
 
 impl Tiles {
-    /// A screen of which the viewer has nothing yet.
+    /// Creates tiles that the viewer has not received yet.
     pub fn new(width: u16, height: u16) -> Self {
         let (width, height) = (usize::from(width), usize::from(height));
         let (columns, rows) = (width.div_ceil(SIDE), height.div_ceil(SIDE));
-        Self { width, height, columns, tiles: vec![Tile { sum: 0, is_stale: true }; columns * rows] }
+        Self { width, height, columns, tiles: vec![Tile { checksum: 0, is_stale: true }; columns * rows] }
     }
 
     pub fn area(&self, tile: u16) -> Area {
@@ -81,15 +81,15 @@ impl Tiles {
         Area { x, y, width: SIDE.min(self.width - x), height: SIDE.min(self.height - y) }
     }
 
-    /// All may have changed.
+    /// Marks all tiles as stale.
     pub fn touch_all(&mut self) {
         self.tiles.iter_mut().for_each(|tile| tile.is_stale = true);
     }
 
-    /// The guest has written to `pages` of the framebuffer.
+    /// Marks the tiles that overlap the dirty `pages` as stale.
     pub fn touch(&mut self, mode: &Mode, pages: &Pages) {
         let Source::Linear(Linear { stride, offset, format }) = mode.source else {
-            // Small, and hardly ever written to in this way.
+            // Legacy modes are small and rarely written through the framebuffer, so mark everything.
             if pages.iter().any(|page| page < PLANE_PAGES) {
                 self.touch_all();
             }
@@ -102,7 +102,7 @@ impl Tiles {
                 continue;
             };
             let first = (page * PAGE_BYTES).saturating_sub(first_byte);
-            // A page may begin in one line and end in another. Pixels may begin in one page and end in the next.
+            // A page may span several lines, and a pixel may span two pages.
             for line in first / stride..=last / stride {
                 let from = if line == first / stride { first % stride / pixel } else { 0 };
                 let to = if line == last / stride { last % stride / pixel } else { self.width };
@@ -130,28 +130,28 @@ impl Tiles {
         rows.flat_map(move |row| across.clone().map(move |column| (row * columns + column) as u16))
     }
 
-    /// The viewer has lost a part of its picture.
+    /// Marks a region as missing from the viewer.
     pub fn forget(&mut self, region: Region) {
         for tile in self.in_region(region) {
-            self.tiles[usize::from(tile)] = Tile { sum: 0, is_stale: true };
+            self.tiles[usize::from(tile)] = Tile { checksum: 0, is_stale: true };
         }
     }
 
-    /// Tiles of a region to look at.
+    /// The stale tiles in a region.
     pub fn stale(&self, region: Region) -> Vec<u16> {
         self.in_region(region).filter(|tile| self.tiles[usize::from(*tile)].is_stale).collect()
     }
 
-    /// Whether the viewer has other pixels than these. If not, the tile needs no further look.
+    /// Whether `pixels` differ from the viewer's. If not, the tile is no longer stale.
     pub fn is_new(&mut self, tile: u16, pixels: &[u32]) -> bool {
         let tile = &mut self.tiles[usize::from(tile)];
-        tile.is_stale = tile.sum != sum(pixels);
+        tile.is_stale = tile.checksum != checksum(pixels);
         tile.is_stale
     }
 
-    /// The viewer gets these pixels.
+    /// Records that these pixels were sent.
     pub fn sent(&mut self, tile: u16, pixels: &[u32]) {
-        self.tiles[usize::from(tile)] = Tile { sum: sum(pixels), is_stale: false };
+        self.tiles[usize::from(tile)] = Tile { checksum: checksum(pixels), is_stale: false };
     }
 
     #[cfg(test)]
@@ -206,7 +206,7 @@ mod tests {
     }
 
     proptest! {
-        /// A pixel that the guest writes is in a tile that is looked at, wherever the picture lies.
+        /// Every written pixel is in a stale tile, for any display offset and stride.
         #[test]
         fn no_pixel_is_missed(
             (width, height, more) in (1u16..3000, 1u16..700, 0u32..100),

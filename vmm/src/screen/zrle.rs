@@ -1,16 +1,16 @@
-//! ZRLE (RFC 6143, section 7.7.6): a tile in whichever of its forms is shortest, then through a zlib stream that lasts as long as the
-//! connection.
+//! The ZRLE encoder (RFC 6143, section 7.7.6). Each tile uses its shortest subencoding and then passes through a zlib
+//! stream that lasts for the whole connection.
 
 use flate2::{Compress, Compression, FlushCompress, Status};
 
 use super::Since;
 use super::pixels::PixelWriter;
 
-/// More colours than a palette of the encoding takes.
-const MAX_COLOURS: usize = 127;
-/// Places for colours, a power of two, so many that most are free.
-const PLACES: usize = 512;
-/// Room that the compressor is given each time.
+/// The maximum size of a ZRLE palette.
+const MAX_COLORS: usize = 127;
+/// Hash table size: a power of two, large enough that most slots are free.
+const HASH_SLOTS: usize = 512;
+/// Output space reserved for each compressor call.
 const SPARE_BYTES: usize = 4096;
 
 mod form {
@@ -19,43 +19,43 @@ mod form {
     pub const RUNS: u8 = 128;
 }
 
-/// The colours of a tile.
+/// The colors of a tile.
 struct Palette {
-    colours: Vec<u32>,
-    /// One more than the colour's number, by its hash. 0 is free.
-    places: [u8; PLACES],
+    colors: Vec<u32>,
+    /// Hash table of palette indices plus one; 0 is a free slot.
+    slots: [u8; HASH_SLOTS],
 }
 
 impl Palette {
     fn new() -> Self {
-        Self { colours: Vec::with_capacity(MAX_COLOURS + 1), places: [0; PLACES] }
+        Self { colors: Vec::with_capacity(MAX_COLORS + 1), slots: [0; HASH_SLOTS] }
     }
 
     fn clear(&mut self) {
-        self.colours.clear();
-        self.places.fill(0);
+        self.colors.clear();
+        self.slots.fill(0);
     }
 
-    /// Where the colour is, or would be.
-    fn place(&self, colour: u32) -> usize {
-        let mut at = (colour.wrapping_mul(0x9e37_79b1) >> 23) as usize;
-        while self.places[at] != 0 && self.colours[usize::from(self.places[at]) - 1] != colour {
-            at = (at + 1) % PLACES;
+    /// The hash slot that holds the color, or would hold it.
+    fn find_slot(&self, color: u32) -> usize {
+        let mut at = (color.wrapping_mul(0x9e37_79b1) >> 23) as usize;
+        while self.slots[at] != 0 && self.colors[usize::from(self.slots[at]) - 1] != color {
+            at = (at + 1) % HASH_SLOTS;
         }
         at
     }
 
-    /// One colour too many is kept, and tells that there are more.
-    fn add(&mut self, colour: u32) {
-        let at = self.place(colour);
-        if self.places[at] == 0 && self.colours.len() <= MAX_COLOURS {
-            self.colours.push(colour);
-            self.places[at] = self.colours.len() as u8;
+    /// Adds a color. One color beyond the maximum is kept to signal overflow.
+    fn add(&mut self, color: u32) {
+        let at = self.find_slot(color);
+        if self.slots[at] == 0 && self.colors.len() <= MAX_COLORS {
+            self.colors.push(color);
+            self.slots[at] = self.colors.len() as u8;
         }
     }
 
-    fn number(&self, colour: u32) -> u8 {
-        self.places[self.place(colour)].saturating_sub(1)
+    fn number(&self, color: u32) -> u8 {
+        self.slots[self.find_slot(color)].saturating_sub(1)
     }
 }
 
@@ -73,9 +73,9 @@ fn write_run(len: usize, out: &mut Vec<u8>) {
     out.push(((len - 1) % 255) as u8);
 }
 
-/// The bits of a pixel that is a number of a small palette.
-fn packed_bits(colours: usize) -> Option<usize> {
-    match colours {
+/// Bits per pixel for a packed palette of this size.
+fn packed_bits(colors: usize) -> Option<usize> {
+    match colors {
         2 => Some(1),
         3..=4 => Some(2),
         5..=16 => Some(4),
@@ -91,9 +91,10 @@ pub struct Zrle {
 }
 
 impl Zrle {
-    /// A stream from its beginning, or the rest of one that another vmm has begun: what follows its header refers to nothing before.
+    /// Starts a zlib stream, or continues another VMM's by omitting the header. The new data has no back references to
+    /// the old.
     pub fn new(since: Since) -> Self {
-        // The quickest level: the pixels are mostly runs already, and the guest's processors wait for ours.
+        // Use the fastest level: the pixels are mostly run-length encoded already, and the vCPUs compete for the CPU.
         let zlib = Compress::new(Compression::fast(), since == Since::Now);
         Self { zlib, palette: Palette::new(), tile: Vec::new() }
     }
@@ -104,14 +105,14 @@ impl Zrle {
         write_tile(pixels, width, writer, &mut self.palette, &mut self.tile);
         let start = out.len();
         out.extend([0; 4]);
-        let mut rest = &self.tile[..];
+        let mut remaining = &self.tile[..];
         loop {
             out.reserve(SPARE_BYTES);
             let before = self.zlib.total_in();
-            let status = self.zlib.compress_vec(rest, out, FlushCompress::Sync);
-            rest = &rest[(self.zlib.total_in() - before) as usize..];
-            // With room left over, everything is out.
-            if (rest.is_empty() && out.len() < out.capacity()) || !matches!(status, Ok(Status::Ok)) {
+            let status = self.zlib.compress_vec(remaining, out, FlushCompress::Sync);
+            remaining = &remaining[(self.zlib.total_in() - before) as usize..];
+            // Spare output capacity means that the flush is complete.
+            if (remaining.is_empty() && out.len() < out.capacity()) || !matches!(status, Ok(Status::Ok)) {
                 break;
             }
         }
@@ -119,10 +120,10 @@ impl Zrle {
         out[start..start + 4].copy_from_slice(&len.to_be_bytes());
     }
 
-    /// Bytes that it keeps beside the compressor's own.
+    /// Memory use, excluding the compressor's.
     #[cfg(test)]
     pub fn buffer_bytes(&self) -> usize {
-        self.tile.capacity() + size_of::<Palette>() + 4 * self.palette.colours.capacity()
+        self.tile.capacity() + size_of::<Palette>() + 4 * self.palette.colors.capacity()
     }
 }
 
@@ -130,34 +131,34 @@ fn write_tile(pixels: &[u32], width: usize, writer: &PixelWriter, palette: &mut 
     palette.clear();
     let pixel_bytes = writer.compact_bytes();
     let (mut as_runs, mut as_numbered_runs) = (0, 0);
-    for (colour, len) in runs(pixels) {
-        palette.add(colour);
+    for (color, len) in runs(pixels) {
+        palette.add(color);
         as_runs += pixel_bytes + run_bytes(len);
         as_numbered_runs += 1 + if len > 1 { run_bytes(len) } else { 0 };
     }
-    let colours = palette.colours.len();
-    if colours == 1 {
+    let colors = palette.colors.len();
+    if colors == 1 {
         out.push(form::SOLID);
         return writer.write_compact(&pixels[..1], out);
     }
-    let palette_bytes = colours * pixel_bytes;
+    let palette_bytes = colors * pixel_bytes;
     let as_raw = pixels.len() * pixel_bytes;
-    let as_packed = packed_bits(colours)
+    let as_packed = packed_bits(colors)
         .map_or(usize::MAX, |bits| palette_bytes + pixels.len() / width * (width * bits).div_ceil(8));
-    let as_numbered_runs = if colours > MAX_COLOURS { usize::MAX } else { palette_bytes + as_numbered_runs };
+    let as_numbered_runs = if colors > MAX_COLORS { usize::MAX } else { palette_bytes + as_numbered_runs };
     let shortest = as_raw.min(as_packed).min(as_runs).min(as_numbered_runs);
     if shortest == as_raw {
         out.push(form::RAW);
         writer.write_compact(pixels, out);
     } else if shortest == as_packed {
-        out.push(colours as u8);
-        writer.write_compact(&palette.colours, out);
+        out.push(colors as u8);
+        writer.write_compact(&palette.colors, out);
         write_packed(pixels, width, palette, out);
     } else if shortest == as_numbered_runs {
-        out.push(form::RUNS + colours as u8);
-        writer.write_compact(&palette.colours, out);
-        for (colour, len) in runs(pixels) {
-            let number = palette.number(colour);
+        out.push(form::RUNS + colors as u8);
+        writer.write_compact(&palette.colors, out);
+        for (color, len) in runs(pixels) {
+            let number = palette.number(color);
             if len == 1 {
                 out.push(number);
             } else {
@@ -167,20 +168,20 @@ fn write_tile(pixels: &[u32], width: usize, writer: &PixelWriter, palette: &mut 
         }
     } else {
         out.push(form::RUNS);
-        for (colour, len) in runs(pixels) {
-            writer.write_compact(&[colour], out);
+        for (color, len) in runs(pixels) {
+            writer.write_compact(&[color], out);
             write_run(len, out);
         }
     }
 }
 
-/// The first pixel has the highest bits, and each line begins with a byte of its own.
+/// Packs palette indices most significant bits first, with each line padded to a whole byte.
 fn write_packed(pixels: &[u32], width: usize, palette: &Palette, out: &mut Vec<u8>) {
-    let bits = packed_bits(palette.colours.len()).unwrap_or(8);
+    let bits = packed_bits(palette.colors.len()).unwrap_or(8);
     for line in pixels.chunks(width) {
-        for together in line.chunks(8 / bits) {
-            let byte = together.iter().fold(0, |byte, colour| byte << bits | u32::from(palette.number(*colour)));
-            out.push((byte << (8 - bits * together.len())) as u8);
+        for group in line.chunks(8 / bits) {
+            let byte = group.iter().fold(0, |byte, color| byte << bits | u32::from(palette.number(*color)));
+            out.push((byte << (8 - bits * group.len())) as u8);
         }
     }
 }

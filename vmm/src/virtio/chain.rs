@@ -1,7 +1,7 @@
-//! A descriptor chain, read once and checked whole: every length, every address, every direction.
+//! Descriptor chains, read once and fully validated: every length, address and direction.
 //!
-//! `virtio-queue` ends a broken chain as if it were complete. Here the difference matters (a cut request must not be
-//! executed), so a chain whose last descriptor promises another one is an error.
+//! `virtio-queue` ends a broken chain as if it were complete. A truncated request must not be executed, so here a chain
+//! whose last descriptor has the NEXT flag is an error.
 
 use virtio_queue::DescriptorChain;
 use vm_memory::bitmap::Bitmap;
@@ -9,7 +9,7 @@ use vm_memory::{Bytes, GuestAddress, GuestMemory as _, Permissions};
 
 use crate::memory::GuestMemory;
 
-/// What is wrong with a chain. The driver is at fault: the device asks for a reset.
+/// An invalid chain. This is a driver error, after which the device needs a reset.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 pub enum ChainError {
     #[error("descriptor chain {head} is empty or its head does not exist")]
@@ -18,7 +18,7 @@ pub enum ChainError {
     Broken { head: u16 },
     #[error("descriptor chain {head} has more than {limit} buffers")]
     TooLong { head: u16, limit: usize },
-    #[error("descriptor chain {head} has a readable buffer behind a writable one")]
+    #[error("descriptor chain {head} has a readable buffer after a writable one")]
     WrongOrder { head: u16 },
     #[error("descriptor chain {head} points to {address:#x}+{len:#x}, which is not guest memory")]
     OutOfMemory { head: u16, address: u64, len: u32 },
@@ -28,7 +28,7 @@ pub enum ChainError {
     Copy { head: u16 },
 }
 
-/// A piece of guest memory.
+/// A range of guest memory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Segment {
     pub address: GuestAddress,
@@ -42,7 +42,7 @@ pub struct Segments(Vec<Segment>);
 /// One request of the driver.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Chain {
-    /// Its name in the used ring.
+    /// The head index, which identifies the chain in the used ring.
     pub head: u16,
     /// From the driver.
     pub readable: Segments,
@@ -55,13 +55,13 @@ impl Chain {
     pub fn read(chain: DescriptorChain<&GuestMemory>, memory: &GuestMemory, limit: usize) -> Result<Self, ChainError> {
         let head = chain.head_index();
         let (mut readable, mut writable) = (Vec::new(), Vec::new());
-        let (mut seen, mut promises_more) = (0, false);
+        let (mut seen, mut has_next) = (0, false);
         for descriptor in chain {
             seen += 1;
             if seen > limit {
                 return Err(ChainError::TooLong { head, limit });
             }
-            promises_more = descriptor.has_next();
+            has_next = descriptor.has_next();
             let segment = Segment { address: descriptor.addr(), len: descriptor.len() };
             let access = if descriptor.is_write_only() { Permissions::Write } else { Permissions::Read };
             if !memory.check_range(segment.address, segment.len as usize, access) {
@@ -78,10 +78,10 @@ impl Chain {
         if seen == 0 {
             return Err(ChainError::Empty { head });
         }
-        if promises_more {
+        if has_next {
             return Err(ChainError::Broken { head });
         }
-        // An empty buffer carries nothing, and no later step has to think of it.
+        // Drop empty buffers, so that later code need not handle them.
         readable.retain(|s| s.len > 0);
         writable.retain(|s| s.len > 0);
         Ok(Self { head, readable: Segments(readable), writable: Segments(writable) })
@@ -97,23 +97,23 @@ impl Segments {
         self.0.is_empty()
     }
 
-    /// Buffers.
+    /// Number of buffers.
     pub fn count(&self) -> usize {
         self.0.len()
     }
 
-    /// Bytes.
+    /// Total length in bytes.
     pub fn len(&self) -> u64 {
         self.0.iter().map(|s| u64::from(s.len)).sum()
     }
 
-    /// Takes the first `len` bytes off. `None`, and nothing is taken, when there are fewer.
+    /// Splits off the first `len` bytes. Returns `None` and changes nothing if there are fewer.
     pub fn take_front(&mut self, len: u64) -> Option<Segments> {
         let rest = self.split_off(len)?;
         Some(std::mem::replace(self, rest))
     }
 
-    /// Takes the last `len` bytes off.
+    /// Splits off the last `len` bytes.
     pub fn take_back(&mut self, len: u64) -> Option<Segments> {
         self.split_off(self.len().checked_sub(len)?)
     }
@@ -137,7 +137,7 @@ impl Segments {
         (left == 0).then(Segments::default)
     }
 
-    /// Fills `buffer` from the front. Returns false when guest memory does not give it.
+    /// Fills `buffer` from the start of the segments. Returns false if they are too short or unreadable.
     #[must_use]
     pub fn read(&self, memory: &GuestMemory, buffer: &mut [u8]) -> bool {
         let mut rest = buffer;
@@ -171,8 +171,8 @@ impl Segments {
         rest.is_empty()
     }
 
-    /// Appends the host addresses of all but the first `skip` bytes, for the kernel to read (`Permissions::Read`) or to write.
-    /// They are valid while `memory` is mapped. Returns false when guest memory does not give them.
+    /// Appends iovecs for all but the first `skip` bytes, for the kernel to read (`Permissions::Read`) or write. They
+    /// are valid while `memory` is mapped. Returns false if a segment is not accessible.
     #[must_use]
     pub fn host_buffers(
         &self,
@@ -196,7 +196,7 @@ impl Segments {
                     continue;
                 }
                 list.push(libc::iovec {
-                    // SAFETY: inside of the slice.
+                    // SAFETY: `skipped` is less than the slice's length, so the pointer stays inside the slice.
                     iov_base: unsafe { slice.ptr_guard_mut().as_ptr().add(skipped) }.cast(),
                     iov_len: slice.len() - skipped,
                 });
@@ -205,8 +205,8 @@ impl Segments {
         true
     }
 
-    /// Notes that the kernel wrote to the first `len` bytes, for migration: it does not do so itself. Returns false when
-    /// guest memory does not give them.
+    /// Marks the first `len` bytes dirty for migration, because writes by the host kernel are not tracked. Returns
+    /// false if they are not accessible.
     #[must_use]
     pub fn mark_written(&self, memory: &GuestMemory, len: u64) -> bool {
         let mut left = len;

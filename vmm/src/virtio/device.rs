@@ -1,4 +1,4 @@
-//! The border between the transport and a device.
+//! The interface between the virtio transport and a device.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use vmm_sys_util::eventfd::EventFd;
 
 use crate::memory::GuestMemory;
 
-/// What a device is to the driver.
+/// A device's identity as the driver sees it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DeviceKind {
     /// Virtio device id (virtio 1.2, chapter 5): 2 block, 3 console.
@@ -20,16 +20,16 @@ pub struct DeviceKind {
     pub name: &'static str,
 }
 
-/// Why a device did not do what the transport asked.
+/// Why a device failed a transport operation.
 #[derive(Debug, thiserror::Error)]
 pub enum DeviceError {
-    #[error("the thread of the {device} device has ended")]
+    #[error("the {device} device's thread has exited")]
     ThreadGone { device: &'static str },
-    #[error("the thread of the {device} device does not answer")]
+    #[error("the {device} device's thread does not respond")]
     NoAnswer { device: &'static str },
-    #[error("the {device} device has requests under way; drain it before its state is saved")]
+    #[error("the {device} device has requests in flight; drain it before saving its state")]
     Busy { device: &'static str },
-    #[error("the saved state of the {device} device does not fit: {what}")]
+    #[error("the saved state of the {device} device is incompatible: {what}")]
     Unfit { device: &'static str, what: String },
     #[error("the saved state of the {device} device cannot be read or written")]
     Encoding {
@@ -45,17 +45,17 @@ pub enum DeviceError {
     },
 }
 
-/// A device's own state, for [`VirtioDevice::save`].
+/// Encodes a device's state for [`VirtioDevice::save`].
 pub fn encode_state(device: &'static str, state: &impl Serialize) -> Result<serde_json::Value, DeviceError> {
     serde_json::to_value(state).map_err(|source| DeviceError::Encoding { device, source })
 }
 
-/// The other way round, for [`VirtioDevice::restore`].
+/// Decodes a device's state for [`VirtioDevice::restore`].
 pub fn decode_state<T: DeserializeOwned>(device: &'static str, saved: serde_json::Value) -> Result<T, DeviceError> {
     serde_json::from_value(saved).map_err(|source| DeviceError::Encoding { device, source })
 }
 
-/// Where a queue's owner stopped: the part of a queue that only the device knows.
+/// The device's ring indexes: the part of a queue's state that the transport does not know.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct QueuePosition {
     pub next_avail: u16,
@@ -70,7 +70,7 @@ pub struct ActiveQueue {
     pub kick: EventFd,
 }
 
-/// Everything that a device needs to work, given to it at DRIVER_OK.
+/// The resources that a device receives at DRIVER_OK.
 pub struct Activation {
     pub memory: GuestMemory,
     /// Negotiated.
@@ -80,13 +80,13 @@ pub struct Activation {
     pub interrupt: Arc<dyn VirtioInterrupt>,
 }
 
-/// How a device reaches its driver. Called from any thread.
+/// Interrupts from a device to its driver. Called from any thread.
 pub trait VirtioInterrupt: Send + Sync {
     /// Buffers of a queue were used.
     fn queue_used(&self, index: u16);
     /// Device configuration changed.
     fn config_changed(&self);
-    /// The driver broke the protocol: only a reset helps.
+    /// The driver violated the protocol, and the device needs a reset.
     fn needs_reset(&self);
 }
 
@@ -100,7 +100,7 @@ pub trait VirtioDevice: Send + Sync {
     /// Size of each queue. Their number and sizes belong to the machine type and never change.
     fn queue_sizes(&self) -> &'static [u16];
 
-    /// Reads device configuration. What does not exist reads as zero.
+    /// Reads device configuration. Unimplemented fields read as zero.
     fn read_config(&self, _offset: u64, data: &mut [u8]) {
         data.fill(0);
     }
@@ -110,18 +110,18 @@ pub trait VirtioDevice: Send + Sync {
     /// The driver is ready: start to serve the queues.
     fn activate(&self, activation: Activation) -> Result<(), DeviceError>;
 
-    /// Stop serving. Ends when [`is_reset`](Self::is_reset) says so: requests that are in the kernel still write to
-    /// guest memory, and the driver must not reuse it before.
+    /// Stops serving the queues. The reset is complete when [`is_reset`](Self::is_reset) returns true. Until then,
+    /// requests in the kernel may write to guest memory, so the driver must not reuse it.
     fn begin_reset(&self);
 
     fn is_reset(&self) -> bool {
         true
     }
 
-    /// Where the queues are. Only for a device that is quiet.
+    /// The queue positions. The device must be quiesced.
     fn positions(&self) -> Result<Vec<QueuePosition>, DeviceError>;
 
-    /// The device's own versioned state, beside its queues.
+    /// The device's versioned state, excluding its queues.
     fn save(&self) -> Result<serde_json::Value, DeviceError>;
     fn restore(&self, saved: serde_json::Value) -> Result<(), DeviceError>;
 }

@@ -1,4 +1,5 @@
-//! The doorbells of a device: the kernel hears them without us wherever it knows where they are.
+//! A device's doorbells (queue notifications). Where they are registered as ioeventfds, KVM handles them without an
+//! exit to the VMM.
 
 use std::io;
 use std::sync::Arc;
@@ -13,17 +14,17 @@ pub(super) struct Doorbells {
     io_events: Arc<dyn IoEvents>,
 }
 
-/// Where a driver finds them: the bell of each queue, while it can reach them.
+/// The guest addresses of a device's doorbells, while they are mapped.
 #[derive(Default)]
 pub(super) struct Bells {
     place: Option<fn(u64, u16) -> Bell>,
     base: Option<u64>,
-    /// Those that the kernel has taken.
+    /// The doorbells that are registered with KVM.
     registered: Vec<(usize, Bell)>,
 }
 
 impl Bells {
-    /// `place` is the bell of a queue when the registers begin at an address.
+    /// `place` computes a queue's doorbell from the base address of the registers.
     pub fn at(place: fn(u64, u16) -> Bell) -> Self {
         Self { place: Some(place), ..Self::default() }
     }
@@ -35,7 +36,7 @@ impl Doorbells {
         Ok(Self { events, io_events })
     }
 
-    /// What the device waits for.
+    /// The eventfd that the device waits on for this queue.
     pub fn event(&self, queue: usize) -> io::Result<EventFd> {
         self.events[queue].try_clone()
     }
@@ -51,7 +52,7 @@ impl Doorbells {
         (0..self.events.len()).for_each(|queue| self.ring(queue));
     }
 
-    /// Follows the registers to another address, or out of the driver's reach.
+    /// Moves the doorbells to a new base address, or unregisters them.
     pub fn follow(&self, bells: &mut Bells, base: Option<u64>) {
         if bells.base == base {
             return;
@@ -59,16 +60,18 @@ impl Doorbells {
         bells.base = base;
         for (queue, bell) in std::mem::take(&mut bells.registered) {
             if let Err(error) = self.io_events.unregister(bell, &self.events[queue]) {
-                tracing::warn!(%error, ?bell, "cannot take back a doorbell");
+                tracing::warn!(%error, ?bell, "cannot unregister a doorbell ioeventfd");
             }
         }
         let (Some(base), Some(place)) = (base, bells.place) else { return };
         for (queue, event) in self.events.iter().enumerate() {
             let bell = place(base, queue as u16);
-            // Without it a store exits to us and rings the same descriptor: slower, still right.
+            // Without an ioeventfd, the write exits to the VMM, which signals the same eventfd: slower, but correct.
             match self.io_events.register(bell, event) {
                 Ok(()) => bells.registered.push((queue, bell)),
-                Err(error) => tracing::warn!(%error, ?bell, "a doorbell stays slow"),
+                Err(error) => {
+                    tracing::warn!(%error, ?bell, "cannot register a doorbell ioeventfd; falling back to slower VM exits")
+                }
             }
         }
     }

@@ -1,4 +1,4 @@
-//! The part of the transport that the device's threads reach: ISR, vectors, the line, and the news for the status register.
+//! Transport state that device threads access: the ISR, MSI-X vectors, the INTx line, and pending status updates.
 
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use std::sync::{Mutex, MutexGuard};
@@ -18,7 +18,7 @@ pub(super) struct Irq {
     pub(super) needs_reset: AtomicBool,
     pub(super) config_changes: AtomicU8,
     vectors: Mutex<Vectors>,
-    /// Held while the ISR says something, where the driver has turned no messages on.
+    /// Asserted while the ISR is non-zero and MSI-X is disabled.
     pin: Option<Pin>,
 }
 
@@ -26,8 +26,8 @@ pub(super) struct Vectors {
     pub(super) msix: Msix,
     pub(super) config: u16,
     pub(super) queues: Vec<u16>,
-    /// The driver does not want to be interrupted by the line.
-    pub(super) line_is_off: bool,
+    /// The driver has disabled INTx.
+    pub(super) intx_disabled: bool,
 }
 
 impl Irq {
@@ -40,7 +40,7 @@ impl Irq {
                 msix,
                 config: NO_VECTOR,
                 queues: vec![NO_VECTOR; queues],
-                line_is_off: false,
+                intx_disabled: false,
             }),
             pin,
         }
@@ -54,43 +54,43 @@ impl Irq {
         self.isr.load(Ordering::Acquire)
     }
 
-    /// What the driver reads, which ends the interrupt.
+    /// Reads and clears the ISR, which acknowledges the interrupt.
     pub fn take_isr(&self) -> u8 {
         let isr = self.isr.swap(0, Ordering::AcqRel);
-        self.hold_line(&self.vectors());
+        self.update_line(&self.vectors());
         isr
     }
 
     pub fn set_isr(&self, isr: u8) {
         self.isr.store(isr, Ordering::Release);
-        self.hold_line(&self.vectors());
+        self.update_line(&self.vectors());
     }
 
-    /// Nothing was told yet.
+    /// Clears the ISR and the needs-reset flag.
     pub fn reset(&self) {
         self.needs_reset.store(false, Ordering::Release);
         self.set_isr(0);
     }
 
-    /// Changes what the driver has set, and the line with it.
+    /// Changes the driver's settings and updates the INTx line.
     pub fn set<T>(&self, change: impl FnOnce(&mut Vectors) -> T) -> T {
         let mut vectors = self.vectors();
         let result = change(&mut vectors);
-        self.hold_line(&vectors);
+        self.update_line(&vectors);
         result
     }
 
-    /// Of a guest from elsewhere.
+    /// Sets the INTx level again after a restore.
     pub fn say_line_again(&self) {
         if let Some(pin) = &self.pin {
             pin.say_again();
         }
     }
 
-    /// Under the lock of the vectors: whoever is last has seen all that there is.
-    fn hold_line(&self, vectors: &Vectors) {
+    /// Called with the vectors locked, so the last caller sees all updates.
+    fn update_line(&self, vectors: &Vectors) {
         if let Some(pin) = &self.pin {
-            pin.hold(self.isr() != 0 && !vectors.msix.enabled() && !vectors.line_is_off);
+            pin.hold(self.isr() != 0 && !vectors.msix.enabled() && !vectors.intx_disabled);
         }
     }
 }

@@ -1,18 +1,18 @@
-//! Virtio 1.x over PCI: how a guest's driver and our devices find each other.
+//! Virtio 1.x over PCI: the transport and virtqueues that all virtio devices share.
 //!
-//! Path of a request: the driver fills a ring in guest RAM and rings a doorbell, which is an ioeventfd that the device's own
-//! thread waits for; the thread takes a [`chain::Chain`] from its [`queue::DeviceQueue`], does the work, returns the chain,
-//! and interrupts through [`device::VirtioInterrupt`]. No vCPU exit is on that path.
+//! Path of a request: the driver fills a ring in guest RAM and rings a doorbell, which is an ioeventfd that the
+//! device's thread waits on. The thread pops a [`chain::Chain`] from its [`queue::DeviceQueue`], processes and
+//! completes it, and raises an interrupt through [`device::VirtioInterrupt`]. No vCPU exits to the VMM on this path.
 //!
-//! - [`registers`]: the common configuration as a pure state machine (features, status, queues), and as drivers from before virtio 1.0
-//!   know it.
-//! - [`pci`]: the transport: capabilities, BAR, interrupts and doorbells around those registers.
-//! - [`device`]: what a device implements, and what it is given when the driver is ready.
-//! - [`worker`]: the thread of a device that needs nothing special of one.
-//! - [`queue`], [`chain`]: rings and descriptor chains with every length checked (guest input is hostile).
+//! - [`registers`]: the common configuration as a pure state machine (features, status, queues), including the legacy
+//!   interface.
+//! - [`pci`]: the transport: capabilities, BAR, interrupts and doorbells.
+//! - [`device`]: the trait that devices implement, and what they receive on activation.
+//! - [`worker`]: a generic thread for simple devices.
+//! - [`queue`], [`chain`]: rings and descriptor chains. Every length is checked, because guest input is untrusted.
 //!
-//! A driver's error (a chain that loops, leaves memory or changes direction) sets DEVICE_NEEDS_RESET and stops the device
-//! until the driver resets it: a device state, never a panic. Start at [`device::VirtioDevice`].
+//! A driver error (a chain that loops, leaves memory or changes direction) never panics: it sets DEVICE_NEEDS_RESET and
+//! stops the device until the driver resets it. Start reading at [`device::VirtioDevice`].
 
 pub mod chain;
 pub mod device;

@@ -2,16 +2,16 @@
 //!
 //! ```text
 //! BAR 0, 32 KiB, 64-bit prefetchable
-//! 0x0000 common configuration    0x3000 doorbells, 4 bytes a queue (ioeventfd)
+//! 0x0000 common configuration    0x3000 doorbells, 4 bytes per queue (ioeventfd)
 //! 0x1000 ISR                     0x4000 MSI-X table: vector 0.. as the driver maps them
 //! 0x2000 device configuration    0x5000 MSI-X pending bits
 //! ```
 //!
-//! The layout, the order of capabilities and the number of vectors (one a queue and one for configuration) belong to the machine
-//! type.
+//! The layout, the order of capabilities and the number of vectors (one per queue and one for configuration) are fixed
+//! by the machine type.
 //!
-//! A transitional function also serves drivers from before virtio 1.0, and those without messages: it has an interrupt line, its structures
-//! are in BAR 4, and BAR 0 has the [registers of then](super::registers) as I/O ports.
+//! A transitional function also supports legacy (pre-1.0) drivers and drivers without MSI-X. It has an INTx line, its
+//! structures are in BAR 4, and BAR 0 has the [legacy registers](super::registers) as I/O ports.
 
 mod ports;
 
@@ -43,7 +43,7 @@ const SUBSYSTEM: (u16, u16) = (0x1af4, 0x1100);
 const VENDOR_CAPABILITY: u8 = 0x09;
 
 const BAR: u8 = 0;
-/// Of a function that has I/O ports.
+/// BAR numbers of a transitional function.
 const PORTS_BAR: u8 = 0;
 const BAR_BESIDE_PORTS: u8 = 4;
 const BAR_BYTES: u64 = 0x8000;
@@ -73,7 +73,7 @@ mod window {
     pub const DATA: u16 = 16;
 }
 
-/// Why a virtio function cannot be made.
+/// Why a virtio function cannot be created.
 #[derive(Debug, thiserror::Error)]
 pub enum TransportError {
     #[error("cannot lay out the configuration space of the {device} device")]
@@ -82,7 +82,7 @@ pub enum TransportError {
         #[source]
         source: ConfigError,
     },
-    #[error("no interrupt vectors for the {device} device")]
+    #[error("cannot allocate interrupt vectors for the {device} device")]
     Vectors {
         device: &'static str,
         #[source]
@@ -94,16 +94,16 @@ pub enum TransportError {
         #[source]
         source: io::Error,
     },
-    #[error("the {device} device has {count} queues; the transport has room for {limit}")]
+    #[error("the {device} device has {count} queues; the transport supports at most {limit}")]
     TooManyQueues { device: &'static str, count: usize, limit: usize },
 }
 
-/// Where a function is.
+/// How a function is attached to the PCI hierarchy.
 #[derive(Default)]
 pub struct Place {
     /// On bus 0, part of the root complex, and not in the slot of a root port.
     pub is_integrated: bool,
-    /// Of a transitional function.
+    /// The INTx pin of a transitional function.
     pub pin: Option<Pin>,
 }
 
@@ -112,7 +112,7 @@ pub struct VirtioPci {
     device: Arc<dyn VirtioDevice>,
     memory: GuestMemory,
     doorbells: Doorbells,
-    /// That of the structures.
+    /// The BAR that holds the virtio structures.
     bar: u8,
     irq: Arc<Irq>,
     inner: Mutex<Inner>,
@@ -125,16 +125,16 @@ struct Inner {
     express_at: u16,
     window_at: u16,
     bells: Bells,
-    /// Where the ports are, and their one bell. It is the kernel's while the device works.
+    /// Base of the legacy I/O ports, and their doorbell, which is an ioeventfd while the device is active.
     ports: Option<u64>,
     port_bells: Bells,
     /// The device was given queues since its last reset.
     active: bool,
-    /// Status as it was before a reset that is not finished.
+    /// The status from before a reset that is still in progress.
     resetting: Option<u8>,
 }
 
-/// [`VirtioPci`] as it is saved.
+/// Saved state of [`VirtioPci`].
 #[derive(Debug, Serialize, Deserialize)]
 pub struct SavedVirtioPci {
     pub version: Version<1>,
@@ -250,9 +250,9 @@ impl VirtioPci {
         match offset - at {
             COMMON => {
                 self.poll_reset(inner);
-                self.fold_events(inner);
+                self.apply_device_events(inner);
                 inner.registers.read(at, data);
-                // Byte 20 is the status: not zero before the device has let go of guest memory.
+                // Byte 20 is the status. It must not read as zero until the device has stopped accessing guest memory.
                 if let (Some(old), Some(i)) = (inner.resetting, 20u64.checked_sub(at))
                     && let Some(byte) = data.get_mut(i as usize)
                 {
@@ -290,18 +290,18 @@ impl VirtioPci {
         if inner.resetting.is_some() {
             return;
         }
-        self.fold_events(inner);
+        self.apply_device_events(inner);
         let effect = inner.registers.write(at, data);
-        self.carry_out(inner, effect);
+        self.apply_effect(inner, effect);
     }
 
-    fn carry_out(&self, inner: &mut Inner, effect: Effect) {
+    fn apply_effect(&self, inner: &mut Inner, effect: Effect) {
         match effect {
             Effect::Nothing => {}
             Effect::Vectors => self.apply_vectors(inner),
             Effect::Activate => {
                 if let Err(error) = self.activate(inner, None) {
-                    tracing::warn!(device = self.device.kind().name, %error, "the driver's queues are not usable");
+                    tracing::warn!(device = self.device.kind().name, %error, "cannot activate the device: the driver's queues are invalid");
                     inner.registers.set_needs_reset();
                     self.irq.needs_reset();
                 }
@@ -347,7 +347,7 @@ impl VirtioPci {
             interrupt: self.interrupt(),
         })?;
         inner.active = true;
-        // Whatever was put into the rings before now had no listener.
+        // Process anything that the driver queued before activation.
         self.doorbells.ring_all();
         self.doorbells.follow(&mut inner.port_bells, inner.ports);
         Ok(())
@@ -358,7 +358,7 @@ impl VirtioPci {
         inner.registers.reset();
         self.apply_vectors(inner);
         self.irq.reset();
-        // The first ring of an older driver begins a device, and the kernel would keep it to itself.
+        // A legacy driver's first notification activates the device, so it must exit to the VMM.
         self.doorbells.follow(&mut inner.port_bells, None);
         if std::mem::take(&mut inner.active) {
             self.device.begin_reset();
@@ -370,13 +370,13 @@ impl VirtioPci {
     fn poll_reset(&self, inner: &mut Inner) {
         if inner.resetting.is_some() && self.device.is_reset() {
             inner.resetting = None;
-            // What the old queues raised at their end says nothing about the new ones.
+            // Discard interrupts that the old queues raised while stopping.
             self.irq.reset();
         }
     }
 
-    /// Takes over what the device's threads reported since the last look.
-    fn fold_events(&self, inner: &mut Inner) {
+    /// Applies the events that device threads have reported since the last call.
+    fn apply_device_events(&self, inner: &mut Inner) {
         if inner.active && self.irq.needs_reset.load(Ordering::Acquire) {
             inner.registers.set_needs_reset();
         }
@@ -393,10 +393,10 @@ impl VirtioPci {
         vectors.queues.extend(queues);
     }
 
-    /// The driver may turn the line off.
-    fn follow_command(&self, inner: &Inner) {
+    /// Applies the INTx disable bit of the command register.
+    fn apply_intx_disable(&self, inner: &Inner) {
         let line_is_off = inner.space.u16(register::COMMAND) & command::INTX_DISABLE != 0;
-        self.irq.set(|vectors| vectors.line_is_off = line_is_off);
+        self.irq.set(|vectors| vectors.intx_disabled = line_is_off);
     }
 
     /// The BAR access that the guest has programmed into the PCI access capability (virtio 1.2, 4.1.4.9).
@@ -417,12 +417,12 @@ impl VirtioPci {
         inner.space.reset();
         self.irq.set(|vectors| {
             vectors.msix.reset();
-            vectors.line_is_off = false;
+            vectors.intx_disabled = false;
         });
     }
 }
 
-/// Why a driver's queues were refused.
+/// Why a driver's queues were rejected.
 #[derive(Debug, thiserror::Error)]
 enum ActivateError {
     #[error("queue {index} is not usable: {source}")]
@@ -483,17 +483,17 @@ impl PciFunction for VirtioPci {
             self.irq.set(|vectors| vectors.msix.set_control(value));
         }
         if overlaps(register, data.len(), register::COMMAND, 2) {
-            self.follow_command(&inner);
+            self.apply_intx_disable(&inner);
         }
         // Initiate Function Level Reset is a command: it never reads back as one.
         let device_control = inner.express_at + express::offset::DEVICE_CONTROL;
         if overlaps(register, data.len(), device_control, 2) {
-            let asked = (0..2).fold(0u16, |value, i| {
+            let written_value = (0..2).fold(0u16, |value, i| {
                 let from = usize::from(device_control + i).checked_sub(usize::from(register));
                 let byte = from.and_then(|at| data.get(at)).copied().unwrap_or(0);
                 value | u16::from(byte) << (8 * i)
             });
-            if asked & express::INITIATE_FUNCTION_RESET != 0 {
+            if written_value & express::INITIATE_FUNCTION_RESET != 0 {
                 self.function_reset(&mut inner);
             }
         }
@@ -523,7 +523,7 @@ impl PciFunction for VirtioPci {
         let was_resetting = inner.resetting.is_some();
         self.write_ports(&mut inner, offset, data);
         if !was_resetting {
-            self.end_reset(inner);
+            self.wait_for_reset(inner);
         }
     }
 
@@ -533,8 +533,8 @@ impl PciFunction for VirtioPci {
             return self.doorbells.follow(&mut inner.bells, base);
         }
         inner.ports = base;
-        let heard = base.filter(|_| inner.active);
-        self.doorbells.follow(&mut inner.port_bells, heard);
+        let active_base = base.filter(|_| inner.active);
+        self.doorbells.follow(&mut inner.port_bells, active_base);
     }
 
     fn reset(&self) {
@@ -547,8 +547,8 @@ impl PciFunction for VirtioPci {
         let positions =
             if inner.active { self.device.positions().map_err(serde_json::Error::custom)? } else { Vec::new() };
         let device = self.device.save().map_err(serde_json::Error::custom)?;
-        // Last: the device's thread may report something while it is asked.
-        self.fold_events(&mut inner);
+        // Do this last, because the device's thread may report events during the calls above.
+        self.apply_device_events(&mut inner);
         serde_json::to_value(SavedVirtioPci {
             version: Version,
             config: inner.space.save(),
@@ -564,21 +564,21 @@ impl PciFunction for VirtioPci {
         let saved: SavedVirtioPci = serde_json::from_value(saved)?;
         let mut inner = locked(&self.inner);
         if !inner.registers.same_device(&saved.registers) {
-            return Err(PciError::Device("it has other features or queues than this machine type".into()));
+            return Err(PciError::Device("its features or queues differ from this machine type".into()));
         }
         inner.space.restore(&saved.config)?;
         inner.registers = saved.registers;
         self.apply_vectors(&inner);
         self.device.restore(saved.device).map_err(|error| PciError::Device(chain(&error)))?;
         self.irq.set(|vectors| vectors.msix.restore(&saved.msix))?;
-        self.follow_command(&inner);
+        self.apply_intx_disable(&inner);
         self.irq.set_isr(saved.isr);
         self.irq.say_line_again();
         if inner.registers.is_driver_ok() && inner.registers.status() & status::NEEDS_RESET == 0 {
             self.activate(&mut inner, Some(&saved.positions)).map_err(|error| PciError::Device(chain(&error)))?;
             let queues = inner.registers.queues().len();
             drop(inner);
-            // An interrupt that was on its way when the state was saved is lost: raise each once.
+            // An interrupt that was in flight during the save is lost, so raise each one once.
             for index in 0..queues {
                 self.irq.queue_used(index as u16);
             }

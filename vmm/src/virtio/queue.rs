@@ -1,4 +1,4 @@
-//! A queue in the hands of its device.
+//! The device side of a virtqueue.
 
 use std::num::Wrapping;
 use std::sync::Arc;
@@ -13,12 +13,12 @@ use super::device::{Activation, QueuePosition, VirtioInterrupt};
 use crate::event_notifier::EventNotifier;
 use crate::memory::GuestMemory;
 
-/// The driver broke the ring's protocol. The device asks for a reset and stops serving.
+/// The driver violated the ring protocol. The device stops and needs a reset.
 #[derive(Debug, thiserror::Error)]
 pub enum QueueError {
     #[error("queue {index}: the ring is not usable: {source}")]
     Ring { index: u16, source: virtio_queue::Error },
-    #[error("queue {index}: more requests are under way than the ring has places")]
+    #[error("queue {index}: more requests are in flight than the ring has entries")]
     Overrun { index: u16 },
     #[error("queue {index}")]
     Chain {
@@ -36,7 +36,7 @@ pub struct DeviceQueue {
     interrupt: Arc<dyn VirtioInterrupt>,
     max_buffers: usize,
     outstanding: u16,
-    /// The used index up to which the driver was told.
+    /// The used index at the last notification check.
     notified: Wrapping<u16>,
 }
 
@@ -46,8 +46,8 @@ const USED_RING: u64 = 4;
 const USED_ELEMENT_BYTES: u64 = 8;
 
 impl Activation {
-    /// Takes a queue for the device to serve, with its doorbell. `None` where the driver left it out. `max_buffers` as in
-    /// [`DeviceQueue::new`].
+    /// Takes a queue and its doorbell. Returns `None` if the driver did not enable it. See [`DeviceQueue::new`] for
+    /// `max_buffers`.
     pub fn take(&mut self, index: u16, max_buffers: usize) -> Option<(DeviceQueue, Arc<EventNotifier>)> {
         let active = self.queues.get_mut(usize::from(index))?.take()?;
         let (memory, interrupt) = (self.memory.clone(), Arc::clone(&self.interrupt));
@@ -73,7 +73,7 @@ impl DeviceQueue {
         &self.memory
     }
 
-    /// Its number in the device.
+    /// The queue's index in the device.
     pub fn index(&self) -> u16 {
         self.index
     }
@@ -94,7 +94,7 @@ impl DeviceQueue {
         let Some(chain) = available.next() else {
             return Ok(None);
         };
-        // A head that is offered twice while under way ends here at the latest.
+        // This bounds a driver that keeps offering a head that is already in flight.
         if self.outstanding >= self.queue.size() {
             return Err(QueueError::Overrun { index });
         }
@@ -104,7 +104,7 @@ impl DeviceQueue {
         Ok(Some(chain))
     }
 
-    /// The next request. When the ring is empty, the driver is asked for a doorbell.
+    /// The next request. If the ring is empty, enables doorbell notifications.
     pub fn pop_or_wait(&mut self) -> Result<Option<Chain>, QueueError> {
         loop {
             let chain = self.pop()?;
@@ -114,14 +114,14 @@ impl DeviceQueue {
         }
     }
 
-    /// Gives a chain back, with the number of bytes that were written to it.
+    /// Completes a chain with the number of bytes written to it.
     pub fn complete(&mut self, head: u16, written: u32) -> Result<(), QueueError> {
         self.outstanding = self.outstanding.saturating_sub(1);
         self.queue.add_used(&self.memory, head, written).map_err(|source| self.ring_error(source))
     }
 
-    /// Gives several chains back at once: the driver sees all of them or none. A frame that fills several buffers needs
-    /// that (virtio 1.2, 5.1.6.4): a driver that finds the first looks for the others at once.
+    /// Completes several chains atomically. A frame that spans several buffers needs this (virtio 1.2, 5.1.6.4),
+    /// because a driver that sees the first buffer expects the others.
     pub fn complete_together(&mut self, used: &[(u16, u32)]) -> Result<(), QueueError> {
         let Some(((last, written), others)) = used.split_last() else {
             return Ok(());
@@ -136,13 +136,13 @@ impl DeviceQueue {
                 .write_obj(element.to_le(), address)
                 .map_err(|source| self.ring_error(virtio_queue::Error::GuestMemory(source)))?;
         }
-        // The index that the driver looks at moves with the last one, past all of them.
+        // Completing the last chain publishes the used index for all of them.
         self.queue.set_next_used(first.wrapping_add(others.len() as u16));
         self.outstanding = self.outstanding.saturating_sub(others.len() as u16);
         self.complete(*last, *written)
     }
 
-    /// Interrupts the driver, if it wants to know of what was completed.
+    /// Interrupts the driver, unless it has suppressed notifications.
     pub fn notify(&mut self) -> Result<(), QueueError> {
         if self.is_interrupt_wanted().map_err(|source| self.ring_error(source))? {
             self.interrupt.queue_used(self.index);
@@ -150,12 +150,12 @@ impl DeviceQueue {
         Ok(())
     }
 
-    /// Not `Queue::needs_notification`, which counts calls of `add_used` and so would miss chains that were given back
+    /// Replaces `Queue::needs_notification`, which counts calls of `add_used` and would miss chains that were completed
     /// together.
     fn is_interrupt_wanted(&mut self) -> Result<bool, virtio_queue::Error> {
         let used = Wrapping(self.queue.next_used());
         let before = std::mem::replace(&mut self.notified, used);
-        // What was completed is visible before we read what the driver waits for.
+        // Completions must be visible before the driver's suppression state is read.
         fence(Ordering::SeqCst);
         let avail = self.queue.avail_ring();
         let load = |address: u64| -> Result<u16, virtio_queue::Error> {
@@ -170,7 +170,7 @@ impl DeviceQueue {
         Ok(load(avail)? & VRING_AVAIL_F_NO_INTERRUPT as u16 == 0)
     }
 
-    /// Asks for doorbells again. True when something arrived meanwhile: pop again.
+    /// Re-enables doorbell notifications. Returns true if requests arrived meanwhile, so the caller must pop again.
     pub fn enable_doorbell(&mut self) -> Result<bool, QueueError> {
         self.queue.enable_notification(&self.memory).map_err(|source| self.ring_error(source))
     }
@@ -179,7 +179,7 @@ impl DeviceQueue {
         self.queue.disable_notification(&self.memory).map_err(|source| self.ring_error(source))
     }
 
-    /// Chains that were popped before the guest was saved are under way here.
+    /// Counts chains that were popped before the guest was saved as in flight.
     pub fn adopt(&mut self, chains: u16) {
         self.outstanding = self.outstanding.saturating_add(chains);
     }

@@ -1,7 +1,7 @@
 //! The common configuration structure (virtio 1.2, 4.1.4.3) as a pure state machine: features, status, queues.
 //!
-//! No memory, no interrupt, no device: a write returns what the transport has to do. A write that the driver may not
-//! make at this moment changes nothing.
+//! It has no access to memory, interrupts or the device: a write returns the [`Effect`] that the transport must apply.
+//! Writes that are not allowed in the current state are ignored.
 
 mod legacy;
 
@@ -27,7 +27,7 @@ pub const NO_VECTOR: u16 = 0xffff;
 /// Features of the transport, offered by every device. ACCESS_PLATFORM is off: there is no IOMMU.
 pub const TRANSPORT_FEATURES: u64 =
     1 << VIRTIO_F_VERSION_1 | 1 << VIRTIO_RING_F_EVENT_IDX | 1 << VIRTIO_RING_F_INDIRECT_DESC;
-/// Bytes of the structure that exist.
+/// Size of the implemented part of the structure.
 pub const COMMON_BYTES: u64 = 56;
 
 mod field {
@@ -57,7 +57,7 @@ pub enum Effect {
     Vectors,
     /// The driver is ready.
     Activate,
-    /// The driver gives up, or starts over.
+    /// The driver resets the device.
     Reset,
 }
 
@@ -95,7 +95,7 @@ pub struct Registers {
 }
 
 impl Registers {
-    /// `vector_count` is the size of the MSI-X table: higher numbers are refused.
+    /// `vector_count` is the size of the MSI-X table; higher vector numbers are rejected.
     pub fn new(device_features: u64, queue_sizes: &[u16], vector_count: u16) -> Self {
         Self {
             device_features: device_features | TRANSPORT_FEATURES,
@@ -111,7 +111,7 @@ impl Registers {
         }
     }
 
-    /// Features of both sides. Meaningful after FEATURES_OK.
+    /// The negotiated features. Valid after FEATURES_OK.
     pub fn features(&self) -> u64 {
         self.driver_features & self.device_features
     }
@@ -132,7 +132,7 @@ impl Registers {
         self.config_vector
     }
 
-    /// Device configuration changed: the driver that reads it in parts sees that.
+    /// Signals a configuration change, so that a driver can detect a torn read.
     pub fn bump_generation(&mut self) {
         self.generation = self.generation.wrapping_add(1);
     }
@@ -150,8 +150,8 @@ impl Registers {
         *self = Self::new(self.device_features, &sizes, self.vector_count);
     }
 
-    /// Whether this device can take the place of a saved one: it has the same queues and vectors, and every feature that the driver was
-    /// offered. What it has beyond them depends on the storage here.
+    /// Whether this device can replace a saved one: it has the same queues and vectors, and every feature that the
+    /// driver was offered. It may have additional features, depending on this host's storage.
     pub fn same_device(&self, saved: &Self) -> bool {
         let sizes = |r: &Self| r.queues.iter().map(|q| q.max_size).collect::<Vec<_>>();
         saved.device_features & !self.device_features == 0
@@ -241,7 +241,7 @@ impl Registers {
     }
 
     fn checked_vector(&self, vector: u16) -> u16 {
-        // The driver reads the register back and sees a vector that does not exist refused.
+        // The driver detects an invalid vector by reading back NO_VECTOR.
         if vector < self.vector_count { vector } else { NO_VECTOR }
     }
 
@@ -273,7 +273,7 @@ impl Registers {
         let modern = self.driver_features & 1 << VIRTIO_F_VERSION_1 != 0;
         let wants_features = new & !old & status::FEATURES_OK != 0;
         if wants_features && (unknown != 0 || !modern || new & status::DRIVER == 0) {
-            // Left clear, the bit tells the driver that its choice is refused.
+            // Leaving the bit clear rejects the driver's feature selection.
             new &= !status::FEATURES_OK;
         }
         let starts = new & !old & status::DRIVER_OK != 0;
@@ -374,7 +374,7 @@ mod tests {
     }
 
     #[test]
-    fn features_that_were_not_offered_are_refused() {
+    fn features_that_were_not_offered_are_rejected() {
         let mut r = registers();
         set_status(&mut r, status::ACKNOWLEDGE | status::DRIVER);
         set_features(&mut r, TRANSPORT_FEATURES | 1 << 33);
@@ -385,7 +385,7 @@ mod tests {
     }
 
     #[test]
-    fn a_legacy_driver_is_refused() {
+    fn legacy_driver_is_rejected() {
         let mut r = registers();
         set_status(&mut r, status::ACKNOWLEDGE | status::DRIVER);
         set_features(&mut r, FEATURE);

@@ -1,5 +1,5 @@
-//! A driver that a test holds in its hand: it probes a function through its BAR as Linux does, and builds rings of any
-//! shape in memory of its own, broken ones too.
+//! A fake virtio driver for tests. It probes a function through its BAR as Linux does, and builds valid or broken rings
+//! in its own guest memory.
 
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -24,7 +24,7 @@ const AVAIL: u64 = 0x4000;
 const USED: u64 = 0x8000;
 /// Where buffers are taken from.
 const BUFFERS: u64 = 0x20_0000;
-/// Long enough for the slowest machine; never reached when the device works.
+/// Long enough for the slowest machine; never reached if the device works.
 pub const PATIENCE: Duration = Duration::from_secs(20);
 
 pub fn guest_memory() -> GuestMemory {
@@ -77,7 +77,7 @@ pub fn attach(device: Arc<dyn VirtioDevice>) -> FakeDriver {
     FakeDriver::of(function, memory, msi.function(0).unwrap(), sizes)
 }
 
-/// Keeps what the transport hands over, for a test that serves queues itself, with a clock of its own.
+/// Captures the activation, for a test that serves the queues itself with its own clock.
 struct Captured {
     features: u64,
     queue_sizes: &'static [u16],
@@ -142,7 +142,7 @@ impl FakeDriver {
         self.function.bar_write(0, offset, &value.to_le_bytes()[..len]);
     }
 
-    /// A queue's register of an address: 32 descriptors, 40 avail ring, 48 used ring.
+    /// Reads a queue's address register: 32 descriptors, 40 avail ring, 48 used ring.
     pub fn read_queue_address(&self, queue: u16, register: u64) -> u64 {
         self.write(22, 2, u64::from(queue));
         self.read(register, 8)
@@ -219,7 +219,7 @@ impl FakeDriver {
         }
     }
 
-    /// Resets and waits until the device has let go of memory.
+    /// Resets the device and waits for the reset to complete.
     pub fn reset(&mut self) {
         self.write(20, 1, 0);
         self.wait("the reset", |d| d.status() == 0);
@@ -228,7 +228,7 @@ impl FakeDriver {
     pub fn wait(&self, what: &str, mut done: impl FnMut(&Self) -> bool) {
         let until = Instant::now() + PATIENCE;
         while !done(self) {
-            assert!(Instant::now() < until, "no end of waiting for {what}");
+            assert!(Instant::now() < until, "timed out waiting for {what}");
             std::thread::sleep(Duration::from_millis(1));
         }
     }
@@ -341,7 +341,7 @@ impl FakeDriver {
             if let Some(used) = self.try_used(queue) {
                 return used;
             }
-            assert!(Instant::now() < until, "the device does not answer");
+            assert!(Instant::now() < until, "the device does not respond");
             std::thread::sleep(Duration::from_millis(1));
         }
     }
@@ -352,7 +352,7 @@ fn ring(queue: usize) -> u64 {
 }
 
 pub mod hostile {
-    //! Chains of a driver that offers anything, for property tests.
+    //! Arbitrary descriptor chains for property tests.
 
     use std::ops::Range;
 
@@ -360,7 +360,7 @@ pub mod hostile {
 
     use super::{Descriptor, FakeDriver, MEMORY_BYTES, NEXT, WRITE};
 
-    /// A chain, mostly of whole and existing memory, now and then of anything.
+    /// A chain that usually points to valid memory and sometimes anywhere.
     #[derive(Debug, Clone)]
     pub struct Offer {
         queue: usize,

@@ -13,7 +13,7 @@ use crate::interrupt::Bell;
 use crate::pci::PciFunction;
 use crate::sync::locked;
 
-/// Copies what it reads into what it may write, when the test says so.
+/// Copies readable buffers to writable ones when the test calls `serve`.
 #[derive(Default)]
 struct Echo {
     queue: Mutex<Option<DeviceQueue>>,
@@ -62,7 +62,7 @@ impl VirtioDevice for Echo {
 }
 
 impl Echo {
-    /// Serves what is there.
+    /// Serves all available requests.
     fn serve(&self) -> Result<u32, QueueError> {
         let mut queue = locked(&self.queue);
         let Some(queue) = queue.as_mut() else {
@@ -108,7 +108,7 @@ fn an_echo_goes_through_the_rings_and_interrupts() {
     assert_eq!(driver.used(0), (head, 11));
     assert_eq!(driver.bytes(back, 11), b"hello world");
     assert_eq!(driver.interrupts(0), 1);
-    assert_eq!(driver.read(0x1000, 1), 1, "ISR says queue");
+    assert_eq!(driver.read(0x1000, 1), 1, "ISR has the queue bit");
     assert_eq!(driver.read(0x1000, 1), 0, "and is cleared by reading");
 }
 
@@ -146,7 +146,7 @@ fn a_chain_that_leaves_its_table_is_broken() {
 }
 
 #[test]
-fn a_buffer_outside_of_memory_is_refused() {
+fn buffer_outside_memory_is_rejected() {
     for (address, len) in [(testing::MEMORY_BYTES as u64 - 4, 8), (u64::MAX - 3, 8), (0x1000, u32::MAX)] {
         let error = hostile(|d| {
             d.descriptor(0, 0, Descriptor { address, len, flags: 0, next: 0 });
@@ -156,7 +156,7 @@ fn a_buffer_outside_of_memory_is_refused() {
 }
 
 #[test]
-fn a_readable_buffer_behind_a_writable_one_is_refused() {
+fn readable_buffer_after_writable_is_rejected() {
     let error = hostile(|d| {
         d.descriptor(0, 0, Descriptor { address: 0x1000, len: 8, flags: NEXT | WRITE, next: 1 });
         d.descriptor(0, 1, Descriptor { address: 0x1000, len: 8, flags: 0, next: 0 });
@@ -165,7 +165,7 @@ fn a_readable_buffer_behind_a_writable_one_is_refused() {
 }
 
 #[test]
-fn nested_and_oversized_indirect_tables_are_refused() {
+fn nested_and_oversized_indirect_tables_are_rejected() {
     let nested = hostile(|d| {
         let table = d.buffer(&[0; 16]);
         d.descriptor_at(table, Descriptor { address: table, len: 16, flags: INDIRECT, next: 0 });
@@ -180,7 +180,7 @@ fn nested_and_oversized_indirect_tables_are_refused() {
 }
 
 #[test]
-fn heads_that_do_not_exist_and_indexes_that_jump_are_refused() {
+fn invalid_heads_and_index_jumps_are_rejected() {
     let (device, mut driver) = echo();
     driver.start();
     driver.offer(0, 99);
@@ -210,7 +210,7 @@ fn one_head_offered_again_and_again_overruns() {
 }
 
 #[test]
-fn a_device_in_trouble_shows_it_in_its_status_until_the_reset() {
+fn needs_reset_stays_set_until_reset() {
     let (device, mut driver) = echo();
     driver.start();
     let interrupt = locked(&device.interrupt).clone().unwrap();
@@ -241,7 +241,7 @@ fn queues_outside_of_memory_put_the_device_into_needs_reset() {
 }
 
 #[test]
-fn a_reset_shows_zero_only_when_the_device_has_let_go_of_memory() {
+fn status_is_zero_only_after_the_device_releases_memory() {
     let (device, mut driver) = echo();
     driver.start();
     device.holds_memory.store(true, Ordering::SeqCst);
@@ -327,7 +327,7 @@ fn a_function_level_reset_clears_everything() {
 }
 
 #[test]
-fn a_saved_function_goes_on_where_it_stopped() {
+fn restored_function_resumes_at_saved_position() {
     let (device, mut driver) = echo();
     driver.start();
     let (out, back) = (driver.buffer(b"one"), driver.buffer(&[0; 3]));
@@ -365,7 +365,7 @@ fn four_chains() -> (Arc<Echo>, FakeDriver) {
 #[test]
 fn chains_that_come_back_together_interrupt_a_driver_that_waits_for_the_first() {
     let (device, mut driver) = four_chains();
-    // The driver wants to know of the very next one, which is not the last of the three.
+    // The driver's event index is at the first of the three chains, not the last.
     {
         let mut queue = locked(&device.queue);
         let queue = queue.as_mut().unwrap();
@@ -375,7 +375,7 @@ fn chains_that_come_back_together_interrupt_a_driver_that_waits_for_the_first() 
     }
     assert_eq!(driver.interrupts(0), 1);
     assert_eq!([(); 3].map(|()| driver.used(0)), [(0, 16), (1, 16), (2, 5)]);
-    // Nor does it hear of what it did not ask for.
+    // No interrupt follows for completions beyond the event index.
     let mut queue = locked(&device.queue);
     let queue = queue.as_mut().unwrap();
     queue.complete_together(&[(3, 1)]).unwrap();
@@ -394,13 +394,13 @@ fn a_driver_sees_all_chains_of_a_frame_or_none() {
         let ending = ending.clone();
         move || {
             use vm_memory::Bytes;
-            let mut looks = 0u64;
+            let mut polls = 0u64;
             while !ending.load(Ordering::SeqCst) {
                 let used: u16 = memory.load(used_index, Ordering::Acquire).unwrap();
                 assert_eq!(used % 4, 0, "a part of a frame is seen");
-                looks += 1;
+                polls += 1;
             }
-            looks
+            polls
         }
     });
     for _ in 0..100_000 {
@@ -411,7 +411,7 @@ fn a_driver_sees_all_chains_of_a_frame_or_none() {
 }
 
 #[test]
-fn a_driver_without_event_indexes_can_ask_for_silence() {
+fn driver_without_event_idx_can_suppress_interrupts() {
     use vm_memory::Bytes;
     let (device, mut driver) = echo();
     driver.start_with(!(1 << virtio_bindings::virtio_ring::VIRTIO_RING_F_EVENT_IDX));

@@ -1,7 +1,7 @@
-//! The thread of a small device: it waits for doorbells and for time, and makes one bounded pass after the other.
+//! The worker thread of a simple device. It waits for doorbells or a deadline, and serves the queues in bounded passes.
 //!
-//! Transport and thread share the device behind a lock that is held for one pass, so a reset is complete when it returns. Each pass is
-//! made inside of the guest's gate: a guest that stands still changes in nothing.
+//! The transport and the thread share the device through a lock that is held for one pass, so a reset is complete when
+//! it returns. Each pass runs inside the guest's run gate, so a paused guest's state never changes.
 
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -18,8 +18,8 @@ use crate::event_notifier::{EventNotifier, poll_timeout, readable};
 use crate::sandbox::Role;
 use crate::sync::locked;
 
-/// Pause after an error of `poll`, which only a broken descriptor table gives.
-const AFTER_ERROR: Duration = Duration::from_millis(100);
+/// Delay after a `poll` error, which only a broken descriptor table can cause.
+const POLL_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// What to wait for after a pass.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -33,7 +33,7 @@ pub enum Pass {
 }
 
 impl Pass {
-    /// Whichever of two parts of a device wants to go on first.
+    /// Combines the results of two parts of a device; the earlier wake-up wins.
     pub fn and(self, other: Self) -> Self {
         match (self, other) {
             (Self::More, _) | (_, Self::More) => Self::More,
@@ -47,21 +47,21 @@ impl Pass {
 /// Why a device stops until its driver resets it.
 #[derive(Debug, thiserror::Error)]
 pub enum WorkError {
-    #[error("the guest's driver broke the protocol")]
+    #[error("the guest's driver violated the protocol")]
     Driver(#[from] QueueError),
-    #[error("the host does not give what the device needs")]
+    #[error("a host resource that the device needs is unavailable")]
     Host(#[from] io::Error),
 }
 
-/// What a device does on its thread. No method waits.
+/// A device's work on its thread. No method may block.
 pub trait Work: Send + 'static {
-    /// What it waits for: the doorbells of its driver, among others. Nothing while it has no driver.
+    /// The events to wait for, including the driver's doorbells. Empty while the device is inactive.
     fn events(&self) -> Vec<Arc<EventNotifier>>;
 
     /// One bounded pass over the queues. `now` counts from the start of the thread.
     fn serve(&mut self, now: Duration) -> Result<Pass, WorkError>;
 
-    /// Takes the queues away, and returns the way to the driver that had given them.
+    /// Drops the queues and returns the interrupt handle of their driver.
     fn stop(&mut self) -> Option<Arc<dyn VirtioInterrupt>>;
 }
 
@@ -80,7 +80,7 @@ struct Shared<W> {
 }
 
 impl<W: Work> Worker<W> {
-    /// `name` is for the log, and with `virtio-` before it that of the thread.
+    /// `name` is used in logs and, prefixed with `virtio-`, as the thread name.
     pub fn start(name: &'static str, gate: Arc<RunGate>, work: W) -> io::Result<Self> {
         let worker = Self::without_thread(name, gate, work)?;
         let thread = Arc::clone(&worker.shared);
@@ -88,7 +88,7 @@ impl<W: Work> Worker<W> {
         Ok(worker)
     }
 
-    /// A device that nobody serves: whoever made it does, by [`pass_here`](Self::pass_here).
+    /// Creates a worker without a thread. The caller drives it with [`pass_here`](Self::pass_here).
     pub fn without_thread(name: &'static str, gate: Arc<RunGate>, work: W) -> io::Result<Self> {
         let wake = Arc::new(EventNotifier::new()?);
         gate.notify_when_open(&wake);
@@ -108,17 +108,17 @@ impl<W: Work> Worker<W> {
         self.shared.pass();
     }
 
-    /// Looks at the device between two passes.
+    /// Reads the device between two passes.
     pub fn look<R>(&self, look: impl FnOnce(&W) -> R) -> R {
         look(&locked(&self.shared.work))
     }
 
-    /// Changes the device between two passes, in a way that leaves nothing for its thread to do.
+    /// Changes the device between two passes without waking its thread.
     pub fn change<R>(&self, change: impl FnOnce(&mut W) -> R) -> R {
         change(&mut locked(&self.shared.work))
     }
 
-    /// Changes the device between two passes; its thread makes the next one.
+    /// Changes the device between two passes and wakes its thread.
     pub fn with<R>(&self, change: impl FnOnce(&mut W) -> R) -> R {
         let result = change(&mut locked(&self.shared.work));
         self.shared.wake.notify();
@@ -137,7 +137,7 @@ impl<W: Work> Drop for Worker<W> {
 
 impl<W: Work> Shared<W> {
     fn run(&self) {
-        // `None` while the guest stands still.
+        // `None` while the guest is paused.
         let mut pass = Some(Pass::Idle);
         while !self.ending.load(Ordering::Acquire) {
             self.wait(pass);
@@ -154,7 +154,7 @@ impl<W: Work> Shared<W> {
                 let driver = work.stop();
                 drop(work);
                 drop(inside);
-                tracing::warn!(device = self.name, error = chain(&error), "the device waits for its driver's reset");
+                tracing::warn!(device = self.name, error = chain(&error), "device stopped until its driver resets it");
                 if let Some(driver) = driver {
                     driver.needs_reset();
                 }
@@ -169,18 +169,19 @@ impl<W: Work> Shared<W> {
             Some(Pass::At(at)) => poll_timeout(at.saturating_sub(self.started.elapsed())),
             Some(Pass::Idle) | None => PollTimeout::NONE,
         };
-        // Shared, because the driver may take its queues away while this thread sleeps. Shut out, it leaves the doorbells alone.
+        // The events are shared, because the driver may reset its queues while this thread sleeps. While the gate is
+        // closed, doorbells are left pending.
         let events = if pass.is_some() { locked(&self.work).events() } else { Vec::new() };
         let mut fds = vec![readable(&self.wake)];
         fds.extend(events.iter().map(readable));
         match poll(&mut fds, timeout) {
             Ok(_) | Err(nix::errno::Errno::EINTR) => {}
             Err(error) => {
-                tracing::error!(device = self.name, %error, "the device's thread cannot wait");
-                std::thread::sleep(AFTER_ERROR);
+                tracing::error!(device = self.name, %error, "poll failed in the device's thread");
+                std::thread::sleep(POLL_RETRY_DELAY);
             }
         }
-        // Before anything is looked at: what comes later notifies again.
+        // Clear before the pass, so that later events wake the thread again.
         self.wake.clear();
         for event in &events {
             event.clear();
@@ -204,7 +205,7 @@ mod tests {
         ]
     }
 
-    /// When the device wants to go on: at once, at some time, or when it is called.
+    /// The time of the next pass.
     fn time_of(pass: Pass) -> Duration {
         match pass {
             Pass::More => Duration::ZERO,
@@ -215,18 +216,18 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_part_that_wants_to_go_on_first_decides(a in pass(), b in pass()) {
+        fn earliest_wakeup_wins(a in pass(), b in pass()) {
             prop_assert_eq!(time_of(a.and(b)), time_of(a).min(time_of(b)));
         }
     }
 
-    /// Tells of each pass, and asks for what the test says.
-    struct Told {
+    /// Reports each pass and returns the result that the test has set.
+    struct PassRecorder {
         passes: Sender<Duration>,
         next: Pass,
     }
 
-    impl Work for Told {
+    impl Work for PassRecorder {
         fn events(&self) -> Vec<Arc<EventNotifier>> {
             Vec::new()
         }
@@ -239,36 +240,36 @@ mod tests {
         }
     }
 
-    fn worker() -> (Worker<Told>, Arc<RunGate>, Receiver<Duration>) {
-        let (passes, told) = channel();
+    fn worker() -> (Worker<PassRecorder>, Arc<RunGate>, Receiver<Duration>) {
+        let (passes, observed) = channel();
         let gate = RunGate::new();
-        let worker = Worker::start("told", Arc::clone(&gate), Told { passes, next: Pass::Idle }).unwrap();
-        (worker, gate, told)
+        let worker = Worker::start("test", Arc::clone(&gate), PassRecorder { passes, next: Pass::Idle }).unwrap();
+        (worker, gate, observed)
     }
 
     #[test]
-    fn a_pass_comes_when_it_was_asked_for_and_not_before() {
-        let (worker, _, told) = worker();
+    fn pass_runs_at_its_deadline() {
+        let (worker, _, observed) = worker();
         let in_a_moment = worker.shared.started.elapsed() + Duration::from_millis(30);
         worker.with(|work| work.next = Pass::At(in_a_moment));
-        told.recv().unwrap();
-        assert!(told.recv().unwrap() >= in_a_moment);
+        observed.recv().unwrap();
+        assert!(observed.recv().unwrap() >= in_a_moment);
         worker.with(|work| work.next = Pass::More);
-        told.recv().unwrap();
-        told.recv().unwrap();
+        observed.recv().unwrap();
+        observed.recv().unwrap();
         drop(worker);
         // Ends with the thread.
-        while told.recv().is_ok() {}
+        while observed.recv().is_ok() {}
     }
 
     #[test]
-    fn a_pass_that_falls_into_a_pause_is_made_after_it() {
-        let (worker, gate, told) = worker();
+    fn pass_is_deferred_during_a_pause() {
+        let (worker, gate, observed) = worker();
         gate.shut(crate::cpu::gate::Stop::Requested);
         worker.with(|work| work.next = Pass::More);
-        assert!(told.recv_timeout(Duration::from_millis(50)).is_err());
+        assert!(observed.recv_timeout(Duration::from_millis(50)).is_err());
         gate.open(crate::cpu::gate::Stop::Requested);
-        told.recv().unwrap();
-        told.recv().unwrap();
+        observed.recv().unwrap();
+        observed.recv().unwrap();
     }
 }

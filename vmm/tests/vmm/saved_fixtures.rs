@@ -1,9 +1,10 @@
-//! Guests that were saved by this format before: what was written once is read for ever, or refused in words.
+//! Compatibility tests of the saved state format: every state that was ever written must load or be rejected with a
+//! message.
 //!
-//! `fixtures/saved` has one guest a version of the format or of a state, each a guest `m` of [`crate::support::guest`] with 16 MiB and every device
-//! that a guest can have, one of them plugged while it ran. A change that makes one of them unreadable needs a higher version and
-//! another file here. A new one is written by
-//! `QUORATE_WRITE_FIXTURE=NAME cargo nextest run -p vmm --run-ignored only write_a_fixture`.
+//! `fixtures/saved` has one guest per version of the format or of a state. Each is guest `m` of
+//! [`crate::support::guest`] with 16 MiB and every possible device, one of them hot-plugged. A change that makes a
+//! fixture unreadable needs a higher version and a new fixture. Write one with `QUORATE_WRITE_FIXTURE=NAME cargo
+//! nextest run -p vmm --run-ignored only write_a_fixture`.
 
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
@@ -36,7 +37,7 @@ fn directory() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/saved")
 }
 
-/// All of them; it is an error when there is none, or this test would rot.
+/// Loads all fixtures. Fails if there are none, so that the tests cannot pass vacuously.
 fn fixtures() -> Vec<(PathBuf, Vec<u8>)> {
     let mut paths: Vec<_> = std::fs::read_dir(directory()).unwrap().map(|entry| entry.unwrap().path()).collect();
     paths.sort();
@@ -44,7 +45,7 @@ fn fixtures() -> Vec<(PathBuf, Vec<u8>)> {
     paths.into_iter().map(|path| (path.clone(), std::fs::read(path).unwrap())).collect()
 }
 
-/// Header, pages with something in them, and states.
+/// Returns the header, the number of non-zero pages, and the states.
 fn read(saved: &[u8]) -> (Header, u64, Payloads) {
     let (header, mut reader) = GuestReader::start(saved).unwrap();
     reader.accept(&Layout::new(header.shape.memory_bytes, header.shape.max_memory_bytes));
@@ -80,7 +81,8 @@ fn every_state_of_every_fixture_can_be_read() {
         payloads.take::<SavedPvPanic>(PayloadKind::PanicPort, 0).unwrap();
         payloads.take::<SavedVmGeneration>(PayloadKind::Generation, 0).unwrap();
         let pci: Value = payloads.take(PayloadKind::Pci, 0).unwrap();
-        // The bridges, and the watchdog, entropy and balloon. Each slot that the header names has a device, and the console's.
+        // The bridges, watchdog, RNG and balloon must exist. Exactly the console slot and the slots in the header have
+        // a device.
         for address in ["00:00.0", "00:1b.0", "00:1c.0", "00:1d.0", "00:1f.0"] {
             assert!(!pci[address].is_null(), "{name}: {address}");
         }
@@ -93,7 +95,7 @@ fn every_state_of_every_fixture_can_be_read() {
     }
 }
 
-/// Devices as those of the saved guest. The taps are open while they are kept.
+/// Configures the same devices as the saved guest has. Returns the taps, which must be kept open.
 fn add_devices(vm: &mut TestVm, watchdog: bool, slots: &BTreeMap<u8, DeviceShape>) -> Vec<OwnedFd> {
     let (mut disks, mut nics, mut taps) = (Vec::new(), Vec::new(), Vec::new());
     for (slot, device) in slots {
@@ -109,7 +111,7 @@ fn add_devices(vm: &mut TestVm, watchdog: bool, slots: &BTreeMap<u8, DeviceShape
             }
             DeviceShape::Nic(nic) => {
                 let tap = tap();
-                vm.argue(&["--tap-fd", &format!("{id}={}", tap.as_raw_fd())]);
+                vm.add_args(&["--tap-fd", &format!("{id}={}", tap.as_raw_fd())]);
                 nics.push(json!({"id": id, "mac": nic.mac, "mtu": nic.mtu, "slot": slot}));
                 taps.push(tap);
             }
@@ -123,35 +125,35 @@ fn add_devices(vm: &mut TestVm, watchdog: bool, slots: &BTreeMap<u8, DeviceShape
 }
 
 #[test]
-fn every_fixture_runs_here_or_is_refused_in_words_with_tun_with_kvm() {
+fn every_fixture_runs_or_is_rejected_with_tun_with_kvm() {
     for (path, saved) in fixtures() {
         let (header, ..) = read(&saved);
         let mut vm = TestVm::new("m");
         vm.set("vm", json!(header.shape.vm))
             .set("memory_bytes", json!(header.shape.memory_bytes))
             .set("vcpus", json!(header.shape.vcpus))
-            .argue(&["--incoming"]);
+            .add_args(&["--incoming"]);
         let _taps = add_devices(&mut vm, header.shape.watchdog, &header.shape.slots);
         vm.start();
         let mut client = vm.client();
-        assert!(client.ask(Call::RestoreAttach).error.is_none());
+        assert!(client.request(Call::RestoreAttach).error.is_none());
         let _ = client.reader.get_mut().write_all(&saved);
-        let mut answers = FrameReader::answers(&mut client.reader);
-        let (mut last, mut words) = (FrameKind::End, String::new());
-        while let Ok((kind, body)) = answers.read() {
-            (last, words) = (kind, String::from_utf8(body.to_vec()).unwrap());
+        let mut responses = FrameReader::answers(&mut client.reader);
+        let (mut last, mut message) = (FrameKind::End, String::new());
+        while let Ok((kind, body)) = responses.read() {
+            (last, message) = (kind, String::from_utf8(body.to_vec()).unwrap());
         }
         if last == FrameKind::Loaded {
             let run = Call::Run { epoch: 42, deadline_ns: None, started_marker: vm.path("started-42") };
-            assert!(vm.client().ask(run).error.is_none());
+            assert!(vm.client().request(run).error.is_none());
             wait_for("the alphabet", || vm.console().contains("abcdefghijklmnopqrstuvwxyz").then_some(()));
             assert!(!vm.console().contains('!'), "{}: {}", path.display(), vm.console());
         } else {
-            // Another processor or another KVM: the guest never ran, and somebody is told why.
-            eprintln!("{} is refused: {words}", path.display());
+            // An incompatible CPU or KVM: the guest never ran, and the reason is reported.
+            eprintln!("{} was rejected: {message}", path.display());
             assert_eq!(last, FrameKind::Refused);
             assert_eq!(vm.wait_exit().code(), Some(i32::from(ExitReason::RestoreFailed.exit_code())));
-            assert_eq!((vm.report().unwrap().detail, vm.console()), (words, String::new()));
+            assert_eq!((vm.report().unwrap().detail, vm.console()), (message, String::new()));
         }
     }
 }
@@ -159,7 +161,7 @@ fn every_fixture_runs_here_or_is_refused_in_words_with_tun_with_kvm() {
 #[test]
 #[ignore = "writes a fixture, which is done once for each version"]
 fn write_a_fixture() {
-    let name = std::env::var("QUORATE_WRITE_FIXTURE").expect("its name");
+    let name = std::env::var("QUORATE_WRITE_FIXTURE").expect("QUORATE_WRITE_FIXTURE must name the fixture");
     let mut vm = TestVm::new("m");
     let disk = |bytes, serial: &str| {
         DeviceShape::Disk(DiskShape { bytes, serial: serial.into(), read_only: false, bus: DiskBus::Virtio })
@@ -173,9 +175,9 @@ fn write_a_fixture() {
     let path = vm.path("plugged");
     std::fs::File::create(&path).unwrap().set_len(1 << 16).unwrap();
     let plugged = DiskConfig { id: "plugged".into(), path, serial: "second".into(), ..DiskConfig::default() };
-    assert!(client.ask(Call::PlugDisk { config: Box::new(plugged) }).error.is_none());
+    assert!(client.request(Call::PlugDisk { config: Box::new(plugged) }).error.is_none());
     client.wait_notice(|notice| matches!(notice, Notice::Plugged { slot: 2, .. }));
-    assert!(client.ask(Call::SaveAttach { migration: None, live: None }).error.is_none());
+    assert!(client.request(Call::SaveAttach { migration: None, live: None }).error.is_none());
     let mut saved = Vec::new();
     client.reader.read_to_end(&mut saved).unwrap();
     read(&saved);

@@ -27,7 +27,7 @@ fn with(field: &str, value: Value) -> Result<VmmConfig, ConfigError> {
 }
 
 #[test]
-fn a_configuration_survives_being_written_and_read() {
+fn configuration_round_trips() {
     let config = VmmConfig::parse(example().to_string().as_bytes()).unwrap();
     let again = serde_json::to_vec(&config).unwrap();
     assert_eq!(VmmConfig::parse(&again).unwrap(), config);
@@ -36,23 +36,23 @@ fn a_configuration_survives_being_written_and_read() {
 }
 
 #[test]
-fn a_configuration_of_before_network_cards_has_none() {
+fn nics_field_is_optional() {
     let mut config = example();
     config.as_object_mut().unwrap().remove("nics");
     let config = VmmConfig::parse(config.to_string().as_bytes()).unwrap();
     assert!(config.nics.is_empty());
-    // And is written as before, for a vmm of before.
+    // The field is omitted, for compatibility with older VMMs.
     assert!(!serde_json::to_string(&config).unwrap().contains("nics"));
 }
 
 #[test]
-fn a_card_without_an_mtu_has_that_of_ethernet() {
+fn mtu_defaults_to_1500() {
     let config = with("nics", json!([{"id": "lan", "mac": "52:54:00:12:34:56"}])).unwrap();
     assert_eq!(config.nics[0].mtu, 1500);
 }
 
 #[test]
-fn disks_and_cards_share_the_slots() {
+fn disks_and_nics_share_the_slots() {
     let disks = |count: u8| (0..count).map(|i| json!({"id": format!("d{i}"), "path": "/x"})).collect::<Vec<_>>();
     let nics: Vec<_> = (0..8).map(|i| json!({"id": format!("n{i}"), "mac": format!("02:00:00:00:00:0{i}")})).collect();
     let mut config = example();
@@ -64,12 +64,15 @@ fn disks_and_cards_share_the_slots() {
 }
 
 #[test]
-fn panics_are_reported_and_watchdogs_reset_unless_said_otherwise() {
+fn panics_are_reported_and_watchdogs_reset_by_default() {
     let plain = VmmConfig::parse(example().to_string().as_bytes()).unwrap();
     assert_eq!((plain.on_panic, plain.watchdog), (OnPanic::Report, None));
     assert_eq!(plain.generation(), plain.vm);
     let text = serde_json::to_string(&plain).unwrap();
-    assert!(["panic", "watchdog", "generation"].iter().all(|field| !text.contains(field)), "as it was before: {text}");
+    assert!(
+        ["panic", "watchdog", "generation"].iter().all(|field| !text.contains(field)),
+        "defaults are omitted: {text}"
+    );
     let watched = with("watchdog", json!({})).unwrap();
     assert_eq!(watched.watchdog.unwrap().action, WatchdogAction::Reset);
     let watched = with("watchdog", json!({"action": "inject_nmi"})).unwrap();
@@ -81,11 +84,11 @@ fn panics_are_reported_and_watchdogs_reset_unless_said_otherwise() {
 }
 
 #[test]
-fn processors_are_the_hosts_and_pages_small_unless_said_otherwise() {
+fn defaults_are_host_cpu_and_no_huge_pages() {
     let plain = VmmConfig::parse(example().to_string().as_bytes()).unwrap();
     assert_eq!((plain.cpu(), plain.huge_pages), (CpuConfig::of(CpuModel::Host, 2), None));
     let text = serde_json::to_string(&plain).unwrap();
-    assert!(!text.contains("cpu\"") && !text.contains("huge"), "as it was before: {text}");
+    assert!(!text.contains("cpu\"") && !text.contains("huge"), "defaults are omitted: {text}");
     let given = with("cpu", json!({"model": "x86-64-v3", "sockets": 2, "cores": 1, "threads": 1})).unwrap();
     assert_eq!(given.cpu(), CpuConfig { model: CpuModel::X86_64V3, sockets: 2, cores: 1, threads: 1 });
     let of_the_host = with("cpu", json!({"sockets": 1, "cores": 1, "threads": 2})).unwrap();
@@ -101,22 +104,22 @@ fn processors_are_the_hosts_and_pages_small_unless_said_otherwise() {
 }
 
 #[test]
-fn processors_that_cannot_be_arranged_are_refused_in_words() {
-    let words = |vcpus: u16, cpu: Value| {
+fn invalid_cpu_topology_is_rejected() {
+    let error_for = |vcpus: u16, cpu: Value| {
         let mut config = example();
         (config["vcpus"], config["cpu"]) = (json!(vcpus), cpu);
         VmmConfig::parse(config.to_string().as_bytes()).unwrap_err().to_string()
     };
-    let three = words(4, json!({"sockets": 1, "cores": 3, "threads": 1}));
-    assert!(three.contains("1 sockets of 3 cores of 1 threads are 3 processors, and vcpus is 4"), "{three}");
-    assert!(words(4, json!({"sockets": 0, "cores": 4, "threads": 1})).contains("are 0 processors"));
-    assert!(words(1, json!({"sockets": 65535, "cores": 65535, "threads": 65535})).contains("281462092005375"));
-    let gaps = words(201, json!({"sockets": 67, "cores": 3, "threads": 1}));
+    let three = error_for(4, json!({"sockets": 1, "cores": 3, "threads": 1}));
+    assert!(three.contains("1 sockets x 3 cores x 1 threads are 3 processors, but vcpus is 4"), "{three}");
+    assert!(error_for(4, json!({"sockets": 0, "cores": 4, "threads": 1})).contains("are 0 processors"));
+    assert!(error_for(1, json!({"sockets": 65535, "cores": 65535, "threads": 65535})).contains("281462092005375"));
+    let gaps = error_for(201, json!({"sockets": 67, "cores": 3, "threads": 1}));
     assert!(gaps.contains("APIC id 266, above 254"), "{gaps}");
 }
 
 #[test]
-fn secure_boot_is_for_uefi_that_is_asked_for_it() {
+fn secure_boot_is_opt_in_and_requires_uefi() {
     let firmware = |machine: &str, memory_bytes: u64, secure_boot: Option<bool>| {
         let mut config = example();
         config.as_object_mut().unwrap().remove("kernel");
@@ -134,7 +137,7 @@ fn secure_boot_is_for_uefi_that_is_asked_for_it() {
     let before = firmware("q-uefi-1", 256 << 20, None).unwrap();
     assert!(!before.secure_boot());
     let text = serde_json::to_string(&before).unwrap();
-    assert!(!text.contains("secure_boot"), "as it was before: {text}");
+    assert!(!text.contains("secure_boot"), "defaults are omitted: {text}");
     assert!(firmware("q-uefi-1", 256 << 20, Some(true)).unwrap().secure_boot());
     for (machine, memory_bytes) in [("q-bios-1", 256 << 20), ("q-uefi-1", 32 << 20)] {
         assert!(matches!(firmware(machine, memory_bytes, Some(true)), Err(ConfigError::Invalid { .. })), "{machine}");
@@ -142,7 +145,7 @@ fn secure_boot_is_for_uefi_that_is_asked_for_it() {
 }
 
 #[test]
-fn an_unknown_field_is_refused() {
+fn unknown_field_is_rejected() {
     assert!(matches!(with("tpm", json!(true)), Err(ConfigError::Parse(_))));
 }
 
@@ -157,7 +160,7 @@ fn a_lease_belongs_to_the_lease_class_and_to_no_other() {
 }
 
 #[test]
-fn a_guest_that_comes_gets_its_first_deadline_later() {
+fn incoming_guest_has_no_initial_deadline() {
     let incoming = |config: &Value| VmmConfig::parse_incoming(config.to_string().as_bytes());
     let mut config = example();
     config["release"] = json!("lease");
@@ -174,7 +177,7 @@ fn nic(id: &str, mac: &str) -> Value {
 }
 
 #[test]
-fn bounds_are_kept() {
+fn limits_are_enforced() {
     for (field, value) in [
         ("epoch", json!(0)),
         ("vcpus", json!(0)),
@@ -206,12 +209,12 @@ fn bounds_are_kept() {
 }
 
 #[test]
-fn a_tablet_is_for_guests_with_firmware_and_no_word_where_there_is_none() {
-    let refused = with("tablet", json!(true)).unwrap_err().to_string();
-    assert_eq!(refused, "the configuration's tablet is wrong: it needs firmware");
-    assert!(with("virtio_transitional", json!(true)).unwrap_err().to_string().contains("it needs a BIOS"));
+fn tablet_requires_firmware_and_is_omitted_by_default() {
+    let error = with("tablet", json!(true)).unwrap_err().to_string();
+    assert_eq!(error, "invalid configuration field tablet: requires firmware");
+    assert!(with("virtio_transitional", json!(true)).unwrap_err().to_string().contains("requires a BIOS"));
     let without = VmmConfig::parse(example().to_string().as_bytes()).unwrap();
-    assert!(!without.tablet && !serde_json::to_string(&without).unwrap().contains("tablet"), "for a vmm of before");
+    assert!(!without.tablet && !serde_json::to_string(&without).unwrap().contains("tablet"), "omitted for older VMMs");
     let mut config = example();
     config.as_object_mut().unwrap().remove("kernel");
     config["machine"] = json!("q-bios-1");

@@ -1,7 +1,7 @@
-//! The header of a qcow2 image, read by ourselves and before anybody else: pure, every number checked.
+//! Parses and validates a qcow2 header before any library sees it. Does no I/O and checks every number.
 //!
-//! `imago` reads it again. What it does not check (encryption, sizes against the file, the length of feature names, which makes it
-//! panic) is refused here.
+//! `imago` parses the header again. This module rejects what `imago` does not check: encryption, sizes beyond the file,
+//! and a feature name table of invalid length, which makes it panic.
 
 use super::ImageError;
 use std::path::Path;
@@ -9,10 +9,10 @@ use std::path::Path;
 /// The first bytes of an image.
 pub const MAGIC: [u8; 4] = *b"QFI\xfb";
 const SECTOR_BYTES: u64 = 512;
-/// The largest cluster that QEMU and `imago` take.
+/// The largest cluster size that QEMU and `imago` accept.
 pub const MAX_CLUSTER_BITS: u32 = 21;
 const MIN_CLUSTER_BITS: u32 = 9;
-/// Bytes from the start of the file that hold any header: it ends within the first cluster.
+/// Size of the file prefix that contains any header, which must end within the first cluster.
 pub const HEADER_REGION_BYTES: usize = 1 << MAX_CLUSTER_BITS;
 const V2_BYTES: usize = 72;
 const V3_BYTES: usize = 104;
@@ -31,12 +31,12 @@ const EXTENSION_BACKING_FORMAT: u32 = 0xe279_2aca;
 const EXTENSION_FEATURE_NAMES: u32 = 0x6803_f857;
 const FEATURE_NAME_BYTES: u32 = 48;
 
-/// What the header says, as far as anybody acts on it.
+/// The header fields that Quorate uses.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Header {
     pub version: u32,
     pub cluster_bits: u32,
-    /// Bytes of the disk that the guest sees.
+    /// Virtual disk size in bytes.
     pub size: u64,
     pub l1_offset: u64,
     pub l1_entries: u64,
@@ -97,11 +97,11 @@ impl Reader<'_> {
     }
 
     fn u32(&self, at: u64) -> Result<u32, ImageError> {
-        self.fields.u32(at).ok_or_else(|| self.malformed("the header is cut off"))
+        self.fields.u32(at).ok_or_else(|| self.malformed("the header is truncated"))
     }
 
     fn u64(&self, at: u64) -> Result<u64, ImageError> {
-        self.fields.u64(at).ok_or_else(|| self.malformed("the header is cut off"))
+        self.fields.u64(at).ok_or_else(|| self.malformed("the header is truncated"))
     }
 
     fn header(&self) -> Result<Header, ImageError> {
@@ -111,7 +111,7 @@ impl Reader<'_> {
         }
         let cluster_bits = self.u32(20)?;
         if !(MIN_CLUSTER_BITS..=MAX_CLUSTER_BITS).contains(&cluster_bits) {
-            return Err(self.malformed(format!("clusters of 2^{cluster_bits} bytes")));
+            return Err(self.malformed(format!("invalid cluster size of 2^{cluster_bits} bytes")));
         }
         if self.u32(32)? != 0 {
             return Err(self.unsupported("encryption"));
@@ -144,7 +144,7 @@ impl Reader<'_> {
         }
         let incompatible = self.u64(72)?;
         if incompatible & DIRTY != 0 {
-            let what = "it was not closed, and its reference counts may be wrong".to_owned();
+            let what = "it was not closed cleanly, so its reference counts may be wrong".to_owned();
             return Err(ImageError::Damaged { path: self.path.to_owned(), what });
         }
         if incompatible & CORRUPT != 0 {
@@ -159,38 +159,38 @@ impl Reader<'_> {
         }
         let refcount_order = self.u32(96)?;
         if refcount_order > MAX_REFCOUNT_ORDER {
-            return Err(self.malformed(format!("reference counts of 2^{refcount_order} bits")));
+            return Err(self.malformed(format!("invalid refcount width of 2^{refcount_order} bits")));
         }
         let header_bytes = self.u32(100)?;
         let fits = header_bytes >= V3_BYTES as u32 && u64::from(header_bytes) <= 1 << cluster_bits;
         if !fits || !header_bytes.is_multiple_of(8) {
-            return Err(self.malformed(format!("a header of {header_bytes} bytes")));
+            return Err(self.malformed(format!("invalid header length of {header_bytes} bytes")));
         }
         Ok((refcount_order, header_bytes))
     }
 
-    /// Walks the extensions, and returns what they say of the backing file.
+    /// Parses the header extensions and returns the backing format.
     fn extensions(&self, version: u32, cluster_bits: u32, start: u32) -> Result<Option<String>, ImageError> {
         let cluster = 1u64 << cluster_bits;
         let mut backing_format = None;
         let mut at = u64::from(start);
-        // Each step moves on by 8 bytes or more, so the cluster bounds the loop.
+        // Each iteration advances by at least 8 bytes, so the cluster size bounds the loop.
         while at + 8 <= cluster {
             let (kind, len) = (self.u32(at)?, self.u32(at + 4)?);
             if kind == EXTENSION_END {
                 return Ok(backing_format);
             }
             if at + 8 + u64::from(len) > cluster {
-                return Err(self.malformed("a header extension leaves the first cluster"));
+                return Err(self.malformed("a header extension extends beyond the first cluster"));
             }
             match kind {
                 EXTENSION_FEATURE_NAMES if !len.is_multiple_of(FEATURE_NAME_BYTES) => {
-                    return Err(self.malformed(format!("a table of feature names of {len} bytes")));
+                    return Err(self.malformed(format!("invalid feature name table length of {len} bytes")));
                 }
                 EXTENSION_BACKING_FORMAT => {
                     let name = self.fields.bytes(at + 8, u64::from(len)).unwrap_or_default();
-                    let name =
-                        std::str::from_utf8(name).map_err(|_| self.malformed("a backing format that is no text"))?;
+                    let name = std::str::from_utf8(name)
+                        .map_err(|_| self.malformed("the backing format is not valid UTF-8"))?;
                     if backing_format.replace(name.to_owned()).is_some() {
                         return Err(self.malformed("two backing formats"));
                     }
@@ -199,8 +199,8 @@ impl Reader<'_> {
             }
             at += 8 + u64::from(len.next_multiple_of(8));
         }
-        // Version 2 may leave the end out; whoever reads version 3 looks for it.
-        if version == 2 { Ok(backing_format) } else { Err(self.malformed("header extensions without an end")) }
+        // The end marker is optional in version 2; readers of version 3 require it.
+        if version == 2 { Ok(backing_format) } else { Err(self.malformed("the header extensions have no end marker")) }
     }
 
     fn backing_name(&self, cluster_bits: u32) -> Result<Option<String>, ImageError> {
@@ -210,19 +210,20 @@ impl Reader<'_> {
         }
         let end = offset.checked_add(u64::from(len)).filter(|end| *end < 1 << cluster_bits);
         if len == 0 || len > MAX_BACKING_NAME_BYTES || end.is_none() {
-            return Err(self.malformed("the name of the backing file leaves the first cluster"));
+            return Err(self.malformed("the backing file name is empty, too long, or extends beyond the first cluster"));
         }
-        let name = self.fields.bytes(offset, u64::from(len)).ok_or_else(|| self.malformed("the header is cut off"))?;
-        let name = std::str::from_utf8(name).map_err(|_| self.malformed("a backing file's name that is no text"))?;
+        let name =
+            self.fields.bytes(offset, u64::from(len)).ok_or_else(|| self.malformed("the header is truncated"))?;
+        let name = std::str::from_utf8(name).map_err(|_| self.malformed("the backing file name is not valid UTF-8"))?;
         Ok(Some(name.to_owned()))
     }
 
     fn check_tables(&self, header: &Header) -> Result<(), ImageError> {
         let cluster = header.cluster_bytes();
         if header.size == 0 || !header.size.is_multiple_of(SECTOR_BYTES) {
-            return Err(self.malformed(format!("a disk of {} bytes", header.size)));
+            return Err(self.malformed(format!("invalid virtual size of {} bytes", header.size)));
         }
-        // One L2 table has an eighth of a cluster's bytes as entries, each for one cluster.
+        // An L2 table fills one cluster with 8-byte entries, each of which maps one cluster.
         let bytes_by_l1_entry = cluster / 8 * cluster;
         let wanted = header.size.div_ceil(bytes_by_l1_entry);
         if header.l1_entries > MAX_L1_ENTRIES || wanted > header.l1_entries {
@@ -232,14 +233,14 @@ impl Reader<'_> {
         self.check_table("L1 table", header.l1_offset, header.l1_entries * 8, cluster)?;
         let reftable_bytes = header.reftable_clusters * cluster;
         if reftable_bytes == 0 || reftable_bytes > MAX_REFTABLE_BYTES.max(cluster) {
-            return Err(self.malformed(format!("a refcount table of {reftable_bytes} bytes")));
+            return Err(self.malformed(format!("invalid refcount table size of {reftable_bytes} bytes")));
         }
         self.check_table("refcount table", header.reftable_offset, reftable_bytes, cluster)
     }
 
     fn check_table(&self, name: &str, offset: u64, bytes: u64, cluster: u64) -> Result<(), ImageError> {
         if offset == 0 || !offset.is_multiple_of(cluster) {
-            return Err(self.malformed(format!("the {name} is at {offset}")));
+            return Err(self.malformed(format!("the {name} has invalid offset {offset}")));
         }
         if offset.checked_add(bytes).is_none_or(|end| end > self.file_bytes) {
             return Err(self.malformed(format!("the {name} lies beyond the end of the file")));

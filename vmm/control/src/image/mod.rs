@@ -1,4 +1,4 @@
-//! What can be said of a disk image before anybody uses it: by its header, and by what the definition says of it.
+//! Validates a disk image before use, by comparing its header with the VM's definition.
 
 pub mod header;
 
@@ -10,43 +10,43 @@ use self::header::{HEADER_REGION_BYTES, Header};
 use crate::open::shell_word;
 use crate::{DiskConfig, DiskFormat};
 
-/// Why an image cannot be a disk, and what to do.
+/// Why an image cannot be used as a disk, and how to fix it.
 #[derive(Debug, thiserror::Error)]
 pub enum ImageError {
-    #[error("{path} cannot be read")]
+    #[error("cannot read {path}")]
     Read {
         path: PathBuf,
         #[source]
         source: std::io::Error,
     },
-    #[error("{path} is not a qcow2 image; without `format=qcow2` its bytes are the disk's")]
+    #[error("{path} is not a qcow2 image; remove `format=qcow2` to use it as a raw disk")]
     NotQcow2 { path: PathBuf },
     #[error(
-        "{path} is a qcow2 image, and the definition takes it for raw; add `format=qcow2`, or `format=raw` if the guest is to see the image \
-         itself"
+        "{path} is a qcow2 image, but the disk defaults to raw; add `format=qcow2`, or `format=raw` to expose the \
+         image file itself to the guest"
     )]
     IsQcow2 { path: PathBuf },
     #[error("{path} is malformed: {what}")]
     Malformed { path: PathBuf, what: String },
-    #[error("{path} needs what is not supported: {what}; {} makes one that does not", convert(.path))]
+    #[error("{path} uses an unsupported feature: {what}; convert it with {}", convert(.path))]
     Unsupported { path: PathBuf, what: String },
     #[error("{path} is damaged: {what}; repair it with `qemu-img check -r all {}`", shell_word(.path))]
     Damaged { path: PathBuf, what: String },
-    #[error("{path} has a backing file by the name {name:?}, and the definition has {expected} in its place; {advice}")]
+    #[error("{path} has the backing file {name:?}, but the definition lists {expected}; {advice}")]
     BackingName { path: PathBuf, name: String, expected: String, advice: String },
-    #[error("{path} has no backing file, and the definition has {surplus} below it; leave that out")]
+    #[error("{path} has no backing file, but the definition lists {surplus}; remove that entry")]
     NoBacking { path: PathBuf, surplus: PathBuf },
-    #[error("{path} takes its backing file for {header:?}, the definition for {configured:?}")]
+    #[error("{path} declares backing format {header:?}, but the definition specifies {configured:?}")]
     BackingFormat { path: PathBuf, header: String, configured: DiskFormat },
-    #[error("{path} is in the chain twice")]
+    #[error("{path} appears twice in the backing chain")]
     Twice { path: PathBuf },
-    #[error("{path} cannot be opened as an image")]
+    #[error("cannot open image {path}")]
     Open {
         path: PathBuf,
         #[source]
         source: std::io::Error,
     },
-    #[error("{path} makes the qcow2 library fail; it is not opened")]
+    #[error("cannot open {path}: the qcow2 library panicked")]
     Panic { path: PathBuf },
 }
 
@@ -56,27 +56,27 @@ fn convert(path: &Path) -> String {
     format!("`qemu-img convert -O qcow2 {} {}`", shell_word(path), shell_word(Path::new(&new)))
 }
 
-/// What to add to the definition.
-fn listed(image: &Path, name: &str, format: Option<DiskFormat>) -> String {
-    let path = names(image, name);
+/// Advice for a backing file that is missing from the definition.
+fn backing_advice(image: &Path, name: &str, format: Option<DiskFormat>) -> String {
+    let path = resolve_backing_name(image, name);
     let format = match format {
         Some(DiskFormat::Raw) => "raw",
         Some(DiskFormat::Qcow2) => "qcow2",
         None => "raw|qcow2",
     };
-    format!("add `backing={}:{format}`, or put both into one image: {}", path.display(), convert(image))
+    format!("add `backing={}:{format}`, or flatten the chain: {}", path.display(), convert(image))
 }
 
-/// Looks at the images of a disk that nobody may use yet, without changing them. `format_is_said` when the definition says it, and not only
-/// its default.
-pub fn look(disk: &DiskConfig, format_is_said: bool) -> Result<(), ImageError> {
+/// Validates a disk's images before first use, without modifying them. `format_is_explicit` is true if the definition
+/// specifies the format instead of using the default.
+pub fn look(disk: &DiskConfig, format_is_explicit: bool) -> Result<(), ImageError> {
     let layers = std::iter::once((&disk.path, disk.format)).chain(disk.backing.iter().map(|it| (&it.path, it.format)));
     let layers: Vec<_> = layers.collect();
     for (at, (path, format)) in layers.iter().enumerate() {
         let failed = |source| ImageError::Read { path: path.to_path_buf(), source };
         let (start, bytes) = start(path).map_err(failed)?;
         match format {
-            DiskFormat::Raw if at == 0 && !format_is_said && start.starts_with(&header::MAGIC) => {
+            DiskFormat::Raw if at == 0 && !format_is_explicit && start.starts_with(&header::MAGIC) => {
                 return Err(ImageError::IsQcow2 { path: path.to_path_buf() });
             }
             DiskFormat::Raw => {}
@@ -100,24 +100,24 @@ fn start(path: &Path) -> io::Result<(Vec<u8>, u64)> {
     Ok((start, bytes))
 }
 
-/// Whether what an image says of its backing file is what the definition says.
+/// Checks that an image's backing file matches the definition.
 pub fn check_link(path: &Path, header: &Header, below: Option<(&Path, DiskFormat)>) -> Result<(), ImageError> {
     match (&header.backing_name, below) {
         (None, None) => Ok(()),
         (None, Some((below, _))) => Err(ImageError::NoBacking { path: path.to_owned(), surplus: below.to_owned() }),
         (Some(name), below) => {
-            let is_listed = below.is_some_and(|(below, _)| names(path, name) == lexical(below));
+            let is_listed = below.is_some_and(|(below, _)| resolve_backing_name(path, name) == lexical(below));
             if !is_listed {
                 let expected = below.map_or("nothing".to_owned(), |(below, _)| below.display().to_string());
-                let format = header.backing_format.as_deref().and_then(|said| {
-                    [DiskFormat::Raw, DiskFormat::Qcow2].into_iter().find(|format| is_called(*format, said))
+                let format = header.backing_format.as_deref().and_then(|declared| {
+                    [DiskFormat::Raw, DiskFormat::Qcow2].into_iter().find(|format| format_matches(*format, declared))
                 });
-                let advice = listed(path, name, format);
+                let advice = backing_advice(path, name, format);
                 return Err(ImageError::BackingName { path: path.to_owned(), name: name.clone(), expected, advice });
             }
             match (&header.backing_format, below) {
-                (Some(said), Some((_, configured))) if !is_called(configured, said) => {
-                    Err(ImageError::BackingFormat { path: path.to_owned(), header: said.clone(), configured })
+                (Some(declared), Some((_, configured))) if !format_matches(configured, declared) => {
+                    Err(ImageError::BackingFormat { path: path.to_owned(), header: declared.clone(), configured })
                 }
                 _ => Ok(()),
             }
@@ -125,15 +125,16 @@ pub fn check_link(path: &Path, header: &Header, below: Option<(&Path, DiskFormat
     }
 }
 
-fn is_called(format: DiskFormat, name: &str) -> bool {
+fn format_matches(format: DiskFormat, name: &str) -> bool {
     match format {
         DiskFormat::Raw => matches!(name, "raw" | "file" | "host_device"),
         DiskFormat::Qcow2 => name == "qcow2",
     }
 }
 
-/// The file that `name` means in the header of `image`. By the words alone: a name from an image is not even looked up.
-fn names(image: &Path, name: &str) -> PathBuf {
+/// Resolves `name` from the header of `image`. Purely lexical: a name from an image is untrusted and never looked up in
+/// the file system.
+fn resolve_backing_name(image: &Path, name: &str) -> PathBuf {
     lexical(&image.parent().unwrap_or(Path::new("/")).join(name))
 }
 
@@ -168,7 +169,7 @@ mod tests {
             ("nbd://host/export", "/vols/a/nbd:/host/export"),
             ("json:{\"driver\":\"host_device\"}", "/vols/a/json:{\"driver\":\"host_device\"}"),
         ] {
-            assert_eq!(names(image, name), Path::new(path), "{name}");
+            assert_eq!(resolve_backing_name(image, name), Path::new(path), "{name}");
         }
     }
 }

@@ -1,7 +1,7 @@
 use super::*;
 
 #[test]
-fn requests_survive_the_wire() {
+fn requests_round_trip() {
     for call in [
         Call::Hello,
         Call::Status,
@@ -35,13 +35,13 @@ fn requests_survive_the_wire() {
 }
 
 #[test]
-fn an_unplug_asks_unless_it_says_otherwise() {
+fn unplug_is_not_forced_by_default() {
     let request = Request::decode(br#"{"id":1,"method":"unplug","params":{"id":"data"}}"#).unwrap();
     assert_eq!(request.call, Call::Unplug { id: "data".into(), force: false });
 }
 
 #[test]
-fn a_copy_is_live_only_when_that_is_asked_for() {
+fn save_is_live_only_on_request() {
     let call = |params: &str| {
         let line = format!(r#"{{"id":1,"method":"save_attach","params":{params}}}"#);
         Request::decode(line.as_bytes()).map(|request| request.call)
@@ -72,7 +72,7 @@ fn empty_params_are_no_params() {
 }
 
 #[test]
-fn nonsense_is_refused_with_the_id_where_it_has_one() {
+fn invalid_request_is_rejected_with_its_id() {
     let unknown = Request::decode(br#"{"id":5,"method":"explode"}"#).unwrap_err();
     assert!(matches!(unknown, ProtocolError::NotARequest { id: Some(5), .. }));
     for line in [
@@ -91,7 +91,7 @@ fn nonsense_is_refused_with_the_id_where_it_has_one() {
 }
 
 #[test]
-fn replies_and_notices_are_told_apart() {
+fn replies_and_notices_are_distinguished() {
     let reply = Message::Reply(Reply::ok(1, 5));
     let notice = Message::Notice(Notice::Paused { reason: PauseReason::LeaseExpired, quiesced: true });
     for message in [reply, notice] {

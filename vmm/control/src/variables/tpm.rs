@@ -1,5 +1,5 @@
-//! What a guest's TPM keeps: seeds, keys, counters. It lies in the file of the UEFI variables, so that the two are moved, copied and saved together:
-//! a disk that was locked with one TPM opens with no other.
+//! Persistent TPM state: seeds, keys and counters. It is stored in the UEFI variable file, so that both are moved,
+//! copied and backed up together: a disk that was encrypted with one TPM cannot be unlocked with another.
 //!
 //! ```text
 //! 0x10_A000  copy of even generations, at most 256 KiB      0x14_A000  copy of odd generations
@@ -12,55 +12,55 @@ use std::os::unix::fs::FileExt;
 
 use super::{FILE_BYTES, VariablesError, length, read_at, sum};
 
-const MARK: &[u8; 8] = b"QUORTPM2";
+const MAGIC: &[u8; 8] = b"QUORTPM2";
 const HEADER_BYTES: usize = 32;
 const SLOT_BYTES: u64 = 256 << 10;
-/// More than the memory that libtpms has for it, 173 KiB.
+/// Larger than the 173 KiB that libtpms reserves for its state.
 pub const MAX_TPM_BYTES: usize = SLOT_BYTES as usize - HEADER_BYTES;
-/// That a device must have.
+/// Minimum size of a block device.
 const END: u64 = FILE_BYTES + 2 * SLOT_BYTES;
 
-fn place(generation: u64) -> u64 {
+fn slot_offset(generation: u64) -> u64 {
     FILE_BYTES + generation % 2 * SLOT_BYTES
 }
 
 enum Copy {
-    Whole(u64, Vec<u8>),
+    Valid(u64, Vec<u8>),
     Damaged,
-    /// Nobody has written it.
+    /// Never written.
     Blank,
 }
 
 fn read(file: &File, number: u64) -> io::Result<Copy> {
     let mut header = [0; HEADER_BYTES];
-    read_at(file, place(number), &mut header)?;
-    if !header.starts_with(MARK) {
+    read_at(file, slot_offset(number), &mut header)?;
+    if !header.starts_with(MAGIC) {
         return Ok(Copy::Blank);
     }
-    let word = |at: usize| u64::from_le_bytes(std::array::from_fn(|byte| header[at + byte]));
-    let (generation, bytes) = (word(8), word(16));
+    let field = |at: usize| u64::from_le_bytes(std::array::from_fn(|byte| header[at + byte]));
+    let (generation, bytes) = (field(8), field(16));
     if bytes > MAX_TPM_BYTES as u64 || generation % 2 != number || generation == u64::MAX {
         return Ok(Copy::Damaged);
     }
     let mut content = vec![0; bytes as usize];
-    read_at(file, place(number) + HEADER_BYTES as u64, &mut content)?;
-    Ok(match sum(&content, generation) == word(24) {
-        true => Copy::Whole(generation, content),
+    read_at(file, slot_offset(number) + HEADER_BYTES as u64, &mut content)?;
+    Ok(match sum(&content, generation) == field(24) {
+        true => Copy::Valid(generation, content),
         false => Copy::Damaged,
     })
 }
 
-/// With its generation.
+/// Returns the newest intact state and its generation.
 pub(super) fn newest(file: &File) -> Result<Option<(u64, Vec<u8>)>, VariablesError> {
     if !file.metadata()?.is_file() && length(file)? < END {
         return Err(VariablesError::TooSmall { bytes: length(file)?, needed: END });
     }
     match (read(file, 0)?, read(file, 1)?) {
-        (Copy::Whole(first, _), Copy::Whole(second, content)) if second > first => Ok(Some((second, content))),
-        (Copy::Whole(generation, content), _) | (_, Copy::Whole(generation, content)) => {
+        (Copy::Valid(first, _), Copy::Valid(second, content)) if second > first => Ok(Some((second, content))),
+        (Copy::Valid(generation, content), _) | (_, Copy::Valid(generation, content)) => {
             Ok(Some((generation, content)))
         }
-        // The first of all was never finished, so nobody was told that it is kept. It is the one of generation 1.
+        // The first write (generation 1, in the odd slot) never completed, so it was never acknowledged.
         (Copy::Blank, _) => Ok(None),
         (Copy::Damaged, _) => Err(VariablesError::DamagedTpm),
     }
@@ -68,14 +68,14 @@ pub(super) fn newest(file: &File) -> Result<Option<(u64, Vec<u8>)>, VariablesErr
 
 pub(super) fn write(file: &File, generation: u64, content: &[u8]) -> io::Result<()> {
     if content.len() > MAX_TPM_BYTES {
-        return Err(io::Error::new(io::ErrorKind::InvalidInput, "the TPM keeps more than 256 KiB"));
+        return Err(io::Error::new(io::ErrorKind::InvalidInput, "the TPM state exceeds 256 KiB"));
     }
-    let mut copy = MARK.to_vec();
-    for word in [generation, content.len() as u64, sum(content, generation)] {
-        copy.extend(word.to_le_bytes());
+    let mut copy = MAGIC.to_vec();
+    for field in [generation, content.len() as u64, sum(content, generation)] {
+        copy.extend(field.to_le_bytes());
     }
     copy.extend(content);
-    file.write_all_at(&copy, place(generation))?;
+    file.write_all_at(&copy, slot_offset(generation))?;
     file.sync_data()
 }
 
@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_that_breaks_off_leaves_what_was_kept_before() {
+    fn torn_write_preserves_previous_state() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("vars");
         fs::write(&path, []).unwrap();
@@ -101,11 +101,11 @@ mod tests {
         for round in 1..6 {
             let before = fs::read(&path).unwrap();
             let secrets = vec![round; 1000 * usize::from(round)];
-            // Whoever has not looked does not write over the newest either.
+            // A write without a prior read must not overwrite the newest copy either.
             open(&path).write_tpm(&secrets).unwrap();
             let after = fs::read(&path).unwrap();
             assert_eq!(open(&path).read_tpm().unwrap().as_ref(), Some(&secrets));
-            let start = place(u64::from(round)) as usize;
+            let start = slot_offset(u64::from(round)) as usize;
             for cut in [1, 8, 31, 32, 33, secrets.len()] {
                 let mut torn = before.clone();
                 torn.resize(after.len(), 0);
@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn damaged_secrets_are_never_taken_for_none() {
+    fn damaged_state_is_not_treated_as_absent() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("vars");
         fs::write(&path, []).unwrap();
@@ -129,12 +129,12 @@ mod tests {
         assert!(file.write_tpm(&vec![0; MAX_TPM_BYTES + 1]).is_err());
         let mut bytes = fs::read(&path).unwrap();
         for generation in [1, 2] {
-            bytes[place(generation) as usize + HEADER_BYTES] ^= 1;
+            bytes[slot_offset(generation) as usize + HEADER_BYTES] ^= 1;
         }
         fs::write(&path, &bytes).unwrap();
-        let words = open(&path).read_tpm().unwrap_err().to_string();
-        assert!(words.contains("damaged") && words.contains("seek=266 count=128"), "{words}");
-        // What the words say.
+        let message = open(&path).read_tpm().unwrap_err().to_string();
+        assert!(message.contains("damaged") && message.contains("seek=266 count=128"), "{message}");
+        // Verify the offsets in the error message.
         assert_eq!((FILE_BYTES, END), (266 * 4096, (266 + 128) * 4096));
         bytes[FILE_BYTES as usize..].fill(0);
         fs::write(&path, &bytes).unwrap();

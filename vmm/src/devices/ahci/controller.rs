@@ -1,4 +1,4 @@
-//! The registers under their lock, and the thread that carries out what is in them.
+//! The controller's locked register state, and the thread that executes the issued commands.
 
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -14,8 +14,8 @@ use crate::pci::intx::Pin;
 use crate::pci::msi::Msi;
 use crate::sync::locked;
 
-/// How often commands that wait look at the gate. It notifies nobody: vCPU threads close and open it.
-const GATE_LOOK: Duration = Duration::from_millis(10);
+/// How often waiting commands poll the gate. vCPU threads close and open the gate, which sends no notification.
+const GATE_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 pub struct Controller {
     pub(super) drives: Drives,
@@ -27,14 +27,14 @@ pub struct Controller {
 pub(super) struct Inner {
     pub space: ConfigSpace,
     pub hba: Hba,
-    /// `None` at the end. A read may hang in dead storage for as long as that takes, and its thread has the controller: what is in here must
-    /// not wait for it.
+    /// `None` after shutdown. A read can hang indefinitely on failed storage while its thread holds the controller, so
+    /// the guest's resources must be released separately.
     guest: Option<Guest>,
     /// The port that was served last.
     last: usize,
 }
 
-/// What the controller has of its guest.
+/// The guest resources that the controller holds.
 struct Guest {
     memory: GuestMemory,
     msi: Msi,
@@ -54,29 +54,29 @@ impl Controller {
         Self { drives, gate, inner, work: Condvar::new() }
     }
 
-    pub(super) fn look<R>(&self, at: impl FnOnce(&Inner) -> R) -> R {
-        at(&locked(&self.inner))
+    pub(super) fn with_state<R>(&self, read: impl FnOnce(&Inner) -> R) -> R {
+        read(&locked(&self.inner))
     }
 
-    /// Changes the registers, then tells the driver and the thread what follows from that.
-    pub(super) fn change<R>(&self, touch: impl FnOnce(&mut Inner) -> R) -> R {
+    /// Modifies the registers, then updates the interrupt and wakes the thread if there is work.
+    pub(super) fn with_state_mut<R>(&self, action: impl FnOnce(&mut Inner) -> R) -> R {
         let mut inner = locked(&self.inner);
-        let result = touch(&mut inner);
-        inner.tell_driver();
+        let result = action(&mut inner);
+        inner.update_interrupt();
         if inner.hba.next_with_work(0).is_some() {
             self.work.notify_one();
         }
         result
     }
 
-    /// No command is carried out any more, and guest memory is let go. A read that is under way ends when it can.
+    /// Stops executing commands and releases guest memory. Does not wait for a read in progress.
     pub fn end(&self) {
         let guest = locked(&self.inner).guest.take();
         self.work.notify_all();
         drop(guest);
     }
 
-    /// The life of the thread.
+    /// The thread's main loop.
     pub fn run(&self) {
         let mut buffer = vec![0; PIECE_BYTES];
         while let Some((port, pass)) = self.wait_for_work() {
@@ -84,46 +84,46 @@ impl Controller {
         }
     }
 
-    /// `None` at the end.
+    /// Returns the next port with work, or `None` after shutdown.
     fn wait_for_work(&self) -> Option<(usize, Pass<'_>)> {
         let mut inner = locked(&self.inner);
         while inner.guest.is_some() {
-            let at_most = match inner.hba.next_with_work(inner.last) {
+            let timeout = match inner.hba.next_with_work(inner.last) {
                 None => None,
                 Some(port) => match self.gate.try_enter() {
-                    None => Some(GATE_LOOK),
+                    None => Some(GATE_POLL_INTERVAL),
                     Some(pass) => {
                         inner.last = port;
                         return Some((port, pass));
                     }
                 },
             };
-            inner = self.wait(inner, at_most);
+            inner = self.wait(inner, timeout);
         }
         None
     }
 
-    fn wait<'a>(&self, inner: MutexGuard<'a, Inner>, at_most: Option<Duration>) -> MutexGuard<'a, Inner> {
-        match at_most {
+    fn wait<'a>(&self, inner: MutexGuard<'a, Inner>, timeout: Option<Duration>) -> MutexGuard<'a, Inner> {
+        match timeout {
             None => self.work.wait(inner).unwrap_or_else(PoisonError::into_inner),
             Some(time) => self.work.wait_timeout(inner, time).unwrap_or_else(PoisonError::into_inner).0,
         }
     }
 
-    /// `None` at the end.
-    fn pass_again(&self) -> Option<Pass<'_>> {
+    /// Waits for the gate to open. `None` after shutdown.
+    fn reenter_gate(&self) -> Option<Pass<'_>> {
         let mut inner = locked(&self.inner);
         while inner.guest.is_some() {
             if let Some(pass) = self.gate.try_enter() {
                 return Some(pass);
             }
-            inner = self.wait(inner, Some(GATE_LOOK));
+            inner = self.wait(inner, Some(GATE_POLL_INTERVAL));
         }
         None
     }
 
-    /// Carries out a command, or reads one piece for it. Without a pass while it reads: that touches nothing of the guest's, and storage that
-    /// hangs must not hold up a lease that ends, or a save.
+    /// Executes a command, or reads one chunk for it. The pass is dropped during the read, which does not access the
+    /// guest, so that hung storage cannot delay lease expiry or a save.
     fn step(&self, number: usize, buffer: &mut [u8], pass: Pass<'_>) {
         let Some(drive) = &self.drives[number] else {
             return;
@@ -132,22 +132,22 @@ impl Controller {
             let bytes = &mut buffer[..piece.len];
             drop(pass);
             let read = piece.medium.read(piece.offset, bytes).map(|()| &*bytes);
-            let Some(_pass) = self.pass_again() else { return };
+            let Some(_pass) = self.reenter_gate() else { return };
             self.with_port(number, |port, memory| port.take(memory, drive, &piece, read));
         }
         drive.close_ejected();
     }
 
-    /// `None` at the end.
-    fn with_port<R>(&self, number: usize, touch: impl FnOnce(&mut Port, &GuestMemory) -> R) -> Option<R> {
+    /// `None` after shutdown.
+    fn with_port<R>(&self, number: usize, action: impl FnOnce(&mut Port, &GuestMemory) -> R) -> Option<R> {
         let mut inner = locked(&self.inner);
         let Inner { hba, guest: Some(guest), .. } = &mut *inner else { return None };
-        let result = touch(hba.ports[number].as_mut()?, &guest.memory);
-        inner.tell_driver();
+        let result = action(hba.ports[number].as_mut()?, &guest.memory);
+        inner.update_interrupt();
         Some(result)
     }
 
-    /// One step in the caller's thread. False when there is none to be done now.
+    /// Runs one step on the calling thread. Returns false if no step is possible now.
     #[cfg(any(test, feature = "fuzzing"))]
     pub fn step_here(&self) -> bool {
         let port = {
@@ -165,24 +165,24 @@ impl Controller {
 }
 
 impl Inner {
-    /// A register of the controller, as the driver writes it.
+    /// Handles a register write by the driver.
     pub fn write(&mut self, offset: u64, value: u32) {
         if let Some(guest) = &self.guest {
             self.hba.write(offset, value, &guest.memory);
         }
     }
 
-    /// Configuration space has changed, and with it what interrupts the driver.
+    /// Updates the MSI state after a configuration space change.
     pub fn follow_space(&mut self) {
         if let Some(guest) = &mut self.guest {
             guest.msi.follow(&self.space);
         }
     }
 
-    fn tell_driver(&mut self) {
-        let has_news = self.hba.take_news();
+    fn update_interrupt(&mut self) {
+        let needs_interrupt = self.hba.take_news();
         let Some(guest) = &self.guest else { return };
-        if has_news {
+        if needs_interrupt {
             guest.msi.trigger();
         }
         if let Some(pin) = &guest.pin {
@@ -191,7 +191,7 @@ impl Inner {
         }
     }
 
-    /// Of a guest from elsewhere.
+    /// Reasserts the INTx level after a restore.
     pub fn say_line_again(&self) {
         if let Some(pin) = self.guest.as_ref().and_then(|guest| guest.pin.as_ref()) {
             pin.say_again();

@@ -28,21 +28,21 @@ const IDENTITY: Identity = Identity {
     class: [0x01, 0x06, 0x01],
     subsystem: Some((0x1af4, 0x1100)),
 };
-/// Where every driver looks for the registers.
+/// The BAR in which drivers expect the registers (ABAR).
 const BAR: u8 = 5;
 const BAR_BYTES: u64 = 0x1000;
 
-/// The PCI function. Its thread ends with it.
+/// The PCI function. Dropping it stops its thread.
 pub struct Ahci {
     controller: Arc<Controller>,
 }
 
-/// The controller as its machine sees it. Keeps no guest memory.
+/// The machine's handle to the controller. It does not keep guest memory alive.
 #[derive(Clone)]
 pub struct AhciHandle(Weak<Controller>);
 
 impl AhciHandle {
-    /// Ends the thread: nothing of this machine reaches the drives any more, which the next one may have. Does not wait.
+    /// Stops the thread without waiting. This machine no longer accesses the drives, so the next one can use them.
     pub fn stop(&self) {
         if let Some(controller) = self.0.upgrade() {
             controller.end();
@@ -50,7 +50,7 @@ impl AhciHandle {
     }
 }
 
-/// The function as it is saved, with what the guest knows of its drives. The images are not in it.
+/// The saved state of the function and the guest-visible state of its drives, without the images.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SavedAhci {
@@ -68,8 +68,8 @@ pub struct SavedPort {
 }
 
 impl Ahci {
-    /// For a guest that begins: its drives are not locked, and have the media that are in them. No other controller serves them. `pin` is for drivers
-    /// that know no messages.
+    /// Creates the controller for a booting guest: the drives are unlocked and keep their media. No other controller
+    /// may be using them. `pin` is for drivers without MSI support.
     pub fn open(
         drives: Drives,
         memory: GuestMemory,
@@ -79,7 +79,7 @@ impl Ahci {
     ) -> Result<Arc<Self>, AhciError> {
         let function = Self::new(drives, memory, sink, gate, pin)?;
         let controller = Arc::clone(&function.controller);
-        // Not joined: storage that hangs must not hold up the end of the machine.
+        // Never joined, because hung storage must not delay machine shutdown.
         Role::Cdrom.spawn("", move || controller.run()).map_err(AhciError::Thread)?;
         Ok(function)
     }
@@ -109,7 +109,7 @@ impl Ahci {
         AhciHandle(Arc::downgrade(&self.controller))
     }
 
-    /// One whose commands nobody carries out but who calls [`step_here`](Self::step_here).
+    /// Creates a controller without a thread. The caller executes commands with [`step_here`](Self::step_here).
     #[cfg(any(test, feature = "fuzzing"))]
     pub fn without_thread(
         drives: Drives,
@@ -121,13 +121,13 @@ impl Ahci {
         Self::new(drives, memory, sink, gate, pin)
     }
 
-    /// Does what the thread would do next, in the thread of a test. False when there is nothing.
+    /// Runs the controller's next step on the test's thread. Returns false if there is none.
     #[cfg(any(test, feature = "fuzzing"))]
     pub fn step_here(&self) -> bool {
         self.controller.step_here()
     }
 
-    /// What its thread keeps for as long as a read lasts.
+    /// Returns the reference that the thread holds during a read.
     #[cfg(test)]
     pub(super) fn controller(&self) -> Arc<Controller> {
         Arc::clone(&self.controller)
@@ -142,34 +142,34 @@ impl Drop for Ahci {
 
 impl PciFunction for Ahci {
     fn config_read(&self, register: u16, data: &mut [u8]) {
-        self.controller.look(|inner| inner.space.read(register, data));
+        self.controller.with_state(|inner| inner.space.read(register, data));
     }
 
     fn config_write(&self, register: u16, data: &[u8]) {
-        self.controller.change(|inner| {
+        self.controller.with_state_mut(|inner| {
             inner.space.write(register, data);
             inner.follow_space();
         });
     }
 
     fn decoded(&self) -> Vec<BarRange> {
-        self.controller.look(|inner| inner.space.decoded())
+        self.controller.with_state(|inner| inner.space.decoded())
     }
 
     fn bar_read(&self, _bar: u8, offset: u64, data: &mut [u8]) {
-        self.controller.look(|inner| {
+        self.controller.with_state(|inner| {
             for (at, byte) in (offset..).zip(data) {
                 *byte = inner.hba.read(at & !3).to_le_bytes()[(at & 3) as usize];
             }
         });
     }
 
-    /// Drivers write whole registers, one or two at a time. Other writes are lost.
+    /// Drivers write whole registers, one or two at a time. Other writes are ignored.
     fn bar_write(&self, _bar: u8, offset: u64, data: &[u8]) {
         if !offset.is_multiple_of(4) {
             return;
         }
-        self.controller.change(|inner| {
+        self.controller.with_state_mut(|inner| {
             for (at, word) in (offset..).step_by(4).zip(data.as_chunks::<4>().0) {
                 inner.write(at, u32::from_le_bytes(*word));
             }
@@ -177,7 +177,7 @@ impl PciFunction for Ahci {
     }
 
     fn reset(&self) {
-        self.controller.change(|inner| {
+        self.controller.with_state_mut(|inner| {
             inner.space.reset();
             inner.follow_space();
             inner.hba.power_on();
@@ -185,9 +185,9 @@ impl PciFunction for Ahci {
         });
     }
 
-    /// Of a guest that was settled: the gate is shut, and nobody is inside.
+    /// The guest must be quiesced: the gate is closed and no pass is held.
     fn save(&self) -> Result<serde_json::Value, serde_json::Error> {
-        let saved = self.controller.look(|inner| {
+        let saved = self.controller.with_state(|inner| {
             let ports = inner.hba.ports.iter().zip(&self.controller.drives).enumerate();
             let ports = ports.filter_map(|(number, (port, drive))| {
                 let (port, drive) = port.as_ref().zip(drive.as_ref())?;
@@ -208,9 +208,11 @@ impl PciFunction for Ahci {
         let drives = &self.controller.drives;
         let ports = drives.iter().enumerate().filter(|(_, drive)| drive.is_some()).map(|(number, _)| number);
         if !ports.eq(saved.ports.keys().copied()) {
-            return Err(PciError::Device("its CD-ROM drives are at other ports than here".to_owned()));
+            return Err(PciError::Device(
+                "the saved CD-ROM drives are on different ports than the configured ones".to_owned(),
+            ));
         }
-        self.controller.change(|inner| {
+        self.controller.with_state_mut(|inner| {
             inner.space.restore(&saved.config)?;
             inner.follow_space();
             inner.hba.interrupts_enabled = saved.interrupts_enabled;

@@ -1,4 +1,5 @@
-//! A CD-ROM drive from the outside, and its medium. It outlives the machine: a guest that begins again finds the medium in it.
+//! The host side of a CD-ROM drive, and its medium. A drive outlives the machine, so its medium stays inserted across a
+//! guest reboot.
 
 use std::fs::File;
 use std::io::{self, Seek, SeekFrom};
@@ -14,16 +15,17 @@ use crate::sync::locked;
 
 #[derive(Debug, thiserror::Error)]
 pub enum MediumError {
-    #[error("cannot find out how large {medium} is")]
+    #[error("cannot determine the size of {medium}")]
     Size {
         medium: String,
         #[source]
         source: io::Error,
     },
-    #[error("{medium} is empty; it is not the image of a CD or DVD")]
+    #[error("{medium} is empty; it is not a CD or DVD image")]
     Empty { medium: String },
     #[error(
-        "{medium} has {bytes} bytes, which is no whole number of sectors of {SECTOR_BYTES}; it is not the image of a CD or DVD, or not all of it"
+        "{medium} has {bytes} bytes, which is not a multiple of the sector size {SECTOR_BYTES}; it is truncated or \
+         not a CD or DVD image"
     )]
     NotWholeSectors { medium: String, bytes: u64 },
     #[error("{medium} has {bytes} bytes, which is more than a drive can address")]
@@ -31,35 +33,37 @@ pub enum MediumError {
 }
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-#[error("drive {drive} has {medium} in it; eject that first")]
+#[error("drive {drive} already contains {medium}; eject it first")]
 pub struct Occupied {
     pub drive: String,
     pub medium: String,
 }
 
-/// A guest that uses a medium must not find another one in its place. The words are for its users.
+/// A medium that the guest has locked must not be replaced. The messages are shown to users.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MediumInUse {
     #[error(
-        "the guest has locked {medium} in its CD-ROM drive {drive}, which has another image in it here, {here}; eject it in the guest, or `quorate vm change VM --cdrom {medium}`"
+        "the guest has locked {medium} in its CD-ROM drive {drive}, which contains {here} on this host; eject it in \
+         the guest, or run `quorate vm set VM --cdrom {medium}`"
     )]
     Replaced { drive: String, medium: String, here: String },
     #[error(
-        "the guest has locked {medium} in its CD-ROM drive {drive}, which is empty here; eject it in the guest, or see that this host has that file and `quorate vm change VM --cdrom {medium}`"
+        "the guest has locked {medium} in its CD-ROM drive {drive}, which is empty on this host; eject it in the \
+         guest, or make the file available on this host and run `quorate vm set VM --cdrom {medium}`"
     )]
     Missing { drive: String, medium: String },
 }
 
-/// What became of a wish to have the medium back.
+/// The result of an eject request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Ejection {
-    /// It is out, or there was none.
+    /// The medium was ejected, or the drive was empty.
     Done,
-    /// The guest has locked the drive, and was asked. It may never give the medium up.
+    /// The guest has locked the drive and was sent an eject request, which it may ignore.
     Asked,
 }
 
-/// The image of a disc, which is only read.
+/// A read-only disc image.
 #[derive(Debug)]
 pub struct Medium {
     name: String,
@@ -68,7 +72,7 @@ pub struct Medium {
 }
 
 impl Medium {
-    /// `file` is open for reading; a block device will do. `name` is for people. Waits for the storage.
+    /// `file` is a file or block device that is open for reading. `name` is shown to users. Blocks on storage.
     pub fn new(name: impl Into<String>, mut file: File) -> Result<Self, MediumError> {
         let medium = name.into();
         match file.seek(SeekFrom::End(0)) {
@@ -77,7 +81,7 @@ impl Medium {
         }
     }
 
-    /// Of a file that is so long.
+    /// Creates a medium from a file of known size.
     pub fn of(medium: String, file: File, bytes: u64) -> Result<Self, MediumError> {
         if bytes == 0 {
             return Err(MediumError::Empty { medium });
@@ -99,7 +103,7 @@ impl Medium {
         u64::from(self.sectors) * SECTOR_BYTES
     }
 
-    /// Waits for the storage.
+    /// Blocks on storage.
     pub fn read(&self, offset: u64, bytes: &mut [u8]) -> io::Result<()> {
         self.file.read_exact_at(bytes, offset)
     }
@@ -107,33 +111,33 @@ impl Medium {
 
 #[derive(Debug, Default, Serialize)]
 pub struct DriveMetrics {
-    /// Commands that read.
+    /// Read commands.
     pub reads: Counter,
-    /// Given to the guest.
+    /// Bytes delivered to the guest.
     pub bytes: Counter,
-    /// Reads that the storage did not carry out.
+    /// Reads that failed in the storage.
     pub errors: Counter,
 }
 
-/// What a drive has in it, for people.
+/// The medium in a drive, as shown to users.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Content {
     pub name: String,
     pub bytes: u64,
 }
 
-/// A drive's answer to a packet.
+/// A drive's response to an ATAPI packet.
 pub enum Reply {
     Data(Vec<u8>),
     Read { medium: Arc<Medium>, blocks: Blocks },
     Sense(Sense),
 }
 
-/// All that is saved of a drive. The image is not in it.
+/// The saved state of a drive, without the image.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SavedDrive {
-    /// The name of what was put into it last; the guest may have ejected that.
+    /// The name of the last inserted medium, which the guest may have ejected.
     medium: Option<String>,
     cdrom: SavedCdrom,
 }
@@ -147,14 +151,14 @@ pub struct Drive {
 struct Inner {
     cdrom: Cdrom,
     medium: Option<Arc<Medium>>,
-    /// The name of what was put in last, and not taken out again but by the guest.
+    /// The name of the last inserted medium. An eject by the host clears it; an eject by the guest does not.
     last: Option<String>,
-    /// What the guest has ejected, until somebody closes it who may wait for that.
+    /// A medium that the guest has ejected, kept until a thread that may block closes it.
     ejected: Option<Arc<Medium>>,
 }
 
 impl Drive {
-    /// An empty one. `id` is in logs, and the guest sees it as the serial number.
+    /// Creates an empty drive. `id` appears in logs and is the serial number that the guest sees.
     pub fn new(id: impl Into<String>) -> Arc<Self> {
         let id = id.into();
         let cdrom = Cdrom::new(id.clone());
@@ -175,15 +179,15 @@ impl Drive {
         inner.medium.as_ref().map(|medium| Content { name: medium.name.clone(), bytes: medium.bytes() })
     }
 
-    /// What was put in last. The guest may have ejected it since.
+    /// The last inserted medium. The guest may have ejected it since.
     pub fn last_medium(&self) -> Option<String> {
         locked(&self.inner).last.clone()
     }
 
     pub fn insert(&self, medium: Medium) -> Result<(), Occupied> {
         let mut inner = locked(&self.inner);
-        if let Some(there) = &inner.medium {
-            return Err(Occupied { drive: self.id.clone(), medium: there.name.clone() });
+        if let Some(current) = &inner.medium {
+            return Err(Occupied { drive: self.id.clone(), medium: current.name.clone() });
         }
         inner.cdrom.insert_medium(medium.sectors);
         inner.last = Some(medium.name.clone());
@@ -191,11 +195,11 @@ impl Drive {
         Ok(())
     }
 
-    /// Takes the medium out. Where the guest has locked the drive it is asked instead.
+    /// Ejects the medium. If the guest has locked the drive, sends it an eject request instead.
     pub fn eject(&self) -> Ejection {
         let mut inner = locked(&self.inner);
         if let Some(medium) = inner.medium.as_ref().filter(|_| inner.cdrom.is_locked()) {
-            tracing::info!(drive = self.id, medium = medium.name, "the guest is asked to eject");
+            tracing::info!(drive = self.id, medium = medium.name, "sent an eject request to the guest");
             inner.cdrom.ask_for_medium();
             return Ejection::Asked;
         }
@@ -204,7 +208,7 @@ impl Drive {
         if medium.is_some() {
             inner.cdrom.remove_medium();
         }
-        // Closing a file may wait.
+        // Closing a file may block.
         drop(inner);
         drop(medium);
         Ejection::Done
@@ -212,21 +216,21 @@ impl Drive {
 
     // -- for controllers
 
-    /// A guest begins.
+    /// Resets the drive for a booting guest.
     pub(crate) fn power_on(&self) {
         locked(&self.inner).cdrom.power_on();
     }
 
     pub(crate) fn execute(&self, packet: &[u8]) -> Reply {
         let mut inner = locked(&self.inner);
-        let answer = inner.cdrom.execute(Command(packet));
+        let response = inner.cdrom.execute(Command(packet));
         if !inner.cdrom.has_medium()
             && let Some(medium) = inner.medium.take()
         {
             tracing::info!(drive = self.id, medium = medium.name, "the guest has ejected the medium");
             inner.ejected = Some(medium);
         }
-        match (answer, &inner.medium) {
+        match (response, &inner.medium) {
             (Answer::Data(data), _) => Reply::Data(data),
             (Answer::Sense(sense), _) => Reply::Sense(sense),
             (Answer::Read(blocks), Some(medium)) => {
@@ -242,9 +246,9 @@ impl Drive {
         drop(ejected);
     }
 
-    /// A read of the driver's command has failed.
+    /// Records a failed read of the medium.
     pub(crate) fn report_unreadable(&self, medium: &Medium, offset: u64, error: &io::Error) {
-        tracing::warn!(drive = self.id, medium = medium.name, offset, %error, "a CD-ROM cannot be read");
+        tracing::warn!(drive = self.id, medium = medium.name, offset, %error, "cannot read the CD-ROM image");
         self.metrics.errors.add(1);
         locked(&self.inner).cdrom.note(Sense::UNREADABLE);
     }
@@ -254,8 +258,8 @@ impl Drive {
         SavedDrive { medium: inner.last.clone(), cdrom: inner.cdrom.save() }
     }
 
-    /// Takes over what a guest from elsewhere knows of it. What it has ejected there stays out. Where another medium is in the drive by now, it
-    /// learns of a change, unless it has locked the drive: then it cannot go on here.
+    /// Restores the guest-visible state. A medium that the guest had ejected stays ejected. If the drive now has a
+    /// different medium, the guest sees a media change, unless it has locked the drive: then the restore fails.
     pub(crate) fn restore(&self, saved: &SavedDrive) -> Result<(), MediumInUse> {
         let mut inner = locked(&self.inner);
         let had_medium = saved.cdrom.sectors().is_some();

@@ -1,4 +1,4 @@
-//! What becomes of the commands of a port, in steps that do not wait: between two of them somebody reads from the medium.
+//! Executes a port's commands in non-blocking steps. The controller thread reads the medium between steps.
 
 use std::io;
 use std::sync::Arc;
@@ -12,10 +12,10 @@ use crate::devices::scsi::Sense;
 use crate::devices::scsi::cdrom::SECTOR_BYTES;
 use crate::memory::GuestMemory;
 
-/// Read at once. A driver of a CD rarely asks for more.
+/// The chunk size of a read. CD drivers rarely request more.
 pub const PIECE_BYTES: usize = 128 << 10;
 
-/// ATA commands that a drive for packets knows (ATA8-ACS).
+/// The ATA commands that an ATAPI drive supports (ATA8-ACS).
 mod ata {
     pub const DEVICE_RESET: u8 = 0x08;
     pub const EXECUTE_DIAGNOSTIC: u8 = 0x90;
@@ -26,21 +26,21 @@ mod ata {
     pub const CHECK_POWER_MODE: u8 = 0xe5;
     pub const SLEEP: u8 = 0xe6;
     pub const SET_FEATURES: u8 = 0xef;
-    /// In the error register: no such command.
+    /// Error register bit: the command is not supported.
     pub const ABORTED: u8 = 1 << 2;
 }
 
-/// A command that reads.
+/// A read command in progress.
 pub struct Transfer {
     number: u64,
     medium: Arc<Medium>,
-    /// Bytes of the medium.
+    /// Byte offsets in the medium.
     next: u64,
     end: u64,
     buffers: Buffers,
 }
 
-/// What is to be read next, for a transfer that may be gone when it has been.
+/// The next chunk to read. Its transfer may be canceled before the read completes.
 pub struct Piece {
     transfer: u64,
     pub medium: Arc<Medium>,
@@ -56,7 +56,7 @@ impl Transfer {
 }
 
 impl Port {
-    /// Begins the next command, if none is under way. Returns what has to be read for it.
+    /// Starts the next command if none is in progress. Returns the chunk to read for it, if any.
     pub fn advance(&mut self, memory: &GuestMemory, drive: &Drive) -> Option<Piece> {
         if self.transfer.is_none()
             && self.has_work()
@@ -67,16 +67,16 @@ impl Port {
         self.transfer.as_ref().map(Transfer::piece)
     }
 
-    /// Gives the driver what was read, if it still waits for that.
+    /// Delivers a chunk to the driver, unless its transfer was canceled.
     pub fn take(&mut self, memory: &GuestMemory, drive: &Drive, piece: &Piece, read: io::Result<&[u8]>) {
         let Some(transfer) = self.transfer.take_if(|transfer| transfer.number == piece.transfer) else {
             return;
         };
         let taken = match read {
-            Ok(bytes) => self.take_bytes(memory, drive, transfer, bytes),
+            Ok(bytes) => self.deliver_bytes(memory, drive, transfer, bytes),
             Err(error) => {
                 drive.report_unreadable(&piece.medium, piece.offset, &error);
-                self.refuse_packet(memory, Sense::UNREADABLE);
+                self.fail_packet(memory, Sense::UNREADABLE);
                 Ok(())
             }
         };
@@ -85,7 +85,7 @@ impl Port {
         }
     }
 
-    fn take_bytes(
+    fn deliver_bytes(
         &mut self,
         memory: &GuestMemory,
         drive: &Drive,
@@ -95,7 +95,7 @@ impl Port {
         let put = transfer.buffers.put(memory, bytes)?;
         drive.metrics().bytes.add(put as u64);
         transfer.next += bytes.len() as u64;
-        // A driver that has no room for the rest does not get it.
+        // Data beyond the driver's buffers is dropped.
         if transfer.next < transfer.end && put == bytes.len() {
             self.transfer = Some(transfer);
             return Ok(());
@@ -117,17 +117,17 @@ impl Port {
                 self.end_pio(memory, IDENTIFY_BYTES as u16);
             }
             Wish::Command(ata::DEVICE_RESET | ata::EXECUTE_DIAGNOSTIC) => self.end(memory, Fields::SIGNATURE),
-            // Modes of transfer and of power: a drive without a cable and without a motor is in all of them.
+            // Transfer and power modes have no effect on a virtual drive.
             Wish::Command(
                 ata::SET_FEATURES | ata::STANDBY_IMMEDIATE | ata::IDLE_IMMEDIATE | ata::CHECK_POWER_MODE | ata::SLEEP,
             ) => self.end(memory, Fields { count: 0xff, lba: [0; 3] }),
-            // Drivers that try IDENTIFY DEVICE first find the signature in the refusal.
+            // Drivers that try IDENTIFY DEVICE first find the ATAPI signature in the abort response.
             Wish::Command(_) => self.fail(memory, ata::ABORTED, Fields::SIGNATURE),
-            // Frames that are no commands have no answer: only that they were sent is told. Held in reset a drive is busy.
+            // A control FIS has no response; only its slot is cleared. The drive is busy while it is held in reset.
             Wish::Reset { is_held } => {
                 self.registers.issued &= !(1 << slot);
                 if !is_held {
-                    self.begin_again(memory);
+                    self.finish_reset(memory);
                 }
             }
             Wish::Unknown => return Err(BusFault),
@@ -149,15 +149,15 @@ impl Port {
                 let transfer = Transfer { number: self.transfers, medium, next, end, buffers: request.buffers };
                 self.transfer = Some(transfer);
             }
-            Reply::Sense(sense) => self.refuse_packet(memory, sense),
+            Reply::Sense(sense) => self.fail_packet(memory, sense),
         }
         Ok(())
     }
 
-    // -- the end of a command. What the driver finds in memory is there before the registers say so.
+    // -- command completion. Guest memory is written before the registers report completion.
 
     fn end(&mut self, memory: &GuestMemory, fields: Fields) {
-        // The result of a test that found no fault; after any other command it means nothing.
+        // The code for a passed diagnostic. It has no meaning after other commands.
         let error = u8::from(fields == Fields::SIGNATURE);
         self.receive(memory, place::REGISTERS, &fis::registers(status::IDLE, error, fields));
         self.finish(error, interrupt::REGISTERS);
@@ -174,15 +174,16 @@ impl Port {
         self.interrupt(reason);
     }
 
-    /// The driver asks for the rest of the sense data.
-    fn refuse_packet(&mut self, memory: &GuestMemory, sense: Sense) {
+    /// Reports only the sense key; the driver requests the remaining sense data.
+    fn fail_packet(&mut self, memory: &GuestMemory, sense: Sense) {
         self.fail(memory, sense.key << 4, Fields::PACKET_ENDED);
     }
 
     fn fail(&mut self, memory: &GuestMemory, error: u8, fields: Fields) {
         self.receive(memory, place::REGISTERS, &fis::registers(status::FAILED, error, fields));
         (self.registers.status, self.registers.error) = (status::FAILED, error);
-        // The error alone would do (AHCI 5.3.8.1), but SeaBIOS before 1.16.3 waits half a minute for the other.
+        // The error interrupt alone would suffice (AHCI 5.3.8.1), but SeaBIOS before 1.16.3 waits half a minute for the
+        // register FIS interrupt.
         self.halt(interrupt::TASK_FILE_ERROR | interrupt::REGISTERS);
     }
 }

@@ -1,13 +1,13 @@
-//! What a drive sends to the controller: frames (SATA 3.2, 10.5), which the driver finds in memory, and the bits in them.
+//! The frames (FIS; SATA 3.2, 10.5) that a drive sends to the controller and that the driver reads from memory.
 
 pub const FIS_BYTES: usize = 20;
 
-/// Types of frames.
+/// FIS types.
 pub const HOST_TO_DEVICE: u8 = 0x27;
 const DEVICE_TO_HOST: u8 = 0x34;
 const PIO_SETUP: u8 = 0x5f;
 
-/// Where they are in the memory that receives them (AHCI 4.2.1).
+/// Offsets in the received FIS area (AHCI 4.2.1).
 pub mod place {
     pub const PIO_SETUP: u64 = 0x20;
     pub const REGISTERS: u64 = 0x40;
@@ -19,7 +19,7 @@ pub mod status {
     pub const DATA_REQUEST: u8 = 1 << 3;
     pub const READY: u8 = 1 << 6;
     pub const BUSY: u8 = 1 << 7;
-    /// Nothing to do. Bit 4 has been set since drives had heads that seek.
+    /// Idle. Bit 4 is the legacy seek complete flag.
     pub const IDLE: u8 = READY | 1 << 4;
     pub const FAILED: u8 = READY | ERROR;
 }
@@ -27,7 +27,7 @@ pub mod status {
 const INTERRUPTS: u8 = 1 << 6;
 const TO_HOST: u8 = 1 << 5;
 
-/// The registers of a drive that mean something else for each command.
+/// The task file registers whose meaning depends on the command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Fields {
     pub count: u8,
@@ -35,19 +35,19 @@ pub struct Fields {
 }
 
 impl Fields {
-    /// After a reset: a drive that takes packets.
+    /// After a reset: the ATAPI signature.
     pub const SIGNATURE: Self = Self { count: 1, lba: [1, 0x14, 0xeb] };
     /// After a packet: nothing more to transfer.
     pub const PACKET_ENDED: Self = Self { count: 3, lba: [0; 3] };
 
-    /// As `PxSIG` shows them.
+    /// The value in `PxSIG` format.
     pub const fn word(self) -> u32 {
         let [low, middle, high] = self.lba;
         u32::from_le_bytes([self.count, low, middle, high])
     }
 }
 
-/// The registers of the drive, sent when a command has ended and after a reset.
+/// Builds the register FIS that is sent at command completion and after a reset.
 pub fn registers(status: u8, error: u8, fields: Fields) -> [u8; FIS_BYTES] {
     let mut fis = [0; FIS_BYTES];
     fis[..4].copy_from_slice(&[DEVICE_TO_HOST, INTERRUPTS, status, error]);
@@ -56,7 +56,7 @@ pub fn registers(status: u8, error: u8, fields: Fields) -> [u8; FIS_BYTES] {
     fis
 }
 
-/// Announces data that are not sent by DMA. With them the command has ended: no other frame follows.
+/// Builds the FIS that announces a PIO data transfer. It also completes the command, so no other FIS follows.
 pub fn pio_setup(bytes: u16) -> [u8; FIS_BYTES] {
     let mut fis = [0; FIS_BYTES];
     fis[..3].copy_from_slice(&[PIO_SETUP, INTERRUPTS | TO_HOST, status::IDLE | status::DATA_REQUEST]);

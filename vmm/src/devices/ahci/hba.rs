@@ -1,4 +1,4 @@
-//! The registers of the controller (AHCI 3.1), with those of its ports behind them.
+//! The controller's global registers (AHCI 3.1), followed by those of its ports.
 
 use super::PORTS;
 use super::port::Port;
@@ -22,7 +22,7 @@ pub mod control {
     pub const AHCI: u32 = 1 << 31;
 }
 
-/// 32 commands a port, nothing but AHCI, first generation, busy drives can be overridden, addresses of 64 bits.
+/// 32 command slots per port, AHCI only, Gen 1 speed, command list override, 64-bit addressing.
 const CAPABILITIES: u32 = 31 << 8 | 1 << 18 | 1 << 20 | 1 << 24 | 1 << 31;
 const VERSION_1_3: u32 = 0x0001_0300;
 
@@ -32,12 +32,12 @@ pub struct Hba {
 }
 
 impl Hba {
-    /// With the ports that have a drive.
+    /// Implements only the ports that have a drive.
     pub fn new(has_drive: [bool; PORTS]) -> Self {
         Self { interrupts_enabled: false, ports: has_drive.map(|has_drive| has_drive.then(Port::default)) }
     }
 
-    /// As a machine finds it that begins.
+    /// Resets to the power-on state.
     pub fn power_on(&mut self) {
         *self = Self::new(self.ports.each_ref().map(Option::is_some));
     }
@@ -47,7 +47,7 @@ impl Hba {
         ports.filter(|(_, port)| port.as_ref().is_some_and(&holds)).map(|(number, _)| 1 << number).sum()
     }
 
-    /// The port whose turn it is after `last`.
+    /// The next port with work after `last`, in round-robin order.
     pub fn next_with_work(&self, last: usize) -> Option<usize> {
         let mut ports = (1..=PORTS).map(|distance| (last + distance) % PORTS);
         ports.find(|number| self.ports[*number].as_ref().is_some_and(Port::has_work))
@@ -59,7 +59,7 @@ impl Hba {
         }
         let ports = self.ports_where(|_| true);
         match offset {
-            // Firmware looks at as many ports as there are up to the last one with a drive.
+            // Firmware scans this many ports, so the count must reach the last port with a drive.
             register::CAPABILITIES => CAPABILITIES | ports.checked_ilog2().unwrap_or_default(),
             register::CONTROL => control::AHCI | if self.interrupts_enabled { control::INTERRUPTS } else { 0 },
             register::INTERRUPT_STATUS => self.ports_where(Port::is_interrupting),
@@ -85,7 +85,7 @@ impl Hba {
                 self.interrupts_enabled = value & control::INTERRUPTS != 0;
                 self.ports.iter_mut().flatten().for_each(Port::remind);
             }
-            // The bits follow the ports. Who clears one that is set for a reason hears of it again.
+            // These bits mirror the ports. Clearing one while its cause is still pending raises the interrupt again.
             register::INTERRUPT_STATUS => {
                 let ports = self.ports.iter_mut().enumerate().filter(|(number, _)| value & 1 << number != 0);
                 ports.filter_map(|(_, port)| port.as_mut()).for_each(Port::remind);
@@ -94,13 +94,13 @@ impl Hba {
         }
     }
 
-    /// Whether the driver is to be interrupted now.
+    /// Whether an interrupt must be sent now.
     pub fn take_news(&mut self) -> bool {
-        let has_news = self.ports.iter_mut().flatten().fold(false, |news, port| port.take_news() | news);
-        has_news && self.interrupts_enabled
+        let needs_interrupt = self.ports.iter_mut().flatten().fold(false, |any, port| port.take_news() | any);
+        needs_interrupt && self.interrupts_enabled
     }
 
-    /// Whether the driver has not seen to an interrupt yet.
+    /// Whether an interrupt is pending that the driver has not acknowledged.
     pub fn is_interrupting(&self) -> bool {
         self.interrupts_enabled && self.ports.iter().flatten().any(Port::is_interrupting)
     }

@@ -1,19 +1,19 @@
-//! What a drive says of itself in ATA's words (ATA8-ACS, 7.13: IDENTIFY PACKET DEVICE).
+//! The response to IDENTIFY PACKET DEVICE (ATA8-ACS, 7.13).
 
 use super::super::scsi::cdrom::PRODUCT;
 use super::super::scsi::identity::text;
 
 pub const IDENTIFY_BYTES: usize = 512;
 
-/// Words by number. Those that are not here are zero.
+/// The nonzero 16-bit words, by index.
 const WORDS: [(usize, u16); 17] = [
-    // Takes packets of 12 bytes, is a CD-ROM drive, its medium can be removed.
+    // 12-byte packets, CD-ROM device, removable medium.
     (0, 0x85c0),
     // DMA, LBA, flow control.
     (49, 0x0b00),
     // Words 64 to 70 and 88 are valid.
     (53, 0x0006),
-    // Multiword DMA 0 to 2, PIO 3 and 4, and their cycles in nanoseconds. All of it is as fast as it is.
+    // Multiword DMA 0 to 2, PIO 3 and 4, and their cycle times in nanoseconds. The mode does not affect the speed.
     (63, 0x0007),
     (64, 0x0003),
     (65, 120),
@@ -24,7 +24,7 @@ const WORDS: [(usize, u16); 17] = [
     (76, 0x0002),
     // ATA/ATAPI-4 to 7.
     (80, 0x00f0),
-    // PACKET, DEVICE RESET, NOP: there, and on.
+    // PACKET, DEVICE RESET, NOP: supported and enabled.
     (82, 0x4210),
     (83, 0x4000),
     (84, 0x4000),

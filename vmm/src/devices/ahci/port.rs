@@ -1,4 +1,4 @@
-//! The registers of one port (AHCI 3.3), behind which there is always a drive.
+//! The registers of one port (AHCI 3.3). Every implemented port has a drive.
 
 use serde::{Deserialize, Serialize};
 
@@ -33,26 +33,26 @@ pub mod command {
     pub const SLOT_SHIFT: u32 = 8;
     pub const RECEIVES: u32 = 1 << 14;
     pub const RUNS: u32 = 1 << 15;
-    /// Is there an ATAPI drive, and should its light be on: the driver's notes.
+    /// The ATAPI and drive LED bits, which are only stored for the driver.
     pub const NOTES: u32 = 3 << 24;
     pub const WRITABLE: u32 = START | RECEIVE | NOTES;
 }
 
-/// Reasons of interrupts.
+/// Interrupt status bits.
 pub mod interrupt {
     pub const REGISTERS: u32 = 1 << 0;
     pub const PIO_SETUP: u32 = 1 << 1;
     pub const BUS_FAULT: u32 = 1 << 29;
     pub const TASK_FILE_ERROR: u32 = 1 << 30;
-    /// Those that the specification knows.
+    /// All bits that the specification defines.
     pub const ALL: u32 = 0xfdc0_00ff;
 }
 
-/// A drive is there, and talks at the speed of the first generation.
+/// A drive is present and communicates at Gen 1 speed.
 const LINK_IS_UP: u32 = 0x113;
 const CONTROL_WRITABLE: u32 = 0xfff;
 
-/// All that is saved of a port.
+/// The saved state of a port.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Registers {
@@ -62,15 +62,15 @@ pub struct Registers {
     interrupts_enabled: u32,
     command: u32,
     sata_control: u32,
-    /// Commands that have not ended, by slot.
+    /// Bitmap of the slots with an incomplete command.
     pub issued: u32,
-    /// That of the command that is carried out, or was the last.
+    /// The slot of the current or last command.
     pub slot: u8,
     pub status: u8,
     pub error: u8,
-    /// Since an error, until the driver stops the port: no command is carried out.
+    /// Set after an error until the driver stops the port. No command is executed meanwhile.
     is_halted: bool,
-    /// The drive has come out of a reset, and its registers were not received yet.
+    /// The drive was reset, and its signature FIS has not been delivered yet.
     owes_signature: bool,
 }
 
@@ -86,7 +86,7 @@ impl Registers {
             issued: 0,
             slot: 0,
             status: status::IDLE,
-            // Its test has found no fault.
+            // Diagnostic passed.
             error: 1,
             is_halted: false,
             owes_signature: true,
@@ -96,17 +96,17 @@ impl Registers {
 
 pub struct Port {
     pub(super) registers: Registers,
-    /// What the command in `slot` still has to read.
+    /// The remaining read of the command in `slot`.
     pub(super) transfer: Option<Transfer>,
-    /// How many transfers there were, so that no two are taken for each other.
+    /// A transfer counter, which gives each transfer a unique number.
     pub(super) transfers: u64,
-    /// There may be an interrupt of which the driver was not told.
-    has_news: bool,
+    /// An interrupt may need to be sent to the driver.
+    needs_interrupt: bool,
 }
 
 impl Default for Port {
     fn default() -> Self {
-        Self { registers: Registers::after_reset(), transfer: None, transfers: 0, has_news: false }
+        Self { registers: Registers::after_reset(), transfer: None, transfers: 0, needs_interrupt: false }
     }
 }
 
@@ -120,17 +120,17 @@ impl Port {
         self.registers.issued != 0 && !self.registers.is_halted
     }
 
-    /// Where memory is that a driver gave it stays known (AHCI 10.4.3).
+    /// The command list and FIS addresses survive a reset (AHCI 10.4.3).
     pub fn reset(&mut self) {
         let Registers { command_list, received_fis, .. } = self.registers;
         self.transfer = None;
         self.registers = Registers { command_list, received_fis, ..Registers::after_reset() };
     }
 
-    /// Takes over what was saved. Bits that no driver can set are left out. An interrupt that the driver has not seen to is raised once more:
-    /// one too many does no harm, one too few makes it wait for half a minute.
+    /// Restores saved registers, masking bits that no driver can set. An unacknowledged interrupt is raised again: a
+    /// spurious one is harmless, but a lost one stalls the driver for half a minute.
     pub fn restore(&mut self, saved: Registers) {
-        (self.transfer, self.has_news) = (None, true);
+        (self.transfer, self.needs_interrupt) = (None, true);
         self.registers = saved;
         let registers = &mut self.registers;
         registers.command &= command::WRITABLE;
@@ -161,7 +161,7 @@ impl Port {
 
     fn command(&self) -> u32 {
         let mut value = self.registers.command | command::SPUN_UP | command::POWERED;
-        // Both engines follow their switches at once.
+        // Both engines start and stop immediately.
         if value & command::START != 0 {
             value |= command::RUNS | u32::from(self.registers.slot) << command::SLOT_SHIFT;
         }
@@ -181,7 +181,7 @@ impl Port {
             register::INTERRUPT_STATUS => registers.interrupts &= !value,
             register::INTERRUPT_ENABLE => {
                 registers.interrupts_enabled = value & interrupt::ALL;
-                self.has_news = true;
+                self.needs_interrupt = true;
             }
             register::COMMAND => self.write_command(value, memory),
             register::SATA_CONTROL => {
@@ -189,7 +189,7 @@ impl Port {
                 registers.sata_control = value & CONTROL_WRITABLE;
                 if was_held && value & 0xf == 0 {
                     self.stop();
-                    self.begin_again(memory);
+                    self.finish_reset(memory);
                 }
             }
             register::COMMAND_ISSUE if registers.command & command::START != 0 => {
@@ -210,10 +210,10 @@ impl Port {
         if value & command::OVERRIDE != 0 {
             self.registers.status &= !(status::BUSY | status::DATA_REQUEST);
         }
-        self.show_signature(memory);
+        self.send_signature(memory);
     }
 
-    /// Forgets all commands.
+    /// Cancels all commands.
     fn stop(&mut self) {
         self.transfer = None;
         self.registers.issued = 0;
@@ -221,14 +221,14 @@ impl Port {
         self.registers.status &= !(status::BUSY | status::DATA_REQUEST);
     }
 
-    /// The drive comes out of a reset.
-    pub(super) fn begin_again(&mut self, memory: &GuestMemory) {
+    /// Completes a drive reset.
+    pub(super) fn finish_reset(&mut self, memory: &GuestMemory) {
         (self.registers.status, self.registers.error) = (status::IDLE, 1);
         self.registers.owes_signature = true;
-        self.show_signature(memory);
+        self.send_signature(memory);
     }
 
-    fn show_signature(&mut self, memory: &GuestMemory) {
+    fn send_signature(&mut self, memory: &GuestMemory) {
         if self.registers.owes_signature && self.registers.command & command::RECEIVE != 0 {
             self.registers.owes_signature = false;
             let Registers { status, error, .. } = self.registers;
@@ -236,7 +236,8 @@ impl Port {
         }
     }
 
-    /// Puts a frame where the driver looks for it. Where there is no memory it is lost: the registers tell the same.
+    /// Writes a FIS to the received FIS area. An invalid address is ignored, because the registers hold the same
+    /// information.
     pub(super) fn receive(&self, memory: &GuestMemory, place: u64, frame: &[u8]) {
         if self.registers.command & command::RECEIVE != 0 {
             let _ = store(memory, self.registers.received_fis.wrapping_add(place), frame);
@@ -248,10 +249,10 @@ impl Port {
     pub(super) fn interrupt(&mut self, reasons: u32) {
         let new = reasons & !self.registers.interrupts & self.registers.interrupts_enabled;
         self.registers.interrupts |= reasons;
-        self.has_news |= new != 0;
+        self.needs_interrupt |= new != 0;
     }
 
-    /// An error, of which the driver learns by an interrupt and after which it stops the port.
+    /// Halts the port after an error and interrupts the driver, which must then stop the port.
     pub(super) fn halt(&mut self, reasons: u32) {
         self.transfer = None;
         self.registers.is_halted = true;
@@ -263,13 +264,13 @@ impl Port {
         self.registers.interrupts & self.registers.interrupts_enabled != 0
     }
 
-    /// Has the driver told again of what it has not seen to.
+    /// Raises unacknowledged interrupts again.
     pub fn remind(&mut self) {
-        self.has_news = true;
+        self.needs_interrupt = true;
     }
 
-    /// Whether there is something to tell the driver, once.
+    /// Whether an interrupt must be sent. Clears the flag.
     pub fn take_news(&mut self) -> bool {
-        std::mem::take(&mut self.has_news) && self.is_interrupting()
+        std::mem::take(&mut self.needs_interrupt) && self.is_interrupting()
     }
 }

@@ -1,4 +1,4 @@
-//! A command as the driver has it in memory (AHCI 4.2.2 and 4.2.3). Every address, count and length is the driver's, and may be anything.
+//! Parses a command from guest memory (AHCI 4.2.2 and 4.2.3). Every address, count and length is untrusted.
 
 use vm_memory::{Bytes, GuestAddress};
 
@@ -6,19 +6,19 @@ use super::fis::{FIS_BYTES, HOST_TO_DEVICE};
 use crate::memory::GuestMemory;
 
 const HEADER_BYTES: u64 = 32;
-/// In the header: how many bytes were transferred.
+/// Header offset of the transferred byte count.
 const TRANSFERRED: u64 = 4;
-/// In the table of a command: its packet, and the list of its buffers.
+/// Command table offsets of the ATAPI packet and the buffer list (PRDT).
 const PACKET: u64 = 0x40;
 const BUFFERS: u64 = 0x80;
 const ENTRY_BYTES: u64 = 16;
 pub const PACKET_BYTES: usize = 16;
 
-/// An address of the driver's is not one of memory.
+/// The driver passed an address outside guest memory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BusFault;
 
-/// Sums of addresses may wrap: what they give is looked up like any other.
+/// Address arithmetic may wrap; the result is validated like any other address.
 fn load<const N: usize>(memory: &GuestMemory, address: u64) -> Result<[u8; N], BusFault> {
     let mut bytes = [0; N];
     memory.read_slice(&mut bytes, GuestAddress(address)).map_err(|_| BusFault)?;
@@ -29,7 +29,7 @@ pub fn store(memory: &GuestMemory, address: u64, bytes: &[u8]) -> Result<(), Bus
     memory.write_slice(bytes, GuestAddress(address)).map_err(|_| BusFault)
 }
 
-fn word<const AT: usize, const N: usize>(bytes: &[u8; N]) -> u32 {
+fn u32_at<const AT: usize, const N: usize>(bytes: &[u8; N]) -> u32 {
     u32::from_le_bytes([bytes[AT], bytes[AT + 1], bytes[AT + 2], bytes[AT + 3]])
 }
 
@@ -39,14 +39,14 @@ pub struct Request {
     pub buffers: Buffers,
 }
 
-/// What the frame of a request wants.
+/// The type of a command FIS.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Wish {
     /// An ATA command.
     Command(u8),
-    /// The drive is held in reset, or let go.
+    /// Asserts or releases a software reset.
     Reset { is_held: bool },
-    /// Not a frame that is sent to a drive.
+    /// Not a host-to-device FIS.
     Unknown,
 }
 
@@ -54,7 +54,7 @@ impl Request {
     pub fn fetch(memory: &GuestMemory, list: u64, slot: u8) -> Result<Self, BusFault> {
         let at = list.wrapping_add(u64::from(slot) * HEADER_BYTES);
         let header: [u8; 16] = load(memory, at)?;
-        let table = u64::from(word::<8, 16>(&header) & !0x7f) | u64::from(word::<12, 16>(&header)) << 32;
+        let table = u64::from(u32_at::<8, 16>(&header) & !0x7f) | u64::from(u32_at::<12, 16>(&header)) << 32;
         Ok(Self {
             fis: load(memory, table)?,
             packet: load(memory, table.wrapping_add(PACKET))?,
@@ -80,22 +80,22 @@ impl Request {
     }
 }
 
-/// Where data go, and how far they have come. The list of buffers is read entry by entry: it can have 65,535.
+/// A cursor over a command's data buffers. The list is read one entry at a time, because it can have 65,535.
 pub struct Buffers {
     header: u64,
     next_entry: u64,
     entries_left: u16,
-    /// What is left of the buffer in use.
+    /// The remainder of the current buffer.
     address: u64,
     len: u64,
     transferred: u32,
 }
 
 impl Buffers {
-    /// Returns how many bytes there was room for.
+    /// Writes data and returns how many bytes fit.
     pub fn put(&mut self, memory: &GuestMemory, bytes: &[u8]) -> Result<usize, BusFault> {
         let mut rest = bytes;
-        // Each round takes an entry, of which there are so many, or ends one with at least a byte.
+        // The loop terminates: each iteration writes at least one byte or exhausts the finite list.
         while !rest.is_empty() {
             if self.len == 0 && !self.next_buffer(memory)? {
                 break;
@@ -117,14 +117,14 @@ impl Buffers {
             return Ok(false);
         };
         let entry: [u8; ENTRY_BYTES as usize] = load(memory, self.next_entry)?;
-        self.address = u64::from(word::<0, 16>(&entry) & !1) | u64::from(word::<4, 16>(&entry)) << 32;
-        self.len = u64::from(word::<12, 16>(&entry) & LAST_BYTE) + 1;
+        self.address = u64::from(u32_at::<0, 16>(&entry) & !1) | u64::from(u32_at::<4, 16>(&entry)) << 32;
+        self.len = u64::from(u32_at::<12, 16>(&entry) & LAST_BYTE) + 1;
         self.next_entry = self.next_entry.wrapping_add(ENTRY_BYTES);
         self.entries_left = left;
         Ok(true)
     }
 
-    /// Tells the driver how much came. Before the command ends: firmware looks at once.
+    /// Writes the transferred byte count. Must precede completion, because firmware reads it immediately.
     pub fn report(&self, memory: &GuestMemory) -> Result<(), BusFault> {
         store(memory, self.header.wrapping_add(TRANSFERRED), &self.transferred.to_le_bytes())
     }

@@ -1,4 +1,4 @@
-//! A guest with one drive, and a driver that a test holds in its hand: registers, a command list, buffers.
+//! Test fixture: a guest with one drive and a fake driver with registers, a command list and buffers.
 
 use std::fs::File;
 use std::io::Write;
@@ -14,10 +14,10 @@ use crate::pci::PciFunction;
 use crate::virtio::testing::guest_memory;
 
 pub const SECTOR: usize = 2048;
-/// Of the medium in a guest's drive.
+/// The size of the default medium.
 pub const SECTORS: u32 = 512;
 
-/// Where the driver has its structures.
+/// Guest addresses of the driver's structures.
 pub const LIST: u64 = 0x1000;
 pub const RECEIVED: u64 = 0x2000;
 pub const TABLE: u64 = 0x3000;
@@ -41,13 +41,13 @@ pub const FRE: u32 = 1 << 4;
 pub const FR: u32 = 1 << 14;
 pub const CR: u32 = 1 << 15;
 
-/// Reasons of interrupts.
+/// Interrupt status bits.
 pub const DHRS: u32 = 1;
 pub const PSS: u32 = 2;
 pub const HBFS: u32 = 1 << 29;
 pub const TFES: u32 = 1 << 30;
 
-/// What a test finds at a sector.
+/// The content of a sector of the test medium.
 pub fn sector(number: u32) -> Vec<u8> {
     (0..SECTOR / 4).flat_map(|at| (number.wrapping_mul(0x9e37) ^ at as u32).to_le_bytes()).collect()
 }
@@ -56,7 +56,7 @@ pub fn sectors(first: u32, count: u32) -> Vec<u8> {
     (first..first + count).flat_map(sector).collect()
 }
 
-/// An image whose file nobody else has.
+/// Creates an image in an anonymous temporary file.
 pub fn image(count: u32) -> File {
     let mut file = tempfile::tempfile().unwrap();
     file.write_all(&sectors(0, count)).unwrap();
@@ -111,12 +111,12 @@ impl Guest {
         self.write(register, self.read(register) & !bits);
     }
 
-    /// Writes back what is set, as one clears registers of events.
+    /// Clears a write-1-to-clear register.
     pub fn acknowledge(&self, register: u64) {
         self.write(register, self.read(register));
     }
 
-    /// Tells port 0 where its memory is, and starts it.
+    /// Sets the memory addresses of port 0 and starts it.
     pub fn start_port(&self) {
         self.write(0x100, LIST as u32);
         self.write(0x108, RECEIVED as u32);
@@ -124,7 +124,7 @@ impl Guest {
         self.set(PX_CMD, ST);
     }
 
-    /// Lets the controller do all that it can.
+    /// Runs the controller until it is idle.
     pub fn run(&self) {
         while self.ahci.step_here() {}
     }
@@ -154,7 +154,7 @@ impl Guest {
         }
     }
 
-    /// Sends a command by slot 0 and lets it end. The driver clears events before, and starts the port again after an error.
+    /// Runs a command in slot 0 to completion. Clears the interrupt status first, and restarts the port after an error.
     pub fn send(&self, fis: &[u8], packet: &[u8], buffers: &[(u64, u32)]) -> Result<(), u8> {
         self.prepare(0, fis, packet, buffers);
         self.acknowledge(PX_IS);
@@ -170,7 +170,7 @@ impl Guest {
         Err(error)
     }
 
-    /// A packet that is answered with up to `len` bytes. An error is the sense key.
+    /// Sends a packet whose response has up to `len` bytes. The error is the sense key.
     pub fn packet(&self, packet: &[u8], len: u32) -> Result<Vec<u8>, u8> {
         self.put(BUFFER, &vec![0xee; len as usize]);
         let buffers = [(BUFFER, len)];
@@ -179,7 +179,7 @@ impl Guest {
         Ok(self.bytes(BUFFER, self.transferred(0) as usize))
     }
 
-    /// What the header of a command says.
+    /// The transferred byte count in a command header.
     pub fn transferred(&self, slot: u64) -> u32 {
         u32::from_le_bytes(self.bytes(LIST + slot * 32 + 4, 4).try_into().unwrap())
     }
@@ -196,7 +196,7 @@ impl Guest {
         self.vectors.vector(0).unwrap().delivered
     }
 
-    /// What a driver of a system does: one message, of data 0x41.
+    /// Enables MSI like an OS driver: one vector, with data 0x41.
     pub fn enable_msi(&self) {
         let mut at = [0];
         self.ahci.config_read(0x34, &mut at);
@@ -212,7 +212,7 @@ impl Guest {
     }
 }
 
-/// Frames to the drive: a packet by DMA, and the two commands that firmware begins with.
+/// Command FISes: a DMA packet, and the two commands that firmware sends first.
 pub const PACKET: [u8; 20] = command(0xa0);
 pub const IDENTIFY_PACKET: [u8; 20] = command(0xa1);
 pub const SET_FEATURES: [u8; 20] = command(0xef);

@@ -1,4 +1,4 @@
-//! The controller under drivers that do what those of SeaBIOS, edk2 and Linux do.
+//! Tests the controller with the command sequences of SeaBIOS, edk2 and Linux.
 
 use std::time::{Duration, Instant};
 
@@ -10,18 +10,18 @@ use crate::pci::topology::LAST_FIXED_DEVICE;
 use crate::pci::{PciAddress, PciFunction, PciMap, Topology};
 use crate::virtio::testing::{PATIENCE, guest_memory};
 
-/// Polls for the end as SeaBIOS does (src/hw/ahci.c), and looks at the frame that it announces.
+/// Polls for completion as SeaBIOS does (src/hw/ahci.c), and checks the received FIS.
 fn seabios_command(guest: &Guest, fis: &[u8], packet: &[u8], len: u32) -> Result<(), u8> {
     guest.prepare(0, fis, packet, &[(BUFFER, len)]);
     guest.acknowledge(PX_IS);
-    // It names the command as queued too, which means nothing here.
+    // SeaBIOS also marks the command as queued, which has no effect here.
     guest.write(0x134, 1);
     guest.write(PX_CI, 1);
     assert_eq!(guest.read(PX_TFD) & 0x80, 0x80, "busy from the first moment");
     guest.run();
     let events = guest.read(PX_IS);
     guest.write(PX_IS, events);
-    assert_ne!(events & (PSS | DHRS), 0, "it waits for nothing else");
+    assert_ne!(events & (PSS | DHRS), 0, "SeaBIOS waits only for these interrupts");
     let frame = guest.bytes(RECEIVED + if events & PSS != 0 { 0x20 } else { 0x40 }, 4);
     let is_good = frame[2] & 0xa1 == 0 && frame[2] & 0x40 != 0;
     if !is_good {
@@ -96,7 +96,7 @@ fn edk2_command(guest: &Guest, fis: &[u8], packet: &[u8], len: u32, waits_for: u
 }
 
 #[test]
-fn edk2_resets_the_controller_and_reads_with_a_look_before_each_read() {
+fn edk2_resets_the_controller_and_checks_readiness_before_each_read() {
     let guest = Guest::new();
     guest.set(GHC, 1);
     assert_eq!(guest.read(GHC), 1 << 31, "the reset has ended");
@@ -109,7 +109,7 @@ fn edk2_resets_the_controller_and_reads_with_a_look_before_each_read() {
     assert_eq!(guest.read(PX_SIG), 0xeb14_0101);
     assert_eq!(guest.bytes(RECEIVED + 0x40, 1), [0x34], "the first frame of the drive");
 
-    assert_eq!(edk2_command(&guest, &IDENTIFY_PACKET, &[], 512, PSS), Ok(512), "it compares the count");
+    assert_eq!(edk2_command(&guest, &IDENTIFY_PACKET, &[], 512, PSS), Ok(512), "edk2 checks the byte count");
     assert_eq!(edk2_command(&guest, &SET_FEATURES, &[], 0, DHRS), Ok(0));
     for first in [16, 17, 100] {
         assert_eq!(edk2_command(&guest, &PACKET, &[0; 12], 0, DHRS), Ok(0));
@@ -118,10 +118,10 @@ fn edk2_resets_the_controller_and_reads_with_a_look_before_each_read() {
         assert_eq!(guest.bytes(BUFFER, 4096), sectors(first, 2));
     }
     assert_eq!(edk2_command(&guest, &PACKET, &read_10(SECTORS, 1), 2048, DHRS), Err(TFES));
-    assert_eq!(edk2_command(&guest, &PACKET, &read_10(0, 1), 2048, DHRS), Ok(2048), "after an error it goes on");
+    assert_eq!(edk2_command(&guest, &PACKET, &read_10(0, 1), 2048, DHRS), Ok(2048), "the port works after an error");
 }
 
-/// Resets the controller and the link, and has itself interrupted, as libahci does.
+/// Resets the controller and the link and enables interrupts, as libahci does.
 fn linux(guest: &Guest) {
     guest.enable_msi();
     guest.set(GHC, 1);
@@ -132,7 +132,7 @@ fn linux(guest: &Guest) {
     guest.write(PX_SCTL, 0x300);
     assert_eq!((guest.read(PX_SSTS), guest.read(PX_SIG)), (0x113, 0xeb14_0101));
     guest.set(PX_CMD, ST);
-    // A software reset, in two frames that are no commands.
+    // A software reset, as two control FISes.
     for control in [4, 0] {
         let mut fis = [0; 20];
         (fis[0], fis[15]) = (0x27, control);
@@ -145,7 +145,7 @@ fn linux(guest: &Guest) {
     guest.write(PX_IE, 0x7dc0_007f);
 }
 
-/// The interrupt handler. Returns what has not ended.
+/// The interrupt handler. Returns the incomplete command slots.
 fn linux_interrupt(guest: &Guest) -> u32 {
     let ports = guest.read(IS);
     assert_eq!(ports, 1);
@@ -167,7 +167,7 @@ fn linux_is_interrupted_once_for_each_command_and_reads_into_scattered_buffers()
     guest.run();
     assert_eq!((guest.interrupts(), linux_interrupt(&guest)), (1, 0));
 
-    // 150 sectors are three pieces, into buffers that end anywhere.
+    // 150 sectors take three chunks, and the buffers end at arbitrary offsets.
     let buffers = [
         (BUFFER + 0x8_0000, 6),
         (BUFFER, 4096),
@@ -200,7 +200,7 @@ fn an_event_that_comes_while_the_driver_handles_another_interrupts_again() {
     guest.run();
     assert_eq!(guest.interrupts(), 2);
     guest.write(IS, 1);
-    assert_eq!((guest.interrupts(), guest.read(IS)), (3, 1), "nobody has seen to it yet");
+    assert_eq!((guest.interrupts(), guest.read(IS)), (3, 1), "the interrupt is not acknowledged yet");
     guest.acknowledge(PX_IS);
     guest.write(IS, 1);
     assert_eq!((guest.interrupts(), guest.read(IS)), (3, 0));
@@ -214,16 +214,16 @@ fn a_command_that_fails_stops_the_port_until_the_driver_starts_it_again() {
     guest.prepare(1, &PACKET, &[0; 12], &[]);
     guest.write(PX_CI, 3);
     guest.run();
-    assert_eq!((guest.read(PX_CI), guest.read(PX_CMD) >> 8 & 0x1f), (3, 0), "which one it was can be seen");
+    assert_eq!((guest.read(PX_CI), guest.read(PX_CMD) >> 8 & 0x1f), (3, 0), "the failed slot is reported");
     assert_eq!(guest.read(PX_TFD), 0x441, "IDENTIFY DEVICE is for disks");
-    assert_eq!(guest.bytes(RECEIVED + 0x44, 3), [1, 0x14, 0xeb], "and the refusal says what this is");
+    assert_eq!(guest.bytes(RECEIVED + 0x44, 3), [1, 0x14, 0xeb], "the abort response has the ATAPI signature");
     guest.clear(PX_CMD, ST);
     guest.set(PX_CMD, ST);
     assert_eq!((guest.read(PX_CI), guest.test_unit_ready()), (0, Ok(())));
 }
 
 #[test]
-fn a_driver_gets_no_more_than_it_has_room_for() {
+fn a_read_is_truncated_to_the_buffers() {
     let guest = Guest::new();
     guest.start_port();
     guest.put(BUFFER, &[0xee; 4096]);
@@ -247,15 +247,18 @@ fn firmware_places_the_controller_like_any_function() {
     topology.add_fixed(LAST_FIXED_DEVICE, ahci).unwrap();
     let bus = topology.build();
     bus.program().unwrap();
-    let word = |register| {
+    let config_u32 = |register| {
         let mut data = [0; 4];
         bus.config_read(PciAddress::on_root_bus(LAST_FIXED_DEVICE), register, &mut data);
         u32::from_le_bytes(data)
     };
-    assert_eq!((word(0), word(8), word(0x2c), word(0x3c)), (0x2922_8086, 0x0106_0102, 0x1100_1af4, 0));
-    assert_eq!([0x10, 0x14, 0x18, 0x1c, 0x20].map(word), [0; 5], "BAR 5 alone");
+    assert_eq!(
+        (config_u32(0), config_u32(8), config_u32(0x2c), config_u32(0x3c)),
+        (0x2922_8086, 0x0106_0102, 0x1100_1af4, 0)
+    );
+    assert_eq!([0x10, 0x14, 0x18, 0x1c, 0x20].map(config_u32), [0; 5], "BAR 5 alone");
     let mut version = [0; 4];
-    bus.mmio_read(u64::from(word(0x24)) + 0x10, &mut version);
+    bus.mmio_read(u64::from(config_u32(0x24)) + 0x10, &mut version);
     assert_eq!(version, [0, 3, 1, 0]);
 }
 
@@ -274,7 +277,7 @@ fn a_port_without_a_drive_does_not_exist() {
 }
 
 #[test]
-fn its_thread_carries_commands_out_while_the_gate_is_open() {
+fn the_thread_executes_commands_while_the_gate_is_open() {
     let memory = guest_memory();
     let mut guest = Guest::with(Drive::new("cd0"), memory.clone());
     guest.drive.insert(medium(SECTORS)).unwrap();
@@ -284,7 +287,7 @@ fn its_thread_carries_commands_out_while_the_gate_is_open() {
     let wait_for_end = || {
         let until = Instant::now() + PATIENCE;
         while guest.read(PX_CI) != 0 {
-            assert!(Instant::now() < until, "the command does not end");
+            assert!(Instant::now() < until, "the command did not complete");
             std::thread::sleep(Duration::from_millis(1));
         }
     };
@@ -296,7 +299,7 @@ fn its_thread_carries_commands_out_while_the_gate_is_open() {
     guest.gate.close();
     guest.put(BUFFER, &[0xee; SECTOR]);
     guest.write(PX_CI, 1);
-    // Longer than it takes, and than the time between two looks.
+    // Longer than the command and the gate poll interval.
     std::thread::sleep(Duration::from_millis(30));
     assert_eq!((guest.read(PX_CI), guest.bytes(BUFFER, SECTOR)), (1, vec![0xee; SECTOR]));
     guest.gate.open();

@@ -1,4 +1,4 @@
-//! What happens to a drive while its guest runs: other media, storage that fails, resets, moves.
+//! Tests media changes, storage failures, resets and migration of a drive in a running guest.
 
 use std::fs::File;
 use std::io::Write;
@@ -22,13 +22,13 @@ const NO_MEDIUM: Result<(), [u8; 2]> = Err([2, 0x3a]);
 const MAY_HAVE_CHANGED: Result<(), [u8; 2]> = Err([6, 0x28]);
 
 #[test]
-fn a_medium_that_the_guest_has_locked_comes_out_when_the_guest_lets_it() {
+fn a_locked_medium_is_ejected_only_by_the_guest() {
     let guest = Guest::new();
     guest.start_port();
     guest.packet(&PREVENT, 0).unwrap();
     assert_eq!(guest.drive.eject(), Ejection::Asked);
     assert_eq!(guest.packet(&EVENTS, 8).unwrap()[4..6], [1, 2], "eject requested, medium present");
-    assert_eq!(guest.packet(&read_10(0, 1), 2048).unwrap(), sector(0), "nothing was taken away");
+    assert_eq!(guest.packet(&read_10(0, 1), 2048).unwrap(), sector(0), "the medium is still readable");
     guest.packet(&ALLOW, 0).unwrap();
     guest.packet(&EJECT, 0).unwrap();
     assert_eq!((guest.drive.content(), guest.test_unit_ready()), (None, NO_MEDIUM));
@@ -36,7 +36,7 @@ fn a_medium_that_the_guest_has_locked_comes_out_when_the_guest_lets_it() {
 }
 
 #[test]
-fn a_medium_that_the_guest_has_not_locked_is_taken_at_once() {
+fn an_unlocked_medium_is_ejected_immediately() {
     let guest = Guest::new();
     guest.start_port();
     assert_eq!(guest.drive.eject(), Ejection::Done);
@@ -47,28 +47,28 @@ fn a_medium_that_the_guest_has_not_locked_is_taken_at_once() {
 }
 
 #[test]
-fn a_drive_holds_one_medium_and_says_which() {
+fn a_drive_holds_one_medium_and_reports_it() {
     let guest = Guest::new();
     let content = Content { name: "install.iso".to_owned(), bytes: u64::from(SECTORS) * 2048 };
     assert_eq!(guest.drive.content(), Some(content));
-    let refused = guest.drive.insert(medium(1)).unwrap_err();
-    assert_eq!(refused, Occupied { drive: "cd0".to_owned(), medium: "install.iso".to_owned() });
+    let error = guest.drive.insert(medium(1)).unwrap_err();
+    assert_eq!(error, Occupied { drive: "cd0".to_owned(), medium: "install.iso".to_owned() });
 }
 
 #[test]
-fn what_is_no_image_of_a_disc_is_refused_in_words() {
-    let refused = |file: File| Medium::new("notes.txt", file).unwrap_err().to_string();
-    assert_eq!(refused(image(0)), "notes.txt is empty; it is not the image of a CD or DVD");
+fn invalid_images_are_rejected() {
+    let error_for = |file: File| Medium::new("notes.txt", file).unwrap_err().to_string();
+    assert_eq!(error_for(image(0)), "notes.txt is empty; it is not a CD or DVD image");
     let mut file = image(3);
     file.write_all(b"x").unwrap();
-    assert!(refused(file).starts_with("notes.txt has 6145 bytes, which is no whole number of sectors of 2048"));
+    assert!(error_for(file).starts_with("notes.txt has 6145 bytes, which is not a multiple of the sector size 2048"));
     let file = image(0);
     file.set_len(2048 << 32).unwrap();
-    assert!(refused(file).ends_with("more than a drive can address"));
+    assert!(error_for(file).ends_with("more than a drive can address"));
 }
 
 #[test]
-fn a_medium_that_cannot_be_read_is_an_error_of_the_medium() {
+fn a_failed_read_is_a_medium_error() {
     let file = image(SECTORS);
     let same = file.try_clone().unwrap();
     let drive = Drive::new("cd0");
@@ -82,7 +82,7 @@ fn a_medium_that_cannot_be_read_is_an_error_of_the_medium() {
     assert_eq!(guest.packet(&read_10(99, 1), 2048).unwrap(), sector(99));
 }
 
-/// A guest in the middle of a read of three pieces, of which it has the first.
+/// Returns a guest that has received the first of a read's three chunks.
 fn reading() -> Guest {
     let guest = Guest::new();
     guest.start_port();
@@ -112,7 +112,7 @@ fn a_driver_that_stops_the_port_finds_its_memory_untouched_from_then_on() {
     }
 }
 
-/// Storage that is gone makes a read last, and a guest may be reset many times meanwhile.
+/// A read can hang on failed storage while the guest is reset many times.
 #[test]
 fn a_read_that_hangs_keeps_no_memory_of_a_guest_that_has_ended() {
     let Guest { ahci, memory, .. } = reading();
@@ -124,7 +124,7 @@ fn a_read_that_hangs_keeps_no_memory_of_a_guest_that_has_ended() {
 }
 
 #[test]
-fn a_read_that_ends_after_the_driver_gave_it_up_reaches_nobody() {
+fn a_canceled_read_is_not_delivered() {
     let (guest, mut port) = (Guest::new(), Port::default());
     let (memory, drive) = (&guest.memory, &*guest.drive);
     port.write(register::COMMAND_LIST, LIST as u32, memory);
@@ -135,19 +135,19 @@ fn a_read_that_ends_after_the_driver_gave_it_up_reaches_nobody() {
         port.write(register::COMMAND_ISSUE, 1, memory);
         port.advance(memory, drive).unwrap()
     };
-    let given_up = begin(&mut port, 7);
+    let canceled = begin(&mut port, 7);
     let wanted = begin(&mut port, 20);
-    assert_eq!((given_up.offset, wanted.offset), (7 * 2048, 20 * 2048));
-    port.take(memory, drive, &given_up, Ok(&sector(7)));
+    assert_eq!((canceled.offset, wanted.offset), (7 * 2048, 20 * 2048));
+    port.take(memory, drive, &canceled, Ok(&sector(7)));
     assert_eq!((port.read(register::COMMAND_ISSUE), guest.bytes(BUFFER, SECTOR)), (1, vec![0; SECTOR]));
     port.take(memory, drive, &wanted, Ok(&sector(20)));
     assert_eq!((port.read(register::COMMAND_ISSUE), guest.bytes(BUFFER, SECTOR)), (0, sector(20)));
 }
 
 #[test]
-fn a_guest_that_is_saved_in_the_middle_of_a_read_has_all_of_it_where_it_goes_on() {
+fn a_read_interrupted_by_a_save_completes_after_restore() {
     let source = reading();
-    assert_eq!((source.read(PX_CI), source.read(PX_TFD) & 0x80), (1 << 2, 0x80), "it has not ended");
+    assert_eq!((source.read(PX_CI), source.read(PX_TFD) & 0x80), (1 << 2, 0x80), "the command is still in progress");
     source.gate.hold();
     assert!(!source.ahci.step_here(), "nothing is read while the guest is saved");
     let saved = source.ahci.save().unwrap();
@@ -165,7 +165,7 @@ fn a_guest_that_is_saved_in_the_middle_of_a_read_has_all_of_it_where_it_goes_on(
 
     source.gate.release();
     source.run();
-    assert!(source.bytes(BUFFER, 192 * SECTOR) == sectors(7, 192), "and so has one that goes on here");
+    assert!(source.bytes(BUFFER, 192 * SECTOR) == sectors(7, 192), "the read also completes on the source");
 }
 
 #[test]
@@ -181,23 +181,23 @@ fn a_saved_guest_keeps_its_lock_its_interrupt_and_its_event() {
     drive.insert(medium(SECTORS)).unwrap();
     let target = Guest::with(drive, source.memory.clone());
     target.ahci.restore(source.ahci.save().unwrap()).unwrap();
-    assert_eq!(target.interrupts(), 1, "the one that the driver has not seen to");
+    assert_eq!(target.interrupts(), 1, "the unacknowledged interrupt");
     assert_eq!(target.packet(&EVENTS, 8).unwrap()[4..6], [1, 2]);
     assert_eq!(target.interrupts(), 2);
-    assert_eq!(target.packet(&EJECT, 0), Err(5), "the door is locked");
+    assert_eq!(target.packet(&EJECT, 0), Err(5), "the tray is locked");
 }
 
-/// A guest that was saved with `install.iso` in its drive after these packets, and goes on where the drive has `here` in it.
-fn moved(packets: &[&[u8]], here: Option<Medium>) -> Result<Guest, String> {
+/// Sends `packets` to a guest with `install.iso`, then migrates it to a drive that contains `here`.
+fn migrate_after(packets: &[&[u8]], here: Option<Medium>) -> Result<Guest, String> {
     let source = Guest::new();
     source.start_port();
     for packet in packets {
         source.packet(packet, 0).unwrap();
     }
-    goes_on(&source, here)
+    migrate(&source, here)
 }
 
-fn goes_on(source: &Guest, here: Option<Medium>) -> Result<Guest, String> {
+fn migrate(source: &Guest, here: Option<Medium>) -> Result<Guest, String> {
     let drive = Drive::new("cd0");
     here.map_or(Ok(()), |medium| drive.insert(medium)).unwrap();
     let target = Guest::with(drive, source.memory.clone());
@@ -205,34 +205,34 @@ fn goes_on(source: &Guest, here: Option<Medium>) -> Result<Guest, String> {
     Ok(target)
 }
 
-/// As long as the one in the guest's drive.
+/// A medium of the same size as the guest's.
 fn other_medium() -> Medium {
     Medium::new("other.iso", image(SECTORS)).unwrap()
 }
 
 #[test]
-fn a_guest_that_uses_its_medium_goes_on_with_no_other() {
-    assert_eq!(moved(&[&PREVENT], Some(medium(SECTORS))).unwrap().test_unit_ready(), Ok(()));
-    let replaced = moved(&[&PREVENT], Some(other_medium())).err().unwrap();
+fn restore_rejects_a_different_medium_in_a_locked_drive() {
+    assert_eq!(migrate_after(&[&PREVENT], Some(medium(SECTORS))).unwrap().test_unit_ready(), Ok(()));
+    let replaced = migrate_after(&[&PREVENT], Some(other_medium())).err().unwrap();
     assert!(replaced.contains("locked install.iso in its CD-ROM drive cd0"), "{replaced}");
     assert!(replaced.contains("other.iso") && replaced.contains("--cdrom install.iso"), "{replaced}");
-    let missing = moved(&[&PREVENT], None).err().unwrap();
-    assert!(missing.contains("is empty here"), "{missing}");
+    let missing = migrate_after(&[&PREVENT], None).err().unwrap();
+    assert!(missing.contains("is empty on this host"), "{missing}");
 }
 
 #[test]
-fn a_guest_that_does_not_use_its_medium_learns_of_the_one_where_it_goes_on() {
-    let told_of_other = moved(&[], Some(other_medium())).unwrap();
-    assert_eq!(told_of_other.packet(&EVENTS, 8).unwrap()[4..6], [2, 2], "a new medium, and it is present");
-    let looks = [(); 3].map(|()| told_of_other.test_unit_ready());
-    assert_eq!(looks, [NO_MEDIUM, MAY_HAVE_CHANGED, Ok(())]);
-    assert_eq!(moved(&[], None).unwrap().test_unit_ready(), NO_MEDIUM);
+fn restore_reports_a_media_change_in_an_unlocked_drive() {
+    let with_other = migrate_after(&[], Some(other_medium())).unwrap();
+    assert_eq!(with_other.packet(&EVENTS, 8).unwrap()[4..6], [2, 2], "a new medium, and it is present");
+    let results = [(); 3].map(|()| with_other.test_unit_ready());
+    assert_eq!(results, [NO_MEDIUM, MAY_HAVE_CHANGED, Ok(())]);
+    assert_eq!(migrate_after(&[], None).unwrap().test_unit_ready(), NO_MEDIUM);
 }
 
 #[test]
-fn a_medium_that_the_guest_has_ejected_stays_out_where_it_goes_on_and_a_new_one_gets_in() {
+fn restore_keeps_an_ejected_medium_out_and_inserts_a_new_one() {
     for here in [Some(medium(SECTORS)), None] {
-        let ejected = moved(&[&EJECT], here).unwrap();
+        let ejected = migrate_after(&[&EJECT], here).unwrap();
         assert_eq!(
             (ejected.test_unit_ready(), ejected.drive.last_medium()),
             (NO_MEDIUM, Some("install.iso".to_owned()))
@@ -244,24 +244,24 @@ fn a_medium_that_the_guest_has_ejected_stays_out_where_it_goes_on_and_a_new_one_
     emptied_by_host.start_port();
     emptied_by_host.drive.eject();
     for source in [emptied_by_guest, emptied_by_host] {
-        let target = goes_on(&source, Some(other_medium())).unwrap();
+        let target = migrate(&source, Some(other_medium())).unwrap();
         assert_eq!([(); 3].map(|()| target.test_unit_ready())[2], Ok(()));
         assert_eq!(target.packet(&read_10(0, 1), 2048).unwrap(), sector(0));
     }
 }
 
 #[test]
-fn a_saved_controller_with_other_drives_is_refused() {
+fn a_saved_controller_with_other_drives_is_rejected() {
     let guest = Guest::new();
     let mut saved = guest.ahci.save().unwrap();
     let port = saved["ports"]["0"].take();
     saved["ports"] = serde_json::json!({ "1": port });
-    let refused = guest.ahci.restore(saved).unwrap_err().to_string();
-    assert!(refused.contains("at other ports than here"), "{refused}");
+    let error = guest.ahci.restore(saved).unwrap_err().to_string();
+    assert!(error.contains("on different ports"), "{error}");
 }
 
 #[test]
-fn the_next_machine_finds_the_medium_and_an_open_door() {
+fn the_next_machine_finds_the_medium_unlocked() {
     let guest = Guest::new();
     guest.start_port();
     guest.packet(&PREVENT, 0).unwrap();

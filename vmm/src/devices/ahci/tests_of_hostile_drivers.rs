@@ -1,4 +1,5 @@
-//! Drivers that break the rules: what they name outside of memory stops the port, everything ends, and the port always works again.
+//! Tests malicious drivers: an address outside memory halts the port, every step terminates, and a reset always
+//! recovers the port.
 
 use proptest::prelude::*;
 use vm_memory::{Bytes, GuestAddress};
@@ -7,15 +8,15 @@ use super::testing::*;
 use crate::pci::PciFunction;
 use crate::virtio::testing::MEMORY_BYTES;
 
-/// What any driver can do about whatever has happened.
-fn works_again(guest: &Guest) {
+/// Resets the controller and asserts that the drive works.
+fn assert_recovers(guest: &Guest) {
     guest.set(GHC, 1);
     guest.write(0x104, 0);
     guest.write(0x10c, 0);
     guest.start_port();
-    // At most two commands tell of a change of the medium.
-    let told = (0..3).filter(|_| guest.test_unit_ready().is_err()).count();
-    assert!(told <= 2 || guest.drive.content().is_none());
+    // At most two commands report a media change.
+    let failures = (0..3).filter(|_| guest.test_unit_ready().is_err()).count();
+    assert!(failures <= 2 || guest.drive.content().is_none());
     if guest.drive.content().is_some() {
         assert_eq!(guest.packet(&read_10(40, 1), 2048).unwrap(), sector(40));
     }
@@ -31,7 +32,7 @@ fn addresses_outside_of_memory_stop_the_port() {
         guest.write(PX_CI, 1);
         guest.run();
         assert_eq!((guest.read(PX_IS) & HBFS, guest.read(PX_CI)), (HBFS, 1), "{buffers:x?}");
-        works_again(&guest);
+        assert_recovers(&guest);
     }
     for (register, high) in [(0x104, 1), (0x104, u32::MAX)] {
         let guest = Guest::new();
@@ -40,7 +41,7 @@ fn addresses_outside_of_memory_stop_the_port() {
         guest.write(PX_CI, u32::MAX);
         guest.run();
         assert_eq!(guest.read(PX_IS) & HBFS, HBFS);
-        works_again(&guest);
+        assert_recovers(&guest);
     }
 }
 
@@ -49,18 +50,18 @@ fn a_list_of_65535_buffers_of_a_byte_is_read_to_its_end() {
     let guest = Guest::new();
     guest.start_port();
     guest.prepare(0, &PACKET, &read_10(0, 100), &[]);
-    // A byte each, all at one place behind the list.
+    // One byte per entry, all at the same address after the list.
     let entry = [0x20_0000u32, 0, 0, 0].map(u32::to_le_bytes).concat();
     guest.put(TABLE + 0x80, &entry.repeat(65_535));
     guest.put(LIST + 2, &u16::MAX.to_le_bytes());
     guest.write(PX_CI, 1);
     guest.run();
     assert_eq!((guest.read(PX_CI), guest.transferred(0)), (0, 65_535));
-    works_again(&guest);
+    assert_recovers(&guest);
 }
 
 #[test]
-fn frames_that_go_nowhere_are_lost_and_the_registers_tell_the_same() {
+fn an_invalid_received_fis_address_is_ignored() {
     let guest = Guest::new();
     guest.write(0x10c, 0xffff);
     guest.start_port();
@@ -76,7 +77,7 @@ enum Step {
     Serve,
     Eject,
     Insert,
-    Move,
+    Migrate,
     Read(u64, usize),
 }
 
@@ -94,7 +95,7 @@ fn step() -> impl Strategy<Value = Step> {
         prop::sample::select(vec![0x00u8, 0x03, 0x12, 0x1b, 0x1e, 0x28, 0x43, 0x46, 0x4a, 0x5a, 0xa8, 0xad, 0xbe]);
     let packet = (opcode, bytes(11..12)).prop_map(|(opcode, mut rest)| {
         rest.insert(0, opcode);
-        // Mostly sectors that there are.
+        // Usually sectors that exist.
         if rest[11] & 3 != 0 {
             rest[2..4].fill(0);
             (rest[4], rest[6], rest[7]) = (rest[4] & 1, 0, 0);
@@ -112,7 +113,7 @@ fn step() -> impl Strategy<Value = Step> {
         4 => Just(Step::Serve),
         1 => Just(Step::Eject),
         1 => Just(Step::Insert),
-        1 => Just(Step::Move),
+        1 => Just(Step::Migrate),
         1 => (register, 0..9usize).prop_map(|(register, len)| Step::Read(register, len)),
     ]
 }
@@ -120,7 +121,7 @@ fn step() -> impl Strategy<Value = Step> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(128))]
 
-    /// Whatever a driver does, at any moment and across moves: every step ends, and after a reset the drive works.
+    /// For any driver behavior, including across migrations, every step terminates and the drive works after a reset.
     #[test]
     fn a_hostile_driver_harms_only_itself(steps in prop::collection::vec(step(), 0..60)) {
         let mut guest = Guest::new();
@@ -145,7 +146,7 @@ proptest! {
                 Step::Insert => {
                     let _ = guest.drive.insert(medium(SECTORS));
                 }
-                Step::Move => {
+                Step::Migrate => {
                     let saved = guest.ahci.save().unwrap();
                     let new = Guest::with(guest.drive.clone(), guest.memory.clone());
                     new.ahci.restore(saved.clone()).unwrap();
@@ -156,6 +157,6 @@ proptest! {
             }
         }
         guest.run();
-        works_again(&guest);
+        assert_recovers(&guest);
     }
 }

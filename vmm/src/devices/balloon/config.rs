@@ -1,25 +1,25 @@
-//! Numbers of the balloon that a guest sees (virtio 1.2, 5.5), and what device and driver tell each other through them.
+//! The balloon's guest-visible constants and configuration registers (virtio 1.2, 5.5).
 
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use crate::bus::read_registers;
 
-/// A page of this device, whatever the guest's processor thinks.
+/// The balloon's page size, regardless of the guest CPU's.
 pub const PAGE_BYTES: u64 = 4096;
 
-/// The driver tells statistics.
+/// The driver reports statistics.
 pub const STATS: u64 = 1 << 1;
-/// The driver may take pages back when it has no memory left.
+/// The driver may deflate when it runs out of memory.
 pub const DEFLATE_ON_OOM: u64 = 1 << 2;
-/// The driver tells which memory is free.
+/// The driver reports free pages.
 pub const REPORTING: u64 = 1 << 5;
 pub const FEATURES: u64 = STATS | DEFLATE_ON_OOM | REPORTING;
 
 pub const INFLATE: u16 = 0;
 pub const DEFLATE: u16 = 1;
 pub const STATISTICS: u16 = 2;
-/// 3 is for hints of free pages, which are not offered, and 4 for reports. Linux numbers the queues that it has without gaps, so its
-/// reports come on 3: both are served as reports.
+/// Queue 3 is for free page hints, which are not offered, and 4 is for free page reports. Linux numbers its queues
+/// without gaps and so reports on 3. Both are therefore served as report queues.
 pub const REPORTS: [u16; 2] = [3, 4];
 /// Part of the machine type.
 pub const QUEUE_SIZES: &[u16] = &[128, 128, 16, 32, 32];
@@ -28,12 +28,12 @@ pub const QUEUE_SIZES: &[u16] = &[128, 128, 16, 32, 32];
 pub const CONFIG_BYTES: usize = 16;
 const ACTUAL: usize = 4;
 
-/// The registers. Read and written by vCPUs while the device works, so they are behind no lock.
+/// The configuration registers. They are lock-free, because vCPUs access them while the device is working.
 #[derive(Debug, Default)]
 pub struct Registers {
-    /// Pages that the device wants to have.
+    /// The target balloon size in pages (`num_pages`).
     wanted: AtomicU32,
-    /// Pages that the driver says it has given.
+    /// The balloon size in pages as reported by the driver (`actual`).
     given: AtomicU32,
 }
 
@@ -42,12 +42,12 @@ impl Registers {
         self.wanted.load(Ordering::SeqCst)
     }
 
-    /// Returns what it was.
+    /// Sets the target and returns the previous one.
     pub fn want(&self, pages: u32) -> u32 {
         self.wanted.swap(pages, Ordering::SeqCst)
     }
 
-    /// The driver's word.
+    /// The driver's unverified `actual` value.
     pub fn given(&self) -> u32 {
         self.given.load(Ordering::SeqCst)
     }
@@ -63,7 +63,7 @@ impl Registers {
         read_registers(&config, offset, data);
     }
 
-    /// Only `actual` is the driver's to write.
+    /// The driver may write only `actual`.
     pub fn write(&self, offset: u64, data: &[u8]) {
         let mut given = self.given().to_le_bytes();
         for (i, byte) in data.iter().enumerate() {
@@ -81,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_driver_reads_the_target_and_writes_what_it_gave() {
+    fn a_driver_reads_the_target_and_writes_the_actual_size() {
         let registers = Registers::default();
         registers.want(0x0102_0304);
         let mut all = [0xff; 20];

@@ -1,4 +1,4 @@
-//! The balloon as the transport sees it, and as hostd does.
+//! The balloon's [`VirtioDevice`] implementation, and the handle through which hostd controls it.
 
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
@@ -25,24 +25,25 @@ pub struct Balloon {
     shared: Arc<Shared>,
 }
 
-/// The balloon from the outside.
+/// The handle for setting the target and reading the counters.
 pub struct BalloonHandle {
     shared: Arc<Shared>,
 }
 
-/// What both sides look at. Nobody waits for the device's thread here.
+/// State shared by the device and its handle. Access never waits for the device thread.
 struct Shared {
     memory_bytes: u64,
     registers: Registers,
     driver: Mutex<Option<Arc<dyn VirtioInterrupt>>>,
     metrics: Arc<BalloonMetrics>,
     stats: Arc<LastStats>,
-    /// Later than the thread's own start by a moment: ages are for people.
+    /// Slightly later than the thread's own start time, which is precise enough for the ages shown to users.
     started: Instant,
 }
 
 impl Balloon {
-    /// For a guest whose memory is `ram`, and `memory_bytes` in all. Memory is taken while `gate` is open.
+    /// Creates the balloon for a guest with the RAM ranges `ram` and `memory_bytes` in total. Memory is reclaimed only
+    /// while `gate` is open.
     pub fn open(
         ram: Ram,
         memory_bytes: u64,
@@ -65,7 +66,7 @@ impl Balloon {
 }
 
 impl BalloonHandle {
-    /// Asks the guest to make do with so much memory, up to a page. `check_target` has looked at the figure.
+    /// Sets the guest's target memory size, rounded to a page. `check_target` has validated the value.
     pub fn set_target(&self, bytes: u64) {
         let shared = &self.shared;
         let pages = shared.memory_bytes.saturating_sub(bytes) / PAGE_BYTES;
@@ -127,7 +128,7 @@ impl VirtioDevice for Balloon {
     fn begin_reset(&self) {
         *locked(&self.shared.driver) = None;
         self.worker.with(|engine| drop(engine.stop()));
-        // Without a driver all of its memory is the guest's.
+        // Without a driver the balloon is empty.
         self.shared.registers.set_given(0);
     }
 

@@ -1,4 +1,4 @@
-//! What the balloon does with its queues. No thread and no clock; each pass does a bounded amount of work.
+//! Serves the balloon's queues. No thread and no clock; each pass does a bounded amount of work.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -16,19 +16,20 @@ use crate::virtio::device::QueuePosition;
 use crate::virtio::worker::{Pass, Work, WorkError};
 use crate::virtio::{Activation, Chain, DeviceQueue, QueueError, VirtioInterrupt};
 
-/// How often the guest is asked for statistics.
+/// How often statistics are requested from the guest.
 pub const STATS_INTERVAL: Duration = Duration::from_secs(10);
-/// Page numbers of one chain. Linux sends 256, Windows 1024.
+/// Maximum page numbers per chain. Linux sends 256, Windows 1024.
 pub const MAX_PAGES_PER_CHAIN: usize = 1024;
-/// Of one chain of reports. Linux sends 32 buffers of at most 4 MiB; a report is advice, and what is beyond is not taken.
+/// Maximum bytes per report chain. Linux sends 32 buffers of at most 4 MiB. Reports are advisory, so the excess is
+/// ignored.
 pub const MAX_REPORTED_BYTES: u64 = 128 << 20;
-/// Buffers of one chain.
+/// Maximum buffers per chain.
 const MAX_BUFFERS: usize = 64;
-/// Chains of one queue and pass: a few milliseconds with the worst choice of pages. A lease that ends waits for the pass.
+/// Maximum chains per queue and pass: a few milliseconds in the worst case. Lease expiry waits for the pass.
 const CHAINS_PER_PASS: usize = 4;
 const REPORTS_PER_PASS: usize = 1;
 
-/// The last answer of the guest, and when it came.
+/// The guest's latest statistics and their arrival time.
 pub type LastStats = Mutex<Option<(GuestMemoryStats, Duration)>>;
 
 pub struct Engine {
@@ -38,7 +39,7 @@ pub struct Engine {
     active: Option<Active>,
 }
 
-/// What the driver gave at DRIVER_OK.
+/// The queues that the driver configured at DRIVER_OK.
 struct Active {
     inflate: Option<DeviceQueue>,
     deflate: Option<DeviceQueue>,
@@ -48,11 +49,11 @@ struct Active {
     interrupt: Arc<dyn VirtioInterrupt>,
 }
 
-/// The driver puts one buffer out with its statistics. To give it back is to ask for new ones.
+/// The driver submits one buffer with its statistics. Returning the buffer requests new ones.
 struct Statistics {
     queue: DeviceQueue,
     held: Option<Chain>,
-    ask_at: Duration,
+    request_at: Duration,
 }
 
 impl Active {
@@ -64,16 +65,17 @@ impl Active {
             kicks.push(kick);
             Some(queue)
         };
-        let agreed = |feature: u64| features & feature != 0;
+        let negotiated = |feature: u64| features & feature != 0;
         let inflate = take(INFLATE);
         let deflate = take(DEFLATE);
-        let statistics = if agreed(STATS) { take(STATISTICS) } else { None };
-        let statistics = statistics.map(|queue| Statistics { queue, held: None, ask_at: Duration::ZERO });
-        let reports = if agreed(REPORTING) { REPORTS.into_iter().filter_map(&mut take).collect() } else { Vec::new() };
+        let statistics = if negotiated(STATS) { take(STATISTICS) } else { None };
+        let statistics = statistics.map(|queue| Statistics { queue, held: None, request_at: Duration::ZERO });
+        let reports =
+            if negotiated(REPORTING) { REPORTS.into_iter().filter_map(&mut take).collect() } else { Vec::new() };
         Self { inflate, deflate, statistics, reports, kicks, interrupt: activation.interrupt }
     }
 
-    /// By queue index. A queue that is not served stands at its start.
+    /// The positions by queue index. An unserved queue is at position zero.
     fn positions(&self) -> Vec<QueuePosition> {
         let mut positions = vec![QueuePosition::default(); QUEUE_SIZES.len()];
         for (index, queue) in [(INFLATE, &self.inflate), (DEFLATE, &self.deflate)] {
@@ -83,7 +85,7 @@ impl Active {
         }
         if let Some(statistics) = &self.statistics {
             let mut position = statistics.queue.position();
-            // The buffer that is held is still the driver's last one in the ring: it is found there again.
+            // The held buffer is still the last one in the ring, so it is popped again after a restore.
             position.next_avail = position.next_avail.wrapping_sub(u16::from(statistics.held.is_some()));
             positions[usize::from(STATISTICS)] = position;
         }
@@ -112,17 +114,18 @@ impl Engine {
         let Some(active) = active else {
             return Ok(Pass::Idle);
         };
-        let taker = Taker { ram, metrics };
+        let reclaimer = Reclaimer { ram, metrics };
         let mut pass = Pass::Idle;
         if let Some(queue) = &mut active.inflate {
-            pass = pass.and(serve_chains(queue, CHAINS_PER_PASS, |memory, chain| taker.inflate(memory, chain))?);
+            pass = pass.and(serve_chains(queue, CHAINS_PER_PASS, |memory, chain| reclaimer.inflate(memory, chain))?);
         }
         if let Some(queue) = &mut active.deflate {
             let count = |_: &GuestMemory, chain: &Chain| metrics.deflated_pages.add(chain.readable.len() / 4);
             pass = pass.and(serve_chains(queue, CHAINS_PER_PASS, count)?);
         }
         for queue in &mut active.reports {
-            pass = pass.and(serve_chains(queue, REPORTS_PER_PASS, |memory, chain| taker.take_reported(memory, chain))?);
+            pass = pass
+                .and(serve_chains(queue, REPORTS_PER_PASS, |memory, chain| reclaimer.reclaim_reported(memory, chain))?);
         }
         if let Some(statistics) = &mut active.statistics {
             pass = pass.and(statistics.serve(now, stats)?);
@@ -131,7 +134,7 @@ impl Engine {
     }
 }
 
-/// Answers up to `limit` chains, each with nothing written.
+/// Processes up to `limit` chains and completes each with length zero.
 fn serve_chains(
     queue: &mut DeviceQueue,
     limit: usize,
@@ -154,13 +157,13 @@ fn serve_chains(
     Ok(pass)
 }
 
-/// Takes memory that the guest gives.
-struct Taker<'a> {
+/// Reclaims the memory that the guest releases.
+struct Reclaimer<'a> {
     ram: &'a Ram,
     metrics: &'a BalloonMetrics,
 }
 
-impl Taker<'_> {
+impl Reclaimer<'_> {
     fn inflate(&self, memory: &GuestMemory, chain: &Chain) {
         let named = chain.readable.len() / 4;
         let count = named.min(MAX_PAGES_PER_CHAIN as u64);
@@ -170,8 +173,8 @@ impl Taker<'_> {
             return;
         }
         let mut pages: Vec<u32> = bytes.chunks_exact(4).map(|b| u32::from_le_bytes([b[0], b[1], b[2], b[3]])).collect();
-        let (runs, refused) = self.ram.runs(&mut pages);
-        self.metrics.refused_pages.add(refused + (named - count));
+        let (runs, rejected) = self.ram.runs(&mut pages);
+        self.metrics.refused_pages.add(rejected + (named - count));
         for run in runs {
             if self.discard(memory, run) {
                 self.metrics.inflated_pages.add(run.bytes / super::config::PAGE_BYTES);
@@ -180,7 +183,7 @@ impl Taker<'_> {
     }
 
     /// The buffers of a report are the free memory itself.
-    fn take_reported(&self, memory: &GuestMemory, chain: &Chain) {
+    fn reclaim_reported(&self, memory: &GuestMemory, chain: &Chain) {
         let mut left = MAX_REPORTED_BYTES;
         for segment in chain.writable.iter() {
             let Some(run) = self.ram.whole_pages(segment.address.0, u64::from(segment.len)) else {
@@ -198,13 +201,13 @@ impl Taker<'_> {
 
     fn discard(&self, memory: &GuestMemory, run: Run) -> bool {
         if crate::memory::is_reserved(memory) {
-            // Nobody else could have it, and a hole in a huge page is none: it stays as it is, with what it holds.
+            // Reserved huge pages cannot be reused by others or partly freed, so the memory keeps its content.
             return false;
         }
         let discarded = discard(memory, run);
         if let Err(error) = &discarded {
             self.metrics.discard_failures.add(1);
-            tracing::debug!(%error, base = run.base, bytes = run.bytes, "the host does not take memory back");
+            tracing::debug!(%error, base = run.base, bytes = run.bytes, "cannot return guest memory to the host");
         }
         discarded.is_ok()
     }
@@ -212,8 +215,8 @@ impl Taker<'_> {
 
 impl Statistics {
     fn serve(&mut self, now: Duration, last: &LastStats) -> Result<Pass, QueueError> {
-        if self.held.is_some() && now >= self.ask_at {
-            self.ask()?;
+        if self.held.is_some() && now >= self.request_at {
+            self.request_update()?;
         }
         if self.held.is_none() {
             let Some(chain) = self.queue.pop_or_wait()? else {
@@ -224,12 +227,12 @@ impl Statistics {
                 *locked(last) = Some((stats::decode(&bytes), now));
             }
             self.held = Some(chain);
-            self.ask_at = now + STATS_INTERVAL;
+            self.request_at = now + STATS_INTERVAL;
         }
-        Ok(Pass::At(self.ask_at))
+        Ok(Pass::At(self.request_at))
     }
 
-    fn ask(&mut self) -> Result<(), QueueError> {
+    fn request_update(&mut self) -> Result<(), QueueError> {
         if let Some(held) = self.held.take() {
             self.queue.complete(held.head, 0)?;
             self.queue.notify()?;

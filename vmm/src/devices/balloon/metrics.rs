@@ -2,7 +2,7 @@
 
 use crate::metrics::Counter;
 
-/// Live counters. What each counts is told at [`BalloonCounters`](vmm_control::balloon::BalloonCounters).
+/// Live counters, documented at [`BalloonCounters`](vmm_control::balloon::BalloonCounters).
 #[derive(Debug, Default)]
 pub struct BalloonMetrics {
     pub inflated_pages: Counter,

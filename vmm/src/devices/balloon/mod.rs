@@ -1,19 +1,21 @@
-//! virtio-balloon: takes memory from a guest that can spare it, asks it how it does, and takes back what it does not use. Every guest
-//! has one, at 00:1d.0; it holds nothing until hostd sets a target.
+//! virtio-balloon: reclaims guest memory on request, collects memory statistics, and supports free page reporting.
+//! Every guest has one, at 00:1d.0. It stays deflated until hostd sets a target.
 //!
-//! - [`ram`]: which memory the guest may give, and how the host takes it. Page numbers are the guest's words: pages that are not its
-//!   RAM as ACPI and E820 tell it, tables among them, are refused and counted, and nothing but the guest's own memory is at stake.
-//! - [`stats`]: what the guest says of itself, decoded. Asked for every [`STATS_INTERVAL`](engine::STATS_INTERVAL).
-//! - [`engine`]: the queues, without thread and clock; [`device`] joins it to transport and thread.
+//! - [`ram`]: which memory the guest may release, and how the host reclaims it. Page numbers are untrusted: pages that
+//!   are not RAM according to ACPI and E820, such as tables, are rejected and counted, so a guest can harm only its own
+//!   memory.
+//! - [`stats`]: decodes the guest's statistics, requested every [`STATS_INTERVAL`](engine::STATS_INTERVAL).
+//! - [`engine`]: serves the queues, without a thread or clock; [`device`] connects it to the transport and a thread.
 //!
-//! A page that the guest gives is dropped from the host at once. It reads as zeros from then on, also after the guest has taken it
-//! back: a guest can count on nothing it has not written since. The page is noted as written, so that a migration sends the zeros and not
-//! what was there before; with userfaultfd behind the memory the host sees the removal as an event.
+//! The host drops a released page immediately. The page then reads as zeros, also after deflation, so the guest can
+//! rely only on what it has written since. The page is marked dirty, so that a migration sends the zeros instead of the
+//! old data. If userfaultfd backs the memory, the host sees the removal as an event.
 //!
-//! Memory in huge pages stays the guest's: no target is set for it, and what its driver gives by itself is not touched and not counted.
+//! Huge pages are never reclaimed: no target is set for such a guest, and pages that its driver releases anyway are
+//! neither touched nor counted.
 //!
-//! The driver may take memory back without asking when it has none left (DEFLATE_ON_OOM), and before the device has heard of it
-//! (MUST_TELL_HOST is not offered): nothing here depends on a page staying given.
+//! The driver may deflate when it runs out of memory (DEFLATE_ON_OOM), and may use pages before it notifies the device
+//! (MUST_TELL_HOST is not offered). Nothing here depends on a page staying in the balloon.
 
 pub mod config;
 pub mod device;
@@ -33,5 +35,5 @@ pub use ram::Ram;
 
 /// Why the device cannot be opened.
 #[derive(Debug, thiserror::Error)]
-#[error("cannot start the thread of the balloon")]
+#[error("cannot start the thread of the balloon device")]
 pub struct BalloonError(#[source] pub std::io::Error);

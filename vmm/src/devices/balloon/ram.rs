@@ -1,4 +1,4 @@
-//! Which memory is the guest's to give, and how the host takes it.
+//! Validates the memory that the guest releases, and returns it to the host.
 
 use std::io;
 
@@ -10,11 +10,11 @@ use super::config::PAGE_BYTES;
 use crate::machine::layout::{Layout, RangeKind, Window};
 use crate::memory::GuestMemory;
 
-/// What the memory map calls RAM, in order. Tables, the hole below 1 MiB and everything that is not memory are not in it.
+/// The RAM ranges of the memory map, in order. Excludes tables, the hole below 1 MiB and everything that is not memory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Ram(Vec<Window>);
 
-/// Neighbouring pages.
+/// Contiguous pages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Run {
     pub base: u64,
@@ -31,7 +31,7 @@ impl Ram {
         Self(ranges)
     }
 
-    /// Whether all of it is the guest's.
+    /// Whether the whole run is guest RAM.
     pub fn holds(&self, run: Run) -> bool {
         let Some(end) = run.base.checked_add(run.bytes) else {
             return false;
@@ -39,17 +39,17 @@ impl Ram {
         self.0.iter().any(|range| run.base >= range.base && end <= range.end())
     }
 
-    /// The pages among these that the guest may give, in runs; and how many it may not. A page that is named twice counts once.
+    /// Groups the valid pages into runs and counts the rejected ones. Duplicates count once.
     pub fn runs(&self, pages: &mut [u32]) -> (Vec<Run>, u64) {
         pages.sort_unstable();
-        let (mut runs, mut refused): (Vec<Run>, u64) = (Vec::new(), 0);
+        let (mut runs, mut rejected): (Vec<Run>, u64) = (Vec::new(), 0);
         for (at, page) in pages.iter().enumerate() {
             if at > 0 && pages[at - 1] == *page {
                 continue;
             }
             let run = Run { base: u64::from(*page) * PAGE_BYTES, bytes: PAGE_BYTES };
             if !self.holds(run) {
-                refused += 1;
+                rejected += 1;
                 continue;
             }
             match runs.last_mut() {
@@ -57,10 +57,10 @@ impl Ram {
                 _ => runs.push(run),
             }
         }
-        (runs, refused)
+        (runs, rejected)
     }
 
-    /// The whole pages of a range that the guest says is free, if all of it is the guest's.
+    /// Returns the whole pages of a reported free range, if they are all guest RAM.
     pub fn whole_pages(&self, base: u64, bytes: u64) -> Option<Run> {
         let end = base.checked_add(bytes)?;
         let first = base.checked_next_multiple_of(PAGE_BYTES)?;
@@ -69,17 +69,17 @@ impl Ram {
     }
 }
 
-/// Gives a run of guest memory back to the host. It reads as zeros afterwards.
+/// Returns a run of guest memory to the host. It reads as zeros afterwards.
 pub fn discard(memory: &GuestMemory, run: Run) -> io::Result<()> {
     let gone = |_| io::Error::from(io::ErrorKind::NotFound);
     let slices = memory.get_slices(GuestAddress(run.base), run.bytes as usize, Permissions::Write).map_err(gone)?;
     for slice in slices {
         let slice = slice.map_err(gone)?;
         let start = slice.ptr_guard_mut().as_ptr().cast();
-        // SAFETY: the range is inside of a mapping that is guest RAM and nothing else, private and anonymous: it is filled with zeros
-        // again when it is touched. References into guest RAM are volatile, so nothing of ours relies on what was there.
+        // SAFETY: the range is within a private anonymous mapping that holds only guest RAM, so the next access faults
+        // in zeros. All access to guest RAM is volatile, so no reference relies on the old content.
         unsafe { madvise(start, slice.len(), Advice::LinuxDontNeed) }?;
-        // After the fact: who collects the bits in between sees this page again, and sends zeros then.
+        // Marked afterwards, so that a migration that collects the bitmap in between sends this page again, as zeros.
         slice.bitmap().mark_dirty(0, slice.len());
     }
     Ok(())
@@ -94,7 +94,7 @@ mod tests {
     const MIB: u64 = 1 << 20;
 
     #[test]
-    fn tables_and_holes_are_not_the_guests_to_give() {
+    fn tables_and_holes_cannot_be_released() {
         let ram = Ram::of(&Layout::new(4096 * MIB, 4096 * MIB));
         let page = |address: u64| (address / PAGE_BYTES) as u32;
         for (address, given) in [
@@ -115,22 +115,22 @@ mod tests {
             (6144 * MIB, false),
             (u64::from(u32::MAX) * PAGE_BYTES, false),
         ] {
-            let (runs, refused) = ram.runs(&mut [page(address)]);
-            assert_eq!((runs.len() == 1, refused == 0), (given, given), "{address:#x}");
+            let (runs, rejected) = ram.runs(&mut [page(address)]);
+            assert_eq!((runs.len() == 1, rejected == 0), (given, given), "{address:#x}");
         }
     }
 
     #[test]
-    fn neighbours_become_one_run_in_whatever_order_they_come() {
+    fn adjacent_pages_form_one_run_in_any_order() {
         let ram = Ram::of(&Layout::new(64 * MIB, 64 * MIB));
         let mut pages = [0x203, 0x200, 0x201, 0x203, 0x202, 0x300, 0x9f, 0x9f];
-        let (runs, refused) = ram.runs(&mut pages);
+        let (runs, rejected) = ram.runs(&mut pages);
         let run = |page: u64, pages: u64| Run { base: page * PAGE_BYTES, bytes: pages * PAGE_BYTES };
-        assert_eq!((runs, refused), (vec![run(0x200, 4), run(0x300, 1)], 1));
+        assert_eq!((runs, rejected), (vec![run(0x200, 4), run(0x300, 1)], 1));
     }
 
     #[test]
-    fn of_a_range_only_whole_pages_are_taken() {
+    fn only_whole_pages_of_a_range_are_reclaimed() {
         let ram = Ram::of(&Layout::new(64 * MIB, 64 * MIB));
         let run = |base, bytes| Some(Run { base, bytes });
         assert_eq!(ram.whole_pages(MIB, 2 * MIB), run(MIB, 2 * MIB));
@@ -143,12 +143,12 @@ mod tests {
     }
 
     proptest! {
-        /// Whatever pages are named: the runs are in RAM, apart from each other, and hold each good page once.
+        /// For any page numbers, the runs are in RAM, do not touch, and contain each valid page once.
         #[test]
         fn every_good_page_is_in_one_run(mut pages in prop::collection::vec(prop_oneof![0u32..0x2200, any::<u32>()], 0..300)) {
             let ram = Ram::of(&Layout::new(32 * MIB, 32 * MIB));
             let wanted: std::collections::BTreeSet<u32> = pages.iter().copied().collect();
-            let (runs, refused) = ram.runs(&mut pages);
+            let (runs, rejected) = ram.runs(&mut pages);
             for pair in runs.windows(2) {
                 prop_assert!(pair[0].base + pair[0].bytes < pair[1].base);
             }
@@ -157,7 +157,7 @@ mod tests {
                 .iter()
                 .flat_map(|run| (0..run.bytes / PAGE_BYTES).map(|i| (run.base / PAGE_BYTES + i) as u32))
                 .collect();
-            prop_assert_eq!(given.len() as u64 + refused, wanted.len() as u64);
+            prop_assert_eq!(given.len() as u64 + rejected, wanted.len() as u64);
             prop_assert!(given.iter().all(|page| wanted.contains(page)));
         }
     }

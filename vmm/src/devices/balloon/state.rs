@@ -1,4 +1,4 @@
-//! The balloon as it is saved. Which pages the guest has given is not part of it: they are zeros, and saved as such.
+//! The balloon's saved state. It does not list the released pages, which are saved as zeros with the guest's memory.
 
 use serde::{Deserialize, Serialize};
 
@@ -21,10 +21,11 @@ impl SavedBalloon {
         Self { version: Version, wanted_pages: registers.wanted(), given_pages: registers.given() }
     }
 
-    /// For a guest that has so many pages.
+    /// Validates the state for a guest with `memory_pages` pages.
     pub fn check(&self, memory_pages: u64) -> Result<(), DeviceError> {
         if u64::from(self.wanted_pages) > memory_pages {
-            let what = format!("it wants {} pages of a guest that has {memory_pages}", self.wanted_pages);
+            let what =
+                format!("the saved target of {} pages exceeds the guest's {memory_pages} pages", self.wanted_pages);
             return Err(DeviceError::Unfit { device: DEVICE, what });
         }
         Ok(())

@@ -1,16 +1,17 @@
-//! Statistics of the guest, decoded (virtio 1.2, 5.5.6.4): pairs of a 16-bit tag and a 64-bit value, without padding.
+//! Decodes the guest's memory statistics (virtio 1.2, 5.5.6.4): pairs of a 16-bit tag and a 64-bit value, without
+//! padding.
 
 use vmm_control::balloon::GuestMemoryStats;
 
 const PAIR_BYTES: usize = 10;
-/// Pairs that are looked at. There are 16 tags.
+/// Maximum pairs decoded. There are 16 tags.
 const MAX_PAIRS: usize = 64;
-/// The most that is read of an answer.
+/// Maximum bytes read from a statistics buffer.
 pub const MAX_BYTES: usize = MAX_PAIRS * PAIR_BYTES;
-/// "Not known", in Linux's words.
+/// The value that Linux uses for "unknown".
 const NOT_KNOWN: u64 = u64::MAX;
 
-/// What is not understood is left out; of what is said twice the last counts.
+/// Skips unknown tags. If a tag repeats, the last value wins.
 pub fn decode(bytes: &[u8]) -> GuestMemoryStats {
     let mut stats = GuestMemoryStats::default();
     for pair in bytes.chunks_exact(PAIR_BYTES).take(MAX_PAIRS) {
@@ -50,7 +51,7 @@ mod tests {
     }
 
     #[test]
-    fn tags_are_told_apart_and_unknown_ones_skipped() {
+    fn known_tags_are_decoded_and_unknown_ones_skipped() {
         let bytes = pairs(&[(4, 100), (0x8000, 1), (5, 200), (6, NOT_KNOWN), (11, 7), (4, 101)]);
         let wanted = GuestMemoryStats {
             free_bytes: Some(101),

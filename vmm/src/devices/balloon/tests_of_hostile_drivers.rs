@@ -1,4 +1,4 @@
-//! Drivers that name what is not theirs, too much, or anything. No KVM.
+//! Tests drivers that submit invalid pages, too many pages, or random data. No KVM.
 
 use std::time::Duration;
 
@@ -7,24 +7,24 @@ use vm_memory::{Bytes, GuestAddress};
 
 use super::config::{DEFLATE, INFLATE, PAGE_BYTES, QUEUE_SIZES, REPORTS, STATISTICS};
 use super::engine::MAX_PAGES_PER_CHAIN;
-use super::tests::{GIVEN, Guest, MIB, engine, page};
+use super::tests::{Guest, MIB, RELEASABLE, engine, page};
 use crate::virtio::testing::{Buffer, Descriptor, NEXT, WRITE, hostile};
 use crate::virtio::worker::{Pass, Work};
 
-/// Memory of the test that is not the guest's to give, and that no ring or buffer is in.
+/// Test memory that the guest may not release and that holds no ring or buffer.
 const TABLES: GuestAddress = GuestAddress(0xe_0000);
 
 #[test]
-fn pages_that_are_not_the_guests_are_refused_and_counted() {
+fn invalid_pages_are_rejected_and_counted() {
     let mut guest = Guest::new();
     guest.driver.memory.write_slice(&[0x77; PAGE_BYTES as usize], TABLES).unwrap();
     let tables = (TABLES.0 / PAGE_BYTES) as u32;
-    let after = (GIVEN.end() / PAGE_BYTES) as u32;
-    guest.tell(INFLATE, &[tables, after, u32::MAX, u32::MAX, page(0), page(0), page(0) - 1]);
+    let after = (RELEASABLE.end() / PAGE_BYTES) as u32;
+    guest.submit_pages(INFLATE, &[tables, after, u32::MAX, u32::MAX, page(0), page(0), page(0) - 1]);
     let counters = guest.handle.counters();
     assert_eq!((counters.inflated_pages, counters.refused_pages, counters.driver_errors), (1, 4, 0));
     assert_eq!(guest.driver.bytes(TABLES.0, PAGE_BYTES as usize), [0x77; PAGE_BYTES as usize]);
-    // Nor can it be taken as free memory.
+    // Free page reporting cannot release it either.
     for queue in REPORTS.map(usize::from) {
         guest.driver.submit(queue, &[Buffer::In(TABLES.0, PAGE_BYTES as u32), Buffer::In(0, 8 << 20)]);
         guest.driver.used(queue);
@@ -34,9 +34,9 @@ fn pages_that_are_not_the_guests_are_refused_and_counted() {
 }
 
 #[test]
-fn one_chain_gives_so_many_pages_and_no_more() {
+fn the_pages_per_chain_are_limited() {
     let mut guest = Guest::new();
-    // Ever the same page, in a buffer as large as the memory allows.
+    // The same page repeated, in a buffer as large as the memory allows.
     let words = (MIB / 4) as usize;
     let bytes: Vec<u8> = std::iter::repeat_n(page(3).to_le_bytes(), words).flatten().collect();
     let at = guest.driver.buffer(&bytes);
@@ -50,19 +50,21 @@ fn one_chain_gives_so_many_pages_and_no_more() {
 }
 
 #[test]
-fn chains_of_the_wrong_kind_come_back_and_take_nothing() {
+fn malformed_chains_complete_without_reclaiming_memory() {
     let mut guest = Guest::new();
     let at = guest.driver.buffer(&page(0).to_le_bytes());
-    guest.driver.memory.write_slice(&[0x77; PAGE_BYTES as usize], GuestAddress(GIVEN.base)).unwrap();
+    guest.driver.memory.write_slice(&[0x77; PAGE_BYTES as usize], GuestAddress(RELEASABLE.base)).unwrap();
     for queue in [INFLATE, DEFLATE, REPORTS[0], REPORTS[1]].map(usize::from) {
-        // Too short for a number; for writing where numbers are read, and the other way round.
-        for buffer in [Buffer::Out(at, 3), if queue < 2 { Buffer::In(at, 4) } else { Buffer::Out(GIVEN.base, 4096) }] {
+        // A buffer too short for a page number, and a buffer of the wrong direction.
+        for buffer in
+            [Buffer::Out(at, 3), if queue < 2 { Buffer::In(at, 4) } else { Buffer::Out(RELEASABLE.base, 4096) }]
+        {
             let head = guest.driver.submit(queue, &[buffer]);
             assert_eq!(guest.driver.used(queue), (head, 0));
         }
     }
     assert_eq!(guest.driver.bytes(at, 4), page(0).to_le_bytes());
-    assert_eq!(guest.driver.bytes(GIVEN.base, 4096), [0x77; 4096]);
+    assert_eq!(guest.driver.bytes(RELEASABLE.base, 4096), [0x77; 4096]);
     assert_eq!(guest.handle.counters().inflated_pages, 0);
 }
 
@@ -72,7 +74,7 @@ fn a_driver_that_breaks_a_ring_is_stopped_whole_and_starts_again() {
     for (errors, queue) in (1..).zip([INFLATE, DEFLATE, STATISTICS, REPORTS[0], REPORTS[1]]) {
         let queue = usize::from(queue);
         for (index, next) in [(0, 1), (1, 0)] {
-            let descriptor = Descriptor { address: GIVEN.base, len: 8, flags: NEXT | WRITE, next };
+            let descriptor = Descriptor { address: RELEASABLE.base, len: 8, flags: NEXT | WRITE, next };
             guest.driver.descriptor(queue, index, descriptor);
         }
         guest.driver.offer(queue, 0);
@@ -80,7 +82,7 @@ fn a_driver_that_breaks_a_ring_is_stopped_whole_and_starts_again() {
         assert_eq!(guest.handle.counters().driver_errors, errors);
         guest.driver.reset();
         guest.driver.start();
-        guest.tell(INFLATE, &[page(1)]);
+        guest.submit_pages(INFLATE, &[page(1)]);
     }
 }
 
@@ -95,7 +97,7 @@ fn statistics_come_one_at_a_time_however_many_are_offered() {
     let mut now = Duration::ZERO;
     for taken in 0..8 {
         let Pass::At(at) = engine.serve(now).unwrap() else {
-            panic!("it holds one and has a time to give it back");
+            panic!("expected a held buffer and a time to return it");
         };
         assert_eq!((0..).map_while(|_| driver.try_used(queue)).count(), usize::from(taken > 0));
         assert_eq!(engine.serve(now).unwrap(), Pass::At(at), "the others wait for their turn");
@@ -106,15 +108,14 @@ fn statistics_come_one_at_a_time_however_many_are_offered() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(128))]
 
-    /// Whatever is offered on whichever queue, with whatever in memory: no panic, and no page changes that is not the guest's to give, but
-    /// for the rings.
+    /// For any input on any queue and any memory content: no panic, and only releasable pages and the rings change.
     #[test]
     fn nothing_but_the_guests_own_memory_is_taken(
         offers in prop::collection::vec(hostile::offer(QUEUE_SIZES.len()), 1..40),
         seed in any::<u32>(),
     ) {
         let (mut driver, mut engine, _, _) = engine();
-        // Numbers of pages all over the memory that is not to give; rings excepted.
+        // Fills the non-releasable memory, except the rings, with random page numbers.
         let mut number = seed;
         let words: Vec<u8> = (0..MIB / 4).flat_map(|_| {
             number = number.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);

@@ -1,13 +1,13 @@
-//! What carries requests to the disk: started now, ended later, in any order.
+//! The asynchronous I/O interface of a disk. Requests complete in any order.
 
 use std::io;
 
 use vmm_sys_util::eventfd::EventFd;
 
-/// Names a request between its start and its end.
+/// Identifies a request from submission to completion.
 pub type Token = u64;
 
-/// One piece of work. Memory is named by address: see [`Backend::start`].
+/// One I/O operation. Buffers are raw addresses: see [`Backend::start`].
 #[derive(Debug, Clone, Copy)]
 pub enum Io<'a> {
     Read {
@@ -17,12 +17,12 @@ pub enum Io<'a> {
     Write {
         offset: u64,
         buffers: &'a [libc::iovec],
-        /// On stable storage when it ends, for drivers that do not flush.
+        /// The data is on stable storage at completion. For drivers that do not flush.
         durable: bool,
     },
-    /// Everything that ended before is on stable storage when it ends.
+    /// At completion, all previously completed writes are on stable storage.
     Flush,
-    /// A flush after which nothing that was written before reaches the file: the last step of a drain.
+    /// A flush after which no earlier write can still reach the file. The last step of a drain.
     Settle,
     Discard {
         offset: u64,
@@ -35,16 +35,16 @@ pub enum Io<'a> {
     },
 }
 
-/// The end of a request: bytes transferred, or the negative error number.
+/// The result of a request: bytes transferred, or a negative errno.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Completion {
     pub token: Token,
     pub result: i64,
 }
 
-/// Carries out I/O on one open file. Owned by the disk's thread; none of its methods waits for the disk.
+/// Executes I/O on one open file. Owned by the disk thread; no method blocks on storage.
 pub trait Backend: Send {
-    /// How it works, for the log.
+    /// The backend's name, for the log.
     fn name(&self) -> &'static str;
 
     /// Whether a failed [`Io::Settle`] leaves unwritten data only in this process, and none in the page cache.
@@ -52,27 +52,27 @@ pub trait Backend: Send {
         false
     }
 
-    /// Readable when [`reap`](Self::reap) finds something.
+    /// Readable when [`reap`](Self::reap) has completions to return.
     fn completions(&self) -> &EventFd;
 
-    /// Queues one request. At most the queue's size are under way at a time.
+    /// Queues one request. The number of requests in flight is at most the queue size.
     ///
     /// # Safety
-    /// The memory of the buffers must stay mapped, and the list of buffers in place, until the request's completion
-    /// was reaped.
+    ///
+    /// The buffers must stay mapped, and the buffer list must not move, until the request's completion is reaped.
     unsafe fn start(&mut self, token: Token, io: Io<'_>) -> io::Result<()>;
 
-    /// Hands the queued requests to the kernel.
+    /// Submits the queued requests to the kernel.
     fn submit(&mut self) -> io::Result<()>;
 
-    /// Asks the kernel to take these requests back. Each still ends once, with its result or with `-ECANCELED`.
+    /// Tries to cancel these requests. Each still completes exactly once, with its result or with `-ECANCELED`.
     fn cancel(&mut self, tokens: &[Token]) -> io::Result<()>;
 
-    /// Appends what has ended.
+    /// Appends the available completions.
     fn reap(&mut self, ended: &mut Vec<Completion>);
 }
 
-/// `fallocate` modes of the two requests that change no data buffer.
+/// `fallocate` modes for discard and write-zeroes requests.
 pub const DISCARD_MODE: i32 = libc::FALLOC_FL_PUNCH_HOLE | libc::FALLOC_FL_KEEP_SIZE;
 
 pub fn zero_mode(unmap: bool) -> i32 {

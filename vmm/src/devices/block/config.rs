@@ -1,4 +1,4 @@
-//! What the VM's definition says of a disk, and what of it the driver reads as device configuration.
+//! A disk's settings from the VM definition, and the virtio device configuration derived from them.
 
 use std::path::PathBuf;
 
@@ -14,22 +14,22 @@ use super::disk::FileFacts;
 
 /// Virtio counts disk space in sectors of 512 bytes, whatever the block size.
 pub const SECTOR_BYTES: u64 = 512;
-/// Places of the one queue. Part of the machine type.
+/// Size of the single queue. Part of the machine type.
 pub const QUEUE_SIZE: u16 = 256;
-/// Data buffers of one request: header and status take the other two.
+/// Maximum data segments per request; header and status use the other two descriptors.
 pub const MAX_SEGMENTS: u32 = QUEUE_SIZE as u32 - 2;
-/// Bytes of one data buffer that we ask drivers to keep to; together with [`MAX_SEGMENTS`] it bounds a request.
+/// Maximum segment size advertised to drivers. Together with [`MAX_SEGMENTS`] it bounds a request.
 pub const MAX_SEGMENT_BYTES: u32 = 64 << 10;
-/// The largest request that is carried out; a driver that keeps to the limits above never reaches it.
+/// The largest accepted request. A driver that respects the limits above never exceeds it.
 pub const MAX_REQUEST_BYTES: u64 = MAX_SEGMENTS as u64 * MAX_SEGMENT_BYTES as u64;
 /// 2 GiB in one discard.
 pub const MAX_DISCARD_SECTORS: u32 = 4 << 20;
-/// 64 MiB in one write of zeros: a device without such a command writes them one by one.
+/// 64 MiB per write-zeroes request, because a device without that command must write all the zeros.
 pub const MAX_ZERO_SECTORS: u32 = 128 << 10;
 pub const SERIAL_BYTES: usize = VIRTIO_BLK_ID_BYTES as usize;
 const CONFIG_BYTES: usize = 60;
 
-/// A disk as its definition describes it.
+/// A disk's settings from the VM definition.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct BlockConfig {
@@ -38,17 +38,17 @@ pub struct BlockConfig {
     pub path: PathBuf,
     #[serde(default)]
     pub read_only: bool,
-    /// Shown to the guest (`/dev/disk/by-id`), cut to 20 bytes.
+    /// Visible to the guest (`/dev/disk/by-id`), truncated to 20 bytes.
     #[serde(default)]
     pub serial: String,
-    /// It decides which storage can be used with O_DIRECT.
+    /// The logical block size, which determines the storage that can be used with O_DIRECT.
     #[serde(default)]
     pub block_size: BlockSize,
     #[serde(default)]
     pub discard: Discard,
     #[serde(default)]
     pub format: DiskFormat,
-    /// Under a qcow2 image, nearest first.
+    /// The backing chain of a qcow2 image, nearest image first.
     #[serde(default)]
     pub backing: Vec<BackingImage>,
     #[serde(default)]
@@ -77,7 +77,7 @@ impl From<&DiskConfig> for BlockConfig {
     }
 }
 
-/// What requests are checked against: the disk as the driver knows it.
+/// The disk properties that the driver sees. Requests are validated against them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Geometry {
     pub bus: DiskBus,
@@ -85,12 +85,12 @@ pub struct Geometry {
     pub block_bytes: u32,
     pub read_only: bool,
     pub serial: [u8; SERIAL_BYTES],
-    /// Discards are cut to whole pieces of so many bytes, which is what the storage takes. `None`: they are not offered.
+    /// The storage's discard granularity, to which discards are trimmed. `None` if discard is not offered.
     pub discard_bytes: Option<u32>,
 }
 
 impl Geometry {
-    /// Of a disk on storage that takes everything.
+    /// The geometry on storage without restrictions.
     pub fn new(config: &BlockConfig, bytes: u64) -> Self {
         Self::on(config, &FileFacts::plain(bytes))
     }
@@ -112,7 +112,7 @@ impl Geometry {
         }
     }
 
-    /// Of virtio-blk.
+    /// The virtio-blk feature bits.
     pub fn features(&self) -> u64 {
         let always = 1 << VIRTIO_BLK_F_SIZE_MAX
             | 1 << VIRTIO_BLK_F_SEG_MAX

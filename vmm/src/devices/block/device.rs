@@ -1,4 +1,4 @@
-//! The disk as the transport sees it.
+//! The [`VirtioDevice`] implementation of a disk, called by the virtio transport.
 
 use std::collections::HashSet;
 use std::sync::{Arc, Mutex};
@@ -24,17 +24,17 @@ use crate::virtio::{Activation, DeviceKind, VirtioDevice};
 
 const NAME: &str = "block";
 
-/// A disk as a virtio device: virtio-blk, or a controller of virtio-scsi with the disk behind it. Its work is done by its thread.
+/// A disk as a virtio device: virtio-blk, or a virtio-scsi controller with one disk. The disk thread does the I/O.
 pub struct Block {
     bus: DiskBus,
     link: Arc<Link>,
-    /// Requests that came with a saved state, until the driver's queue is there.
+    /// Requests from a saved state, held until the queue is activated.
     pending: Mutex<Vec<Request>>,
 }
 
 impl Block {
-    /// Opens a disk and starts its thread. Requests pass `gate`, which all disks of a guest share.
-    /// `faults` is told when an error stops the guest.
+    /// Opens a disk and starts its thread. Requests pass through `gate`, which all disks of a guest share. `faults` is
+    /// notified when an I/O error pauses the guest.
     pub fn open(
         config: BlockConfig,
         files: Arc<DiskFiles>,
@@ -42,9 +42,9 @@ impl Block {
         faults: Arc<dyn DiskFaults>,
     ) -> Result<(Arc<Self>, Arc<BlockHandle>), BlockError> {
         let disk = match (OpenDisk::open(&config, &files), files.facts()) {
-            // They are gone with the guest's lease, and come back with it.
+            // The files were closed when the guest's lease expired, and are passed again when it is renewed.
             (Err(BlockError::NotHandedOver { .. }), Some(facts)) => {
-                return Self::not_open(config, files, facts, gate, faults);
+                return Self::new_closed(config, files, facts, gate, faults);
             }
             (opened, _) => opened?,
         };
@@ -62,11 +62,11 @@ impl Block {
             "disk opened"
         );
         let link = thread::start(&config, geometry, gate, Some((backend, direct)), faults)?;
-        Ok(Self::made(config, files, facts, link))
+        Ok(Self::from_parts(config, files, facts, link))
     }
 
-    /// A disk whose file another process still writes. It is looked at once, and
-    /// [`reopen`](crate::lease::quiesce::Quiesce::reopen) opens it.
+    /// Creates a closed disk whose file another process is still writing. The file is probed once, and
+    /// [`reopen`](crate::lease::quiesce::Quiesce::reopen) opens it later.
     pub fn closed(
         config: BlockConfig,
         files: Arc<DiskFiles>,
@@ -74,10 +74,10 @@ impl Block {
         faults: Arc<dyn DiskFaults>,
     ) -> Result<(Arc<Self>, Arc<BlockHandle>), BlockError> {
         let facts = disk::look(&config, &files)?;
-        Self::not_open(config, files, facts, gate, faults)
+        Self::new_closed(config, files, facts, gate, faults)
     }
 
-    fn not_open(
+    fn new_closed(
         config: BlockConfig,
         files: Arc<DiskFiles>,
         facts: FileFacts,
@@ -86,10 +86,10 @@ impl Block {
     ) -> Result<(Arc<Self>, Arc<BlockHandle>), BlockError> {
         let geometry = Geometry::on(&config, &facts);
         let link = thread::start(&config, geometry, gate, None, faults)?;
-        Ok(Self::made(config, files, facts, link))
+        Ok(Self::from_parts(config, files, facts, link))
     }
 
-    fn made(
+    fn from_parts(
         config: BlockConfig,
         files: Arc<DiskFiles>,
         facts: FileFacts,
@@ -100,7 +100,7 @@ impl Block {
         (Arc::new(Self { bus, link, pending: Mutex::default() }), handle)
     }
 
-    /// A disk on a backend of the test's own.
+    /// Creates a disk on a test backend.
     #[cfg(test)]
     pub(crate) fn on_backend(
         config: BlockConfig,
@@ -111,13 +111,13 @@ impl Block {
     ) -> (Arc<Self>, Arc<BlockHandle>) {
         let geometry = Geometry::on(&config, &facts);
         let link = thread::start(&config, geometry, gate, Some((backend, None)), faults).unwrap();
-        Self::made(config, DiskFiles::by_path(), facts, link)
+        Self::from_parts(config, DiskFiles::by_path(), facts, link)
     }
 }
 
 impl Block {
-    fn standing(&self) -> Result<Standing, DeviceError> {
-        self.link.standing()?.ok_or(DeviceError::Busy { device: NAME })
+    fn queue_state(&self) -> Result<Standing, DeviceError> {
+        self.link.queue_state()?.ok_or(DeviceError::Busy { device: NAME })
     }
 }
 
@@ -161,19 +161,20 @@ impl VirtioDevice for Block {
             ),
         };
         let Some((queue, kick)) = activation.take(index, MAX_SEGMENTS as usize + 2) else {
-            // A driver that enables no queue asks for nothing.
+            // A driver that enables no queue submits no requests.
             return Ok(());
         };
         let fits =
             |request: &Request| request.head < queue.size() && request.fits(&self.link.geometry(), &activation.memory);
-        // Each was taken from the ring and not answered. More may be missing: those of a queue that is broken.
+        // Each pending request was popped from the ring but not completed. If the queue is broken, the list may lack
+        // some.
         let QueuePosition { next_avail, next_used } = queue.position();
         let heads: HashSet<u16> = pending.iter().map(|request| request.head).collect();
         if pending.len() > usize::from(next_avail.wrapping_sub(next_used))
             || heads.len() < pending.len()
             || !pending.iter().all(fits)
         {
-            let what = "it waits for requests that are none of this disk".to_owned();
+            let what = "the saved state has pending requests that are invalid for this disk".to_owned();
             return Err(DeviceError::Unfit { device: NAME, what });
         }
         let (control, control_kick) = control.unzip();
@@ -196,16 +197,16 @@ impl VirtioDevice for Block {
     }
 
     fn positions(&self) -> Result<Vec<QueuePosition>, DeviceError> {
-        let Standing { position, control, .. } = self.standing()?;
+        let Standing { position, control, .. } = self.queue_state()?;
         Ok(match self.bus {
             DiskBus::Virtio => position.into_iter().collect(),
-            // Nothing is ever taken from the queue for events, which is between them.
+            // The event queue, in the middle, is never consumed.
             DiskBus::Scsi => vec![control.unwrap_or_default(), QueuePosition::default(), position.unwrap_or_default()],
         })
     }
 
     fn save(&self) -> Result<serde_json::Value, DeviceError> {
-        encode_state(NAME, &SavedBlock::of(&self.link.geometry(), &self.standing()?.pending))
+        encode_state(NAME, &SavedBlock::of(&self.link.geometry(), &self.queue_state()?.pending))
     }
 
     fn restore(&self, saved: serde_json::Value) -> Result<(), DeviceError> {

@@ -19,7 +19,7 @@ const CHUNKS_PER_WORD: u64 = u64::BITS as u64;
 
 #[derive(Debug, Default)]
 pub(crate) struct DirtyLog {
-    /// Spares writes the lock while nothing is recorded.
+    /// Lets writes skip the lock while no session is active.
     is_active: AtomicBool,
     session: Mutex<Option<Session>>,
 }
@@ -112,7 +112,7 @@ impl Backend for Logged {
     }
 
     unsafe fn start(&mut self, token: Token, io: Io<'_>) -> io::Result<()> {
-        // SAFETY: the caller's obligation is passed on.
+        // SAFETY: the caller upholds the contract of `start`.
         unsafe { self.backend.start(token, io) }?;
         let changed = match io {
             Io::Write { offset, buffers, .. } => Some((offset, buffers.iter().map(|it| it.iov_len as u64).sum())),

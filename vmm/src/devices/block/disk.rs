@@ -1,4 +1,4 @@
-//! The file or block device under a disk: opened, measured, and tried out for O_DIRECT.
+//! Opens the file or block device behind a disk and probes its size, discard support and O_DIRECT alignment.
 
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
@@ -21,29 +21,29 @@ use super::qcow2::header::{self, HEADER_REGION_BYTES};
 use super::uring::Uring;
 use super::worker::Workers;
 
-/// Alignments that storage asks for, smallest first.
+/// Possible O_DIRECT alignments, smallest first.
 const ALIGNMENTS: [usize; 2] = [512, 4096];
 
-/// What the disk is, and what its storage can do. One that is opened again has to be the same ([`FileFacts::is_as`]).
+/// A disk's size and storage capabilities. They must match when the disk is reopened ([`FileFacts::is_as`]).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FileFacts {
-    /// As the guest sees it.
+    /// The size that the guest sees.
     pub bytes: u64,
-    /// Of the file, or of the top image.
+    /// Whether the raw file or the top image is a block device.
     pub is_device: bool,
-    /// The smallest piece that the storage reads and writes.
+    /// The storage's smallest unit of I/O.
     pub block_bytes: u32,
-    /// It takes back what the guest frees. Where it was not asked, it is taken to.
+    /// Whether the storage reclaims discarded space. Assumed true if it was not probed.
     pub can_discard: bool,
 }
 
 impl FileFacts {
-    /// A file on storage that takes everything.
+    /// A regular file on storage without restrictions.
     pub const fn plain(bytes: u64) -> Self {
         Self { bytes, is_device: false, block_bytes: SECTOR_BYTES as u32, can_discard: true }
     }
 
-    /// Whether a guest that was told of one can go on with the other.
+    /// Whether a guest that started with one disk can continue with the other.
     pub fn is_as(&self, other: &Self) -> bool {
         (self.bytes, self.is_device) == (other.bytes, other.is_device)
     }
@@ -53,7 +53,7 @@ impl FileFacts {
 pub struct OpenDisk {
     medium: OpenMedium,
     pub facts: FileFacts,
-    /// O_DIRECT is in use, and buffers, offsets and lengths are multiples of this. An image copies, and does not care.
+    /// The alignment of buffers, offsets and lengths if O_DIRECT is in use. `None` for qcow2, which copies the data.
     pub direct: Option<usize>,
 }
 
@@ -80,7 +80,7 @@ impl OpenDisk {
         Ok(disk)
     }
 
-    /// Opens an image and the chain under it, which is only read.
+    /// Opens a qcow2 image and, read-only, its backing chain.
     fn open_image(config: &BlockConfig, files: &DiskFiles) -> Result<Self, BlockError> {
         let layer = |at, path: &Path, format, write| {
             let opened = open_file(config, files, (at, path), write, ALIGNMENTS[1])?;
@@ -99,7 +99,7 @@ impl OpenDisk {
         Ok(Self { medium: OpenMedium::Qcow2(Box::new(image)), facts, direct: None })
     }
 
-    /// The best way to do I/O on it.
+    /// Selects the best available I/O backend.
     pub fn into_backend(self, disk: &str) -> Result<Box<dyn Backend>, BlockError> {
         let failed = |source| BlockError::Backend { disk: disk.to_owned(), source };
         let (file, log) = match self.medium {
@@ -108,8 +108,8 @@ impl OpenDisk {
         };
         let backend: Box<dyn Backend> = match Uring::new(file) {
             Ok(uring) => Box::new(uring),
-            Err((file, refusal)) => {
-                tracing::warn!(disk, error = %refusal, "io_uring is not available: this disk uses worker threads");
+            Err((file, cause)) => {
+                tracing::warn!(disk, error = %cause, "io_uring is not available; falling back to worker threads");
                 Box::new(Workers::new(file).map_err(failed)?)
             }
         };
@@ -126,8 +126,8 @@ struct Opened {
     direct: Option<usize>,
 }
 
-/// Opens a file of a disk, without the page cache where file and block size allow it: what the guest was told is written must not
-/// lie in this host's memory when the host is fenced. `limit` is the largest alignment that the disk can live with.
+/// Opens one file of a disk, with O_DIRECT if the file and block size allow it: acknowledged writes must not be in this
+/// host's page cache when the host is fenced. `limit` is the largest alignment that the disk supports.
 fn open_file(
     config: &BlockConfig,
     files: &DiskFiles,
@@ -147,8 +147,8 @@ fn open_file(
     if bytes < SECTOR_BYTES {
         return Err(BlockError::Empty { disk: config.name.clone(), path: path.to_owned(), bytes });
     }
-    let can_discard = write && (is_device || takes_holes(&file, bytes));
-    let alignment = go_direct(&file, limit).map_err(|errno| failed(errno.into()))?;
+    let can_discard = write && (is_device || can_punch_holes(&file, bytes));
+    let alignment = enable_direct_io(&file, limit).map_err(|errno| failed(errno.into()))?;
     let facts = FileFacts { bytes, is_device, block_bytes: block_bytes(alignment), can_discard };
     Ok(Opened { file, facts, direct: alignment.filter(|alignment| *alignment <= limit) })
 }
@@ -157,19 +157,20 @@ fn block_bytes(alignment: Option<usize>) -> u32 {
     alignment.map_or(SECTOR_BYTES as u32, |alignment| alignment as u32)
 }
 
-/// Whether a file system takes space back, asked behind the end of the file, where there is none. Only a device's queue says it of a
-/// device, and hostd has read it ([`Discard`](vmm_control::Discard)).
-fn takes_holes(file: &File, bytes: u64) -> bool {
-    let Ok(behind) = i64::try_from(bytes.next_multiple_of(ALIGNMENTS[1] as u64)) else {
+/// Probes whether the file system can punch holes, beyond the end of the file, where no data is affected. A block
+/// device reports discard support only through its queue attributes, which hostd has read
+/// ([`Discard`](vmm_control::Discard)).
+fn can_punch_holes(file: &File, bytes: u64) -> bool {
+    let Ok(past_end) = i64::try_from(bytes.next_multiple_of(ALIGNMENTS[1] as u64)) else {
         return false;
     };
-    // SAFETY: the descriptor is that of an open file.
-    let asked = unsafe { libc::fallocate(file.as_raw_fd(), DISCARD_MODE, behind, ALIGNMENTS[1] as i64) };
-    asked == 0 || io::Error::last_os_error().kind() != io::ErrorKind::Unsupported
+    // SAFETY: the descriptor belongs to an open file.
+    let result = unsafe { libc::fallocate(file.as_raw_fd(), DISCARD_MODE, past_end, ALIGNMENTS[1] as i64) };
+    result == 0 || io::Error::last_os_error().kind() != io::ErrorKind::Unsupported
 }
 
-/// Leaves the page cache if that works with an alignment up to `limit`. Says which the storage asks for.
-fn go_direct(file: &File, limit: usize) -> rustix::io::Result<Option<usize>> {
+/// Enables O_DIRECT if it works with an alignment of at most `limit`. Returns the alignment that the storage requires.
+fn enable_direct_io(file: &File, limit: usize) -> rustix::io::Result<Option<usize>> {
     let cached = fcntl_getfl(file)?.difference(OFlags::DIRECT);
     let alignment = fcntl_setfl(file, cached | OFlags::DIRECT).ok().and_then(|()| direct_alignment(file));
     if alignment.is_none_or(|alignment| alignment > limit) {
@@ -178,7 +179,7 @@ fn go_direct(file: &File, limit: usize) -> rustix::io::Result<Option<usize>> {
     Ok(alignment)
 }
 
-/// The alignment with which a read works. Reading is the only question that every file system and device answers.
+/// Finds the alignment at which a read succeeds. A read is the only probe that works on every file system and device.
 fn direct_alignment(file: &File) -> Option<usize> {
     let mut buffer = AlignedBuffer::new(ALIGNMENTS[1])?;
     ALIGNMENTS.into_iter().find(|alignment| {
@@ -188,7 +189,7 @@ fn direct_alignment(file: &File) -> Option<usize> {
     })
 }
 
-/// Memory for requests whose own buffers storage cannot use.
+/// A bounce buffer, for requests whose buffers the storage cannot use directly.
 pub struct AlignedBuffer {
     start: std::ptr::NonNull<u8>,
     layout: std::alloc::Layout,
@@ -198,7 +199,7 @@ pub struct AlignedBuffer {
 unsafe impl Send for AlignedBuffer {}
 
 impl AlignedBuffer {
-    /// Zeroed memory on a page boundary. `None` for zero bytes, or when there is no memory.
+    /// Allocates zeroed, page-aligned memory. `None` if `len` is zero or the allocation fails.
     pub fn new(len: usize) -> Option<Self> {
         let layout = std::alloc::Layout::from_size_align(len, ALIGNMENTS[1]).ok()?;
         if len == 0 {
@@ -222,12 +223,12 @@ impl AlignedBuffer {
     }
 
     pub fn bytes(&self) -> &[u8] {
-        // SAFETY: `len` bytes, initialised since `new`.
+        // SAFETY: `len` bytes, initialized since `new`.
         unsafe { std::slice::from_raw_parts(self.start.as_ptr(), self.len()) }
     }
 
     pub fn bytes_mut(&mut self) -> &mut [u8] {
-        // SAFETY: as above, and `&mut self` is the only way here.
+        // SAFETY: as above, and `&mut self` guarantees exclusive access.
         unsafe { std::slice::from_raw_parts_mut(self.start.as_ptr(), self.len()) }
     }
 }
@@ -239,7 +240,7 @@ impl Drop for AlignedBuffer {
     }
 }
 
-/// What the disk is, without keeping it open for more than a look: another host still writes it.
+/// Probes a disk and closes it again, because another host is still writing it.
 pub fn look(config: &BlockConfig, files: &DiskFiles) -> Result<FileFacts, BlockError> {
     let path = &config.path;
     let failed = |source| BlockError::Open { disk: config.name.clone(), path: path.clone(), source };
@@ -259,15 +260,15 @@ pub fn look(config: &BlockConfig, files: &DiskFiles) -> Result<FileFacts, BlockE
                 .size
         }
     };
-    // Last, as it may leave the page cache. Reading harms nobody who writes.
-    let alignment = go_direct(&file, ALIGNMENTS[1]).map_err(|errno| failed(errno.into()))?;
-    // The guest may have been offered discards where it comes from: what cannot be done is answered so.
+    // Done last, because it may enable O_DIRECT. The read does not disturb the writer.
+    let alignment = enable_direct_io(&file, ALIGNMENTS[1]).map_err(|errno| failed(errno.into()))?;
+    // The source host may have offered discard to the guest. If it fails here, the request completes as unsupported.
     let facts = FileFacts { bytes, is_device, block_bytes: block_bytes(alignment), can_discard: true };
     files.note(facts);
     Ok(facts)
 }
 
-/// Opens again what was closed, and refuses another disk in its place.
+/// Reopens a closed disk. Fails if a different disk has replaced it.
 pub fn reopen(config: &BlockConfig, files: &DiskFiles, expected: FileFacts) -> Result<OpenDisk, ReopenError> {
     let disk = OpenDisk::open(config, files).map_err(|error| match error {
         BlockError::Open { source, .. } => ReopenError::Open(source),
@@ -275,7 +276,7 @@ pub fn reopen(config: &BlockConfig, files: &DiskFiles, expected: FileFacts) -> R
         other => ReopenError::Changed(other.to_string()),
     })?;
     if !disk.facts.is_as(&expected) {
-        return Err(ReopenError::Changed(format!("it was {expected:?} and is {:?}", disk.facts)));
+        return Err(ReopenError::Changed(format!("expected {expected:?}, found {:?}", disk.facts)));
     }
     Ok(disk)
 }

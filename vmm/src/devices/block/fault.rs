@@ -1,4 +1,4 @@
-//! What an I/O error does, by the disk's policy.
+//! Applies a disk's error policy to I/O errors.
 
 use std::io;
 
@@ -6,25 +6,25 @@ use vmm_control::{DiskFault, OnError};
 
 use super::request::Operation;
 
-/// Told when a disk stops its guest. From the disk's thread; must not wait.
+/// Notified when an I/O error pauses the guest. Called on the disk thread; must not block.
 pub trait DiskFaults: Send + Sync {
     fn stopped(&self, fault: DiskFault);
 }
 
-/// What becomes of a request that storage failed.
+/// How to handle a failed request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
-    /// It is kept, and the guest stands until somebody asks to try again.
+    /// Hold the request and pause the guest until a retry is requested.
     Stop,
     Report,
-    /// Answered as if it had succeeded.
+    /// Complete the request as if it had succeeded.
     Ignore,
 }
 
 /// `errno` is positive.
 pub fn verdict(policy: OnError, errno: i32) -> Verdict {
     match policy {
-        // What comes after the pause is hostd's to see to.
+        // hostd handles the action after the pause.
         OnError::Stop | OnError::LeavePaused | OnError::Kill => Verdict::Stop,
         OnError::Report => Verdict::Report,
         OnError::Ignore => Verdict::Ignore,
@@ -33,12 +33,12 @@ pub fn verdict(policy: OnError, errno: i32) -> Verdict {
     }
 }
 
-/// A full file system, a full quota, and a full thin pool.
+/// Matches a full file system, an exceeded quota and a full thin pool.
 fn is_no_space(errno: i32) -> bool {
     matches!(errno, libc::ENOSPC | libc::EDQUOT)
 }
 
-/// In words, for those who have to look after the storage.
+/// Describes a failed request for the storage administrator.
 pub fn describe(disk: &str, operation: Operation, len: u64, errno: i32) -> DiskFault {
     let error = io::Error::from_raw_os_error(errno);
     let what = match operation {
@@ -68,7 +68,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fault_says_what_and_where() {
+    fn a_fault_names_the_operation_and_offset() {
         let fault = describe("vda", Operation::Write { offset: 8192, durable: false }, 4096, libc::ENOSPC);
         assert!(fault.no_space);
         assert!(fault.what.starts_with("write of 4096 bytes at 8192: No space left"), "{}", fault.what);

@@ -1,17 +1,17 @@
-//! Where the files of a disk come from: the process opens them by their paths, or they were handed to it.
+//! The files of a disk, either opened by path or passed to the process as descriptors.
 //!
-//! A process in its sandbox opens nothing. It has the files that it opened before it went in, or that came with a plug, and keeps them through
-//! resets of the guest. What it lets go of it has to ask for, and hostd has it handed over:
+//! A sandboxed process cannot open files. It has those that it opened before entering the sandbox or received with a
+//! hot plug, and keeps them across guest resets. After closing them, it must request them again from hostd:
 //!
 //! ```text
-//!            the lease ends, the disk is unplugged, another host still writes it
-//!   Here ------------------------------------------------------------------------> Gone
+//!            the lease expires, the disk is unplugged, another host still writes it
+//!   Open -----------------------------------------------------------------------> Closed
 //!     ^                                                                              |  the lease is confirmed,
-//!     |  `disk_files`                                                                |  the guest is to run here
+//!     |  `disk_files`                                                                |  the guest will run here
 //!     +-------------------------------- Wanted <-------------------------------------+
 //! ```
 //!
-//! Files that nobody wants are refused: the disk may not be this guest's any more (S2).
+//! Unrequested files are rejected, because the disk may no longer belong to this guest (S2).
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -27,23 +27,23 @@ use super::dirty::DirtyLog;
 use super::disk::FileFacts;
 use crate::sync::locked;
 
-/// Told that a disk wants its files. Must not wait.
+/// Called when a disk requests its files. Must not block.
 pub type OnWant = Arc<dyn Fn(&str) + Send + Sync>;
 
-/// Why files that were handed over were not taken. They are closed.
+/// Why passed files were rejected. Their descriptors are closed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum FilesRefusal {
-    #[error("disk {disk} does not want its files: it has them, or its guest may not run now")]
+    #[error("disk {disk} did not request its files: they are already open, or the guest may not run now")]
     NotWanted { disk: String },
-    #[error("disk {disk} has {expected} files, and {came} came")]
+    #[error("disk {disk} needs {expected} files, but {came} were passed")]
     Count { disk: String, expected: usize, came: usize },
-    #[error("disk {disk} is written, and its file was opened for reading only")]
+    #[error("disk {disk} is writable, but its file was opened read-only")]
     ReadOnly { disk: String },
 }
 
-/// The files of one disk, for as long as the guest has it.
+/// The files of one disk, for as long as it is attached to the guest.
 pub enum DiskFiles {
-    /// The process opens them whenever it wants to.
+    /// The process opens the files by path when it needs them.
     ByPath,
     Handed(HandedFiles),
 }
@@ -60,14 +60,14 @@ pub struct HandedFiles {
 
 #[derive(Default)]
 struct Held {
-    /// Empty when they are gone.
+    /// Empty while the files are closed.
     files: Vec<File>,
     wanted: bool,
-    /// hostd works on them, and brings them unasked.
+    /// hostd is modifying the files and will pass them without a request.
     is_taken_back: bool,
-    /// The end of the furthest write to the image.
+    /// The highest end offset of any write to the image.
     written: Arc<AtomicU64>,
-    /// Of the disk, when it was last looked at.
+    /// The result of the disk's last probe.
     facts: Option<FileFacts>,
 }
 
@@ -76,7 +76,7 @@ impl DiskFiles {
         Arc::new(Self::ByPath)
     }
 
-    /// Those of a process that opens nothing, which may be for looking only.
+    /// Wraps descriptors that were passed to a sandboxed process. They may be read-only, for probing.
     pub fn handed(config: &DiskConfig, files: Vec<OwnedFd>, on_want: OnWant) -> Result<Arc<Self>, FilesRefusal> {
         let handed = HandedFiles {
             disk: config.id.clone(),
@@ -97,7 +97,8 @@ impl DiskFiles {
         }
     }
 
-    /// A file of the disk, of the caller's own: 0 is the disk's, the others are those under it. `None` when they are gone.
+    /// Returns a new descriptor for one layer: 0 is the top, the others are backing images. `None` while the files are
+    /// closed.
     pub fn open(&self, layer: usize, path: &Path, write: bool) -> io::Result<Option<File>> {
         match self.held() {
             None => OpenOptions::new().read(true).write(write).open(path).map(Some),
@@ -110,7 +111,7 @@ impl DiskFiles {
         self.held().is_none_or(|held| !held.files.is_empty())
     }
 
-    /// From now on they are taken, if they are not here.
+    /// Requests the files if they are closed, and accepts them from now on.
     pub fn want(&self) {
         let Self::Handed(handed) = self else {
             return;
@@ -129,16 +130,16 @@ impl DiskFiles {
         self.held().is_some_and(|held| held.wanted)
     }
 
-    /// Takes files that are wanted.
+    /// Accepts requested files.
     pub fn hand(&self, files: Vec<OwnedFd>) -> Result<(), FilesRefusal> {
         match self {
-            // Nobody gets here: no disk of such a process wants any.
+            // Not reached: a process that opens files by path never requests any.
             Self::ByPath => Err(FilesRefusal::NotWanted { disk: String::new() }),
             Self::Handed(handed) => handed.take(files),
         }
     }
 
-    /// Closes them. What a disk has open is its own affair.
+    /// Closes the files. Duplicates held by an open disk are not affected.
     pub fn let_go(&self) {
         if let Some(mut held) = self.held() {
             held.files.clear();
@@ -146,7 +147,7 @@ impl DiskFiles {
         }
     }
 
-    /// Closes them, and asks for none until they are [`replace`](Self::replace)d.
+    /// Closes the files and stops requesting them until [`replace`](Self::replace) is called.
     pub fn take_back(&self) {
         if let Some(mut held) = self.held() {
             *held = Held { is_taken_back: true, facts: held.facts, ..Held::default() };
@@ -157,7 +158,7 @@ impl DiskFiles {
         self.held().is_some_and(|held| held.is_taken_back)
     }
 
-    /// Takes those of another chain.
+    /// Accepts the files of a different backing chain.
     pub fn replace(&self, config: &DiskConfig, files: Vec<OwnedFd>) -> Result<(), FilesRefusal> {
         let Self::Handed(handed) = self else { return Err(FilesRefusal::NotWanted { disk: config.id.clone() }) };
         handed.layers.store(config.backing.len() + 1, Ordering::SeqCst);
@@ -178,7 +179,7 @@ impl DiskFiles {
         }
     }
 
-    /// What was found when they were here.
+    /// The result of the last probe.
     pub fn facts(&self) -> Option<FileFacts> {
         self.held()?.facts
     }
@@ -229,12 +230,12 @@ mod tests {
     fn disk(dir: &tempfile::TempDir) -> DiskConfig {
         let path = dir.path().join("disk");
         std::fs::write(&path, [7; 4096]).unwrap();
-        // Opened more than once, here.
+        // The test opens the file more than once.
         DiskConfig { id: "data".to_owned(), path, shareable: true, ..DiskConfig::default() }
     }
 
     #[test]
-    fn files_are_taken_when_they_are_wanted_and_at_no_other_time() {
+    fn files_are_accepted_only_when_requested() {
         let dir = tempfile::tempdir().unwrap();
         let disk = disk(&dir);
         let wants = Arc::new(AtomicUsize::new(0));
@@ -247,15 +248,15 @@ mod tests {
         let files = DiskFiles::handed(&disk, usable(), on_want).unwrap();
         assert!(files.are_here() && files.open(0, Path::new("/nowhere"), true).unwrap().is_some());
         let not_wanted = FilesRefusal::NotWanted { disk: "data".to_owned() };
-        assert_eq!(files.hand(usable()), Err(not_wanted.clone()), "it has them");
+        assert_eq!(files.hand(usable()), Err(not_wanted.clone()), "the files are already open");
         files.let_go();
-        assert!(files.open(0, &disk.path, true).unwrap().is_none(), "a path is not even looked at");
-        assert_eq!(files.hand(usable()), Err(not_wanted.clone()), "nobody asked for them");
+        assert!(files.open(0, &disk.path, true).unwrap().is_none(), "the path is not used");
+        assert_eq!(files.hand(usable()), Err(not_wanted.clone()), "the files were not requested");
         files.want();
         assert!(!files.are_here() && files.is_wanted());
         assert_eq!(wants.load(Ordering::SeqCst), 1);
-        let looked = open_files(&disk, Access::Look).unwrap();
-        assert_eq!(files.hand(looked), Err(FilesRefusal::ReadOnly { disk: "data".to_owned() }));
+        let read_only = open_files(&disk, Access::Look).unwrap();
+        assert_eq!(files.hand(read_only), Err(FilesRefusal::ReadOnly { disk: "data".to_owned() }));
         let two = usable().into_iter().chain(usable()).collect();
         assert_eq!(files.hand(two), Err(FilesRefusal::Count { disk: "data".to_owned(), expected: 1, came: 2 }));
         files.hand(usable()).unwrap();
@@ -263,6 +264,6 @@ mod tests {
         files.let_go();
         files.want();
         files.let_go();
-        assert_eq!(files.hand(usable()), Err(not_wanted), "the lease ended once more before they came");
+        assert_eq!(files.hand(usable()), Err(not_wanted), "the lease expired again before the files arrived");
     }
 }

@@ -1,6 +1,6 @@
-//! How fast a disk may be: two token buckets. Time comes in with each call.
+//! A disk's rate limit: one token bucket for requests and one for bytes. The caller passes in the time.
 //!
-//! A request goes when every bucket has its price ([`TokenBucket::wait`]), and takes it from both.
+//! A request proceeds when each bucket has enough tokens ([`TokenBucket::wait`]), and consumes them from both.
 
 use std::time::Duration;
 
@@ -26,13 +26,14 @@ impl Limiter {
         (limiter.requests.is_some() || limiter.bytes.is_some()).then_some(limiter)
     }
 
-    /// Pays for one request, or says how long it has to wait. `now` counts from any fixed moment, which is the same in each call.
+    /// Consumes the tokens for one request, or returns how long it must wait. `now` is measured from any origin that is
+    /// the same in all calls.
     pub fn pay(&mut self, now: Duration, bytes: u64) -> Result<(), Duration> {
         let mut wait = Duration::ZERO;
-        for (bucket, price) in [(&mut self.requests, 1), (&mut self.bytes, bytes)] {
+        for (bucket, cost) in [(&mut self.requests, 1), (&mut self.bytes, bytes)] {
             if let Some(bucket) = bucket {
                 bucket.fill(now);
-                wait = wait.max(bucket.wait(price));
+                wait = wait.max(bucket.wait(cost));
             }
         }
         if !wait.is_zero() {
@@ -60,7 +61,7 @@ mod tests {
         Limiter::new(&RateLimit { iops, bytes_per_second, ..RateLimit::default() }).unwrap()
     }
 
-    /// Requests of `bytes` that get through until `end`, by a caller that waits exactly as long as it is told.
+    /// Counts the requests of `bytes` that pass before `end` if the caller waits exactly the returned delays.
     fn requests_until(limiter: &mut Limiter, end: Duration, bytes: u64) -> u64 {
         let (mut now, mut count) = (Duration::ZERO, 0);
         while now < end {
@@ -81,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn a_burst_goes_at_once_and_then_the_rate_holds() {
+    fn a_burst_passes_immediately_and_then_the_rate_applies() {
         let mut limiter = limiter(Some(100), None);
         for _ in 0..10 {
             limiter.pay(Duration::ZERO, 0).unwrap();
@@ -99,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_larger_than_the_bucket_goes_and_those_behind_it_wait() {
+    fn an_oversized_request_passes_and_delays_later_ones() {
         let mut limiter = limiter(None, Some(1 << 20));
         limiter.pay(Duration::ZERO, 16 << 20).unwrap();
         let wait = limiter.pay(Duration::ZERO, 1).unwrap_err();
@@ -107,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_that_stands_still_or_goes_back_gives_nothing() {
+    fn a_stopped_or_reversed_clock_adds_no_tokens() {
         let mut limiter = limiter(Some(10), None);
         limiter.pay(SECOND, 0).unwrap();
         assert!(limiter.pay(SECOND, 0).is_err());
@@ -115,18 +116,18 @@ mod tests {
     }
 
     proptest! {
-        /// Over any time, what gets through is the rate, give or take one burst and one request.
+        /// Over any period, throughput equals the rate, within one burst and one request.
         #[test]
         fn the_rate_is_exact(iops in 1u64..100_000, mbytes in 1u64..4096, bytes in 1u64..(1 << 20), seconds in 1u32..20) {
             let end = SECOND * seconds;
             let count = requests_until(&mut limiter(Some(iops), None), end, bytes);
             let (rate, burst) = (iops * u64::from(seconds), iops / 10 + 1);
-            prop_assert!(count >= rate.saturating_sub(1) && count <= rate + burst + 1, "{count} requests, {rate} wanted");
+            prop_assert!(count >= rate.saturating_sub(1) && count <= rate + burst + 1, "{count} requests, expected {rate}");
 
             let per_second = mbytes << 20;
             let moved = requests_until(&mut limiter(None, Some(per_second)), end, bytes.max(4096)) * bytes.max(4096);
             let (rate, burst) = (per_second * u64::from(seconds), per_second / 10 + (1 << 20));
-            prop_assert!(moved + (1 << 20) >= rate && moved <= rate + burst + (1 << 20), "{moved} bytes, {rate} wanted");
+            prop_assert!(moved + (1 << 20) >= rate && moved <= rate + burst + (1 << 20), "{moved} bytes, expected {rate}");
         }
     }
 }

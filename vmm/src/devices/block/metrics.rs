@@ -1,4 +1,4 @@
-//! Counters of a disk. Written by its thread alone, read by whoever asks.
+//! A disk's counters. Only the disk thread writes them; any thread may read them.
 
 use serde::Serialize;
 
@@ -13,26 +13,26 @@ pub struct BlockMetrics {
     pub discards: Counter,
     pub bytes_read: Counter,
     pub bytes_written: Counter,
-    /// From the driver's word to the answer, all requests of a kind together.
+    /// Total latency from submission by the driver to completion, per request type.
     pub read_us: Counter,
     pub write_us: Counter,
     pub flush_us: Counter,
     /// Requests that ended with an error status.
     pub errors: Counter,
-    /// Requests that storage failed and that were answered as successes, by policy.
+    /// Failed requests that the error policy completed as successful.
     pub ignored: Counter,
-    /// Times that an error stopped the guest.
+    /// How often an error paused the guest.
     pub stops: Counter,
     /// Requests that the rate limit delayed.
     pub throttled: Counter,
-    /// What those waited, all together.
+    /// Total delay of the throttled requests.
     pub throttled_us: Counter,
-    /// Requests that went through a copy, because their buffers were not aligned for O_DIRECT.
+    /// Requests that used a bounce buffer because their buffers were not aligned for O_DIRECT.
     pub bounced: Counter,
-    /// In the kernel now.
+    /// Requests currently in the kernel.
     pub in_flight: Counter,
-    /// Taken back by the kernel, to be submitted again.
+    /// Requests waiting to be submitted again, for example after a cancellation.
     pub parked: Counter,
-    /// Failed, and kept for another try when the guest is resumed.
+    /// Failed requests, held for a retry when the guest resumes.
     pub held: Counter,
 }

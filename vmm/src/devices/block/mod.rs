@@ -1,21 +1,22 @@
-//! A file or block device as the guest's disk, raw or as a qcow2 image, by virtio-blk or by [virtio-scsi](virtio_scsi).
+//! Guest disks: a raw or qcow2 file or block device, attached through virtio-blk or [virtio-scsi](virtio_scsi).
 //!
-//! Path of a request: [`thread`] wakes on the doorbell and runs the [`engine`], which pops a chain, has it read by
-//! [`request`] (pure), asks the [`limit`] whether it may go, gives it to the [`backend`] (io_uring in [`uring`]; the [`worker`] threads
-//! for [`qcow2`], or where io_uring is refused) straight from guest memory ([`pending`]), and returns the chain when the kernel is
-//! done. One thread a disk, which never waits for the disk: it can always be asked to cancel.
+//! Request path: [`thread`] wakes on the doorbell and runs the [`engine`]. The engine pops a chain, parses it with
+//! [`request`] (pure), checks the rate [`limit`], submits it to the [`backend`] directly from guest memory
+//! ([`pending`]), and returns the chain on completion. The backend is io_uring ([`uring`]), or [`worker`] threads for
+//! [`qcow2`] and where io_uring is unavailable. Each disk has one thread, which never blocks on storage, so it can
+//! always handle a cancellation.
 //!
-//! A request that storage fails is judged by the disk's policy ([`fault`]): the guest is told, or it is stopped, and the request is
-//! kept and tried again when somebody resumes the guest.
+//! The disk's error policy ([`fault`]) handles a failed request: either the error is reported to the guest, or the
+//! guest is paused and the request is held and retried on resume.
 //!
-//! The end of a lease (docs/design/hazards.md, *late write*): [`BlockHandle`] implements
-//! [`Quiesce`](crate::lease::quiesce::Quiesce). The gate is checked before each submission; what the kernel takes back
-//! stays with the engine and is submitted again after `reopen`; written data that only the page cache has is synced as
-//! part of the drain, for dirty pages reach a shared disk long after their writer was fenced.
+//! Lease expiry (docs/design/hazards.md, *late write*): [`BlockHandle`] implements
+//! [`Quiesce`](crate::lease::quiesce::Quiesce). The gate is checked before each submission. Canceled requests stay in
+//! the engine and are resubmitted after `reopen`. The drain syncs the page cache, because dirty pages can reach a
+//! shared disk long after their writer was fenced.
 //!
 //! ```ignore
-//! let gate = DiskGate::new();                                             // one a guest
-//! let files = DiskFiles::by_path();                                       // or handed over
+//! let gate = DiskGate::new();                                             // one per guest
+//! let files = DiskFiles::by_path();                                       // or passed descriptors
 //! let (disk, handle) = Block::open(config, files, gate.clone(), faults)?; // Arc<Block>, Arc<BlockHandle>
 //! let function = VirtioPci::new(disk, memory, &*msi, io_events)?;         // Arc<VirtioPci>
 //! topology.add_root_port_device(slot, function)?;
@@ -72,7 +73,7 @@ pub enum BlockError {
         #[source]
         source: std::io::Error,
     },
-    #[error("disk {disk}: its files were not handed over")]
+    #[error("disk {disk}: its file descriptors were not passed to the VMM")]
     NotHandedOver { disk: String },
     #[error("disk {disk}: {path} is neither a regular file nor a block device")]
     Kind { disk: String, path: PathBuf },
@@ -90,7 +91,7 @@ pub enum BlockError {
         #[source]
         source: std::io::Error,
     },
-    #[error("disk {disk}: neither io_uring nor worker threads can be set up")]
+    #[error("disk {disk}: cannot set up io_uring or worker threads")]
     Backend {
         disk: String,
         #[source]

@@ -1,4 +1,4 @@
-//! One request between the driver and the kernel: its buffers laid out for the file, and what a result means for it.
+//! A request in progress: prepares its buffers for the backend and interprets its completions.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use super::disk::AlignedBuffer;
 use super::request::{Operation, Request, Status};
 use crate::memory::GuestMemory;
 
-/// Times that a request is started again because the kernel asked for it (EAGAIN, EINTR).
+/// How often a request is resubmitted after EAGAIN or EINTR.
 const MAX_RETRIES: u32 = 16;
 /// The result of an NFS request that quorate-watchdog has aborted (`rpc_signal_task` in Linux); libc has no name for it.
 /// Storage has not failed, so `on-error` must neither report the request to the guest nor acknowledge it.
@@ -17,32 +17,32 @@ pub(super) const ERESTARTSYS: i32 = 512;
 
 pub(super) struct Pending {
     pub(super) request: Request,
-    /// Keeps the mapping under the buffers.
+    /// Keeps the buffers mapped.
     pub(super) memory: GuestMemory,
     pub(super) buffers: Buffers,
     pub(super) done: u64,
     pub(super) retries: u32,
     pub(super) in_flight: bool,
-    /// The driver was reset: no answer.
+    /// The device was reset, so the request must not be completed to the driver.
     pub(super) orphan: bool,
     pub(super) write_through: bool,
-    pub(super) fare: Fare,
-    /// When it came from the driver; of one that another process took, that is not known.
-    pub(super) taken: Option<Duration>,
+    pub(super) charge: Charge,
+    /// When the request was popped from the ring. `None` if it was restored from another process.
+    pub(super) received_at: Option<Duration>,
 }
 
-/// What a request owes to the rate limit. Paid once, however often it is started.
+/// A request's rate limit state. A request is charged once, however often it is submitted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Fare {
-    Unpaid,
-    /// Found no tokens at this time.
-    WaitsSince(Duration),
-    Paid,
+pub(super) enum Charge {
+    Uncharged,
+    /// Waiting for tokens since this time.
+    ThrottledSince(Duration),
+    Charged,
 }
 
 #[derive(Default)]
 pub(super) struct Buffers {
-    /// What the kernel was given.
+    /// The buffer list passed to the kernel.
     pub(super) list: Vec<libc::iovec>,
     pub(super) bounce: Option<AlignedBuffer>,
 }
@@ -52,17 +52,17 @@ unsafe impl Send for Buffers {}
 
 pub(super) enum Prepared {
     Ready { bounced: u64 },
-    NoRoom,
+    BounceLimitReached,
     Unusable,
 }
 
 pub(super) enum Step {
-    /// The kernel gave it back.
+    /// The request was canceled.
     Park,
-    /// A part is done, or the kernel asks to try again.
-    Again,
+    /// The transfer was partial, or the kernel requires a retry.
+    Resubmit,
     End(Status),
-    /// Storage failed it, with this error number.
+    /// The request failed with this errno.
     Failed(i32),
 }
 
@@ -77,13 +77,13 @@ impl Pending {
             in_flight: false,
             orphan: false,
             write_through,
-            fare: Fare::Unpaid,
-            taken: None,
+            charge: Charge::Uncharged,
+            received_at: None,
         }
     }
 
-    /// Lays out the buffers of what is left to transfer. The bytes of a new bounce buffer are counted.
-    pub(super) fn prepare(&mut self, direct: Option<usize>, room: u64) -> Prepared {
+    /// Prepares the buffers for the remaining transfer. Reports the size of a newly allocated bounce buffer.
+    pub(super) fn prepare(&mut self, direct: Option<usize>, bounce_budget: u64) -> Prepared {
         let is_write = match self.request.operation {
             Operation::Read { .. } => false,
             Operation::Write { .. } => true,
@@ -112,8 +112,8 @@ impl Pending {
             return Prepared::Ready { bounced: 0 };
         }
         let len = self.request.data.len();
-        if len > room {
-            return Prepared::NoRoom;
+        if len > bounce_budget {
+            return Prepared::BounceLimitReached;
         }
         let Some(mut bounce) = AlignedBuffer::new(len as usize) else {
             return Prepared::Unusable;
@@ -140,14 +140,14 @@ impl Pending {
         }
     }
 
-    /// What a result means for the request.
+    /// Applies a completion result and returns the next step.
     pub(super) fn advance(&mut self, result: i64) -> Step {
         let transfers = matches!(self.request.operation, Operation::Read { .. } | Operation::Write { .. });
         match i32::try_from(-result) {
             Ok(libc::ECANCELED | ERESTARTSYS) => Step::Park,
             Ok(libc::EINTR | libc::EAGAIN) if self.retries < MAX_RETRIES => {
                 self.retries += 1;
-                Step::Again
+                Step::Resubmit
             }
             Ok(errno) if !transfers && self.can_never_succeed(errno) => Step::End(Status::Unsupported),
             Ok(errno) if errno > 0 => Step::Failed(errno),
@@ -157,21 +157,22 @@ impl Pending {
                 if self.done >= self.request.data.len() {
                     Step::End(Status::Ok)
                 } else if result == 0 {
-                    // The file ended before the disk did: somebody cut it.
+                    // The file is shorter than the disk, so it was truncated.
                     Step::Failed(libc::EIO)
                 } else {
-                    Step::Again
+                    Step::Resubmit
                 }
             }
         }
     }
 
-    /// Whether storage refuses to free or to zero, and not only now: the guest is told, and does without. It would stand still for good
-    /// if it had to wait.
+    /// Whether the storage permanently rejects discard or write-zeroes. The error is then reported, and the guest stops
+    /// using the operation. Pausing the guest for a retry would pause it forever.
     fn can_never_succeed(&self, errno: i32) -> bool {
-        // EREMOTEIO: the device itself refuses the command.
-        let refuses = matches!(errno, libc::EOPNOTSUPP | libc::EINVAL | libc::ENOSYS | libc::EPERM | libc::EREMOTEIO);
-        matches!(self.request.operation, Operation::Discard { .. } | Operation::Zero { .. }) && refuses
+        // EREMOTEIO: the device itself rejects the command.
+        let is_rejected =
+            matches!(errno, libc::EOPNOTSUPP | libc::EINVAL | libc::ENOSYS | libc::EPERM | libc::EREMOTEIO);
+        matches!(self.request.operation, Operation::Discard { .. } | Operation::Zero { .. }) && is_rejected
     }
 
     /// Copies a bounce buffer to the guest.

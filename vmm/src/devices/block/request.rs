@@ -1,8 +1,8 @@
-//! A request of the driver, read from its chain: pure, and every number checked before anything acts on it. [`parse`] reads those of
-//! virtio-blk; those of [virtio-scsi](super::virtio_scsi) come to the same [`Request`].
+//! Parses a descriptor chain into a request. Parsing is pure and validates every number before use. [`parse`] handles
+//! virtio-blk; [virtio-scsi](super::virtio_scsi) produces the same [`Request`].
 //!
-//! Two kinds of fault. A chain that has no room for header or status breaks the protocol: the device needs a reset.
-//! A request that asks for something impossible is answered with an error status.
+//! There are two kinds of error. A chain too short for the header or status violates the protocol, and the device needs
+//! a reset. An invalid request completes with an error status.
 
 use serde::{Deserialize, Serialize};
 use virtio_bindings::virtio_blk::{
@@ -25,7 +25,7 @@ const STATUS_BYTES: u64 = 1;
 /// sector, number of sectors, flags
 const RANGE_BYTES: usize = 16;
 
-/// How a request ended.
+/// The completion status of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Status {
     Ok,
@@ -34,7 +34,7 @@ pub enum Status {
 }
 
 impl Status {
-    /// As virtio-blk says it.
+    /// The virtio-blk status byte.
     pub const fn byte(self) -> u8 {
         match self {
             Self::Ok => VIRTIO_BLK_S_OK as u8,
@@ -44,7 +44,7 @@ impl Status {
     }
 }
 
-/// What to do on the disk. Offsets and lengths are bytes, inside the disk.
+/// A disk operation. Offsets and lengths are in bytes and within the disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Operation {
@@ -53,7 +53,7 @@ pub enum Operation {
     },
     Write {
         offset: u64,
-        /// On stable storage when it ends, though the driver flushes others.
+        /// The data is on stable storage at completion, even if the driver uses flushes for other writes.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         durable: bool,
     },
@@ -69,45 +69,45 @@ pub enum Operation {
     },
 }
 
-/// A request that the disk has to carry out.
+/// A request that needs disk I/O.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Request {
     pub head: u16,
     pub operation: Operation,
-    /// Of a read or a write.
+    /// The data buffers of a read or write.
     pub data: Segments,
     pub reply: Reply,
 }
 
-/// Where the driver reads how its request ended, and in whose words.
+/// The location and format of a request's response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Reply {
-    /// virtio-blk: a byte.
+    /// virtio-blk: a status byte.
     Status(Segments),
-    /// virtio-scsi, which also tells how much of the driver's buffers a request has no use for.
+    /// virtio-scsi: a response that also reports how many bytes of the driver's buffers were unused.
     Response { at: Segments, residual: u32 },
 }
 
-/// What the driver is told.
+/// The response to the driver.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Answer {
     pub head: u16,
     pub status: Status,
     pub at: Segments,
-    /// What is written there.
+    /// The bytes to write to `at`.
     pub words: Vec<u8>,
-    /// Bytes of data that the driver got.
+    /// Bytes of data returned to the driver.
     pub written: u32,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Parsed {
     Disk(Request),
-    /// The disk has nothing to do.
+    /// The request completes without disk I/O.
     Now(Answer),
 }
 
-/// Reads one chain of virtio-blk.
+/// Parses one virtio-blk chain.
 pub fn parse(mut chain: Chain, memory: &GuestMemory, disk: &Geometry) -> Result<Parsed, ChainError> {
     let head = chain.head;
     let too_short = |what| ChainError::TooShort { head, what };
@@ -134,7 +134,7 @@ pub fn parse(mut chain: Chain, memory: &GuestMemory, disk: &Geometry) -> Result<
         VIRTIO_BLK_T_DISCARD | VIRTIO_BLK_T_WRITE_ZEROES => {
             let mut range = [0; RANGE_BYTES];
             if to_device.len() != RANGE_BYTES as u64 {
-                // We said that one range is the most.
+                // The device configuration allows only one range.
                 Err(Status::Unsupported)
             } else if !to_device.read(memory, &mut range) {
                 return Err(ChainError::Copy { head });
@@ -163,7 +163,7 @@ fn writable(disk: &Geometry) -> Result<(), Status> {
     if disk.read_only { Err(Status::IoError) } else { Ok(()) }
 }
 
-/// The byte offset of a transfer that lies on whole blocks inside the disk.
+/// Returns the byte offset of a transfer, which must be block-aligned and within the disk.
 fn span(disk: &Geometry, sector: u64, len: u64) -> Result<u64, Status> {
     let block = u64::from(disk.block_bytes);
     if len == 0 || len > MAX_REQUEST_BYTES || !len.is_multiple_of(block) {
@@ -201,12 +201,12 @@ fn range_operation(kind: u32, range: &[u8; RANGE_BYTES], disk: &Geometry) -> Res
     discard(disk, offset, len)
 }
 
-/// What of a discard is carried out: whole pieces, as the storage takes them. Otherwise says how it ends.
+/// Trims a discard to the storage's granularity. If no I/O is needed or possible, returns the completion status.
 pub fn discard(disk: &Geometry, offset: u64, len: u64) -> Result<Operation, Status> {
-    // A guest from elsewhere may have been offered what this storage cannot do.
-    let piece = u64::from(disk.discard_bytes.ok_or(Status::Unsupported)?);
-    let (start, end) = (offset.next_multiple_of(piece), (offset + len) / piece * piece);
-    // Less than a piece cannot be given back, and need not be.
+    // A migrated guest may have been offered discard although this storage does not support it.
+    let granularity = u64::from(disk.discard_bytes.ok_or(Status::Unsupported)?);
+    let (start, end) = (offset.next_multiple_of(granularity), (offset + len) / granularity * granularity);
+    // A range below the granularity cannot be discarded, and ignoring it is allowed.
     if start < end { Ok(Operation::Discard { offset: start, len: end - start }) } else { Err(Status::Ok) }
 }
 
@@ -217,7 +217,7 @@ impl Answer {
 }
 
 impl Request {
-    /// The disk has done its part.
+    /// Builds the response after the I/O has completed.
     pub fn answer(self, status: Status, written: u32) -> Answer {
         let Self { head, operation, reply, .. } = self;
         match reply {
@@ -228,7 +228,7 @@ impl Request {
         }
     }
 
-    /// Whether the request is one that could have been read from a chain for this disk.
+    /// Whether parsing a chain for this disk could have produced the request.
     pub fn fits(&self, disk: &Geometry, memory: &GuestMemory) -> bool {
         let data = &self.data;
         let operation = match self.operation {
@@ -252,7 +252,7 @@ impl Request {
             (Reply::Response { at, .. }, DiskBus::Scsi) => (at, RESPONSE_BYTES as u64),
             _ => return false,
         };
-        // One more than we ask drivers to keep to: a header or a status can share its buffer with data.
+        // One more than the advertised limit, because the header or status can share a buffer with data.
         let buffers = data.count() <= MAX_SEGMENTS as usize + 1 && in_memory(data, access);
         operation && buffers && reply_at.len() == reply_bytes && in_memory(reply_at, Permissions::Write)
     }
@@ -291,13 +291,13 @@ mod tests {
     }
 
     /// A request of `kind` at `sector` with data buffers of these lengths.
-    fn ask(disk: &Geometry, kind: u32, sector: u64, out: u32, back: u32) -> Parsed {
+    fn parse_request(disk: &Geometry, kind: u32, sector: u64, out: u32, back: u32) -> Parsed {
         let memory = guest_memory();
         memory.write_obj(kind, GuestAddress(0)).unwrap();
         memory.write_obj(sector, GuestAddress(8)).unwrap();
         let chain = Chain {
             head: 0,
-            // The header in two pieces, the second with data behind it: framing is the driver's choice.
+            // The header is split in two, and data follows in the second buffer: the driver chooses the framing.
             readable: segments(&[(0, 5), (5, 11 + out)]),
             writable: segments(&[(0x10_0000, back), (0x20_0000, 1)]),
         };
@@ -307,53 +307,53 @@ mod tests {
     fn status(parsed: Parsed) -> Status {
         match parsed {
             Parsed::Now(answer) => answer.status,
-            Parsed::Disk(request) => panic!("{request:?} would be carried out"),
+            Parsed::Disk(request) => panic!("{request:?} would be executed"),
         }
     }
 
     #[test]
-    fn a_read_inside_of_the_disk_goes_to_it() {
-        let Parsed::Disk(request) = ask(&disk(false, 512), VIRTIO_BLK_T_IN, 2040, 0, 4096) else {
-            panic!("a read is carried out");
+    fn a_read_within_the_disk_is_accepted() {
+        let Parsed::Disk(request) = parse_request(&disk(false, 512), VIRTIO_BLK_T_IN, 2040, 0, 4096) else {
+            panic!("expected a disk read");
         };
         assert_eq!(request.operation, Operation::Read { offset: 2040 * 512 });
         assert_eq!(request.data.len(), 4096);
     }
 
     #[test]
-    fn what_lies_beyond_the_end_or_between_blocks_is_an_error() {
+    fn out_of_bounds_or_unaligned_requests_fail() {
         let small = disk(false, 512);
         for (sector, len) in [(2041, 4096), (2048, 512), (u64::MAX, 512), (0, 511), (0, 0)] {
-            assert_eq!(status(ask(&small, VIRTIO_BLK_T_IN, sector, 0, len)), Status::IoError);
-            assert_eq!(status(ask(&small, VIRTIO_BLK_T_OUT, sector, len, 0)), Status::IoError);
+            assert_eq!(status(parse_request(&small, VIRTIO_BLK_T_IN, sector, 0, len)), Status::IoError);
+            assert_eq!(status(parse_request(&small, VIRTIO_BLK_T_OUT, sector, len, 0)), Status::IoError);
         }
         let large = disk(false, 4096);
-        assert_eq!(status(ask(&large, VIRTIO_BLK_T_OUT, 1, 4096, 0)), Status::IoError);
-        assert_eq!(status(ask(&large, VIRTIO_BLK_T_OUT, 0, 512, 0)), Status::IoError);
+        assert_eq!(status(parse_request(&large, VIRTIO_BLK_T_OUT, 1, 4096, 0)), Status::IoError);
+        assert_eq!(status(parse_request(&large, VIRTIO_BLK_T_OUT, 0, 512, 0)), Status::IoError);
     }
 
     #[test]
     fn buffers_of_the_wrong_direction_are_an_error() {
         let disk = disk(false, 512);
-        assert_eq!(status(ask(&disk, VIRTIO_BLK_T_IN, 0, 512, 512)), Status::IoError);
-        assert_eq!(status(ask(&disk, VIRTIO_BLK_T_OUT, 0, 512, 512)), Status::IoError);
+        assert_eq!(status(parse_request(&disk, VIRTIO_BLK_T_IN, 0, 512, 512)), Status::IoError);
+        assert_eq!(status(parse_request(&disk, VIRTIO_BLK_T_OUT, 0, 512, 512)), Status::IoError);
     }
 
     #[test]
-    fn a_read_only_disk_refuses_to_change() {
+    fn a_read_only_disk_rejects_writes() {
         let disk = disk(true, 512);
         for kind in [VIRTIO_BLK_T_OUT, VIRTIO_BLK_T_DISCARD, VIRTIO_BLK_T_WRITE_ZEROES] {
             assert_eq!(
-                status(ask(&disk, kind, 0, 16 * 32, 0)),
+                status(parse_request(&disk, kind, 0, 16 * 32, 0)),
                 if kind == VIRTIO_BLK_T_OUT { Status::IoError } else { Status::Unsupported }
             );
         }
-        assert_eq!(status(ask(&disk, VIRTIO_BLK_T_DISCARD, 0, 16, 0)), Status::IoError);
-        assert!(matches!(ask(&disk, VIRTIO_BLK_T_IN, 0, 0, 512), Parsed::Disk(_)));
+        assert_eq!(status(parse_request(&disk, VIRTIO_BLK_T_DISCARD, 0, 16, 0)), Status::IoError);
+        assert!(matches!(parse_request(&disk, VIRTIO_BLK_T_IN, 0, 0, 512), Parsed::Disk(_)));
     }
 
     #[test]
-    fn a_request_of_as_many_buffers_as_a_chain_has_can_be_taken_over() {
+    fn a_request_with_the_maximum_buffer_count_can_be_restored() {
         let (disk, memory) = (disk(false, 512), guest_memory());
         memory.write_obj(VIRTIO_BLK_T_OUT, GuestAddress(0)).unwrap();
         // The header shares the first buffer with data.
@@ -362,15 +362,15 @@ mod tests {
         let chain = Chain { head: 0, readable: segments(&readable), writable: segments(&[(0x2000, 1)]) };
         assert_eq!(chain.readable.count() + chain.writable.count(), MAX_SEGMENTS as usize + 2);
         let Parsed::Disk(request) = parse(chain, &memory, &disk).unwrap() else {
-            panic!("a write is carried out");
+            panic!("expected a disk write");
         };
         assert!(request.fits(&disk, &memory));
     }
 
     #[test]
-    fn a_discard_is_cut_to_what_the_storage_takes() {
+    fn a_discard_is_trimmed_to_the_storage_granularity() {
         let memory = guest_memory();
-        let ask = |disk: &Geometry, sector: u64, count: u32| {
+        let parse_request = |disk: &Geometry, sector: u64, count: u32| {
             memory.write_obj(VIRTIO_BLK_T_DISCARD, GuestAddress(0)).unwrap();
             memory.write_obj(sector, GuestAddress(16)).unwrap();
             memory.write_obj(u64::from(count), GuestAddress(24)).unwrap();
@@ -378,18 +378,18 @@ mod tests {
             parse(chain, &memory, disk).unwrap()
         };
         let large_blocks = Geometry { discard_bytes: Some(4096), ..disk(false, 512) };
-        let Parsed::Disk(request) = ask(&large_blocks, 1, 24) else { panic!("two blocks are whole") };
+        let Parsed::Disk(request) = parse_request(&large_blocks, 1, 24) else { panic!("two whole blocks are covered") };
         assert_eq!(request.operation, Operation::Discard { offset: 4096, len: 8192 });
-        assert_eq!(status(ask(&large_blocks, 1, 7)), Status::Ok, "nothing is whole");
-        let keeps = Geometry { discard_bytes: None, ..disk(false, 512) };
-        assert_eq!(status(ask(&keeps, 0, 8)), Status::Unsupported);
+        assert_eq!(status(parse_request(&large_blocks, 1, 7)), Status::Ok, "no whole block is covered");
+        let no_discard = Geometry { discard_bytes: None, ..disk(false, 512) };
+        assert_eq!(status(parse_request(&no_discard, 0, 8)), Status::Unsupported);
     }
 
     #[test]
     fn unknown_requests_are_unsupported() {
         let disk = disk(false, 512);
         for kind in [3, 5, 99, u32::MAX] {
-            assert_eq!(status(ask(&disk, kind, 0, 0, 0)), Status::Unsupported);
+            assert_eq!(status(parse_request(&disk, kind, 0, 0, 0)), Status::Unsupported);
         }
     }
 
@@ -405,9 +405,9 @@ mod tests {
     }
 
     proptest! {
-        /// Whatever header and range a driver writes, what reaches the disk lies inside of it and within the limits.
+        /// For any header and range, a request that reaches the disk is within its bounds and the limits.
         #[test]
-        fn nothing_outside_of_the_disk_is_ever_asked_for(
+        fn no_request_exceeds_the_disk_bounds(
             kind in prop_oneof![Just(0u32), Just(1), Just(4), Just(8), Just(11), Just(13), any::<u32>()],
             sector in prop_oneof![0u64..3000, any::<u64>()],
             range_sector in prop_oneof![0u64..3000, any::<u64>()],

@@ -1,5 +1,5 @@
-//! A disk as it is saved: what the guest may rely on, so that it is only ever resumed on the same disk, and the requests that it
-//! waits for.
+//! The saved state of a disk: its pending requests, and the properties that the guest relies on, so that it resumes
+//! only on a matching disk.
 
 use serde::{Deserialize, Serialize};
 use vm_memory::GuestAddress;
@@ -16,7 +16,7 @@ const DEVICE: &str = "block";
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SavedBlock {
-    /// 2: requests that wait.
+    /// Version 2 added pending requests.
     pub version: Version<2>,
     #[serde(default, skip_serializing_if = "DiskBus::is_default")]
     pub bus: DiskBus,
@@ -24,7 +24,7 @@ pub struct SavedBlock {
     pub block_bytes: u32,
     pub read_only: bool,
     pub serial: Vec<u8>,
-    /// Taken from the ring and not answered, in the order in which they are started.
+    /// Requests popped from the ring but not completed, in submission order.
     #[serde(default)]
     pub pending: Vec<SavedRequest>,
 }
@@ -35,9 +35,9 @@ pub struct SavedRequest {
     operation: Operation,
     /// Guest addresses and lengths.
     data: Vec<(u64, u32)>,
-    /// Where the driver waits for the answer.
+    /// The buffers for the response.
     status: Vec<(u64, u32)>,
-    /// Of virtio-scsi.
+    /// Only for virtio-scsi.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     residual: Option<u32>,
 }
@@ -86,16 +86,16 @@ impl SavedBlock {
         }
     }
 
-    /// Whether `disk` can take the place of the saved one.
+    /// Checks that `disk` matches the saved disk.
     pub fn check(&self, disk: &Geometry) -> Result<(), DeviceError> {
         let here = Self { pending: self.pending.clone(), ..Self::of(disk, &[]) };
         if *self != here {
-            return Err(DeviceError::Unfit { device: DEVICE, what: format!("saved {self:?}, here {here:?}") });
+            return Err(DeviceError::Unfit { device: DEVICE, what: format!("saved {self:?}, current {here:?}") });
         }
         Ok(())
     }
 
-    /// The requests. Each is checked when the driver's queue is there.
+    /// Returns the pending requests. They are validated when the queue is activated.
     pub fn requests(self) -> Vec<Request> {
         self.pending.into_iter().map(Request::from).collect()
     }

@@ -1,4 +1,4 @@
-//! The disk under a driver: real files, with io_uring and with worker threads.
+//! Tests the block device with a fake driver and real files, using io_uring and worker threads.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -34,7 +34,7 @@ pub(super) struct Guest {
     _dir: tempfile::TempDir,
 }
 
-/// Keeps what stopped the guest.
+/// Records the faults that paused the guest.
 #[derive(Default)]
 pub(super) struct Faults(pub(super) Mutex<Vec<DiskFault>>);
 
@@ -96,14 +96,14 @@ pub(super) fn guest_on_with(backend: Box<dyn Backend>, change: impl FnOnce(&mut 
     Guest { driver: attach(block), handle, gate, path, faults, _dir: dir }
 }
 
-/// A request that was submitted, and where its answer will be.
+/// A submitted request and the address of its status byte.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Asked {
+pub(super) struct Submitted {
     head: u16,
     status_at: u64,
 }
 
-pub(super) const NO_ANSWER: u8 = 0xee;
+pub(super) const NO_STATUS: u8 = 0xee;
 
 impl Guest {
     pub(super) fn started(change: impl FnOnce(&mut BlockConfig)) -> Self {
@@ -112,50 +112,50 @@ impl Guest {
         guest
     }
 
-    pub(super) fn ask(&mut self, kind: u32, sector: u64, data: &[Buffer]) -> Asked {
+    pub(super) fn submit_request(&mut self, kind: u32, sector: u64, data: &[Buffer]) -> Submitted {
         let mut header = [0; 16];
         header[..4].copy_from_slice(&kind.to_le_bytes());
         header[8..].copy_from_slice(&sector.to_le_bytes());
         let header_at = self.driver.buffer(&header);
-        let status_at = self.driver.buffer(&[NO_ANSWER]);
+        let status_at = self.driver.buffer(&[NO_STATUS]);
         let mut chain = vec![Buffer::Out(header_at, 16)];
         chain.extend_from_slice(data);
         chain.push(Buffer::In(status_at, 1));
         let head = self.driver.submit(0, &chain);
-        Asked { head, status_at }
+        Submitted { head, status_at }
     }
 
     pub(super) fn driver_head(&mut self, kind: u32, sector: u64, data: &[Buffer]) -> u16 {
-        self.ask(kind, sector, data).head
+        self.submit_request(kind, sector, data).head
     }
 
-    pub(super) fn status(&self, asked: Asked) -> u8 {
-        self.driver.bytes(asked.status_at, 1)[0]
+    pub(super) fn status(&self, request: Submitted) -> u8 {
+        self.driver.bytes(request.status_at, 1)[0]
     }
 
     /// Submits and waits. Returns (status, used length).
-    pub(super) fn carry_out(&mut self, kind: u32, sector: u64, data: &[Buffer]) -> (u8, u32) {
-        let asked = self.ask(kind, sector, data);
+    pub(super) fn execute(&mut self, kind: u32, sector: u64, data: &[Buffer]) -> (u8, u32) {
+        let request = self.submit_request(kind, sector, data);
         let (head, len) = self.driver.used(0);
-        assert_eq!(head, asked.head);
-        (self.status(asked), len)
+        assert_eq!(head, request.head);
+        (self.status(request), len)
     }
 
     pub(super) fn write_disk(&mut self, sector: u64, bytes: &[u8]) -> u8 {
         let at = self.driver.buffer(bytes);
-        self.carry_out(VIRTIO_BLK_T_OUT, sector, &[Buffer::Out(at, bytes.len() as u32)]).0
+        self.execute(VIRTIO_BLK_T_OUT, sector, &[Buffer::Out(at, bytes.len() as u32)]).0
     }
 
     pub(super) fn read_disk(&mut self, sector: u64, len: u32) -> (u8, Vec<u8>) {
         let at = self.driver.buffer(&vec![0; len as usize]);
-        let (status, used) = self.carry_out(VIRTIO_BLK_T_IN, sector, &[Buffer::In(at, len)]);
+        let (status, used) = self.execute(VIRTIO_BLK_T_IN, sector, &[Buffer::In(at, len)]);
         if status == OK {
             assert_eq!(used, len + 1);
         }
         (status, self.driver.bytes(at, len as usize))
     }
 
-    pub(super) fn soon(&self) -> Instant {
+    pub(super) fn deadline(&self) -> Instant {
         Instant::now() + PATIENCE
     }
 }
@@ -165,11 +165,11 @@ pub(super) fn pattern(len: usize, seed: u8) -> Vec<u8> {
 }
 
 #[test]
-fn what_is_written_is_read_again_and_is_in_the_file() {
+fn written_data_reads_back_and_reaches_the_file() {
     let mut guest = Guest::started(|_| {});
     let bytes = pattern(8192, 1);
     assert_eq!(guest.write_disk(16, &bytes), OK);
-    assert_eq!(guest.carry_out(VIRTIO_BLK_T_FLUSH, 0, &[]).0, OK);
+    assert_eq!(guest.execute(VIRTIO_BLK_T_FLUSH, 0, &[]).0, OK);
     assert_eq!(guest.read_disk(16, 8192), (OK, bytes.clone()));
     let mut in_file = vec![0; 8192];
     File::open(&guest.path).unwrap().read_exact_at(&mut in_file, 16 * 512).unwrap();
@@ -192,7 +192,7 @@ fn worker_threads_do_the_same_as_io_uring() {
     guest.driver.start();
     let bytes = pattern(4096, 2);
     assert_eq!(guest.write_disk(0, &bytes), OK);
-    assert_eq!(guest.carry_out(VIRTIO_BLK_T_FLUSH, 0, &[]).0, OK);
+    assert_eq!(guest.execute(VIRTIO_BLK_T_FLUSH, 0, &[]).0, OK);
     assert_eq!(guest.read_disk(0, 4096), (OK, bytes));
     drop(dir);
 }
@@ -201,7 +201,7 @@ fn worker_threads_do_the_same_as_io_uring() {
 fn scattered_and_unaligned_buffers_arrive_in_order() {
     let mut guest = Guest::started(|_| {});
     let bytes = pattern(2048, 3);
-    // Pieces of odd lengths at odd addresses, which O_DIRECT cannot use as they are.
+    // Odd lengths at odd addresses, which O_DIRECT cannot use directly.
     let area = guest.driver.buffer(&[0; 8192]);
     let pieces = [(3u64, 701usize), (1001, 11), (1503, 1336)];
     let mut done = 0;
@@ -212,10 +212,10 @@ fn scattered_and_unaligned_buffers_arrive_in_order() {
         done += len;
     }
     let buffers = pieces.map(|(offset, len)| Buffer::Out(area + offset, len as u32));
-    assert_eq!(guest.carry_out(VIRTIO_BLK_T_OUT, 4, &buffers).0, OK);
+    assert_eq!(guest.execute(VIRTIO_BLK_T_OUT, 4, &buffers).0, OK);
     let back = guest.driver.buffer(&[0; 4096]);
     let into = [Buffer::In(back + 1, 2000), Buffer::In(back + 2501, 48)];
-    assert_eq!(guest.carry_out(VIRTIO_BLK_T_IN, 4, &into), (OK, 2049));
+    assert_eq!(guest.execute(VIRTIO_BLK_T_IN, 4, &into), (OK, 2049));
     let mut read = guest.driver.bytes(back + 1, 2000);
     read.extend(guest.driver.bytes(back + 2501, 48));
     assert_eq!(read, bytes);
@@ -230,7 +230,7 @@ fn pages_that_the_disk_wrote_are_dirty() {
     let at = crate::virtio::testing::MEMORY_BYTES as u64 - 4096;
     let region = guest.driver.memory.find_region(GuestAddress(at)).unwrap();
     assert!(!region.bitmap().dirty_at(at as usize));
-    let (status, _) = guest.carry_out(VIRTIO_BLK_T_IN, 0, &[Buffer::In(at, 4096)]);
+    let (status, _) = guest.execute(VIRTIO_BLK_T_IN, 0, &[Buffer::In(at, 4096)]);
     assert_eq!(status, OK);
     let region = guest.driver.memory.find_region(GuestAddress(at)).unwrap();
     assert!(region.bitmap().dirty_at(at as usize));
@@ -239,13 +239,13 @@ fn pages_that_the_disk_wrote_are_dirty() {
 #[test]
 fn a_read_only_disk_is_read_but_never_written() {
     let mut guest = Guest::started(|config| config.read_only = true);
-    assert_ne!(guest.driver.offered() & 1 << 5, 0, "the driver is told");
+    assert_ne!(guest.driver.offered() & 1 << 5, 0, "VIRTIO_BLK_F_RO is offered");
     assert_eq!(guest.write_disk(0, &[7; 512]), IO_ERROR);
     assert_eq!(guest.read_disk(0, 512), (OK, vec![0; 512]));
 }
 
 #[test]
-fn the_end_of_the_disk_is_the_end() {
+fn writes_past_the_end_fail() {
     let mut guest = Guest::started(|_| {});
     let last = DISK_BYTES / 512 - 1;
     assert_eq!(guest.write_disk(last, &[5; 512]), OK);
@@ -256,7 +256,7 @@ fn the_end_of_the_disk_is_the_end() {
 }
 
 #[test]
-fn a_file_that_somebody_cut_gives_errors_and_no_zeros() {
+fn a_truncated_file_returns_errors_instead_of_zeros() {
     let mut guest = Guest::started(|_| {});
     File::options().write(true).open(&guest.path).unwrap().set_len(4096).unwrap();
     assert_eq!(guest.read_disk(64, 512).0, IO_ERROR);
@@ -267,7 +267,7 @@ fn a_file_that_somebody_cut_gives_errors_and_no_zeros() {
 fn the_serial_is_twenty_bytes() {
     let mut guest = Guest::started(|_| {});
     let at = guest.driver.buffer(&[0xff; 20]);
-    let (status, used) = guest.carry_out(VIRTIO_BLK_T_GET_ID, 0, &[Buffer::In(at, 20)]);
+    let (status, used) = guest.execute(VIRTIO_BLK_T_GET_ID, 0, &[Buffer::In(at, 20)]);
     assert_eq!((status, used), (OK, 21));
     assert_eq!(&guest.driver.bytes(at, 20), b"disk-0001\0\0\0\0\0\0\0\0\0\0\0");
 }
@@ -281,8 +281,8 @@ fn discard_and_zeros_leave_zeros() {
         range[..8].copy_from_slice(&sector.to_le_bytes());
         range[8..12].copy_from_slice(&8u32.to_le_bytes());
         let at = guest.driver.buffer(&range);
-        let (status, _) = guest.carry_out(kind, 0, &[Buffer::Out(at, 16)]);
-        // A file system without the operation says so, and the guest writes zeros itself.
+        let (status, _) = guest.execute(kind, 0, &[Buffer::Out(at, 16)]);
+        // If the file system lacks the operation, the status is unsupported and the guest writes zeros itself.
         if status == UNSUPPORTED {
             continue;
         }
@@ -293,14 +293,14 @@ fn discard_and_zeros_leave_zeros() {
 }
 
 #[test]
-fn a_disk_that_keeps_its_space_offers_no_discards() {
+fn discard_is_not_offered_when_disabled() {
     const DISCARD: u64 = 1 << 13;
     assert_ne!(Guest::started(|_| {}).driver.offered() & DISCARD, 0, "the file system of the tests can free space");
     assert_eq!(Guest::started(|config| config.discard = Discard::Ignore).driver.offered() & DISCARD, 0);
 }
 
 #[test]
-fn a_disk_has_the_blocks_that_its_definition_says() {
+fn a_disk_uses_the_configured_block_size() {
     let mut guest = Guest::started(|config| config.block_size = BlockSize::B4096);
     assert_eq!(guest.write_disk(8, &pattern(4096, 1)), OK);
     assert_eq!(guest.write_disk(8, &pattern(512, 1)), IO_ERROR);
@@ -309,20 +309,21 @@ fn a_disk_has_the_blocks_that_its_definition_says() {
 }
 
 #[test]
-fn a_ring_full_of_requests_is_answered_completely() {
+fn all_requests_in_a_full_ring_complete() {
     let mut guest = Guest::started(|_| {});
     let at = guest.driver.buffer(&pattern(512, 4));
-    let mut heads: Vec<u16> = (0..80).map(|i| guest.ask(VIRTIO_BLK_T_OUT, i, &[Buffer::Out(at, 512)]).head).collect();
-    let mut answered: Vec<u16> = (0..80).map(|_| guest.driver.used(0).0).collect();
+    let mut heads: Vec<u16> =
+        (0..80).map(|i| guest.submit_request(VIRTIO_BLK_T_OUT, i, &[Buffer::Out(at, 512)]).head).collect();
+    let mut completed: Vec<u16> = (0..80).map(|_| guest.driver.used(0).0).collect();
     heads.sort_unstable();
-    answered.sort_unstable();
-    assert_eq!(answered, heads);
+    completed.sort_unstable();
+    assert_eq!(completed, heads);
 }
 
 #[test]
 fn a_hostile_chain_stops_the_disk_until_the_reset() {
     let mut guest = Guest::started(|_| {});
-    // A header that points out of memory.
+    // The header's address is outside guest memory.
     guest.driver.descriptor(0, 0, Descriptor { address: u64::MAX - 8, len: 16, flags: NEXT, next: 1 });
     guest.driver.offer(0, 0);
     guest.driver.wait("NEEDS_RESET", FakeDriver::needs_reset);
@@ -352,7 +353,7 @@ fn a_status_byte_of_length_zero_stops_the_disk() {
 }
 
 #[test]
-fn a_missing_small_or_wrong_file_is_refused_in_words() {
+fn a_missing_small_or_special_file_is_rejected() {
     let dir = tempfile::tempdir().unwrap();
     let gate = DiskGate::new();
     let open = |config| Block::open(config, DiskFiles::by_path(), gate.clone(), Arc::new(Faults::default())).err();

@@ -1,4 +1,4 @@
-//! Storage that fails, and a disk that is slowed down, seen by the driver and by those who look after the guest.
+//! Tests error policies and rate limits, as seen by the driver and by the fault handler.
 
 use std::io;
 use std::sync::{Arc, Mutex};
@@ -11,32 +11,32 @@ use vmm_sys_util::eventfd::{EFD_NONBLOCK, EventFd};
 
 use super::backend::{Backend, Completion, Io, Token};
 use super::config::BlockConfig;
-use super::tests::{Guest, NO_ANSWER, OK, guest_on_with, pattern};
+use super::tests::{Guest, NO_STATUS, OK, guest_on_with, pattern};
 use crate::lease::quiesce::Quiesce;
 use crate::sync::locked;
 use crate::virtio::testing::{Buffer, MEMORY_BYTES};
 
 const IO_ERROR: u8 = 1;
 
-/// What a test has the storage do.
+/// The storage behavior that a test injects.
 #[derive(Default)]
-struct Weather {
-    /// Each request fails with this.
+struct FaultState {
+    /// Every request fails with this errno.
     errno: Option<i32>,
-    /// Nothing ends before the test says so.
+    /// No request completes until the test clears this.
     hangs: bool,
     hanging: Vec<Completion>,
     requests: usize,
 }
 
-/// Storage that ends each request at once, in success or not. A read that fails has written its first half.
-struct Moody {
-    weather: Arc<Mutex<Weather>>,
+/// A backend with injected failures and hangs. A failing read still writes the first half of each buffer.
+struct FaultyBackend {
+    state: Arc<Mutex<FaultState>>,
     ended: Vec<Completion>,
     completions: EventFd,
 }
 
-impl Backend for Moody {
+impl Backend for FaultyBackend {
     fn name(&self) -> &'static str {
         "moody"
     }
@@ -44,12 +44,12 @@ impl Backend for Moody {
         &self.completions
     }
     unsafe fn start(&mut self, token: Token, io: Io<'_>) -> io::Result<()> {
-        let mut weather = locked(&self.weather);
-        weather.requests += 1;
+        let mut state = locked(&self.state);
+        state.requests += 1;
         let bytes = match io {
             Io::Read { buffers, .. } => {
                 for buffer in buffers {
-                    let len = if weather.errno.is_some() { buffer.iov_len / 2 } else { buffer.iov_len };
+                    let len = if state.errno.is_some() { buffer.iov_len / 2 } else { buffer.iov_len };
                     // SAFETY: valid until the request ends, by the contract of `start`.
                     unsafe { buffer.iov_base.cast::<u8>().write_bytes(0x5a, len) };
                 }
@@ -58,9 +58,9 @@ impl Backend for Moody {
             Io::Write { buffers, .. } => buffers.iter().map(|b| b.iov_len as i64).sum(),
             _ => 0,
         };
-        let ended = Completion { token, result: weather.errno.map_or(bytes, |errno| -i64::from(errno)) };
-        if weather.hangs {
-            weather.hanging.push(ended);
+        let ended = Completion { token, result: state.errno.map_or(bytes, |errno| -i64::from(errno)) };
+        if state.hangs {
+            state.hanging.push(ended);
         } else {
             self.ended.push(ended);
             self.completions.write(1)?;
@@ -76,46 +76,46 @@ impl Backend for Moody {
     fn reap(&mut self, ended: &mut Vec<Completion>) {
         let _ = self.completions.read();
         ended.append(&mut self.ended);
-        let mut weather = locked(&self.weather);
-        if !weather.hangs {
-            ended.append(&mut weather.hanging);
+        let mut state = locked(&self.state);
+        if !state.hangs {
+            ended.append(&mut state.hanging);
         }
     }
 }
 
-pub(super) struct Sky {
-    weather: Arc<Mutex<Weather>>,
-    bell: EventFd,
+pub(super) struct FaultInjector {
+    state: Arc<Mutex<FaultState>>,
+    wakeup: EventFd,
 }
 
-impl Sky {
-    pub(super) fn fails_with(&self, errno: i32) {
-        locked(&self.weather).errno = Some(errno);
+impl FaultInjector {
+    pub(super) fn fail_with(&self, errno: i32) {
+        locked(&self.state).errno = Some(errno);
     }
 
-    pub(super) fn is_well(&self) {
-        let mut weather = locked(&self.weather);
-        (weather.errno, weather.hangs) = (None, false);
-        self.bell.write(1).unwrap();
+    pub(super) fn recover(&self) {
+        let mut state = locked(&self.state);
+        (state.errno, state.hangs) = (None, false);
+        self.wakeup.write(1).unwrap();
     }
 
     fn requests(&self) -> usize {
-        locked(&self.weather).requests
+        locked(&self.state).requests
     }
 }
 
-pub(super) fn guest_under(policy: OnError) -> (Guest, Sky) {
-    guest_under_with(|config| config.on_error = policy)
+pub(super) fn guest_with_policy(policy: OnError) -> (Guest, FaultInjector) {
+    guest_with_injector(|config| config.on_error = policy)
 }
 
-pub(super) fn guest_under_with(change: impl FnOnce(&mut BlockConfig)) -> (Guest, Sky) {
-    let weather = Arc::new(Mutex::new(Weather::default()));
+pub(super) fn guest_with_injector(change: impl FnOnce(&mut BlockConfig)) -> (Guest, FaultInjector) {
+    let state = Arc::new(Mutex::new(FaultState::default()));
     let completions = EventFd::new(EFD_NONBLOCK).unwrap();
-    let sky = Sky { weather: weather.clone(), bell: completions.try_clone().unwrap() };
-    let backend = Moody { weather, ended: Vec::new(), completions };
+    let injector = FaultInjector { state: state.clone(), wakeup: completions.try_clone().unwrap() };
+    let backend = FaultyBackend { state, ended: Vec::new(), completions };
     let mut guest = guest_on_with(Box::new(backend), change);
     guest.driver.start();
-    (guest, sky)
+    (guest, injector)
 }
 
 /// A page at the end of memory, which the driver has not touched.
@@ -130,7 +130,7 @@ impl Guest {
         locked(&self.faults.0).len()
     }
 
-    /// Requests that would go to another host with the guest. Answered by the disk's thread, after it has looked at the ring.
+    /// Counts the requests that would migrate with the guest. The disk thread responds after it has checked the ring.
     fn saved_requests(&self) -> usize {
         self.driver.function.save().unwrap()["device"]["pending"].as_array().unwrap().len()
     }
@@ -143,126 +143,126 @@ impl Guest {
 
 #[test]
 fn a_read_that_fails_leaves_its_pages_dirty() {
-    let (mut guest, sky) = guest_under(OnError::Report);
-    sky.fails_with(libc::EIO);
+    let (mut guest, injector) = guest_with_policy(OnError::Report);
+    injector.fail_with(libc::EIO);
     assert!(!is_dirty(&guest, CLEAN_PAGE));
-    let (status, _) = guest.carry_out(VIRTIO_BLK_T_IN, 0, &[Buffer::In(CLEAN_PAGE, 4096)]);
+    let (status, _) = guest.execute(VIRTIO_BLK_T_IN, 0, &[Buffer::In(CLEAN_PAGE, 4096)]);
     assert_eq!(status, IO_ERROR);
     assert_eq!(guest.driver.bytes(CLEAN_PAGE, 1), [0x5a], "the storage wrote a part");
     assert!(is_dirty(&guest, CLEAN_PAGE));
 }
 
 #[test]
-fn a_read_that_waits_for_another_try_leaves_its_pages_dirty() {
-    let (mut guest, sky) = guest_under(OnError::Stop);
-    sky.fails_with(libc::EIO);
-    guest.ask(VIRTIO_BLK_T_IN, 0, &[Buffer::In(CLEAN_PAGE, 4096)]);
+fn a_held_read_leaves_its_pages_dirty() {
+    let (mut guest, injector) = guest_with_policy(OnError::Stop);
+    injector.fail_with(libc::EIO);
+    guest.submit_request(VIRTIO_BLK_T_IN, 0, &[Buffer::In(CLEAN_PAGE, 4096)]);
     guest.wait_stops(1);
     assert!(is_dirty(&guest, CLEAN_PAGE));
 }
 
 #[test]
 fn a_read_that_a_reset_cut_off_leaves_its_pages_dirty() {
-    let (mut guest, sky) = guest_under(OnError::Report);
-    locked(&sky.weather).hangs = true;
-    guest.ask(VIRTIO_BLK_T_IN, 0, &[Buffer::In(CLEAN_PAGE, 4096)]);
-    guest.driver.wait("the read to be under way", |_| sky.requests() == 1);
+    let (mut guest, injector) = guest_with_policy(OnError::Report);
+    locked(&injector.state).hangs = true;
+    guest.submit_request(VIRTIO_BLK_T_IN, 0, &[Buffer::In(CLEAN_PAGE, 4096)]);
+    guest.driver.wait("the read to be in flight", |_| injector.requests() == 1);
     guest.driver.write(20, 1, 0);
     assert!(!is_dirty(&guest, CLEAN_PAGE));
-    sky.is_well();
+    injector.recover();
     guest.driver.wait("the reset", |d| d.status() == 0);
-    assert!(is_dirty(&guest, CLEAN_PAGE), "nobody is answered, and the page has changed");
+    assert!(is_dirty(&guest, CLEAN_PAGE), "the page has changed although the request was not completed");
 }
 
 #[test]
-fn an_error_that_stops_the_guest_is_told_once_and_tried_again_on_request() {
-    let (mut guest, sky) = guest_under(OnError::Stop);
-    sky.fails_with(libc::EIO);
+fn a_stopping_error_is_reported_once_and_retried_on_request() {
+    let (mut guest, injector) = guest_with_policy(OnError::Stop);
+    injector.fail_with(libc::EIO);
     let at = guest.driver.buffer(&pattern(512, 1));
-    let asked = guest.ask(VIRTIO_BLK_T_OUT, 8, &[Buffer::Out(at, 512)]);
+    let request = guest.submit_request(VIRTIO_BLK_T_OUT, 8, &[Buffer::Out(at, 512)]);
     guest.wait_stops(1);
-    assert_eq!(guest.status(asked), NO_ANSWER);
+    assert_eq!(guest.status(request), NO_STATUS);
     let fault = locked(&guest.faults.0)[0].clone();
     assert_eq!((fault.disk.as_str(), fault.no_space), ("vda", false));
     assert!(fault.what.starts_with("write of 512 bytes at 4096"), "{}", fault.what);
 
-    // Still broken: stopped again, and still not answered.
+    // The storage still fails, so the guest pauses again and the request stays pending.
     guest.handle.retry();
     guest.wait_stops(2);
-    assert_eq!(guest.status(asked), NO_ANSWER);
+    assert_eq!(guest.status(request), NO_STATUS);
 
-    sky.is_well();
+    injector.recover();
     guest.handle.retry();
     guest.driver.used(0);
-    assert_eq!(guest.status(asked), OK);
+    assert_eq!(guest.status(request), OK);
     let metrics = guest.handle.metrics();
     assert_eq!((metrics.stops.get(), metrics.errors.get(), metrics.held.get(), metrics.writes.get()), (2, 0, 0, 1));
 }
 
 #[test]
 fn a_stopped_disk_leaves_the_storage_alone_and_serves_in_order_afterwards() {
-    let (mut guest, sky) = guest_under(OnError::Stop);
-    sky.fails_with(libc::EIO);
+    let (mut guest, injector) = guest_with_policy(OnError::Stop);
+    injector.fail_with(libc::EIO);
     let at = guest.driver.buffer(&pattern(512, 1));
-    let first = guest.ask(VIRTIO_BLK_T_OUT, 8, &[Buffer::Out(at, 512)]);
+    let first = guest.submit_request(VIRTIO_BLK_T_OUT, 8, &[Buffer::Out(at, 512)]);
     guest.wait_stops(1);
-    let later: Vec<_> = (0..5).map(|i| guest.ask(VIRTIO_BLK_T_OUT, i, &[Buffer::Out(at, 512)])).collect();
-    assert_eq!(guest.saved_requests(), 1, "the one that failed; the others are in the ring");
-    assert_eq!(sky.requests(), 1);
-    sky.is_well();
+    let later: Vec<_> = (0..5).map(|i| guest.submit_request(VIRTIO_BLK_T_OUT, i, &[Buffer::Out(at, 512)])).collect();
+    assert_eq!(guest.saved_requests(), 1, "only the failed request; the others are in the ring");
+    assert_eq!(injector.requests(), 1);
+    injector.recover();
     guest.handle.retry();
-    for asked in std::iter::once(first).chain(later) {
+    for request in std::iter::once(first).chain(later) {
         guest.driver.used(0);
-        assert_eq!(guest.status(asked), OK);
+        assert_eq!(guest.status(request), OK);
     }
     assert_eq!(guest.stops(), 1);
 }
 
 #[test]
-fn a_kept_request_survives_the_end_of_the_lease() {
-    let (mut guest, sky) = guest_under(OnError::Stop);
-    sky.fails_with(libc::EIO);
+fn a_held_request_survives_lease_expiry() {
+    let (mut guest, injector) = guest_with_policy(OnError::Stop);
+    injector.fail_with(libc::EIO);
     let bytes = pattern(512, 3);
     let at = guest.driver.buffer(&bytes);
-    let asked = guest.ask(VIRTIO_BLK_T_OUT, 8, &[Buffer::Out(at, 512)]);
+    let request = guest.submit_request(VIRTIO_BLK_T_OUT, 8, &[Buffer::Out(at, 512)]);
     guest.wait_stops(1);
 
     guest.gate.close();
-    // What the failed write left in the page cache is synced by the drain, which needs the storage.
-    sky.is_well();
-    guest.handle.cancel_and_drain(guest.soon()).unwrap();
+    // The drain syncs what the failed write left in the page cache, so the storage must work.
+    injector.recover();
+    guest.handle.cancel_and_drain(guest.deadline()).unwrap();
     guest.handle.close();
     guest.handle.reopen().unwrap();
     guest.gate.open();
     guest.handle.kick();
     assert_eq!(guest.saved_requests(), 1);
-    assert_eq!(guest.status(asked), NO_ANSWER, "the lease is one reason, the error another");
+    assert_eq!(guest.status(request), NO_STATUS, "renewing the lease does not clear the I/O error");
 
     guest.handle.retry();
     guest.driver.used(0);
-    assert_eq!(guest.status(asked), OK);
-    assert_eq!(guest.read_disk(8, 512), (OK, bytes), "it went to the file that was opened again");
+    assert_eq!(guest.status(request), OK);
+    assert_eq!(guest.read_disk(8, 512), (OK, bytes), "the write reached the reopened file");
 }
 
 #[test]
-fn a_reset_forgets_what_was_kept() {
-    let (mut guest, sky) = guest_under(OnError::Stop);
-    sky.fails_with(libc::EIO);
+fn a_reset_drops_held_requests() {
+    let (mut guest, injector) = guest_with_policy(OnError::Stop);
+    injector.fail_with(libc::EIO);
     let at = guest.driver.buffer(&[0; 512]);
-    let asked = guest.ask(VIRTIO_BLK_T_OUT, 0, &[Buffer::Out(at, 512)]);
+    let request = guest.submit_request(VIRTIO_BLK_T_OUT, 0, &[Buffer::Out(at, 512)]);
     guest.wait_stops(1);
-    sky.is_well();
+    injector.recover();
     guest.driver.reset();
     guest.driver.start();
     assert_eq!(guest.write_disk(0, &[1; 512]), OK);
     guest.handle.retry();
     assert_eq!(guest.write_disk(0, &[1; 512]), OK);
-    assert_eq!(guest.status(asked), NO_ANSWER);
-    assert_eq!(sky.requests(), 3);
+    assert_eq!(guest.status(request), NO_STATUS);
+    assert_eq!(injector.requests(), 3);
 }
 
 #[test]
-fn other_policies_answer_at_once() {
+fn other_policies_complete_immediately() {
     for (policy, errno, status) in [
         (OnError::Report, libc::EIO, IO_ERROR),
         (OnError::Report, libc::ENOSPC, IO_ERROR),
@@ -270,10 +270,10 @@ fn other_policies_answer_at_once() {
         (OnError::Ignore, libc::ENOSPC, OK),
         (OnError::Enospc, libc::EIO, IO_ERROR),
     ] {
-        let (mut guest, sky) = guest_under(policy);
-        sky.fails_with(errno);
+        let (mut guest, injector) = guest_with_policy(policy);
+        injector.fail_with(errno);
         assert_eq!(guest.write_disk(0, &[1; 512]), status, "{policy:?} {errno}");
-        assert_eq!(guest.carry_out(VIRTIO_BLK_T_FLUSH, 0, &[]).0, status, "{policy:?} {errno}");
+        assert_eq!(guest.execute(VIRTIO_BLK_T_FLUSH, 0, &[]).0, status, "{policy:?} {errno}");
         let metrics = guest.handle.metrics();
         let counted = if policy == OnError::Ignore { metrics.ignored.get() } else { metrics.errors.get() };
         assert_eq!((guest.stops(), counted), (0, 2));
@@ -281,71 +281,71 @@ fn other_policies_answer_at_once() {
 }
 
 #[test]
-fn a_full_disk_stops_the_guest_and_goes_on_when_there_is_space() {
-    let (mut guest, sky) = guest_under(OnError::Enospc);
-    sky.fails_with(libc::ENOSPC);
+fn a_full_disk_pauses_the_guest_until_there_is_space() {
+    let (mut guest, injector) = guest_with_policy(OnError::Enospc);
+    injector.fail_with(libc::ENOSPC);
     let at = guest.driver.buffer(&[0; 512]);
-    let asked = guest.ask(VIRTIO_BLK_T_OUT, 0, &[Buffer::Out(at, 512)]);
+    let request = guest.submit_request(VIRTIO_BLK_T_OUT, 0, &[Buffer::Out(at, 512)]);
     guest.wait_stops(1);
     assert!(locked(&guest.faults.0)[0].no_space);
-    sky.is_well();
+    injector.recover();
     guest.handle.retry();
     guest.driver.used(0);
-    assert_eq!(guest.status(asked), OK);
+    assert_eq!(guest.status(request), OK);
 }
 
 #[test]
-fn a_flush_that_fails_is_kept_too() {
-    let (mut guest, sky) = guest_under(OnError::Stop);
-    sky.fails_with(libc::EIO);
-    let asked = guest.ask(VIRTIO_BLK_T_FLUSH, 0, &[]);
+fn a_failed_flush_is_held_too() {
+    let (mut guest, injector) = guest_with_policy(OnError::Stop);
+    injector.fail_with(libc::EIO);
+    let request = guest.submit_request(VIRTIO_BLK_T_FLUSH, 0, &[]);
     guest.wait_stops(1);
-    sky.is_well();
+    injector.recover();
     guest.handle.retry();
     guest.driver.used(0);
-    assert_eq!(guest.status(asked), OK);
+    assert_eq!(guest.status(request), OK);
 }
 
 #[test]
-fn what_the_driver_does_wrong_is_no_error_of_the_storage() {
-    let (mut guest, _sky) = guest_under(OnError::Stop);
+fn an_invalid_request_is_not_a_storage_error() {
+    let (mut guest, _injector) = guest_with_policy(OnError::Stop);
     assert_eq!(guest.write_disk(u64::MAX, &[5; 512]), IO_ERROR);
     assert_eq!(guest.stops(), 0);
 }
 
-fn slowed(limit: RateLimit) -> Guest {
+fn throttled_guest(limit: RateLimit) -> Guest {
     Guest::started(|config| config.rate_limit = Some(limit))
 }
 
 #[test]
-fn a_slowed_disk_answers_everything_in_order() {
-    let mut guest = slowed(RateLimit { iops: Some(400), burst_iops: Some(4), ..RateLimit::default() });
+fn a_throttled_disk_completes_all_requests_in_order() {
+    let mut guest = throttled_guest(RateLimit { iops: Some(400), burst_iops: Some(4), ..RateLimit::default() });
     let at = guest.driver.buffer(&pattern(512, 4));
     let mut heads: Vec<_> = (0..40).map(|i| guest.driver_head(VIRTIO_BLK_T_OUT, i, &[Buffer::Out(at, 512)])).collect();
     heads.push(guest.driver_head(VIRTIO_BLK_T_FLUSH, 0, &[]));
-    let answered: Vec<u16> = heads.iter().map(|_| guest.driver.used(0).0).collect();
-    // The kernel ends what it has in any order: a burst of writes may still be there when the flush is.
-    let flush = answered.iter().rev().take(5).find(|head| heads.last() == Some(*head));
-    assert!(flush.is_some(), "the flush goes where the ring has it: {answered:?}");
+    let completed: Vec<u16> = heads.iter().map(|_| guest.driver.used(0).0).collect();
+    // The kernel completes requests in any order, so a burst of writes may still be in flight with the flush.
+    let flush = completed.iter().rev().take(5).find(|head| heads.last() == Some(*head));
+    assert!(flush.is_some(), "the flush is submitted in ring order: {completed:?}");
     let metrics = guest.handle.metrics();
     assert!(metrics.throttled.get() > 0 && metrics.throttled_us.get() > 0, "{metrics:?}");
     assert_eq!((metrics.writes.get(), metrics.flushes.get(), metrics.parked.get()), (40, 1, 0));
 }
 
 #[test]
-fn a_flush_waits_for_no_rate() {
-    let mut guest = slowed(RateLimit { iops: Some(1), ..RateLimit::default() });
+fn a_flush_is_not_throttled() {
+    let mut guest = throttled_guest(RateLimit { iops: Some(1), ..RateLimit::default() });
     assert_eq!(guest.write_disk(0, &[1; 512]), OK);
     for _ in 0..3 {
-        assert_eq!(guest.carry_out(VIRTIO_BLK_T_FLUSH, 0, &[]).0, OK);
+        assert_eq!(guest.execute(VIRTIO_BLK_T_FLUSH, 0, &[]).0, OK);
     }
     assert_eq!(guest.handle.metrics().throttled.get(), 0);
 }
 
 #[test]
-fn bytes_are_limited_by_themselves() {
+fn the_byte_limit_applies_without_an_iops_limit() {
     let limit = RateLimit { bytes_per_second: Some(1 << 20), burst_bytes: Some(16 << 10), ..RateLimit::default() };
-    let mut guest = slowed(limit);
+    let mut guest = throttled_guest(limit);
     for sector in 0..4 {
         assert_eq!(guest.write_disk(sector * 32, &pattern(16 << 10, 1)), OK);
     }
@@ -356,32 +356,32 @@ fn bytes_are_limited_by_themselves() {
 }
 
 #[test]
-fn requests_that_wait_for_the_rate_are_quiesced_like_others() {
-    let mut guest = slowed(RateLimit { iops: Some(1), ..RateLimit::default() });
+fn throttled_requests_are_quiesced_like_others() {
+    let mut guest = throttled_guest(RateLimit { iops: Some(1), ..RateLimit::default() });
     let at = guest.driver.buffer(&[1; 512]);
-    let asked: Vec<_> = (0..2).map(|i| guest.ask(VIRTIO_BLK_T_OUT, i, &[Buffer::Out(at, 512)])).collect();
+    let request: Vec<_> = (0..2).map(|i| guest.submit_request(VIRTIO_BLK_T_OUT, i, &[Buffer::Out(at, 512)])).collect();
     guest.driver.used(0);
     guest.gate.close();
-    guest.handle.cancel_and_drain(guest.soon()).unwrap();
+    guest.handle.cancel_and_drain(guest.deadline()).unwrap();
     guest.handle.close();
-    assert_eq!(guest.status(asked[1]), NO_ANSWER);
+    assert_eq!(guest.status(request[1]), NO_STATUS);
     guest.handle.reopen().unwrap();
     guest.gate.open();
     guest.driver.used(0);
-    assert_eq!(guest.status(asked[1]), OK);
+    assert_eq!(guest.status(request[1]), OK);
 }
 
 #[test]
-fn a_discard_that_can_never_succeed_is_answered_and_stops_nobody() {
-    let (mut guest, sky) = guest_under(OnError::Stop);
+fn an_unsupported_discard_completes_without_pausing_the_guest() {
+    let (mut guest, injector) = guest_with_policy(OnError::Stop);
     let range = [&0u64.to_le_bytes()[..], &64u64.to_le_bytes()].concat();
     let at = guest.driver.buffer(&range);
     for errno in [libc::EINVAL, libc::EOPNOTSUPP, libc::EREMOTEIO] {
-        sky.fails_with(errno);
+        injector.fail_with(errno);
         const UNSUPPORTED: u8 = 2;
-        assert_eq!(guest.carry_out(VIRTIO_BLK_T_DISCARD, 0, &[Buffer::Out(at, 16)]).0, UNSUPPORTED);
+        assert_eq!(guest.execute(VIRTIO_BLK_T_DISCARD, 0, &[Buffer::Out(at, 16)]).0, UNSUPPORTED);
     }
     assert!(guest.faults.0.lock().unwrap().is_empty());
-    sky.is_well();
+    injector.recover();
     assert_eq!(guest.write_disk(0, &pattern(512, 1)), OK);
 }

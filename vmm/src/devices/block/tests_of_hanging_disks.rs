@@ -1,5 +1,5 @@
-//! A disk that hangs, seen by its driver and by those who have to make it quiet (docs/design/hazards.md, *late write*):
-//! a backend that ends requests only when the test says so, and a pipe that nobody writes to under the real io_uring.
+//! Tests quiescing a hung disk (docs/design/hazards.md, *late write*). The hang comes from a backend whose completions
+//! the test controls, or from an empty pipe under the real io_uring.
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -13,13 +13,13 @@ use vmm_sys_util::eventfd::{EFD_NONBLOCK, EventFd};
 
 use super::backend::{Backend, Completion, Io, Token};
 use super::pending::ERESTARTSYS;
-use super::tests::{DISK_BYTES, Guest, NO_ANSWER, OK, guest_on, guest_with, pattern};
+use super::tests::{DISK_BYTES, Guest, NO_STATUS, OK, guest_on, guest_with, pattern};
 use super::uring::Uring;
 use crate::lease::quiesce::{Drained, Quiesce, QuiesceError};
 use crate::sync::locked;
 use crate::virtio::testing::{Buffer, PATIENCE};
 
-/// A backend that ends requests when the test says so.
+/// A backend whose completions the test controls.
 pub(crate) struct Hanging {
     shared: Arc<Mutex<Held>>,
     completions: EventFd,
@@ -30,7 +30,7 @@ struct Held {
     /// (token, bytes it would transfer, durable, is a flush)
     requests: Vec<(Token, i64, bool, bool)>,
     ended: VecDeque<Completion>,
-    /// Requests that the kernel would give back when asked.
+    /// Whether cancellation succeeds.
     cancellable: bool,
     closed: bool,
     /// Behaves like a qcow2 image on a file with O_DIRECT.
@@ -99,12 +99,12 @@ impl Remote {
         locked(&self.shared).requests.len()
     }
 
-    /// Whether each write that is held is to be on stable storage when it ends.
+    /// Whether every held write is durable.
     pub(crate) fn all_durable(&self) -> bool {
         locked(&self.shared).requests.iter().all(|(_, _, durable, _)| *durable)
     }
 
-    /// Ends everything that is held, with full success.
+    /// Completes all held requests successfully.
     pub(crate) fn finish(&self) {
         let mut held = locked(&self.shared);
         let all = std::mem::take(&mut held.requests);
@@ -112,7 +112,7 @@ impl Remote {
         self.completions.write(1).unwrap();
     }
 
-    /// Ends every held request with this error.
+    /// Completes all held requests with this error.
     fn fail(&self, errno: i32) {
         let mut held = locked(&self.shared);
         let all = std::mem::take(&mut held.requests);
@@ -123,7 +123,7 @@ impl Remote {
     pub(crate) fn wait_held(&self, count: usize) {
         let until = Instant::now() + PATIENCE;
         while self.held() != count {
-            assert!(Instant::now() < until, "{} held, {count} wanted", self.held());
+            assert!(Instant::now() < until, "{} held, expected {count}", self.held());
             std::thread::sleep(Duration::from_millis(1));
         }
     }
@@ -148,21 +148,21 @@ fn hung_guest() -> (Guest, Remote) {
 }
 
 #[test]
-fn a_disk_that_gives_nothing_back_is_not_drained_at_the_deadline() {
+fn draining_a_hung_disk_times_out() {
     let (mut guest, remote) = hung_guest();
     let at = guest.driver.buffer(&[1; 512]);
     for sector in 0..3 {
-        guest.ask(VIRTIO_BLK_T_OUT, sector, &[Buffer::Out(at, 512)]);
+        guest.submit_request(VIRTIO_BLK_T_OUT, sector, &[Buffer::Out(at, 512)]);
     }
     remote.wait_held(3);
     guest.gate.close();
     let error = guest.handle.cancel_and_drain(Instant::now() + Duration::from_millis(100)).unwrap_err();
     assert!(matches!(error, QuiesceError::StillInFlight { in_flight: 3, .. }), "{error}");
 
-    // The thread still answers: asked again when the storage is back, it drains. The writes may lie in the page
+    // The thread is still responsive: a second drain succeeds after the storage recovers. The writes may be in the page
     // cache, so the drain syncs them first.
     let handle = guest.handle.clone();
-    let until = guest.soon();
+    let until = guest.deadline();
     let again = std::thread::spawn(move || handle.cancel_and_drain(until));
     remote.finish();
     remote.wait_flush();
@@ -177,12 +177,12 @@ fn expire_with_failed_flush(caches_only_in_process: bool) -> (Guest, Remote, Res
     let (mut guest, remote) = hung_guest();
     locked(&remote.shared).caches_only_in_process = caches_only_in_process;
     let at = guest.driver.buffer(&[1; 512]);
-    guest.ask(VIRTIO_BLK_T_OUT, 0, &[Buffer::Out(at, 512)]);
+    guest.submit_request(VIRTIO_BLK_T_OUT, 0, &[Buffer::Out(at, 512)]);
     remote.wait_held(1);
     remote.finish();
     guest.gate.close();
     let handle = guest.handle.clone();
-    let until = if caches_only_in_process { guest.soon() } else { Instant::now() + Duration::from_millis(300) };
+    let until = if caches_only_in_process { guest.deadline() } else { Instant::now() + Duration::from_millis(300) };
     let drain = std::thread::spawn(move || handle.drain_at_expiry(until));
     remote.wait_flush();
     remote.fail(libc::EIO);
@@ -203,7 +203,7 @@ fn an_image_whose_metadata_cannot_be_written_at_expiry_is_frozen_and_resumes() {
 
     guest.handle.reopen().unwrap();
     assert!(!locked(&remote.shared).closed);
-    let (handle, until) = (guest.handle.clone(), guest.soon());
+    let (handle, until) = (guest.handle.clone(), guest.deadline());
     let drain = std::thread::spawn(move || handle.cancel_and_drain(until));
     remote.wait_flush();
     remote.finish();
@@ -220,7 +220,7 @@ fn a_disk_with_dirty_pages_is_not_quiesced_by_a_failed_flush() {
 fn a_lease_that_is_renewed_during_the_drain_keeps_the_requests_in_flight() {
     let (mut guest, remote) = hung_guest();
     let at = guest.driver.buffer(&[1; 512]);
-    guest.ask(VIRTIO_BLK_T_OUT, 0, &[Buffer::Out(at, 512)]);
+    guest.submit_request(VIRTIO_BLK_T_OUT, 0, &[Buffer::Out(at, 512)]);
     remote.wait_held(1);
     guest.gate.close();
     guest.handle.drain_at_expiry(Instant::now() + Duration::from_millis(50)).unwrap_err();
@@ -237,7 +237,7 @@ fn a_lease_that_is_renewed_during_the_drain_keeps_the_requests_in_flight() {
 fn a_write_after_the_start_of_a_slow_flush_is_flushed_by_the_next_drain() {
     let (mut guest, remote) = hung_guest();
     let at = guest.driver.buffer(&[1; 512]);
-    guest.ask(VIRTIO_BLK_T_OUT, 0, &[Buffer::Out(at, 512)]);
+    guest.submit_request(VIRTIO_BLK_T_OUT, 0, &[Buffer::Out(at, 512)]);
     remote.wait_held(1);
     remote.finish();
     guest.gate.close();
@@ -246,11 +246,11 @@ fn a_write_after_the_start_of_a_slow_flush_is_flushed_by_the_next_drain() {
 
     guest.handle.reopen().unwrap();
     guest.gate.open();
-    guest.ask(VIRTIO_BLK_T_OUT, 1, &[Buffer::Out(at, 512)]);
+    guest.submit_request(VIRTIO_BLK_T_OUT, 1, &[Buffer::Out(at, 512)]);
     remote.wait_held(2);
     remote.finish();
     guest.gate.close();
-    let (handle, until) = (guest.handle.clone(), guest.soon());
+    let (handle, until) = (guest.handle.clone(), guest.deadline());
     let drain = std::thread::spawn(move || handle.cancel_and_drain(until));
     remote.wait_flush();
     remote.finish();
@@ -261,7 +261,7 @@ fn a_write_after_the_start_of_a_slow_flush_is_flushed_by_the_next_drain() {
 fn an_aborted_nfs_request_is_submitted_again() {
     let (mut guest, remote) = hung_guest();
     let at = guest.driver.buffer(&[1; 512]);
-    guest.ask(VIRTIO_BLK_T_OUT, 0, &[Buffer::Out(at, 512)]);
+    guest.submit_request(VIRTIO_BLK_T_OUT, 0, &[Buffer::Out(at, 512)]);
     remote.wait_held(1);
     remote.fail(ERESTARTSYS);
     remote.wait_held(1);
@@ -272,14 +272,14 @@ fn an_aborted_nfs_request_is_submitted_again() {
 }
 
 #[test]
-fn a_drain_answers_all_who_asked_for_it() {
+fn a_drain_notifies_all_waiters() {
     let (mut guest, remote) = hung_guest();
     let at = guest.driver.buffer(&[0; 512]);
-    guest.ask(VIRTIO_BLK_T_IN, 0, &[Buffer::In(at, 512)]);
+    guest.submit_request(VIRTIO_BLK_T_IN, 0, &[Buffer::In(at, 512)]);
     remote.wait_held(1);
     guest.gate.close();
-    let until = guest.soon();
-    let askers: Vec<_> = (0..3)
+    let until = guest.deadline();
+    let waiters: Vec<_> = (0..3)
         .map(|_| {
             let handle = guest.handle.clone();
             std::thread::spawn(move || handle.cancel_and_drain(until))
@@ -288,20 +288,20 @@ fn a_drain_answers_all_who_asked_for_it() {
     let error = guest.handle.cancel_and_drain(Instant::now() + Duration::from_millis(50)).unwrap_err();
     assert!(matches!(error, QuiesceError::StillInFlight { .. }), "{error}");
     remote.finish();
-    for asker in askers {
-        asker.join().unwrap().unwrap();
+    for waiter in waiters {
+        waiter.join().unwrap().unwrap();
     }
 }
 
 #[test]
-fn a_disk_that_was_unplugged_is_quiet_for_good() {
+fn an_unplugged_disk_stays_quiesced() {
     let guest = Guest::started(|_| {});
-    guest.handle.cancel_and_drain(guest.soon()).unwrap();
+    guest.handle.cancel_and_drain(guest.deadline()).unwrap();
     guest.handle.close();
     assert!(guest.handle.end());
-    assert!(guest.handle.end(), "asked again");
-    // The lease may have it in its list for a moment longer: it neither fails nor opens it again.
-    guest.handle.cancel_and_drain(guest.soon()).unwrap();
+    assert!(guest.handle.end(), "a second call succeeds too");
+    // The lease may list the disk a little longer. Draining and reopening must neither fail nor open the file.
+    guest.handle.cancel_and_drain(guest.deadline()).unwrap();
     std::fs::remove_file(&guest.path).unwrap();
     guest.handle.reopen().unwrap();
     guest.driver.wait("the reset", |driver| {
@@ -311,19 +311,19 @@ fn a_disk_that_was_unplugged_is_quiet_for_good() {
 }
 
 #[test]
-fn cancelled_writes_are_carried_out_after_reopen_and_the_guest_never_knows() {
+fn canceled_writes_are_resubmitted_transparently_after_reopen() {
     let (mut guest, remote) = hung_guest();
     locked(&remote.shared).cancellable = true;
     let bytes = pattern(1024, 6);
     let at = guest.driver.buffer(&bytes);
-    let asked = guest.ask(VIRTIO_BLK_T_OUT, 8, &[Buffer::Out(at, 1024)]);
+    let request = guest.submit_request(VIRTIO_BLK_T_OUT, 8, &[Buffer::Out(at, 1024)]);
     remote.wait_held(1);
 
     guest.gate.close();
     let handle = guest.handle.clone();
-    let until = guest.soon();
+    let until = guest.deadline();
     let draining = std::thread::spawn(move || handle.cancel_and_drain(until));
-    // The cancelled write went through a page cache for all that the engine knows: it syncs.
+    // The engine must assume that the canceled write reached the page cache, so it syncs.
     remote.wait_flush();
     remote.finish();
     let drained = draining.join().unwrap().unwrap();
@@ -331,16 +331,16 @@ fn cancelled_writes_are_carried_out_after_reopen_and_the_guest_never_knows() {
     guest.handle.close();
     assert!(locked(&remote.shared).closed);
 
-    // What the guest asks for meanwhile waits, too.
-    let later = guest.ask(VIRTIO_BLK_T_OUT, 16, &[Buffer::Out(at, 1024)]);
-    assert_eq!(guest.status(asked), NO_ANSWER);
+    // Requests that the guest submits meanwhile also wait.
+    let later = guest.submit_request(VIRTIO_BLK_T_OUT, 16, &[Buffer::Out(at, 1024)]);
+    assert_eq!(guest.status(request), NO_STATUS);
     guest.handle.reopen().unwrap();
     assert!(guest.driver.try_used(0).is_none(), "the gate is still closed");
     guest.gate.open();
     guest.handle.kick();
     guest.driver.used(0);
     guest.driver.used(0);
-    assert_eq!((guest.status(asked), guest.status(later)), (OK, OK));
+    assert_eq!((guest.status(request), guest.status(later)), (OK, OK));
     let mut in_file = vec![0; 1024];
     let file = File::open(&guest.path).unwrap();
     for offset in [8 * 512, 16 * 512] {
@@ -354,8 +354,8 @@ fn a_closed_gate_lets_nothing_through() {
     let (mut guest, remote) = hung_guest();
     guest.gate.close();
     let at = guest.driver.buffer(&[1; 512]);
-    guest.ask(VIRTIO_BLK_T_OUT, 0, &[Buffer::Out(at, 512)]);
-    let drained = guest.handle.cancel_and_drain(guest.soon()).unwrap();
+    guest.submit_request(VIRTIO_BLK_T_OUT, 0, &[Buffer::Out(at, 512)]);
+    let drained = guest.handle.cancel_and_drain(guest.deadline()).unwrap();
     assert_eq!((drained.completed, drained.cancelled), (0, 0));
     assert_eq!(remote.held(), 0);
     guest.gate.open();
@@ -365,10 +365,10 @@ fn a_closed_gate_lets_nothing_through() {
 }
 
 #[test]
-fn another_disk_in_the_place_of_the_closed_one_is_refused() {
+fn reopen_rejects_a_different_disk() {
     let guest = Guest::started(|_| {});
     guest.gate.close();
-    guest.handle.cancel_and_drain(guest.soon()).unwrap();
+    guest.handle.cancel_and_drain(guest.deadline()).unwrap();
     guest.handle.close();
     File::options().write(true).open(&guest.path).unwrap().set_len(DISK_BYTES * 2).unwrap();
     assert!(matches!(guest.handle.reopen(), Err(QuiesceError::Changed { .. })));
@@ -377,18 +377,18 @@ fn another_disk_in_the_place_of_the_closed_one_is_refused() {
 }
 
 #[test]
-fn a_reset_in_mid_flight_ends_when_the_disk_has_let_go() {
+fn a_reset_waits_for_requests_in_flight() {
     let (mut guest, remote) = hung_guest();
     let at = guest.driver.buffer(&[0; 512]);
-    let asked = guest.ask(VIRTIO_BLK_T_IN, 0, &[Buffer::In(at, 512)]);
+    let request = guest.submit_request(VIRTIO_BLK_T_IN, 0, &[Buffer::In(at, 512)]);
     remote.wait_held(1);
     guest.driver.write(20, 1, 0);
     assert_ne!(guest.driver.status(), 0, "the kernel still has the buffer");
     remote.finish();
     guest.driver.wait("the reset", |d| d.status() == 0);
-    assert_eq!(guest.status(asked), NO_ANSWER, "nobody is answered after a reset");
+    assert_eq!(guest.status(request), NO_STATUS, "no request completes after a reset");
     guest.driver.start();
-    guest.ask(VIRTIO_BLK_T_IN, 0, &[Buffer::In(at, 512)]);
+    guest.submit_request(VIRTIO_BLK_T_IN, 0, &[Buffer::In(at, 512)]);
     remote.wait_held(1);
     remote.finish();
     guest.driver.used(0);
@@ -400,7 +400,7 @@ fn a_driver_without_flush_gets_durable_writes() {
     let mut guest = guest_on(backend);
     guest.driver.start_with(!(1 << VIRTIO_BLK_F_FLUSH));
     let at = guest.driver.buffer(&[1; 512]);
-    guest.ask(VIRTIO_BLK_T_OUT, 0, &[Buffer::Out(at, 512)]);
+    guest.submit_request(VIRTIO_BLK_T_OUT, 0, &[Buffer::Out(at, 512)]);
     remote.wait_held(1);
     assert!(locked(&remote.shared).requests[0].2);
     remote.finish();
@@ -408,10 +408,10 @@ fn a_driver_without_flush_gets_durable_writes() {
 }
 
 #[test]
-fn a_short_transfer_goes_on_where_it_stopped() {
+fn a_short_transfer_continues_where_it_stopped() {
     let (mut guest, remote) = hung_guest();
     let at = guest.driver.buffer(&[0; 1024]);
-    let asked = guest.ask(VIRTIO_BLK_T_IN, 0, &[Buffer::In(at, 1024)]);
+    let request = guest.submit_request(VIRTIO_BLK_T_IN, 0, &[Buffer::In(at, 1024)]);
     remote.wait_held(1);
     {
         let mut held = locked(&remote.shared);
@@ -423,28 +423,28 @@ fn a_short_transfer_goes_on_where_it_stopped() {
     assert_eq!(locked(&remote.shared).requests[0].1, 724);
     remote.finish();
     assert_eq!(guest.driver.used(0).1, 1025);
-    assert_eq!(guest.status(asked), OK);
+    assert_eq!(guest.status(request), OK);
 }
 
 #[test]
 fn a_read_that_never_ends_is_cancelled_with_io_uring() {
-    // A pipe that nobody writes to stands for storage that does not answer.
+    // An empty pipe simulates unresponsive storage.
     let (silent, writer) = nix::unistd::pipe().unwrap();
     let backend = Uring::new(File::from(silent)).map_err(|(_, error)| error).expect("io_uring");
     let mut guest = guest_on(Box::new(backend));
     guest.driver.start();
     let at = guest.driver.buffer(&[0; 512]);
-    guest.ask(VIRTIO_BLK_T_IN, 0, &[Buffer::In(at, 512)]);
+    guest.submit_request(VIRTIO_BLK_T_IN, 0, &[Buffer::In(at, 512)]);
     let metrics = guest.handle.metrics();
     guest.driver.wait("the read to be in the kernel", |_| metrics.in_flight.get() == 1);
     guest.gate.close();
-    let drained = guest.handle.cancel_and_drain(guest.soon()).unwrap();
+    let drained = guest.handle.cancel_and_drain(guest.deadline()).unwrap();
     assert_eq!((drained.completed, drained.cancelled), (0, 1));
     drop(writer);
 }
 
 #[test]
-fn a_disk_is_saved_only_when_quiet_and_resumed_only_on_the_same_disk() {
+fn a_disk_is_saved_only_when_idle_and_restored_only_on_the_same_disk() {
     let mut guest = Guest::started(|_| {});
     assert_eq!(guest.write_disk(0, &[1; 512]), OK);
     let saved = guest.driver.function.save().unwrap();
@@ -452,12 +452,12 @@ fn a_disk_is_saved_only_when_quiet_and_resumed_only_on_the_same_disk() {
 
     let (mut busy, remote) = hung_guest();
     let at = busy.driver.buffer(&[0; 512]);
-    busy.ask(VIRTIO_BLK_T_IN, 0, &[Buffer::In(at, 512)]);
+    busy.submit_request(VIRTIO_BLK_T_IN, 0, &[Buffer::In(at, 512)]);
     remote.wait_held(1);
     assert!(busy.driver.function.save().is_err());
     remote.finish();
 
     let other = guest_with(|config| config.serial = "another".into());
     let error = other.driver.function.restore(saved).unwrap_err();
-    assert!(error.to_string().contains("does not fit"), "{error}");
+    assert!(error.to_string().contains("is incompatible"), "{error}");
 }

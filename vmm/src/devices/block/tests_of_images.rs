@@ -1,4 +1,4 @@
-//! A qcow2 disk under a driver: the whole path from the ring to the file, and its pauses.
+//! Tests a qcow2 disk from the ring to the file, including lease pauses.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use virtio_bindings::virtio_blk::{
 use vmm_control::{BackingImage, DiskFormat};
 
 use super::qcow2::hostile_tests::image;
-use super::tests::{Faults, Guest, NO_ANSWER, OK, config, guest_in, pattern};
+use super::tests::{Faults, Guest, NO_STATUS, OK, config, guest_in, pattern};
 use super::*;
 use crate::lease::quiesce::{DiskGate, Quiesce, QuiesceError};
 use crate::virtio::testing::Buffer;
@@ -40,13 +40,13 @@ impl Guest {
         range[8..12].copy_from_slice(&sectors.to_le_bytes());
         range[12] = unmap.into();
         let at = self.driver.buffer(&range);
-        self.carry_out(kind, 0, &[Buffer::Out(at, 16)]).0
+        self.execute(kind, 0, &[Buffer::Out(at, 16)]).0
     }
 
-    /// The end of a lease and its confirmation.
+    /// Simulates lease expiry followed by renewal.
     fn pause_and_resume(&mut self) {
         self.gate.close();
-        self.handle.cancel_and_drain(self.soon()).unwrap();
+        self.handle.cancel_and_drain(self.deadline()).unwrap();
         self.handle.close();
         self.handle.reopen().unwrap();
         self.gate.open();
@@ -65,7 +65,7 @@ fn a_driver_sees_the_disk_and_not_the_file() {
     assert_eq!(guest.read_disk(0, 1024), (OK, [vec![0xda; 512], vec![0; 512]].concat()));
     let bytes = pattern(4096, 5);
     assert_eq!(guest.write_disk(4, &bytes), OK);
-    assert_eq!(guest.carry_out(VIRTIO_BLK_T_FLUSH, 0, &[]).0, OK);
+    assert_eq!(guest.execute(VIRTIO_BLK_T_FLUSH, 0, &[]).0, OK);
     assert_eq!(guest.read_disk(4, 4096), (OK, bytes));
     assert_eq!(guest.range(VIRTIO_BLK_T_DISCARD, 4, 2, false), OK);
     assert_eq!(guest.range(VIRTIO_BLK_T_WRITE_ZEROES, 6, 2, true), OK);
@@ -73,13 +73,13 @@ fn a_driver_sees_the_disk_and_not_the_file() {
 }
 
 #[test]
-fn what_was_written_before_a_pause_is_in_the_file() {
+fn writes_before_a_pause_reach_the_file() {
     let mut guest = image_guest();
     let bytes = pattern(8192, 9);
     // No flush by the driver: the drain does it.
     assert_eq!(guest.write_disk(8, &bytes), OK);
     guest.gate.close();
-    guest.handle.cancel_and_drain(guest.soon()).unwrap();
+    guest.handle.cancel_and_drain(guest.deadline()).unwrap();
     guest.handle.close();
     let file = std::fs::read(&guest.path).unwrap();
     let on_disk = super::qcow2::exercise::open_bytes(&file).unwrap();
@@ -88,26 +88,26 @@ fn what_was_written_before_a_pause_is_in_the_file() {
     assert_eq!(found, bytes);
 
     let later = guest.driver.buffer(&[3; 512]);
-    let asked = guest.ask(VIRTIO_BLK_T_OUT, 0, &[Buffer::Out(later, 512)]);
+    let request = guest.submit_request(VIRTIO_BLK_T_OUT, 0, &[Buffer::Out(later, 512)]);
     std::thread::sleep(Duration::from_millis(50));
-    assert_eq!(guest.status(asked), NO_ANSWER);
+    assert_eq!(guest.status(request), NO_STATUS);
     assert_eq!(std::fs::read(&guest.path).unwrap(), file, "a closed disk is not written");
     guest.handle.reopen().unwrap();
     guest.gate.open();
     guest.driver.used(0);
-    assert_eq!(guest.status(asked), OK);
+    assert_eq!(guest.status(request), OK);
     assert_eq!(guest.read_disk(8, 8192), (OK, bytes));
 }
 
 #[test]
-fn tables_that_changed_during_a_pause_are_read_anew() {
+fn tables_are_reloaded_after_a_pause() {
     let mut guest = image_guest();
     assert_eq!(guest.read_disk(0, 512), (OK, vec![0xda; 512]));
     guest.gate.close();
-    guest.handle.cancel_and_drain(guest.soon()).unwrap();
+    guest.handle.cancel_and_drain(guest.deadline()).unwrap();
     guest.handle.close();
     let mut file = std::fs::read(&guest.path).unwrap();
-    // The L2 entry of the first cluster: nothing is there any more.
+    // Clears the L2 entry of the first cluster.
     file[4 * 512..4 * 512 + 8].fill(0);
     std::fs::write(&guest.path, &file).unwrap();
     guest.handle.reopen().unwrap();
@@ -117,10 +117,10 @@ fn tables_that_changed_during_a_pause_are_read_anew() {
 }
 
 #[test]
-fn another_image_in_the_place_of_the_closed_one_is_refused() {
+fn reopen_rejects_a_different_image() {
     let guest = image_guest();
     guest.gate.close();
-    guest.handle.cancel_and_drain(guest.soon()).unwrap();
+    guest.handle.cancel_and_drain(guest.deadline()).unwrap();
     guest.handle.close();
     let mut other = image();
     other[24..32].copy_from_slice(&(DISK_BYTES / 2).to_be_bytes());
@@ -132,7 +132,7 @@ fn another_image_in_the_place_of_the_closed_one_is_refused() {
 }
 
 #[test]
-fn a_malformed_image_is_an_error_in_words_before_the_guest_runs() {
+fn a_malformed_image_is_rejected_before_the_guest_runs() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("disk.qcow2");
     let open = |config| Block::open(config, DiskFiles::by_path(), DiskGate::new(), Arc::new(Faults::default())).err();
@@ -186,30 +186,30 @@ fn ops() -> impl Strategy<Value = Vec<Op>> {
     prop::collection::vec(op, 1..40)
 }
 
-/// The disk as it should be. A discarded sector may hold what it held, or zeros, until somebody has looked.
+/// The expected disk content. A discarded sector may hold its old data or zeros until it is first read.
 struct Model {
     bytes: Vec<u8>,
-    loose: Vec<bool>,
+    discarded: Vec<bool>,
 }
 
 impl Model {
     fn new() -> Self {
         let mut bytes = vec![0; DISK_BYTES as usize];
         bytes[..512].fill(0xda);
-        Self { bytes, loose: vec![false; SECTORS as usize] }
+        Self { bytes, discarded: vec![false; SECTORS as usize] }
     }
 
     fn put(&mut self, sector: u64, bytes: &[u8]) {
         self.bytes[sector as usize * 512..][..bytes.len()].copy_from_slice(bytes);
-        self.loose[sector as usize..][..bytes.len() / 512].fill(false);
+        self.discarded[sector as usize..][..bytes.len() / 512].fill(false);
     }
 
-    /// Whether the disk may read as `found`; from now on it has to.
+    /// Whether `found` is a valid read result. Later reads must return the same data.
     fn agrees(&mut self, sector: u64, found: &[u8]) -> bool {
         found.chunks(512).enumerate().all(|(i, found)| {
             let at = sector as usize + i;
             let expected = &self.bytes[at * 512..][..512];
-            let is_right = found == expected || (self.loose[at] && found.iter().all(|b| *b == 0));
+            let is_right = found == expected || (self.discarded[at] && found.iter().all(|b| *b == 0));
             let found = found.to_vec();
             self.put(at as u64, &found);
             is_right
@@ -220,9 +220,9 @@ impl Model {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(48))]
 
-    /// Whatever a guest does, and however often its lease ends, the disk is what it wrote.
+    /// The disk holds what the guest wrote, for any requests and any number of lease expiries.
     #[test]
-    fn a_disk_on_an_image_is_a_disk(ops in ops()) {
+    fn a_qcow2_disk_matches_the_model(ops in ops()) {
         let mut guest = image_guest();
         let mut model = Model::new();
         for op in &ops {
@@ -243,9 +243,9 @@ proptest! {
                 }
                 Op::Discard { sector, sectors } => {
                     prop_assert_eq!(guest.range(VIRTIO_BLK_T_DISCARD, sector, sectors as u32, false), OK);
-                    model.loose[sector as usize..][..sectors as usize].fill(true);
+                    model.discarded[sector as usize..][..sectors as usize].fill(true);
                 }
-                Op::Flush => prop_assert_eq!(guest.carry_out(VIRTIO_BLK_T_FLUSH, 0, &[]).0, OK),
+                Op::Flush => prop_assert_eq!(guest.execute(VIRTIO_BLK_T_FLUSH, 0, &[]).0, OK),
                 Op::Pause => guest.pause_and_resume(),
             }
         }
@@ -255,6 +255,6 @@ proptest! {
         let left = super::qcow2::exercise::open_bytes(&std::fs::read(&guest.path).unwrap()).unwrap();
         let mut found = vec![0; DISK_BYTES as usize];
         left.read(0, &mut found).unwrap();
-        prop_assert!(model.agrees(0, &found), "the file holds something else");
+        prop_assert!(model.agrees(0, &found), "the file differs from the model");
     }
 }

@@ -1,12 +1,12 @@
-//! A disk that goes to another process with requests that nobody has answered yet.
+//! Tests migrating a disk with pending requests to another process.
 
 use std::sync::Arc;
 
 use serde_json::{Value, json};
 use virtio_bindings::virtio_blk::VIRTIO_BLK_T_OUT;
 
-use super::tests::{DISK_BYTES, Faults, Guest, NO_ANSWER, OK, pattern};
-use super::tests_of_faults::guest_under;
+use super::tests::{DISK_BYTES, Faults, Guest, NO_STATUS, OK, pattern};
+use super::tests_of_faults::guest_with_policy;
 use super::*;
 use crate::interrupt::fake::{FakeIoEvents, FakeMsi};
 use crate::lease::quiesce::{DiskGate, Quiesce, QuiesceError};
@@ -15,14 +15,14 @@ use crate::virtio::VirtioPci;
 use crate::virtio::testing::Buffer;
 use vmm_control::OnError;
 
-/// The disk at the other end: not open yet, behind a gate that is held.
-pub(super) struct Moved {
+/// The disk on the destination: not yet open, with its gate held.
+pub(super) struct Destination {
     pub(super) function: Arc<VirtioPci>,
     pub(super) handle: Arc<BlockHandle>,
     pub(super) gate: Arc<DiskGate>,
 }
 
-impl Moved {
+impl Destination {
     pub(super) fn new(guest: &Guest) -> Self {
         let gate = DiskGate::new();
         gate.hold();
@@ -35,71 +35,71 @@ impl Moved {
     }
 }
 
-/// A guest whose two writes have failed or wait, and its saved disk.
-fn with_two_writes() -> (Guest, [super::tests::Asked; 2], Value) {
-    let (mut guest, sky) = guest_under(OnError::Stop);
-    sky.fails_with(libc::EIO);
-    let asked = [8, 9].map(|sector| {
+/// Returns a guest with two failed or waiting writes, and its saved disk state.
+fn with_two_writes() -> (Guest, [super::tests::Submitted; 2], Value) {
+    let (mut guest, injector) = guest_with_policy(OnError::Stop);
+    injector.fail_with(libc::EIO);
+    let requests = [8, 9].map(|sector| {
         let at = guest.driver.buffer(&pattern(512, sector as u8));
-        guest.ask(VIRTIO_BLK_T_OUT, sector, &[Buffer::Out(at, 512)])
+        guest.submit_request(VIRTIO_BLK_T_OUT, sector, &[Buffer::Out(at, 512)])
     });
     guest.wait_stops(1);
     guest.gate.hold();
-    // A drain syncs what the failed write left in the page cache, which needs the storage.
-    sky.is_well();
-    guest.handle.cancel_and_drain(guest.soon()).unwrap();
+    // The drain syncs what the failed write left in the page cache, so the storage must work.
+    injector.recover();
+    guest.handle.cancel_and_drain(guest.deadline()).unwrap();
     let saved = guest.driver.function.save().unwrap();
-    (guest, asked, saved)
+    (guest, requests, saved)
 }
 
 #[test]
-fn requests_that_failed_are_tried_again_at_the_other_end() {
-    let (mut guest, asked, saved) = with_two_writes();
-    let moved = Moved::new(&guest);
-    moved.function.restore(saved).unwrap();
+fn failed_requests_are_retried_on_the_destination() {
+    let (mut guest, requests, saved) = with_two_writes();
+    let destination = Destination::new(&guest);
+    destination.function.restore(saved).unwrap();
     assert_eq!(guest.driver.try_used(0), None);
-    moved.handle.reopen().unwrap();
-    moved.gate.release();
-    moved.handle.kick();
-    guest.driver.function = moved.function.clone();
+    destination.handle.reopen().unwrap();
+    destination.gate.release();
+    destination.handle.kick();
+    guest.driver.function = destination.function.clone();
     let mut heads = [guest.driver.used(0).0, guest.driver.used(0).0];
     heads.sort_unstable();
-    assert_eq!(asked.map(|asked| guest.status(asked)), [OK, OK]);
+    assert_eq!(requests.map(|requests| guest.status(requests)), [OK, OK]);
     let file = std::fs::read(&guest.path).unwrap();
     assert_eq!(file[8 * 512..9 * 512], pattern(512, 8));
     assert_eq!(file[9 * 512..10 * 512], pattern(512, 9));
-    // And the ring goes on behind them.
+    // The ring continues after the restored requests.
     assert_eq!(guest.write_disk(3, &pattern(512, 3)), OK);
 }
 
 #[test]
-fn a_guest_that_does_not_go_tries_again_itself() {
-    let (mut guest, sky) = guest_under(OnError::Stop);
-    sky.fails_with(libc::EIO);
+fn failed_requests_are_retried_on_the_source_if_migration_is_canceled() {
+    let (mut guest, injector) = guest_with_policy(OnError::Stop);
+    injector.fail_with(libc::EIO);
     let at = guest.driver.buffer(&pattern(512, 1));
-    let asked = guest.ask(VIRTIO_BLK_T_OUT, 8, &[Buffer::Out(at, 512)]);
+    let requests = guest.submit_request(VIRTIO_BLK_T_OUT, 8, &[Buffer::Out(at, 512)]);
     guest.wait_stops(1);
     guest.gate.hold();
-    sky.is_well();
-    guest.handle.cancel_and_drain(guest.soon()).unwrap();
+    injector.recover();
+    guest.handle.cancel_and_drain(guest.deadline()).unwrap();
     guest.driver.function.save().unwrap();
-    assert_eq!(guest.status(asked), NO_ANSWER);
+    assert_eq!(guest.status(requests), NO_STATUS);
     guest.gate.release();
     guest.handle.retry();
     guest.driver.used(0);
-    assert_eq!(guest.status(asked), OK);
+    assert_eq!(guest.status(requests), OK);
 }
 
 #[test]
-fn requests_that_no_driver_can_have_made_are_refused() {
+fn invalid_saved_requests_are_rejected() {
     let (guest, _, saved) = with_two_writes();
     let pending = &saved["device"]["pending"];
     assert!(!pending.as_array().unwrap().is_empty());
-    let refused = |change: fn(&mut Value)| {
+    let restore_error = |change: fn(&mut Value)| {
         let mut hostile = saved.clone();
         change(&mut hostile["device"]["pending"]);
-        let moved = Moved::new(&guest);
-        moved.function.restore(hostile).unwrap_err().to_string()
+        let destination = Destination::new(&guest);
+        destination.function.restore(hostile).unwrap_err().to_string()
     };
     let changes: [fn(&mut Value); 9] = [
         |pending| pending[0]["head"] = json!(0xffff),
@@ -116,39 +116,39 @@ fn requests_that_no_driver_can_have_made_are_refused() {
         },
     ];
     for change in changes {
-        let words = refused(change);
-        assert!(words.contains("none of this disk"), "{words}");
+        let message = restore_error(change);
+        assert!(message.contains("invalid for this disk"), "{message}");
     }
-    // One twice, and one more than the ring says was taken: it may have taken one of the two.
-    let twice = refused(|pending| {
+    // A duplicate request, and one more request than was popped from the ring (possibly only one of the two writes).
+    let twice = restore_error(|pending| {
         let another = pending[0].clone();
         pending.as_array_mut().unwrap().push(another);
     });
-    let more = refused(|pending| {
+    let more = restore_error(|pending| {
         let mut another = pending[0].clone();
         another["head"] = json!(200);
         pending.as_array_mut().unwrap().push(another);
     });
-    for words in [twice, more] {
-        assert!(words.contains("none of this disk"), "{words}");
+    for message in [twice, more] {
+        assert!(message.contains("invalid for this disk"), "{message}");
     }
-    let words = refused(|pending| pending[0]["operation"] = json!({"format": {}}));
-    assert!(words.contains("cannot be read"), "{words}");
+    let message = restore_error(|pending| pending[0]["operation"] = json!({"format": {}}));
+    assert!(message.contains("cannot be read"), "{message}");
 }
 
 #[test]
-fn a_disk_that_changed_while_the_guest_was_on_its_way_is_not_opened() {
+fn a_disk_that_changed_during_migration_is_not_opened() {
     let (guest, _, saved) = with_two_writes();
-    let moved = Moved::new(&guest);
-    moved.function.restore(saved).unwrap();
+    let destination = Destination::new(&guest);
+    destination.function.restore(saved).unwrap();
     std::fs::File::options().write(true).open(&guest.path).unwrap().set_len(4096).unwrap();
-    let refused = moved.handle.reopen();
-    assert!(matches!(refused, Err(QuiesceError::Changed { .. })), "{refused:?}");
+    let result = destination.handle.reopen();
+    assert!(matches!(result, Err(QuiesceError::Changed { .. })), "{result:?}");
 }
 
-/// KVM sees nothing of what a disk puts into the guest's memory.
+/// KVM's dirty log does not see what a disk writes to guest memory.
 #[test]
-fn what_a_disk_reads_between_two_rounds_of_a_live_copy_is_in_the_next_one_with_kvm() {
+fn a_disk_read_between_precopy_rounds_is_sent_in_the_next_round_with_kvm() {
     use crate::machine::kvm::{self, KvmVm};
     use crate::saved::dirty::DirtyLog;
 
@@ -159,7 +159,7 @@ fn what_a_disk_reads_between_two_rounds_of_a_live_copy_is_in_the_next_one_with_k
     let vm = KvmVm::new(&kvm, &memory).unwrap();
     let mut log = DirtyLog::start(&vm, &memory).unwrap();
     let at = crate::virtio::testing::MEMORY_BYTES as u64 - 4096;
-    assert_eq!(guest.carry_out(virtio_bindings::virtio_blk::VIRTIO_BLK_T_IN, 0, &[Buffer::In(at, 4096)]).0, OK);
+    assert_eq!(guest.execute(virtio_bindings::virtio_blk::VIRTIO_BLK_T_IN, 0, &[Buffer::In(at, 4096)]).0, OK);
     log.collect().unwrap();
     let sent_again = log.take(1).any(|run| run.address == at);
     assert!(sent_again && guest.driver.bytes(at, 4096) == [7; 4096]);

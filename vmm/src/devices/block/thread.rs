@@ -1,7 +1,7 @@
-//! The thread of a disk, and the handle by which others reach it.
+//! A disk's I/O thread, and the handle through which other threads control it.
 //!
-//! The thread waits for four things at once: a command, a doorbell, a completion, and the gate. It never waits for the
-//! disk itself, so a disk that hangs leaves it able to answer; opening a file, which can hang, happens in the caller.
+//! The thread waits for commands, doorbells, completions and the gate. It never blocks on storage, so it stays
+//! responsive when the disk hangs. Opening a file can hang, so the caller does that.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, TryRecvError, channel};
@@ -27,25 +27,25 @@ use crate::sync::locked;
 use crate::virtio::device::DeviceError;
 use crate::virtio::{DeviceQueue, QueueError, VirtioInterrupt};
 
-/// How often requests that wait look at the gate. It notifies nobody: vCPU threads close and open it.
-const GATE_LOOK: Duration = Duration::from_millis(10);
-/// How long a caller waits for an answer that needs no disk.
-const ANSWER: Duration = Duration::from_secs(2);
-/// Past its deadline nobody waits for a drain any more, and who asked has found out by itself.
-const AFTER_DEADLINE: Duration = Duration::from_secs(1);
-/// How long the thread stays for requests in the kernel when the machine ends.
-const FAREWELL: Duration = Duration::from_secs(2);
+/// How often stalled requests poll the gate. vCPU threads close and open the gate, which sends no notification.
+const GATE_POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// Timeout for a command that needs no disk I/O.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
+/// A drain is dropped this long after its deadline, when its caller has already timed out.
+const DRAIN_GRACE_PERIOD: Duration = Duration::from_secs(1);
+/// How long the thread waits for requests in flight at VM shutdown.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What a driver has set up.
+/// The queues and features that the driver has configured.
 pub(super) struct Setup {
     pub queue: DeviceQueue,
-    /// Of virtio-scsi.
+    /// The virtio-scsi control queue.
     pub control: Option<DeviceQueue>,
     /// Doorbells of these queues.
     pub kicks: Vec<Arc<EventNotifier>>,
     pub interrupt: Arc<dyn VirtioInterrupt>,
     pub write_through: bool,
-    /// Of a guest that was saved.
+    /// Requests restored from a saved state.
     pub pending: Vec<Request>,
 }
 
@@ -67,12 +67,12 @@ pub(super) enum Closed {
 
 pub(super) enum Command {
     Activate(Box<Setup>),
-    /// The reset with this number.
+    /// A device reset, with its sequence number.
     Reset(u64),
-    /// The caller waits until then.
+    /// The caller waits until `until`.
     Drain {
         until: Instant,
-        answer: Sender<Drained>,
+        reply: Sender<Drained>,
         purpose: Purpose,
     },
     Close(Sender<Closed>),
@@ -83,56 +83,56 @@ pub(super) enum Command {
         direct: Option<usize>,
         done: Sender<()>,
     },
-    Standing(Sender<Option<Standing>>),
-    /// To so many sectors.
+    QueueState(Sender<Option<Standing>>),
+    /// The new capacity in sectors.
     Resize(u64),
-    /// Requests that failed are tried again.
+    /// Retries the failed requests.
     Retry,
-    Look,
+    Wake,
     Stop,
-    /// The disk leaves its guest: answered when nothing of it is open.
+    /// The disk is unplugged. The response is sent once all its files are closed.
     End(Sender<()>),
 }
 
-/// Reaches the thread.
+/// The command channel to the disk thread, and the state shared with it.
 pub(super) struct Link {
     commands: Mutex<Sender<Command>>,
     wake: Arc<EventNotifier>,
     metrics: Arc<BlockMetrics>,
-    resets_asked: AtomicU64,
+    resets_requested: AtomicU64,
     resets_done: AtomicU64,
-    /// The thread has ended and left nothing in the kernel.
+    /// The thread has exited with no request in flight.
     ended: AtomicBool,
-    /// Its capacity may grow.
+    /// The capacity may grow.
     geometry: Mutex<Geometry>,
 }
 
 impl Link {
     pub(super) fn send(&self, command: Command) -> Result<(), DeviceError> {
-        // Bounded by its senders: the transport waits for a reset before it activates again, and every other command
-        // is answered before its sender goes on.
+        // The senders bound the channel: the transport waits for a reset before it activates again, and the sender of
+        // any other command waits for its response.
         let sent = locked(&self.commands).send(command);
         self.wake.notify();
         sent.map_err(|_| DeviceError::ThreadGone { device: "block" })
     }
 
     pub(super) fn begin_reset(&self) {
-        let number = self.resets_asked.fetch_add(1, Ordering::SeqCst) + 1;
+        let number = self.resets_requested.fetch_add(1, Ordering::SeqCst) + 1;
         if self.send(Command::Reset(number)).is_err() {
-            // A thread that has ended has nothing in the kernel.
+            // A thread that has exited has no request in flight.
             self.resets_done.store(number, Ordering::SeqCst);
         }
     }
 
     pub(super) fn is_reset(&self) -> bool {
-        self.resets_done.load(Ordering::SeqCst) >= self.resets_asked.load(Ordering::SeqCst)
+        self.resets_done.load(Ordering::SeqCst) >= self.resets_requested.load(Ordering::SeqCst)
     }
 
-    /// `None` while the kernel has requests.
-    pub(super) fn standing(&self) -> Result<Option<Standing>, DeviceError> {
-        let (answer, standing) = channel();
-        self.send(Command::Standing(answer))?;
-        standing.recv_timeout(ANSWER).map_err(|_| DeviceError::NoAnswer { device: "block" })
+    /// `None` while requests are in flight.
+    pub(super) fn queue_state(&self) -> Result<Option<Standing>, DeviceError> {
+        let (reply, queue_state) = channel();
+        self.send(Command::QueueState(reply))?;
+        queue_state.recv_timeout(RESPONSE_TIMEOUT).map_err(|_| DeviceError::NoAnswer { device: "block" })
     }
 
     pub(super) fn geometry(&self) -> Geometry {
@@ -150,7 +150,7 @@ impl Drop for Link {
     }
 }
 
-/// Starts the thread of a disk: on a file, with the alignment of its O_DIRECT, or on none before it is opened.
+/// Starts a disk's thread. `backend` holds the backend and its O_DIRECT alignment, or is `None` for a closed disk.
 pub(super) fn start(
     config: &BlockConfig,
     geometry: Geometry,
@@ -171,7 +171,7 @@ pub(super) fn start(
         commands: Mutex::new(commands),
         wake: Arc::clone(&wake),
         metrics,
-        resets_asked: AtomicU64::new(0),
+        resets_requested: AtomicU64::new(0),
         resets_done: AtomicU64::new(0),
         ended: AtomicBool::new(false),
         geometry: Mutex::new(geometry),
@@ -205,49 +205,50 @@ struct DiskThread {
     wake: Arc<EventNotifier>,
     link: std::sync::Weak<Link>,
     active: Option<Active>,
-    /// Who waits for a drain: the lease, the end of the machine and an unplug may meet.
+    /// The callers waiting for a drain. Lease expiry, VM shutdown and hot unplug can overlap.
     drains: Vec<(Instant, Sender<Drained>, Purpose)>,
-    /// A reset that waits for the kernel.
+    /// A reset that waits for requests in flight.
     reset: Option<u64>,
-    /// Who waits for the end.
+    /// The caller waiting for the thread to exit.
     end: Option<Sender<()>>,
     faults: Arc<dyn DiskFaults>,
-    /// The engine's time begins here.
+    /// The origin of the engine's clock.
     started: Instant,
 }
 
 impl DiskThread {
     fn run(mut self) {
-        let mut look_again = None;
+        let mut poll_after = None;
         loop {
-            self.wait(look_again);
-            if !self.obey() {
+            self.wait(poll_after);
+            if !self.handle_commands() {
                 break;
             }
             let reaped = self.engine.reap(self.started.elapsed());
-            self.judge(reaped);
-            self.drains.retain(|(until, ..)| until.elapsed() < AFTER_DEADLINE);
-            // A disk that leaves its guest is drained while the gate is open for the others: it begins nothing before it has answered.
+            self.handle_driver_error(reaped);
+            self.drains.retain(|(until, ..)| until.elapsed() < DRAIN_GRACE_PERIOD);
+            // An unplugged disk is drained while the gate stays open for the other disks, so it must submit nothing
+            // until the drain completes.
             let served =
                 if self.drains.is_empty() { self.engine.serve(self.started.elapsed()) } else { Ok(Served::Stalled) };
-            look_again = match served {
-                Ok(Served::Stalled) => Some(GATE_LOOK),
+            poll_after = match served {
+                Ok(Served::Stalled) => Some(GATE_POLL_INTERVAL),
                 Ok(Served::Throttled(wait)) => Some(wait),
                 Ok(Served::Idle) | Err(_) => None,
             };
-            self.judge(served.map(|_| ()));
+            self.handle_driver_error(served.map(|_| ()));
             if let Some(fault) = self.engine.take_fault() {
-                tracing::error!(disk = %self.name, what = fault.what, "an I/O error stops the guest");
+                tracing::error!(disk = %self.name, what = fault.what, "pausing the guest after an I/O error");
                 self.faults.stopped(fault);
             }
-            self.answer_those_who_wait();
+            self.notify_waiters();
         }
-        self.farewell();
+        self.shut_down();
     }
 
     /// Sleeps until there is something to do.
-    fn wait(&self, look_again: Option<Duration>) {
-        let timeout = look_again.map_or(PollTimeout::NONE, poll_timeout);
+    fn wait(&self, poll_after: Option<Duration>) {
+        let timeout = poll_after.map_or(PollTimeout::NONE, poll_timeout);
         let mut fds = vec![readable(&self.wake)];
         if let Some(active) = &self.active {
             fds.extend(active.kicks.iter().map(readable));
@@ -258,9 +259,9 @@ impl DiskThread {
         match poll(&mut fds, timeout) {
             Ok(_) | Err(nix::errno::Errno::EINTR) => {}
             Err(error) => {
-                // Only a broken descriptor table gets here. Slow, but the disk goes on.
-                tracing::error!(disk = %self.name, %error, "the disk's thread cannot wait");
-                std::thread::sleep(GATE_LOOK);
+                // Only a corrupt descriptor table causes this. The disk keeps working, slowly.
+                tracing::error!(disk = %self.name, %error, "poll failed in the disk thread");
+                std::thread::sleep(GATE_POLL_INTERVAL);
             }
         }
         self.wake.clear();
@@ -271,22 +272,22 @@ impl DiskThread {
         }
     }
 
-    /// Carries out what was asked. False at the end.
-    fn obey(&mut self) -> bool {
+    /// Handles the queued commands. Returns false if the thread must exit.
+    fn handle_commands(&mut self) -> bool {
         loop {
             match self.received.try_recv() {
                 Ok(Command::Stop) | Err(TryRecvError::Disconnected) => return false,
-                Ok(Command::End(answer)) => {
-                    self.end = Some(answer);
+                Ok(Command::End(reply)) => {
+                    self.end = Some(reply);
                     return false;
                 }
                 Err(TryRecvError::Empty) => return true,
-                Ok(command) => self.carry_out(command),
+                Ok(command) => self.handle_command(command),
             }
         }
     }
 
-    fn carry_out(&mut self, command: Command) {
+    fn handle_command(&mut self, command: Command) {
         match command {
             Command::Activate(setup) => {
                 let Setup { queue, control, kicks, interrupt, write_through, pending } = *setup;
@@ -299,32 +300,32 @@ impl DiskThread {
                 self.engine.reset();
                 self.reset = Some(number);
             }
-            Command::Drain { until, answer, purpose } => {
+            Command::Drain { until, reply, purpose } => {
                 match purpose {
                     Purpose::Flush => self.engine.begin_drain(),
                     Purpose::LeaseExpiry => self.engine.begin_lease_drain(),
                 }
-                self.drains.push((until, answer, purpose));
+                self.drains.push((until, reply, purpose));
             }
-            Command::Resume(answer) => {
+            Command::Resume(reply) => {
                 self.drains.retain(|(.., purpose)| *purpose != Purpose::LeaseExpiry);
-                let _ = answer.send(self.engine.resume());
+                let _ = reply.send(self.engine.resume());
             }
-            Command::Close(answer) => {
+            Command::Close(reply) => {
                 let closed = match self.engine.close() {
                     true => Closed::Yes,
                     false if self.engine.is_frozen() => Closed::Frozen,
                     false => Closed::Busy,
                 };
-                // Nobody there: the caller has given up waiting.
-                let _ = answer.send(closed);
+                // Sending fails if the caller has timed out.
+                let _ = reply.send(closed);
             }
             Command::Open { backend, direct, done } => {
                 self.engine.open(backend, direct);
                 let _ = done.send(());
             }
-            Command::Standing(answer) => {
-                let _ = answer.send(self.engine.standing());
+            Command::QueueState(reply) => {
+                let _ = reply.send(self.engine.standing());
             }
             Command::Resize(sectors) => {
                 if let (true, Some(active)) = (self.engine.resize(sectors), &self.active) {
@@ -332,32 +333,32 @@ impl DiskThread {
                 }
             }
             Command::Retry => self.engine.retry(),
-            Command::Look | Command::Stop | Command::End(_) => {}
+            Command::Wake | Command::Stop | Command::End(_) => {}
         }
     }
 
-    /// A driver's error stops the device until the driver resets it.
-    fn judge(&mut self, result: Result<(), QueueError>) {
+    /// A driver error stops the device until the driver resets it.
+    fn handle_driver_error(&mut self, result: Result<(), QueueError>) {
         let Err(error) = result else {
             return;
         };
         let cause = std::error::Error::source(&error).map(ToString::to_string);
-        tracing::warn!(disk = %self.name, %error, cause, "the guest's driver broke the protocol; the disk waits for its reset");
+        tracing::warn!(disk = %self.name, %error, cause, "the guest driver violated the virtio protocol; the disk needs a reset");
         self.engine.stop_serving();
         if let Some(active) = self.active.take() {
             active.interrupt.needs_reset();
         }
     }
 
-    fn answer_those_who_wait(&mut self) {
+    fn notify_waiters(&mut self) {
         if let Some(drain) = self.engine.drained() {
-            for (_, answer, _) in self.drains.drain(..) {
-                // Nobody there: the caller has given up waiting.
-                let _ = answer.send(Drained { completed: drain.completed, cancelled: drain.cancelled });
+            for (_, reply, _) in self.drains.drain(..) {
+                // Sending fails if the caller has timed out.
+                let _ = reply.send(Drained { completed: drain.completed, cancelled: drain.cancelled });
             }
         } else if self.engine.is_frozen() {
-            for (_, answer, _) in self.drains.extract_if(.., |(.., purpose)| *purpose == Purpose::LeaseExpiry) {
-                let _ = answer.send(Drained::default());
+            for (_, reply, _) in self.drains.extract_if(.., |(.., purpose)| *purpose == Purpose::LeaseExpiry) {
+                let _ = reply.send(Drained::default());
             }
         }
         if self.engine.in_flight() == 0
@@ -368,33 +369,33 @@ impl DiskThread {
         }
     }
 
-    /// The machine ends: gives requests in the kernel a moment.
-    fn farewell(mut self) {
-        let until = Instant::now() + FAREWELL;
+    /// Waits briefly for requests in flight before the thread exits.
+    fn shut_down(mut self) {
+        let until = Instant::now() + SHUTDOWN_TIMEOUT;
         self.engine.stop_serving();
         while self.engine.in_flight() > 0 && Instant::now() < until {
-            self.wait(Some(GATE_LOOK));
+            self.wait(Some(GATE_POLL_INTERVAL));
             let reaped = self.engine.reap(self.started.elapsed());
-            self.judge(reaped);
+            self.handle_driver_error(reaped);
         }
         let clean = self.engine.in_flight() == 0;
         self.engine.abandon();
         if let Some(link) = self.link.upgrade() {
-            // Commands that come from now on, an open file among them, are dropped with their channel.
+            // Later commands, including any open file that they carry, are dropped with the channel.
             link.ended.store(clean, Ordering::SeqCst);
         }
         drop(self.received);
-        if let Some(answer) = self.end {
-            let _ = answer.send(());
+        if let Some(reply) = self.end {
+            let _ = reply.send(());
         }
     }
 }
 
-/// A disk from the outside: quiesce, metrics. The machine keeps one for each disk.
+/// The handle for quiescing a disk and reading its metrics. The machine has one per disk.
 pub struct BlockHandle {
     pub(super) name: String,
     pub(super) files: Arc<DiskFiles>,
-    /// What its files are, and what was found of them.
+    /// The disk's current configuration and probe result.
     pub(super) known: Mutex<(BlockConfig, FileFacts)>,
     pub(super) link: Arc<Link>,
 }
@@ -416,24 +417,24 @@ impl BlockHandle {
         self.link.metrics()
     }
 
-    /// Has the thread look at gate and ring now, instead of in a few milliseconds.
+    /// Makes the thread check the gate and the ring now, instead of in a few milliseconds.
     pub fn kick(&self) {
-        let _ = self.link.send(Command::Look);
+        let _ = self.link.send(Command::Wake);
     }
 
-    /// Has the requests that failed, if any, tried again.
+    /// Retries the failed requests, if any.
     pub fn retry(&self) {
         let _ = self.link.send(Command::Retry);
     }
 
-    /// Ends the thread for good, after a drain: once it has, nothing of this disk is open and nobody opens it again. False when its
-    /// file system hangs; the thread goes on and ends when it can.
+    /// Stops the thread permanently, after a drain. The disk's files are then closed and never reopened. Returns false
+    /// if the file system hangs; the thread then exits as soon as it can.
     pub fn end(&self) -> bool {
-        let (answer, ended) = channel();
-        if self.link.send(Command::End(answer)).is_err() {
+        let (reply, ended) = channel();
+        if self.link.send(Command::End(reply)).is_err() {
             return self.has_ended();
         }
-        let _ = ended.recv_timeout(ANSWER);
+        let _ = ended.recv_timeout(RESPONSE_TIMEOUT);
         self.has_ended()
     }
 
@@ -441,21 +442,21 @@ impl BlockHandle {
         self.link.ended.load(Ordering::SeqCst)
     }
 
-    fn no_answer(&self) -> QuiesceError {
+    fn unresponsive(&self) -> QuiesceError {
         QuiesceError::NoAnswer { disk: self.name.clone() }
     }
 
     fn drain(&self, until: Instant, purpose: Purpose) -> Result<Drained, QuiesceError> {
-        let (answer, drained) = channel();
-        let sent = self.link.send(Command::Drain { until, answer, purpose });
+        let (reply, drained) = channel();
+        let sent = self.link.send(Command::Drain { until, reply, purpose });
         match drained.recv_timeout(until.saturating_duration_since(Instant::now())) {
             Ok(drained) => Ok(drained),
-            // A disk that was unplugged meanwhile is as quiet as one can be.
+            // A disk that was unplugged meanwhile counts as drained.
             Err(_) if self.has_ended() => Ok(Drained::default()),
-            Err(_) if sent.is_err() => Err(self.no_answer()),
-            Err(RecvTimeoutError::Disconnected) => Err(self.no_answer()),
+            Err(_) if sent.is_err() => Err(self.unresponsive()),
+            Err(RecvTimeoutError::Disconnected) => Err(self.unresponsive()),
             Err(RecvTimeoutError::Timeout) => match self.metrics().in_flight.get() {
-                0 => Err(self.no_answer()),
+                0 => Err(self.unresponsive()),
                 in_flight => Err(QuiesceError::StillInFlight { disk: self.name.clone(), in_flight }),
             },
         }
@@ -463,9 +464,9 @@ impl BlockHandle {
 
     /// Ends a lease drain, and returns whether the file is still open.
     fn resume(&self) -> Result<bool, QuiesceError> {
-        let (answer, is_open) = channel();
-        self.link.send(Command::Resume(answer)).map_err(|_| self.no_answer())?;
-        is_open.recv_timeout(ANSWER).map_err(|_| self.no_answer())
+        let (reply, is_open) = channel();
+        self.link.send(Command::Resume(reply)).map_err(|_| self.unresponsive())?;
+        is_open.recv_timeout(RESPONSE_TIMEOUT).map_err(|_| self.unresponsive())
     }
 }
 
@@ -479,20 +480,20 @@ impl Quiesce for BlockHandle {
     }
 
     fn close(&self) {
-        let (answer, closed) = channel();
-        if self.link.send(Command::Close(answer)).is_err() {
+        let (reply, closed) = channel();
+        if self.link.send(Command::Close(reply)).is_err() {
             return;
         }
-        match closed.recv_timeout(ANSWER) {
+        match closed.recv_timeout(RESPONSE_TIMEOUT) {
             Ok(Closed::Yes) => self.files.let_go(),
             Ok(Closed::Frozen) => {
-                tracing::warn!(disk = %self.name, "storage failed to write the image's metadata: it is kept in memory");
+                tracing::warn!(disk = %self.name, "cannot write the qcow2 metadata to storage; keeping it in memory");
             }
             Ok(Closed::Busy) => {
-                tracing::error!(disk = %self.name, "the disk was not closed: it has requests in the kernel");
+                tracing::error!(disk = %self.name, "cannot close the disk: requests are still in flight");
             }
             Err(_) => {
-                tracing::error!(disk = %self.name, "the disk was not closed in time: its file system hangs");
+                tracing::error!(disk = %self.name, "closing the disk timed out: its file system hangs");
             }
         }
     }
@@ -506,7 +507,7 @@ impl Quiesce for BlockHandle {
     }
 
     fn reopen(&self) -> Result<(), QuiesceError> {
-        // The guest has no such disk any more.
+        // The disk was unplugged.
         if self.has_ended() {
             return Ok(());
         }
@@ -526,7 +527,8 @@ impl Quiesce for BlockHandle {
 }
 
 impl BlockHandle {
-    /// Opens a closed disk from other files. A driver of virtio-blk is told if it has grown; one of virtio-scsi has to ask.
+    /// Opens a closed disk from different files. If the disk has grown, a virtio-blk driver is notified; a virtio-scsi
+    /// driver must rescan.
     pub fn open_as(&self, new: &DiskConfig) -> Result<(), QuiesceError> {
         let (before, facts) = locked(&self.known).clone();
         let config = BlockConfig { path: new.path.clone(), format: new.format, backing: new.backing.clone(), ..before };
@@ -534,13 +536,13 @@ impl BlockHandle {
         let changed = |what| QuiesceError::Changed { disk: self.name.clone(), path: path.clone(), what };
         let disk = OpenDisk::open(&config, &self.files).map_err(|error| changed(crate::error::chain(&error)))?;
         if disk.facts.bytes < facts.bytes {
-            return Err(changed(format!("it has {} bytes, and had {}", disk.facts.bytes, facts.bytes)));
+            return Err(changed(format!("its size decreased to {} bytes from {}", disk.facts.bytes, facts.bytes)));
         }
         *locked(&self.known) = (config, disk.facts);
         let block = u64::from(self.link.geometry().block_bytes);
         let sectors = disk.facts.bytes / block * block / SECTOR_BYTES;
         locked(&self.link.geometry).capacity_sectors = sectors;
-        self.link.send(Command::Resize(sectors)).map_err(|_| self.no_answer())?;
+        self.link.send(Command::Resize(sectors)).map_err(|_| self.unresponsive())?;
         self.serve_from(disk, path)
     }
 
@@ -553,10 +555,10 @@ impl BlockHandle {
         })?;
         let (done, opened) = channel();
         let sent = self.link.send(Command::Open { backend, direct, done });
-        match opened.recv_timeout(ANSWER) {
+        match opened.recv_timeout(RESPONSE_TIMEOUT) {
             Ok(()) => Ok(()),
             Err(_) if sent.is_err() && self.has_ended() => Ok(()),
-            Err(_) => Err(self.no_answer()),
+            Err(_) => Err(self.unresponsive()),
         }
     }
 }

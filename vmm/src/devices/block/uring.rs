@@ -1,4 +1,4 @@
-//! I/O through io_uring: no thread waits, and what waits in the kernel can be asked to come back.
+//! The io_uring backend. No thread blocks, and requests in the kernel can be canceled.
 
 use std::fs::File;
 use std::io;
@@ -10,7 +10,7 @@ use vmm_sys_util::eventfd::{EFD_NONBLOCK, EventFd};
 use super::backend::{Backend, Completion, DISCARD_MODE, Io, Token, zero_mode};
 use super::config::QUEUE_SIZE;
 
-/// Completions of cancel requests themselves, which say nothing.
+/// The token of cancel requests, whose own completions are ignored.
 const CANCEL: Token = u64::MAX;
 
 pub struct Uring {
@@ -20,8 +20,8 @@ pub struct Uring {
 }
 
 impl Uring {
-    /// Fails where the kernel has no io_uring, forbids it (`kernel.io_uring_disabled`), or lacks an operation.
-    /// The file comes back then.
+    /// Fails if io_uring is missing, is disabled (`kernel.io_uring_disabled`) or lacks a required operation. The error
+    /// returns the file.
     pub fn new(file: File) -> Result<Self, (File, io::Error)> {
         let ring = match Self::ring() {
             Ok(ring) => ring,
@@ -56,11 +56,11 @@ impl Uring {
     }
 
     fn push(&mut self, entry: &squeue::Entry) -> io::Result<()> {
-        // SAFETY: what the entry points to stays valid until its completion: the caller of `start` promises it.
+        // SAFETY: the caller of `start` guarantees that the entry's pointers stay valid until its completion.
         if unsafe { self.ring.submission().push(entry) }.is_ok() {
             return Ok(());
         }
-        // Full: hand over what is there and try once more.
+        // The submission queue is full: submit it and retry once.
         self.submit()?;
         // SAFETY: as above.
         unsafe { self.ring.submission().push(entry) }.map_err(|_| io::Error::from(io::ErrorKind::WouldBlock))
@@ -100,8 +100,8 @@ impl Backend for Uring {
             match self.ring.submit() {
                 Ok(_) => return Ok(()),
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                // The completion queue is full, or the kernel is short of memory: what was not taken stays queued, and
-                // goes with the next submit, after completions were reaped.
+                // The completion queue is full, or the kernel is short of memory. The remaining entries stay queued for
+                // the next submit, after completions are reaped.
                 Err(error) if matches!(error.raw_os_error(), Some(libc::EBUSY | libc::EAGAIN)) => {
                     let _ = self.completions.write(1);
                     return Ok(());
@@ -123,7 +123,7 @@ impl Backend for Uring {
         let _ = self.completions.read();
         let own = self.ring.completion().filter(|e| e.user_data() != CANCEL);
         ended.extend(own.map(|entry| Completion { token: entry.user_data(), result: i64::from(entry.result()) }));
-        // Entries that `submit` had to leave behind.
+        // Submit the entries that `submit` left in the queue.
         if !self.ring.submission().is_empty() {
             let _ = self.submit();
         }

@@ -1,5 +1,5 @@
-//! I/O by threads that wait: for image formats, and for raw disks on kernels that refuse io_uring. Slower, and a request that a
-//! thread is inside of cannot be taken back; one that no thread has taken can.
+//! The blocking thread pool backend, for qcow2 images and for raw disks where io_uring is unavailable. It is slower,
+//! and can cancel only requests that no thread has started.
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -15,9 +15,9 @@ use crate::sync::locked;
 
 const THREADS: usize = 4;
 
-/// What the threads work on. Its calls may wait as long as they like.
+/// The file or image on which the workers operate. Its methods may block indefinitely.
 pub trait Medium: Send + Sync + 'static {
-    /// How it works, for the log.
+    /// The backend's name, for the log.
     fn name(&self) -> &'static str;
 
     /// See [`Backend::caches_only_in_process`].
@@ -25,7 +25,8 @@ pub trait Medium: Send + Sync + 'static {
         false
     }
 
-    /// Bytes transferred, or the negative error number. The buffers are valid until it returns.
+    /// Executes a request and returns the bytes transferred or a negative errno. The buffers are valid until it
+    /// returns.
     fn carry_out(&self, work: &Work) -> i64;
 }
 
@@ -52,7 +53,7 @@ struct Job {
     work: Work,
 }
 
-/// One request: an [`Io`] that can wait in a queue.
+/// An [`Io`] that owns its buffer list, so that it can be queued.
 pub enum Work {
     Read { offset: u64, buffers: Buffers },
     Write { offset: u64, buffers: Buffers, durable: bool },
@@ -65,7 +66,7 @@ pub enum Work {
 /// Addresses in guest memory or in a bounce buffer.
 pub struct Buffers(pub Vec<libc::iovec>);
 
-// SAFETY: plain addresses; `Backend::start` obliges its caller to keep the memory behind them until the end.
+// SAFETY: these are plain addresses, and the caller of `Backend::start` keeps the memory valid until completion.
 unsafe impl Send for Buffers {}
 
 impl<M: Medium> Workers<M> {
@@ -79,7 +80,7 @@ impl<M: Medium> Workers<M> {
         let workers = Self { shared: Arc::clone(&shared) };
         for _ in 0..THREADS {
             let shared = Arc::clone(&shared);
-            // Not joined: one that hangs in the disk must not hold up anybody.
+            // Never joined, because a thread that hangs in I/O must not block others.
             Role::DiskWorker.spawn("", move || shared.work())?;
         }
         Ok(workers)
@@ -128,10 +129,11 @@ impl Medium for File {
     fn carry_out(&self, work: &Work) -> i64 {
         let fd = self.as_raw_fd();
         let allocate = |mode: i32, offset: u64, len: u64| {
-            // SAFETY: the file is ours.
+            // SAFETY: `self` owns the descriptor.
             unsafe { libc::fallocate(fd, mode, offset as i64, len as i64) as isize }
         };
-        // SAFETY: the buffers are valid until this request has ended (contract of `Backend::start`); the file is ours.
+        // SAFETY: the buffers are valid until this request completes (contract of `Backend::start`); `self` owns the
+        // descriptor.
         let result = unsafe {
             match work {
                 Work::Read { offset, buffers } => {
@@ -193,12 +195,14 @@ impl<M: Medium> Backend for Workers<M> {
 
     fn cancel(&mut self, tokens: &[Token]) -> io::Result<()> {
         let mut state = locked(&self.shared.state);
-        let (back, keep): (VecDeque<Job>, VecDeque<Job>) =
+        let (canceled, remaining): (VecDeque<Job>, VecDeque<Job>) =
             std::mem::take(&mut state.jobs).into_iter().partition(|job| tokens.contains(&job.token));
-        state.jobs = keep;
-        state.ended.extend(back.iter().map(|job| Completion { token: job.token, result: -i64::from(libc::ECANCELED) }));
+        state.jobs = remaining;
+        state
+            .ended
+            .extend(canceled.iter().map(|job| Completion { token: job.token, result: -i64::from(libc::ECANCELED) }));
         drop(state);
-        if !back.is_empty() {
+        if !canceled.is_empty() {
             let _ = self.shared.completions.write(1);
         }
         Ok(())

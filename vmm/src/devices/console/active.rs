@@ -1,4 +1,4 @@
-//! The queues while the driver has given them to the device.
+//! The queues of an activated console, and the I/O on its control queues.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use crate::virtio::device::QueuePosition;
 use crate::virtio::worker::Pass;
 use crate::virtio::{Activation, DeviceQueue, QueueError, VirtioInterrupt};
 
-/// What the driver gave at DRIVER_OK. A port or the control queues are served when both of their queues are there.
+/// The queues that the driver configured at DRIVER_OK. A queue pair is served only if both queues are enabled.
 pub struct Active {
     /// By index.
     pub ports: [Option<PortQueues>; PORTS],
@@ -26,7 +26,7 @@ pub struct ControlQueues {
     transmit: DeviceQueue,
 }
 
-/// What came of listening to the driver.
+/// The result of reading the driver's control messages.
 pub struct Listened {
     pub pass: Pass,
     /// At least one message changed something.
@@ -65,35 +65,35 @@ impl Active {
         self.interrupt
     }
 
-    /// By queue index. A queue that is not served stands at its start.
+    /// The positions by queue index. An unserved queue is at position zero.
     pub fn positions(&self) -> Vec<QueuePosition> {
         let mut positions = vec![QueuePosition::default(); QUEUE_SIZES.len()];
-        let mut note = |index: u16, queue: &DeviceQueue| positions[usize::from(index)] = queue.position();
+        let mut record = |index: u16, queue: &DeviceQueue| positions[usize::from(index)] = queue.position();
         for (port, queues) in self.ports.iter().enumerate() {
             if let Some(queues) = queues {
                 let (receive, transmit) = queues_of(port);
-                note(receive, &queues.receive);
-                note(transmit, &queues.transmit);
+                record(receive, &queues.receive);
+                record(transmit, &queues.transmit);
             }
         }
         if let Some(control) = &self.control {
-            note(CONTROL_RECEIVE, &control.receive);
-            note(CONTROL_TRANSMIT, &control.transmit);
+            record(CONTROL_RECEIVE, &control.receive);
+            record(CONTROL_TRANSMIT, &control.transmit);
         }
         positions
     }
 }
 
 impl ControlQueues {
-    /// Reads the driver's messages. `hear` says whether one meant something.
+    /// Reads the driver's messages. `handle` returns whether a message was valid.
     pub fn listen(
         &mut self,
-        mut hear: impl FnMut(&[u8]) -> bool,
+        mut handle: impl FnMut(&[u8]) -> bool,
         metrics: &ConsoleMetrics,
     ) -> Result<Listened, QueueError> {
         let queue = &mut self.transmit;
         queue.disable_doorbell()?;
-        let (mut pass, mut served, mut heard) = (Pass::More, 0, false);
+        let (mut pass, mut served, mut changed) = (Pass::More, 0, false);
         while served < CHAINS_PER_PASS {
             let Some(chain) = queue.pop_or_wait()? else {
                 pass = Pass::Idle;
@@ -101,8 +101,8 @@ impl ControlQueues {
             };
             let mut message = [0; MAX_MESSAGE_BYTES];
             let len = chain.readable.len().min(MAX_MESSAGE_BYTES as u64) as usize;
-            if chain.readable.read(queue.memory(), &mut message[..len]) && hear(&message[..len]) {
-                heard = true;
+            if chain.readable.read(queue.memory(), &mut message[..len]) && handle(&message[..len]) {
+                changed = true;
             } else {
                 metrics.control_ignored.add(1);
             }
@@ -112,10 +112,10 @@ impl ControlQueues {
         if served > 0 {
             queue.notify()?;
         }
-        Ok(Listened { pass, heard })
+        Ok(Listened { pass, heard: changed })
     }
 
-    /// Tells the driver what is left to say, as far as it gave buffers.
+    /// Sends the pending messages, as far as the driver has provided buffers.
     pub fn tell(&mut self, control: &mut Control, metrics: &ConsoleMetrics) -> Result<Pass, QueueError> {
         let queue = &mut self.receive;
         queue.disable_doorbell()?;

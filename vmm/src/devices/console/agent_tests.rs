@@ -1,4 +1,5 @@
-//! The agent's port under a driver with MULTIPORT: set-up, both directions, clients that come and go, and a hostile driver.
+//! Tests the guest agent port with a MULTIPORT driver: setup, both directions, client connects and disconnects, and a
+//! malicious driver.
 
 use std::sync::Arc;
 
@@ -24,7 +25,7 @@ const DEVICE_READY: u16 = 0;
 const PORT_READY: u16 = 3;
 const PORT_OPEN: u16 = 6;
 
-const EVERYTHING: u32 = 64;
+const BUFFER_BYTES: u32 = 64;
 
 struct Guest {
     driver: FakeDriver,
@@ -33,11 +34,11 @@ struct Guest {
     hub: Arc<ConsoleHub>,
 }
 
-/// id, event, value, and what follows.
+/// id, event, value, payload.
 type Message = (u32, u16, u16, Vec<u8>);
 
 impl Guest {
-    /// A driver that has started and said nothing.
+    /// A started driver that has sent no message yet.
     fn new() -> Self {
         let hub = ConsoleHub::new();
         let channel = AgentChannel::new().unwrap();
@@ -47,41 +48,41 @@ impl Guest {
         Self { driver, console, channel, hub }
     }
 
-    /// A guest that has set up both ports and whose agent has opened its own.
+    /// A guest that has set up both ports and whose agent has opened its port.
     fn with_agent() -> Self {
         let mut guest = Self::new();
         guest.set_up();
-        guest.say(1, PORT_OPEN, 1);
+        guest.send_control(1, PORT_OPEN, 1);
         guest.until("the port to be open", |guest| guest.channel.guest_open());
         guest
     }
 
     fn set_up(&mut self) {
-        self.say(u32::MAX, DEVICE_READY, 1);
-        let added: Vec<_> = (0..2).map(|_| self.hear()).collect();
+        self.send_control(u32::MAX, DEVICE_READY, 1);
+        let added: Vec<_> = (0..2).map(|_| self.receive_control()).collect();
         assert_eq!(added, [(0, 1, 1, vec![]), (1, 1, 1, vec![])]);
-        self.say(0, PORT_READY, 1);
-        assert_eq!(self.hear(), (0, 4, 1, vec![]), "a console");
-        assert_eq!(self.hear(), (0, PORT_OPEN, 1, vec![]), "somebody always listens to it");
-        self.say(1, PORT_READY, 1);
-        assert_eq!(self.hear(), (1, 7, 1, AGENT_NAME.into()), "a name");
+        self.send_control(0, PORT_READY, 1);
+        assert_eq!(self.receive_control(), (0, 4, 1, vec![]), "a console");
+        assert_eq!(self.receive_control(), (0, PORT_OPEN, 1, vec![]), "the host side of the console is always open");
+        self.send_control(1, PORT_READY, 1);
+        assert_eq!(self.receive_control(), (1, 7, 1, AGENT_NAME.into()), "a name");
     }
 
-    fn say(&mut self, id: u32, event: u16, value: u16) {
+    fn send_control(&mut self, id: u32, event: u16, value: u16) {
         let bytes = [&id.to_le_bytes()[..], &event.to_le_bytes(), &value.to_le_bytes()].concat();
-        self.say_bytes(&bytes);
+        self.send_control_bytes(&bytes);
     }
 
-    fn say_bytes(&mut self, bytes: &[u8]) {
+    fn send_control_bytes(&mut self, bytes: &[u8]) {
         let at = self.driver.buffer(bytes);
         self.driver.submit(CONTROL_TX, &[Buffer::Out(at, bytes.len() as u32)]);
         self.driver.used(CONTROL_TX);
     }
 
     /// The device's next message.
-    fn hear(&mut self) -> Message {
-        let at = self.driver.buffer(&[0; EVERYTHING as usize]);
-        self.driver.submit(CONTROL_RX, &[Buffer::In(at, EVERYTHING)]);
+    fn receive_control(&mut self) -> Message {
+        let at = self.driver.buffer(&[0; BUFFER_BYTES as usize]);
+        self.driver.submit(CONTROL_RX, &[Buffer::In(at, BUFFER_BYTES)]);
         let (_, len) = self.driver.used(CONTROL_RX);
         decode(&self.driver.bytes(at, len as usize))
     }
@@ -97,8 +98,8 @@ impl Guest {
     }
 
     fn read(&mut self) -> Vec<u8> {
-        let at = self.driver.buffer(&[0; EVERYTHING as usize]);
-        self.driver.submit(RX, &[Buffer::In(at, EVERYTHING)]);
+        let at = self.driver.buffer(&[0; BUFFER_BYTES as usize]);
+        self.driver.submit(RX, &[Buffer::In(at, BUFFER_BYTES)]);
         let (_, len) = self.driver.used(RX);
         self.driver.bytes(at, len as usize)
     }
@@ -107,10 +108,10 @@ impl Guest {
         self.driver.wait(what, |_| done(self));
     }
 
-    /// Attaches a client that the guest knows of.
+    /// Attaches a client and consumes the PORT_OPEN message.
     fn client(&mut self) -> AgentClient {
         let client = self.channel.attach().unwrap();
-        assert_eq!(self.hear(), (1, PORT_OPEN, 1, vec![]));
+        assert_eq!(self.receive_control(), (1, PORT_OPEN, 1, vec![]));
         client
     }
 }
@@ -138,14 +139,14 @@ fn the_driver_finds_two_ports_by_number_and_name() {
     assert_eq!(u32::from_le_bytes(max_nr_ports), 2);
     guest.set_up();
     assert!(!guest.channel.guest_open());
-    // After a reset all of it is said again.
+    // After a reset the handshake repeats.
     guest.driver.reset();
     guest.driver.start();
     guest.set_up();
 }
 
 #[test]
-fn a_request_and_its_answer_pass() {
+fn a_request_and_its_response_pass() {
     let mut guest = Guest::with_agent();
     let client = guest.client();
     client.send(b"{\"execute\":\"guest-ping\"}\n");
@@ -161,18 +162,18 @@ fn a_request_and_its_answer_pass() {
         ),
         (25, 15, 0)
     );
-    assert!(guest.hub.scrollback().is_empty(), "the agent's words are not the console's");
+    assert!(guest.hub.scrollback().is_empty(), "agent output must not reach the console");
 }
 
 #[test]
-fn the_guest_is_told_of_clients_and_hears_nothing_of_those_who_left() {
+fn the_guest_is_notified_of_clients_and_gets_no_data_from_departed_ones() {
     let mut guest = Guest::with_agent();
     let client = guest.client();
     client.send(b"shutdown");
-    // The device takes it, and has no buffer for it.
+    // The device reads the request but has no guest buffer for it.
     guest.until("the request to be taken", |guest| guest.channel.counters().bytes_in == 8);
     drop(client);
-    assert_eq!(guest.hear(), (1, PORT_OPEN, 0, vec![]));
+    assert_eq!(guest.receive_control(), (1, PORT_OPEN, 0, vec![]));
     guest.write(b"to nobody");
     let client = guest.client();
     client.send(b"ping");
@@ -187,7 +188,10 @@ fn a_change_of_clients_is_seen_as_a_change() {
     let client = guest.client();
     drop(client);
     let _next = guest.channel.attach().unwrap();
-    assert_eq!([guest.hear(), guest.hear()], [(1, PORT_OPEN, 0, vec![]), (1, PORT_OPEN, 1, vec![])]);
+    assert_eq!(
+        [guest.receive_control(), guest.receive_control()],
+        [(1, PORT_OPEN, 0, vec![]), (1, PORT_OPEN, 1, vec![])]
+    );
 }
 
 #[test]
@@ -196,31 +200,31 @@ fn a_client_waits_for_the_agent_and_ends_with_it() {
     let client = guest.channel.attach().unwrap();
     client.send(b"sync");
     guest.set_up();
-    assert_eq!(guest.hear(), (1, PORT_OPEN, 1, vec![]));
+    assert_eq!(guest.receive_control(), (1, PORT_OPEN, 1, vec![]));
     let at = guest.driver.buffer(&[0; 8]);
     guest.driver.submit(RX, &[Buffer::In(at, 8)]);
-    // Everything before the opening is served in order, so this is not a matter of time.
-    guest.say(0, PORT_OPEN, 1);
-    assert!(guest.driver.try_used(RX).is_none(), "no program has the port open");
-    guest.say(1, PORT_OPEN, 1);
+    // The device serves everything in order, so this does not depend on timing.
+    guest.send_control(0, PORT_OPEN, 1);
+    assert!(guest.driver.try_used(RX).is_none(), "no guest process has the port open");
+    guest.send_control(1, PORT_OPEN, 1);
     assert_eq!(guest.driver.used(RX).1, 4);
 
     guest.write(b"bye");
-    guest.say(1, PORT_OPEN, 0);
+    guest.send_control(1, PORT_OPEN, 0);
     guest.until("the end", |guest| !guest.channel.guest_open());
     assert_eq!(read_all(&client), b"bye");
     assert_eq!(client.read(&mut [0; 8]), AgentRead::Ended);
 }
 
 #[test]
-fn a_reset_ends_the_conversation() {
+fn a_reset_ends_the_session() {
     let mut guest = Guest::with_agent();
     let client = guest.client();
     guest.driver.reset();
     assert_eq!(client.read(&mut [0; 8]), AgentRead::Ended);
     assert!(!guest.channel.guest_open());
     drop(client);
-    // The machine of a guest that resets is dropped whole.
+    // A guest reset drops the whole machine.
     let mut guest = Guest::with_agent();
     let client = guest.client();
     let channel = Arc::clone(&guest.channel);
@@ -230,7 +234,7 @@ fn a_reset_ends_the_conversation() {
 }
 
 #[test]
-fn a_guest_that_talks_waits_for_its_client_and_loses_nothing() {
+fn a_slow_client_blocks_the_guest_without_data_loss() {
     let mut guest = Guest::with_agent();
     let client = guest.client();
     let text: Vec<u8> = (0..TO_CLIENT_BYTES as u32 / 2).flat_map(u32::to_le_bytes).collect();
@@ -252,28 +256,28 @@ fn a_guest_that_talks_waits_for_its_client_and_loses_nothing() {
 }
 
 #[test]
-fn a_driver_that_only_asks_costs_nothing() {
+fn unread_control_messages_do_not_accumulate() {
     let mut guest = Guest::with_agent();
     for _ in 0..500 {
-        guest.say(u32::MAX, DEVICE_READY, 1);
-        guest.say(1, PORT_READY, 1);
+        guest.send_control(u32::MAX, DEVICE_READY, 1);
+        guest.send_control(1, PORT_READY, 1);
         drop(guest.channel.attach());
     }
-    // It reads at last: each thing is said once.
-    let said: Vec<_> = (0..3).map(|_| guest.hear()).collect();
-    assert_eq!(said, [(0, 1, 1, vec![]), (1, 1, 1, vec![]), (1, 7, 1, AGENT_NAME.into())]);
+    // When the driver finally reads, it gets each message once.
+    let messages: Vec<_> = (0..3).map(|_| guest.receive_control()).collect();
+    assert_eq!(messages, [(0, 1, 1, vec![]), (1, 1, 1, vec![]), (1, 7, 1, AGENT_NAME.into())]);
     let at = guest.driver.buffer(&[0; 64]);
     guest.driver.submit(CONTROL_RX, &[Buffer::In(at, 64)]);
-    guest.say(0, PORT_OPEN, 1);
+    guest.send_control(0, PORT_OPEN, 1);
     assert!(guest.driver.try_used(CONTROL_RX).is_none());
 }
 
 #[test]
 fn nonsense_on_the_control_queue_is_counted_and_changes_nothing() {
     let mut guest = Guest::with_agent();
-    guest.say_bytes(b"short");
-    guest.say(7, PORT_READY, 1);
-    guest.say(1, 4711, 1);
+    guest.send_control_bytes(b"short");
+    guest.send_control(7, PORT_READY, 1);
+    guest.send_control(1, 4711, 1);
     let at = guest.driver.buffer(&[0; 16]);
     // A writable buffer where the device reads.
     guest.driver.submit(CONTROL_TX, &[Buffer::In(at, 16)]);
@@ -286,7 +290,7 @@ fn nonsense_on_the_control_queue_is_counted_and_changes_nothing() {
     let small = guest.driver.buffer(&[0; 4]);
     guest.driver.submit(CONTROL_RX, &[Buffer::In(small, 4)]);
     assert_eq!(guest.driver.used(CONTROL_RX).1, 0);
-    assert_eq!(guest.hear(), (1, PORT_OPEN, 1, vec![]));
+    assert_eq!(guest.receive_control(), (1, PORT_OPEN, 1, vec![]));
 }
 
 #[test]
@@ -303,7 +307,7 @@ fn a_chain_beyond_the_bound_is_cut_and_counted() {
 }
 
 #[test]
-fn a_broken_control_ring_needs_a_reset_and_ends_the_conversation() {
+fn a_broken_control_ring_needs_a_reset_and_ends_the_session() {
     let mut guest = Guest::with_agent();
     let client = guest.client();
     for (i, next) in [(0, 1), (1, 0)] {
@@ -319,7 +323,7 @@ fn a_broken_control_ring_needs_a_reset_and_ends_the_conversation() {
 }
 
 #[test]
-fn the_console_works_beside_it() {
+fn the_console_works_alongside_the_agent_port() {
     let mut guest = Guest::with_agent();
     let at = guest.driver.buffer(b"login: ");
     guest.driver.submit(usize::from(TRANSMIT), &[Buffer::Out(at, 7)]);
@@ -328,21 +332,21 @@ fn the_console_works_beside_it() {
 }
 
 #[test]
-fn the_ports_go_with_the_saved_state() {
+fn the_ports_are_part_of_the_saved_state() {
     let mut guest = Guest::with_agent();
     let _client = guest.client();
-    guest.until("both ends to be quiet", |_| true);
+    guest.until("both ends to be idle", |_| true);
     let saved = guest.driver.function.save().unwrap();
 
-    let mut moved = Guest::new();
+    let mut destination = Guest::new();
     let memory = guest.driver.memory.clone();
-    let function = VirtioPci::new(moved.console.clone(), memory, &*FakeMsi::new(), FakeIoEvents::new()).unwrap();
+    let function = VirtioPci::new(destination.console.clone(), memory, &*FakeMsi::new(), FakeIoEvents::new()).unwrap();
     function.restore(saved.clone()).unwrap();
     guest.driver.function = function;
-    std::mem::swap(&mut guest.channel, &mut moved.channel);
-    assert!(guest.channel.guest_open(), "the program in the guest has not noticed");
-    // Its client is another one now.
-    assert_eq!(guest.hear(), (1, PORT_OPEN, 0, vec![]));
+    std::mem::swap(&mut guest.channel, &mut destination.channel);
+    assert!(guest.channel.guest_open(), "the port is still open in the guest");
+    // The old client stayed on the source.
+    assert_eq!(guest.receive_control(), (1, PORT_OPEN, 0, vec![]));
     let client = guest.client();
     client.send(b"ping");
     assert_eq!(guest.read(), b"ping");

@@ -1,15 +1,16 @@
-//! What device and driver say to each other about ports (virtio 1.2, 5.3.6.2), as a pure state machine: messages in, messages out.
+//! The port control protocol (virtio 1.2, 5.3.6.2), as a pure state machine.
 //!
 //! ```text
 //! driver                        device
 //! DEVICE_READY 1             -> PORT_ADD for each port
-//! PORT_READY 1 (port)        -> CONSOLE_PORT or PORT_NAME, then PORT_OPEN 1 if somebody is at the host's end
-//! PORT_OPEN 0|1 (port)          a program in the guest closed or opened the port
-//!                            <- PORT_OPEN 0|1 when a client at the host's end leaves or comes
+//! PORT_READY 1 (port)        -> CONSOLE_PORT or PORT_NAME, then PORT_OPEN 1 if a host client is attached
+//! PORT_OPEN 0|1 (port)          a guest process closed or opened the port
+//!                            <- PORT_OPEN 0|1 when a host client detaches or attaches
 //! ```
 //!
-//! There is no list of messages: what is left to say follows from what the guest was told and what is so now. A driver that asks
-//! without end and reads nothing costs no memory, and a client that comes and goes meanwhile is told of once.
+//! Messages are not queued: the next one is derived from the difference between the last reported state and the current
+//! state. A driver that sends endlessly without reading therefore costs no memory, and client changes in the meantime
+//! are coalesced.
 
 use serde::{Deserialize, Serialize};
 
@@ -17,7 +18,7 @@ use super::config::{AGENT, AGENT_NAME, CONSOLE, PORTS};
 
 /// id, event, value; all little-endian.
 pub const HEADER_BYTES: usize = 8;
-/// The longest message of the device: a name.
+/// The size of the device's longest message, PORT_NAME.
 pub const MAX_MESSAGE_BYTES: usize = HEADER_BYTES + AGENT_NAME.len();
 
 mod event {
@@ -29,13 +30,13 @@ mod event {
     pub const PORT_NAME: u16 = 7;
 }
 
-/// Who is at the host's end. Another number is another client, and the guest is told of the change.
+/// Identifies the host-side client. When it changes, the guest is notified.
 pub type HostEnd = u64;
 
-/// The hub is always there.
+/// The hub, which is always attached.
 const HUB: HostEnd = 1;
-/// A client of another process: the guest came with a saved state.
-const ELSEWHERE: HostEnd = u64::MAX;
+/// A client of the process from which the guest was restored.
+const RESTORED_CLIENT: HostEnd = u64::MAX;
 
 /// A message to the driver.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -63,14 +64,14 @@ impl Message {
     }
 }
 
-/// What a message of the driver changed.
+/// The effect of a message from the driver.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Heard {
-    /// Nothing outside of this state machine.
+    /// Only this state machine changed.
     Noted,
-    /// A program in the guest opened or closed a port.
+    /// A guest process opened or closed a port.
     Opened { port: usize, open: bool },
-    /// Too short, of a port or kind that does not exist, or that the driver has no reason to send.
+    /// The message is too short, has an unknown port or event, or is unexpected.
     Ignored,
 }
 
@@ -83,15 +84,15 @@ pub struct Control {
 /// One port. Saved with the device.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PortControl {
-    /// The driver is to be told that the port exists.
+    /// PORT_ADD is pending.
     add: bool,
-    /// The driver is to be told what the port is.
+    /// CONSOLE_PORT or PORT_NAME is pending.
     describe: bool,
-    /// The driver has the port.
+    /// The driver has reported the port as ready.
     ready: bool,
-    /// A program in the guest has it open.
+    /// A guest process has the port open.
     guest_open: bool,
-    /// Who is at the host's end, and who was when the guest was told last.
+    /// The current host client, followed by the one last reported to the guest.
     #[serde(skip)]
     host: Option<HostEnd>,
     #[serde(with = "told")]
@@ -107,7 +108,7 @@ impl Default for Control {
 }
 
 impl Control {
-    /// Says who is at the host's end of the agent's port now. True when it is somebody else.
+    /// Sets the current host client of the agent port. Returns whether it changed.
     pub fn agent_host_is(&mut self, host: Option<HostEnd>) -> bool {
         std::mem::replace(&mut self.ports[AGENT].host, host) != host
     }
@@ -116,7 +117,7 @@ impl Control {
         self.ports[port].guest_open
     }
 
-    /// Takes a message of the driver.
+    /// Handles a message from the driver.
     pub fn hear(&mut self, message: &[u8]) -> Heard {
         let Some(header) = message.first_chunk::<HEADER_BYTES>() else {
             return Heard::Ignored;
@@ -125,7 +126,7 @@ impl Control {
         let id = u32::from_le_bytes([a, b, c, d]);
         let (event, value) = (u16::from_le_bytes([e, f]), u16::from_le_bytes([g, h]));
         if event == event::DEVICE_READY {
-            // Any other value: the driver could not set the device up, and has no ports.
+            // Any other value means that the driver failed to set up the device and has no ports.
             self.ports.iter_mut().for_each(|port| port.add = value == 1);
             return Heard::Noted;
         }
@@ -137,7 +138,7 @@ impl Control {
             (event::PORT_READY, 1) => {
                 port.ready = true;
                 port.describe = true;
-                // The driver has it anew, as closed.
+                // The driver has set the port up again and considers it closed.
                 port.told = None;
                 Heard::Noted
             }
@@ -153,12 +154,12 @@ impl Control {
         }
     }
 
-    /// What the driver is to be told next.
+    /// Returns the next message to send to the driver.
     pub fn next_message(&self) -> Option<Message> {
         self.ports.iter().enumerate().find_map(|(index, port)| port.next_message(index))
     }
 
-    /// The driver was told.
+    /// Records that `message` was sent.
     pub fn told(&mut self, message: Message) {
         match message {
             Message::PortAdd { port } => self.ports[port].add = false,
@@ -174,7 +175,7 @@ impl Control {
 
     pub fn restore(ports: [PortControl; PORTS]) -> Self {
         let mut control = Self { ports };
-        // The hub is another one and always there, which changes nothing for the guest.
+        // The new hub is also always attached, so nothing changes for the guest.
         let console = &mut control.ports[CONSOLE];
         console.host = Some(HUB);
         console.told = console.told.map(|_| HUB);
@@ -197,26 +198,26 @@ impl PortControl {
             });
         }
         match (self.told, self.host) {
-            (told, host) if told == host => None,
-            // Closed first, also between two clients: the guest's agent must see that the conversation is another one.
+            (reported, host) if reported == host => None,
+            // Close first, even between two clients, so that the guest agent sees a new session.
             (Some(_), _) => Some(Message::PortOpen { port, open: false }),
             (None, _) => Some(Message::PortOpen { port, open: true }),
         }
     }
 }
 
-/// A client's number means nothing to another process; that there was one does.
+/// Saves only whether there was a client, because its number is meaningless in another process.
 mod told {
     use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-    use super::{ELSEWHERE, HostEnd};
+    use super::{HostEnd, RESTORED_CLIENT};
 
-    pub fn serialize<S: Serializer>(told: &Option<HostEnd>, serializer: S) -> Result<S::Ok, S::Error> {
-        told.is_some().serialize(serializer)
+    pub fn serialize<S: Serializer>(reported: &Option<HostEnd>, serializer: S) -> Result<S::Ok, S::Error> {
+        reported.is_some().serialize(serializer)
     }
 
     pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<HostEnd>, D::Error> {
-        Ok(bool::deserialize(deserializer)?.then_some(ELSEWHERE))
+        Ok(bool::deserialize(deserializer)?.then_some(RESTORED_CLIENT))
     }
 }
 
@@ -230,14 +231,14 @@ mod tests {
         [&id.to_le_bytes()[..], &event.to_le_bytes(), &value.to_le_bytes()].concat()
     }
 
-    fn said(control: &mut Control) -> Vec<Message> {
-        let mut said = Vec::new();
+    fn messages(control: &mut Control) -> Vec<Message> {
+        let mut messages = Vec::new();
         while let Some(message) = control.next_message() {
             control.told(message);
-            said.push(message);
-            assert!(said.len() <= 4 * PORTS, "the device talks without end");
+            messages.push(message);
+            assert!(messages.len() <= 4 * PORTS, "the device sends messages endlessly");
         }
-        said
+        messages
     }
 
     fn set_up() -> Control {
@@ -246,59 +247,59 @@ mod tests {
         for port in 0..PORTS as u32 {
             control.hear(&message(port, event::PORT_READY, 1));
         }
-        said(&mut control);
+        messages(&mut control);
         control
     }
 
     #[test]
-    fn a_driver_is_told_of_both_ports() {
+    fn both_ports_are_announced_to_the_driver() {
         let mut control = Control::default();
-        assert_eq!(said(&mut control), [], "not before it asks");
+        assert_eq!(messages(&mut control), [], "no messages before DEVICE_READY");
         control.hear(&message(u32::MAX, event::DEVICE_READY, 1));
-        assert_eq!(said(&mut control), [Message::PortAdd { port: 0 }, Message::PortAdd { port: 1 }]);
+        assert_eq!(messages(&mut control), [Message::PortAdd { port: 0 }, Message::PortAdd { port: 1 }]);
         control.hear(&message(0, event::PORT_READY, 1));
         let console = [Message::ConsolePort { port: 0 }, Message::PortOpen { port: 0, open: true }];
-        assert_eq!(said(&mut control), console);
+        assert_eq!(messages(&mut control), console);
         control.hear(&message(1, event::PORT_READY, 1));
-        assert_eq!(said(&mut control), [Message::PortName { port: 1, name: AGENT_NAME }]);
+        assert_eq!(messages(&mut control), [Message::PortName { port: 1, name: AGENT_NAME }]);
         assert_eq!(Message::PortName { port: 1, name: "ab" }.encode(), b"\x01\0\0\0\x07\0\x01\0ab");
         assert_eq!(Message::PortOpen { port: 1, open: false }.encode(), b"\x01\0\0\0\x06\0\0\0");
     }
 
     #[test]
-    fn clients_that_come_and_go_are_told_of_once() {
+    fn client_changes_are_coalesced() {
         let mut control = set_up();
         let (opened, closed) = (Message::PortOpen { port: 1, open: true }, Message::PortOpen { port: 1, open: false });
         assert!(control.agent_host_is(Some(7)));
         assert!(!control.agent_host_is(Some(7)));
-        assert_eq!(said(&mut control), [opened]);
+        assert_eq!(messages(&mut control), [opened]);
         assert!(control.agent_host_is(Some(8)));
-        assert_eq!(said(&mut control), [closed, opened]);
+        assert_eq!(messages(&mut control), [closed, opened]);
         for client in 9..1000 {
             control.agent_host_is(None);
             control.agent_host_is(Some(client));
         }
-        assert_eq!(said(&mut control), [closed, opened]);
+        assert_eq!(messages(&mut control), [closed, opened]);
         control.agent_host_is(None);
         control.agent_host_is(Some(999));
-        assert_eq!(said(&mut control), [], "the guest never saw it leave");
+        assert_eq!(messages(&mut control), [], "the guest never saw it leave");
     }
 
     #[test]
-    fn a_driver_that_sets_a_port_up_again_is_told_again() {
+    fn a_port_that_is_set_up_again_is_announced_again() {
         let mut control = set_up();
         control.agent_host_is(Some(7));
-        said(&mut control);
+        messages(&mut control);
         for _ in 0..1000 {
             control.hear(&message(1, event::PORT_READY, 1));
         }
         let opened = Message::PortOpen { port: 1, open: true };
-        assert_eq!(said(&mut control), [Message::PortName { port: 1, name: AGENT_NAME }, opened]);
+        assert_eq!(messages(&mut control), [Message::PortName { port: 1, name: AGENT_NAME }, opened]);
         assert_eq!(control.hear(&message(1, event::PORT_OPEN, 1)), Heard::Opened { port: 1, open: true });
-        // It could not take the port: nothing more is said about it.
+        // The driver failed to set up the port, so no more messages are sent for it.
         assert_eq!(control.hear(&message(1, event::PORT_READY, 0)), Heard::Opened { port: 1, open: false });
         assert!(!control.guest_open(AGENT));
-        assert_eq!(said(&mut control), []);
+        assert_eq!(messages(&mut control), []);
     }
 
     #[test]
@@ -314,29 +315,30 @@ mod tests {
             assert_eq!(control.hear(bad), Heard::Ignored);
         }
         let mut early = Control::default();
-        assert_eq!(early.hear(&message(1, event::PORT_OPEN, 1)), Heard::Ignored, "the driver does not have it");
+        assert_eq!(early.hear(&message(1, event::PORT_OPEN, 1)), Heard::Ignored, "the port is not ready");
         assert_eq!(control, set_up());
     }
 
     #[test]
-    fn a_guest_that_moved_is_told_that_its_client_stayed_behind() {
+    fn a_migrated_guest_sees_its_client_disconnect() {
         let mut control = set_up();
         control.agent_host_is(Some(7));
-        said(&mut control);
+        messages(&mut control);
         control.hear(&message(1, event::PORT_OPEN, 1));
         let saved = serde_json::to_value(control.save()).unwrap();
-        let mut moved = Control::restore(serde_json::from_value(saved).unwrap());
-        assert!(moved.guest_open(AGENT));
+        let mut restored = Control::restore(serde_json::from_value(saved).unwrap());
+        assert!(restored.guest_open(AGENT));
         let closed = Message::PortOpen { port: 1, open: false };
-        assert_eq!(said(&mut moved), [closed]);
-        moved.agent_host_is(Some(7));
-        assert_eq!(said(&mut moved), [Message::PortOpen { port: 1, open: true }]);
+        assert_eq!(messages(&mut restored), [closed]);
+        restored.agent_host_is(Some(7));
+        assert_eq!(messages(&mut restored), [Message::PortOpen { port: 1, open: true }]);
     }
 
     proptest! {
-        /// Whatever a driver sends and however clients come and go, little is left to say, and it ends with the truth.
+        /// For any driver messages and client changes, few messages are pending, and the driver ends up with the
+        /// current state.
         #[test]
-        fn the_device_has_little_to_say_and_ends_with_the_truth(
+        fn pending_messages_are_bounded_and_converge(
             steps in prop::collection::vec(
                 (0u32..4, 0u16..9, 0u16..3, prop::option::of(0u64..4), any::<bool>()), 0..200,
             )
@@ -346,10 +348,10 @@ mod tests {
                 control.hear(&message(id, event, value));
                 control.agent_host_is(host);
                 if read {
-                    said(&mut control);
+                    messages(&mut control);
                 }
             }
-            said(&mut control);
+            messages(&mut control);
             for port in &control.ports {
                 prop_assert!(!port.ready || port.told == port.host);
                 prop_assert!(port.ready || !port.guest_open);

@@ -1,4 +1,4 @@
-//! The console as the transport sees it, and its work, which a [`Worker`] has its thread do.
+//! The console's [`VirtioDevice`] implementation, and the engine that its [`Worker`] thread runs.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,13 +33,14 @@ struct Engine {
     control: Control,
     agent: Arc<AgentChannel>,
     active: Option<Active>,
-    /// Input and ports came with a saved state: they are the guest's, and are not forgotten when its driver starts.
+    /// Input and port state were restored, so the next activation must keep them.
     restored: bool,
     metrics: Arc<ConsoleMetrics>,
 }
 
 impl Console {
-    /// A console on one device of the hub, with the agent's port beside it. Bytes pass `gate`, as the guest's vCPUs do.
+    /// Creates a console with one port on a hub device and one for the agent. I/O happens only while `gate` is open,
+    /// like the guest's vCPUs.
     pub fn open<D>(
         hub_device: Arc<D>,
         agent: Arc<AgentChannel>,
@@ -54,7 +55,7 @@ impl Console {
         Ok(Arc::new(Self { worker, metrics }))
     }
 
-    /// A console that nobody serves but who calls [`wake_here`](Self::wake_here).
+    /// Creates a console without a thread. The caller serves it with [`wake_here`](Self::wake_here).
     #[cfg(any(test, feature = "fuzzing"))]
     pub fn without_thread<D>(
         hub_device: Arc<D>,
@@ -74,7 +75,7 @@ impl Console {
         &self.metrics
     }
 
-    /// What the thread does when it wakes, in the thread of a test.
+    /// Runs one pass on the test's thread.
     #[cfg(any(test, feature = "fuzzing"))]
     pub fn wake_here(&self) {
         self.worker.pass_here();
@@ -112,14 +113,14 @@ impl Engine {
             ports[AGENT].forget_carry();
         }
         let mut pass = Pass::Idle;
-        // Ports before control messages: what a program said before it closed its port is read first.
+        // Serve ports before control messages, so that data written before a port was closed is read first.
         for (port, queues) in ports.iter_mut().zip(&mut active.ports) {
             if let Some(queues) = queues {
                 pass = pass.and(port.serve(queues)?);
             }
         }
         if let Some(queues) = &mut active.control {
-            let heard = |message: &[u8]| match control.hear(message) {
+            let on_message = |message: &[u8]| match control.hear(message) {
                 Heard::Noted => true,
                 Heard::Opened { port: AGENT, open } => {
                     if !open {
@@ -131,12 +132,12 @@ impl Engine {
                 Heard::Opened { .. } => true,
                 Heard::Ignored => false,
             };
-            let listened = queues.listen(heard, metrics)?;
-            // Somebody's bytes may have waited for the port to be opened.
-            if listened.heard {
+            let input = queues.listen(on_message, metrics)?;
+            // Data may have been waiting for the port to open.
+            if input.heard {
                 pass = Pass::More;
             }
-            pass = pass.and(listened.pass).and(queues.tell(control, metrics)?);
+            pass = pass.and(input.pass).and(queues.tell(control, metrics)?);
         }
         Ok(pass)
     }
@@ -155,7 +156,7 @@ impl Work for Engine {
         Ok(self.try_serve().inspect_err(|_| self.metrics.driver_errors.add(1))?)
     }
 
-    /// The guest's programs have nothing open any more.
+    /// After a stop, no guest process has a port open.
     fn stop(&mut self) -> Option<Arc<dyn VirtioInterrupt>> {
         self.ports[AGENT].forget_carry();
         self.agent.set_guest_open(false);

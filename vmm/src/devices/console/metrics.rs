@@ -6,18 +6,18 @@ use crate::metrics::Counter;
 #[derive(Debug, Default)]
 pub struct ConsoleMetrics {
     pub ports: [PortMetrics; PORTS],
-    /// Control messages of the driver that meant nothing, and buffers of its that were too small for ours.
+    /// Invalid control messages from the driver, and driver buffers too small for a device message.
     pub control_ignored: Counter,
-    /// Times that the driver broke the protocol.
+    /// Protocol violations by the driver.
     pub driver_errors: Counter,
 }
 
 #[derive(Debug, Default)]
 pub struct PortMetrics {
-    /// Printed or said by the guest.
+    /// Bytes from the guest.
     pub bytes_out: Counter,
-    /// Typed or said to the guest.
+    /// Bytes to the guest.
     pub bytes_in: Counter,
-    /// Beyond the longest chain that is read.
+    /// Bytes dropped because a chain exceeded the length limit.
     pub bytes_cut: Counter,
 }

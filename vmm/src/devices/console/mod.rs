@@ -1,12 +1,14 @@
-//! virtio-console with two ports: the guest's `hvc0`, joined to the same [`ConsoleHub`](crate::console_hub::ConsoleHub) as the
-//! serial port, and `org.qemu.guest_agent.0`, joined to the [`AgentChannel`](crate::agent_channel::AgentChannel).
+//! virtio-console with two ports: the guest's `hvc0`, connected to the same
+//! [`ConsoleHub`](crate::console_hub::ConsoleHub) as the serial port, and `org.qemu.guest_agent.0`, connected to the
+//! [`AgentChannel`](crate::agent_channel::AgentChannel).
 //!
-//! - [`port`] moves bytes between a pair of queues and the host's end; it knows nothing of its number or its queues' indexes.
-//! - [`control`] is what device and driver say about ports: messages in, messages out.
-//! - [`active`] is the queues while the driver has given them; [`device`] joins all of it to the transport and to a thread
-//!   ([`Worker`](crate::virtio::worker::Worker)).
+//! - [`port`] transfers bytes between a queue pair and the host side, independently of the port number and queue
+//!   indexes.
+//! - [`control`] is the state machine for control messages.
+//! - [`active`] holds the queues while the device is active; [`device`] connects everything to the transport and a
+//!   thread ([`Worker`](crate::virtio::worker::Worker)).
 //!
-//! A driver without MULTIPORT has `hvc0` and nothing else.
+//! A driver without MULTIPORT has only `hvc0`.
 //!
 //! ```ignore
 //! let console = Console::open(Arc::new(hub.device()?), agent, gate)?;     // Arc<Console>

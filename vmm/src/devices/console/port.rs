@@ -1,7 +1,7 @@
-//! One port of the console: bytes between a pair of queues and the host's end, which is the hub or the agent's channel.
+//! One console port: transfers bytes between a queue pair and the host side, which is the hub or the agent channel.
 //!
-//! No thread and no wait: each pass does a bounded amount of work and says whether more is there, so a guest that prints
-//! without end cannot keep its thread from a reset.
+//! No thread and no blocking: each pass does a bounded amount of work and returns whether more remains, so endless
+//! guest output cannot delay a reset.
 
 use std::sync::Arc;
 
@@ -11,14 +11,14 @@ use crate::console_hub::{ConsoleSink, ConsoleSource};
 use crate::virtio::worker::Pass;
 use crate::virtio::{DeviceQueue, QueueError, Segments};
 
-/// Input that was taken from the hub and waits for a buffer of the guest.
+/// Maximum input that is read from the host side and held for a guest buffer.
 pub const CARRY_BYTES: usize = 4096;
-/// Copied at a time from guest memory.
+/// Bytes copied from guest memory at a time.
 const CHUNK_BYTES: usize = 4096;
-/// Work of one pass.
+/// Maximum chains per queue and pass.
 pub const CHAINS_PER_PASS: usize = 64;
 
-/// The queues of a port, while the driver has it.
+/// The queues of an active port.
 pub struct PortQueues {
     pub receive: DeviceQueue,
     pub transmit: DeviceQueue,
@@ -27,7 +27,7 @@ pub struct PortQueues {
 pub struct Port {
     sink: Arc<dyn ConsoleSink>,
     source: Arc<dyn ConsoleSource>,
-    /// Its place among the counters.
+    /// The port's index in the metrics.
     index: usize,
     metrics: Arc<ConsoleMetrics>,
     unread: Vec<u8>,
@@ -49,12 +49,12 @@ impl Port {
         &self.metrics.ports[self.index]
     }
 
-    /// Forgets what was taken from the host's end: it was said by somebody who has left, or to somebody who has.
+    /// Discards the held input, because its sender or recipient has disconnected.
     pub fn forget_carry(&mut self) {
         self.unread.clear();
     }
 
-    /// Forgets what was typed before the guest could read.
+    /// Discards input that arrived before the guest could read it.
     pub fn discard_input(&mut self) {
         self.forget_carry();
         let mut buffer = [0; CHUNK_BYTES];
@@ -66,21 +66,21 @@ impl Port {
         }
     }
 
-    /// Moves bytes both ways.
+    /// Transfers bytes in both directions.
     pub fn serve(&mut self, queues: &mut PortQueues) -> Result<Pass, QueueError> {
         let printed = self.print(&mut queues.transmit)?;
         let typed = self.deliver(&mut queues.receive)?;
         Ok(printed.and(typed))
     }
 
-    /// From the guest to the host's end, as far as that has room. Where it has none, chains stay in the ring and the guest waits.
+    /// Copies guest output to the host side while it has space. Otherwise chains stay in the ring and the guest waits.
     fn print(&mut self, queue: &mut DeviceQueue) -> Result<Pass, QueueError> {
         queue.disable_doorbell()?;
         let mut pass = Pass::More;
         let mut served = 0;
         while served < CHAINS_PER_PASS {
             if !self.sink.has_room() {
-                // It notifies when it has.
+                // The sink notifies when it has space again.
                 pass = Pass::Idle;
                 break;
             }
@@ -117,7 +117,7 @@ impl Port {
         }
     }
 
-    /// From the host's end to the guest, as far as the guest gave buffers. What does not fit stays there, in a bounded queue.
+    /// Copies host input into the guest's available buffers. The remainder stays in the host side's bounded queue.
     fn deliver(&mut self, queue: &mut DeviceQueue) -> Result<Pass, QueueError> {
         queue.disable_doorbell()?;
         let mut pass = Pass::More;
@@ -153,7 +153,7 @@ impl Port {
         }
     }
 
-    /// What was taken from the host's end and not given to the guest.
+    /// Input that was read from the host side but not yet delivered.
     pub fn unread(&self) -> &[u8] {
         &self.unread
     }

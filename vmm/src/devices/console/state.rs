@@ -1,4 +1,4 @@
-//! The console as it is saved: what was taken from the host and not yet given to the guest, and what the driver knows of the ports.
+//! The console's saved state: undelivered host input and the control state of the ports.
 
 use serde::{Deserialize, Serialize};
 
@@ -12,9 +12,9 @@ const DEVICE: &str = "console";
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SavedConsole {
-    /// 2: the agent's port, and control messages.
+    /// Version 2 added the agent port and control messages.
     pub version: Version<2>,
-    /// One entry a port.
+    /// One entry per port.
     pub ports: Vec<SavedPort>,
 }
 
@@ -25,13 +25,13 @@ pub struct SavedPort {
 }
 
 impl SavedConsole {
-    /// The ports of a saved console of this machine type.
+    /// Validates the state against this machine type and returns its ports.
     pub fn into_ports(self) -> Result<[SavedPort; PORTS], DeviceError> {
         let unfit = |what: String| DeviceError::Unfit { device: DEVICE, what };
         if let Some(long) = self.ports.iter().find(|port| port.unread.len() > CARRY_BYTES) {
             return Err(unfit(format!("{} bytes of unread input", long.unread.len())));
         }
         let count = self.ports.len();
-        self.ports.try_into().map_err(|_| unfit(format!("it has {count} ports, here are {PORTS}")))
+        self.ports.try_into().map_err(|_| unfit(format!("the saved state has {count} ports, expected {PORTS}")))
     }
 }

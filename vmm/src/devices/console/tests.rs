@@ -1,4 +1,4 @@
-//! The console under a driver without MULTIPORT: both directions, bounds, and a driver that breaks the rules.
+//! Tests the console with a driver without MULTIPORT: both directions, limits and protocol violations.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -30,7 +30,7 @@ fn open_at(hub: &ConsoleHub, gate: Arc<RunGate>) -> Arc<Console> {
 }
 
 #[test]
-fn a_guest_that_stands_still_is_told_nothing() {
+fn a_paused_guest_receives_no_input() {
     let hub = ConsoleHub::new();
     let gate = RunGate::new();
     let console = open_at(&hub, gate.clone());
@@ -45,7 +45,7 @@ fn a_guest_that_stands_still_is_told_nothing() {
     guest.console.wake_here();
     assert_eq!(guest.driver.try_used(RX), None);
     gate.open(Stop::Saved);
-    assert_eq!(guest.driver.used(RX).1, 5, "the bell of the gate wakes the thread");
+    assert_eq!(guest.driver.used(RX).1, 5, "opening the gate wakes the thread");
 }
 
 fn guest() -> Guest {
@@ -70,8 +70,8 @@ impl Guest {
         at
     }
 
-    /// What the client has to read now.
-    fn seen(&self) -> Vec<u8> {
+    /// Returns the output that the client can read now.
+    fn read_output(&self) -> Vec<u8> {
         let mut buffer = [0; 4096];
         match self.client.read(&mut buffer) {
             ClientRead::Bytes(n) => buffer[..n].to_vec(),
@@ -81,17 +81,17 @@ impl Guest {
 }
 
 #[test]
-fn what_the_guest_prints_reaches_the_client() {
+fn guest_output_reaches_the_client() {
     let mut guest = guest();
     guest.print(b"Linux version 6.1\r\n");
     guest.print(b"login: ");
-    assert_eq!(guest.seen(), b"Linux version 6.1\r\nlogin: ");
+    assert_eq!(guest.read_output(), b"Linux version 6.1\r\nlogin: ");
     assert_eq!(guest.console.metrics().ports[CONSOLE].bytes_out.get(), 26);
     assert_eq!(guest.driver.interrupts(TX), 2);
 }
 
 #[test]
-fn what_is_typed_reaches_the_guest_in_its_buffers() {
+fn input_reaches_the_guest_buffers() {
     let mut guest = guest();
     let (first, second) = (guest.offer_input(4), guest.offer_input(16));
     assert_eq!(guest.client.send_input(b"reboot\n"), 7);
@@ -128,7 +128,7 @@ fn a_long_chain_is_printed_in_order_and_in_pieces() {
 }
 
 #[test]
-fn what_was_typed_before_the_driver_is_forgotten() {
+fn input_before_activation_is_discarded() {
     let hub = ConsoleHub::new();
     let console = open(&hub);
     let client = hub.attach().unwrap();
@@ -167,27 +167,27 @@ fn a_buffer_of_the_wrong_direction_moves_nothing() {
     guest.driver.submit(RX, &[Buffer::Out(at, 6)]);
     guest.client.send_input(b"x");
     assert_eq!(guest.driver.used(RX).1, 0);
-    assert!(guest.seen().is_empty());
+    assert!(guest.read_output().is_empty());
     assert_eq!(guest.driver.bytes(at, 6), b"secret");
 }
 
 #[test]
-fn unread_input_goes_with_the_saved_state() {
+fn unread_input_is_part_of_the_saved_state() {
     let mut guest = guest();
     guest.client.send_input(b"abc");
-    // The thread takes it from the hub and has no buffer for it.
+    // The thread reads the input from the hub but has no guest buffer for it.
     guest.driver.wait("the input to be taken", |driver| {
         let saved = driver.function.save().unwrap();
         saved["device"]["ports"][0]["unread"].as_array().is_some_and(|bytes| bytes.len() == 3)
     });
     let saved = guest.driver.function.save().unwrap();
 
-    let mut moved = super::tests::guest();
+    let mut destination = super::tests::guest();
     let memory = guest.driver.memory.clone();
     let msi = crate::interrupt::fake::FakeMsi::new();
     let io_events = crate::interrupt::fake::FakeIoEvents::new();
-    let function = crate::virtio::VirtioPci::new(moved.console.clone(), memory, &*msi, io_events).unwrap();
-    moved.console = guest.console.clone();
+    let function = crate::virtio::VirtioPci::new(destination.console.clone(), memory, &*msi, io_events).unwrap();
+    destination.console = guest.console.clone();
     function.restore(saved).unwrap();
     guest.driver.function = function;
     let at = guest.offer_input(8);

@@ -1,5 +1,5 @@
-//! The boot timer: a guest's init writes one byte to a port, and the time since the start of the process is kept. Firecracker's
-//! definition of boot time, so that figures compare.
+//! The boot timer: a guest's init writes one byte to a port, and the time since process start is recorded. This is
+//! Firecracker's definition of boot time, so the figures are comparable.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -7,10 +7,10 @@ use std::time::Instant;
 
 use crate::bus::PioDevice;
 
-/// The byte that counts; others are ignored, so that a probe of ports does not.
+/// The only byte that stops the timer, so that a port probe does not.
 pub const MAGIC: u8 = 123;
 
-/// Shared with whoever reports the figure.
+/// The measured boot time, shared with the code that reports it.
 #[derive(Debug)]
 pub struct BootTime {
     started: Instant,

@@ -1,8 +1,8 @@
-//! Port 0x402, where firmware and small test guests print: lines go to our log at level debug.
+//! Port 0x402, to which firmware and small test guests print. Lines are logged at debug level.
 
 use crate::bus::PioDevice;
 
-/// A read tells firmware whether somebody listens. SeaBIOS would else write 13,000 bytes, each an exit.
+/// A read reports whether the output is logged. Otherwise SeaBIOS would write 13,000 bytes, each causing a VM exit.
 const PRESENT: u8 = 0xe9;
 const ABSENT: u8 = 0xff;
 const MAX_LINE_BYTES: usize = 256;
@@ -39,11 +39,11 @@ mod tests {
 
     #[test]
     fn firmware_finds_the_port_only_where_its_lines_are_logged() {
-        for (level, answer) in [(Level::DEBUG, 0xe9), (Level::INFO, 0xff)] {
+        for (level, expected) in [(Level::DEBUG, 0xe9), (Level::INFO, 0xff)] {
             let subscriber = tracing_subscriber::fmt().with_max_level(level).finish();
-            let mut said = [0];
-            tracing::subscriber::with_default(subscriber, || DebugPort::default().read(0, &mut said));
-            assert_eq!(said, [answer], "{level}");
+            let mut value = [0];
+            tracing::subscriber::with_default(subscriber, || DebugPort::default().read(0, &mut value));
+            assert_eq!(value, [expected], "{level}");
         }
     }
 }

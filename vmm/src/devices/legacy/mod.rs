@@ -1,7 +1,7 @@
-//! What a PC has had since before PCI, as far as a stock kernel and later firmware look for it: COM1, the CMOS clock, the reset
-//! ports, ACPI's fixed registers, the panic port, the generation of the VM. And two ports of our own: the boot timer and a debug console.
+//! The pre-PCI PC devices that a stock kernel and firmware expect: COM1, the CMOS clock, the reset ports, ACPI's fixed
+//! registers, pvpanic and the VM generation ID. Also two Quorate ports: the boot timer and a debug console.
 //!
-//! Each is a register file behind [`PioDevice`](crate::bus::PioDevice); none blocks, because a vCPU waits for it.
+//! Each is a register file behind [`PioDevice`](crate::bus::PioDevice). None may block, because a vCPU waits for it.
 
 pub mod boot_timer;
 pub mod debug_port;
@@ -12,16 +12,16 @@ pub mod rtc;
 pub mod serial;
 pub mod vmgenid;
 
-/// What a guest asks of the machine as a whole.
+/// A guest's request to change the machine's power state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PowerRequest {
-    /// Start again, as after the reset button.
+    /// Restart, as after pressing the reset button.
     Reset,
     /// ACPI S5.
     PowerOff,
 }
 
-/// Takes the request and returns at once; the vCPU that asked stops before its next instruction.
+/// Accepts a request and returns immediately. The requesting vCPU stops before its next instruction.
 pub trait PowerControl: Send + Sync {
     fn request(&self, request: PowerRequest);
 }
@@ -32,11 +32,11 @@ pub(crate) mod testing {
 
     use super::*;
 
-    /// Remembers what the guest asked for.
+    /// Records the guest's power requests.
     #[derive(Default)]
-    pub struct Asked(pub Mutex<Vec<PowerRequest>>);
+    pub struct RecordedRequests(pub Mutex<Vec<PowerRequest>>);
 
-    impl Asked {
+    impl RecordedRequests {
         pub fn new() -> Arc<Self> {
             Arc::new(Self::default())
         }
@@ -46,7 +46,7 @@ pub(crate) mod testing {
         }
     }
 
-    impl PowerControl for Asked {
+    impl PowerControl for RecordedRequests {
         fn request(&self, request: PowerRequest) {
             self.0.lock().unwrap().push(request);
         }

@@ -1,6 +1,7 @@
-//! ACPI's fixed registers at PMBASE, as the ICH9 has them: PM1 event and control with the power button and S5, the PM timer, GPE0.
+//! ACPI's fixed registers at PMBASE, as on the ICH9: PM1 event and control with the power button and S5, the PM timer,
+//! and GPE0.
 //!
-//! The SCI is a level: it is held exactly while an enabled event waits, so a guest that was slow misses none.
+//! The SCI is level-triggered: it is asserted exactly while an enabled event is pending, so a slow guest misses none.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -24,17 +25,17 @@ pub const GPE0_LEN: u8 = 16;
 const GPE0_STATUS_LEN: usize = GPE0_LEN as usize / 2;
 /// The general purpose event of the VM generation ID, as on QEMU's machines; the DSDT has its method.
 pub const GPE_VM_GENERATION: u8 = 5;
-/// All of PMBASE.
+/// The size of the PMBASE range.
 pub const PORTS: u64 = 0x80;
-/// SMI_EN. Firmware that finds this bit set takes system management mode for set up, and waits for no interrupt of it.
+/// SMI_EN. If this bit is set, firmware assumes that SMM is initialized and does not wait for an SMI.
 const SMI_ENABLE: u16 = 0x30;
 const SMI_IS_SET_UP: u8 = 1 << 5;
 
-/// The sleep type that _S5 names. 0, as QEMU's Q35 has it, because stock firmware writes it without asking.
+/// The sleep type in _S5. It is 0, as on QEMU's Q35, because stock firmware hard-codes that value.
 pub const S5_SLEEP_TYPE: u8 = 0;
 
 const POWER_BUTTON: u16 = 1 << 8;
-/// Events of PM1 that exist here: the power button.
+/// The implemented PM1 events: only the power button.
 const PM1_EVENTS: u16 = POWER_BUTTON;
 const SCI_ENABLED: u16 = 1 << 0;
 const SLEEP_TYPE_SHIFT: u16 = 10;
@@ -42,7 +43,7 @@ const SLEEP_TYPE_MASK: u16 = 0b111 << SLEEP_TYPE_SHIFT;
 const SLEEP_ENABLE: u16 = 1 << 13;
 const TIMER_HZ: u128 = 3_579_545;
 
-/// All that is saved of [`PowerManagement`]. The timer stands while the guest is saved.
+/// The saved state of [`PowerManagement`]. The timer does not advance while the guest is saved.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SavedPowerManagement {
@@ -54,7 +55,7 @@ pub struct SavedPowerManagement {
 }
 
 pub struct PowerManagement {
-    /// With the timer as it was when it was `started`.
+    /// `timer_ns` is the timer's value at `started`.
     state: SavedPowerManagement,
     started: Instant,
     sci: Arc<dyn LevelLine>,
@@ -63,7 +64,7 @@ pub struct PowerManagement {
 }
 
 impl PowerManagement {
-    /// As firmware is to find it.
+    /// Creates the device in the state that firmware expects.
     pub fn for_firmware(sci: Arc<dyn LevelLine>, power: Arc<dyn PowerControl>) -> Self {
         Self { smi_enable: SMI_IS_SET_UP, ..Self::new(sci, power) }
     }
@@ -75,13 +76,13 @@ impl PowerManagement {
         Self { state, started: Instant::now(), sci, power, smi_enable: 0 }
     }
 
-    /// Presses the power button. What follows is the guest's to decide.
+    /// Presses the power button. The guest decides how to react.
     pub fn press_power_button(&mut self) {
         self.state.status |= POWER_BUTTON;
         self.update_sci();
     }
 
-    /// A general purpose event happened. A guest that has not enabled it hears of it when it does.
+    /// Raises a general purpose event. If it is disabled, it stays pending until the guest enables it.
     pub fn raise_gpe(&mut self, number: u8) {
         if let Some(status) = self.state.gpe0[..GPE0_STATUS_LEN].get_mut(usize::from(number / 8)) {
             *status |= 1 << (number % 8);
@@ -111,7 +112,8 @@ impl PowerManagement {
         SavedPowerManagement { timer_ns, ..self.state.clone() }
     }
 
-    /// Takes over a saved state, and holds the SCI if it was held: KVM saves its interrupt controllers, not the lines into them.
+    /// Restores a saved state and reasserts the SCI if needed: KVM saves its interrupt controllers but not their input
+    /// lines.
     pub fn restore(&mut self, saved: SavedPowerManagement) {
         self.state = SavedPowerManagement { control: (saved.control & !SLEEP_ENABLE) | SCI_ENABLED, ..saved };
         self.started = Instant::now();
@@ -167,7 +169,7 @@ impl PioDevice for PowerManagement {
     }
 
     fn write(&mut self, port_offset: u16, data: &[u8]) {
-        // A word written to the control register acts once, when it is whole.
+        // A 16-bit write to the control register takes effect once, as a whole.
         if let (PM1_CONTROL, [low, high, ..]) = (port_offset, data) {
             self.write_control(u16::from_le_bytes([*low, *high]));
             return;
@@ -181,13 +183,13 @@ impl PioDevice for PowerManagement {
 
 #[cfg(test)]
 mod tests {
-    use super::super::testing::Asked;
+    use super::super::testing::RecordedRequests;
     use super::*;
     use crate::interrupt::fake::FakeLine;
 
-    fn device() -> (PowerManagement, Arc<FakeLine>, Arc<Asked>) {
-        let (sci, asked) = (Arc::new(FakeLine::default()), Asked::new());
-        (PowerManagement::new(sci.clone(), asked.clone()), sci, asked)
+    fn device() -> (PowerManagement, Arc<FakeLine>, Arc<RecordedRequests>) {
+        let (sci, requests) = (Arc::new(FakeLine::default()), RecordedRequests::new());
+        (PowerManagement::new(sci.clone(), requests.clone()), sci, requests)
     }
 
     fn read_word(pm: &mut PowerManagement, offset: u16) -> u16 {
@@ -230,7 +232,7 @@ mod tests {
             assert!(!sci.asserted());
             pm.write(at, &bit);
         }
-        // An event that does not exist, and the button beside one that does.
+        // A nonexistent event, and then the button together with a valid event.
         pm.raise_gpe(64);
         pm.write(GPE0 + 8, &[0xff; 8]);
         assert!(!sci.asserted());
@@ -238,22 +240,22 @@ mod tests {
         pm.write(0x02, &POWER_BUTTON.to_le_bytes());
         pm.press_power_button();
         pm.write(GPE0, &[0xff]);
-        assert!(sci.asserted(), "the button still waits");
+        assert!(sci.asserted(), "the button event is still pending");
     }
 
     #[test]
     fn s5_powers_off_and_other_sleep_types_do_nothing() {
-        let (mut pm, _, asked) = device();
+        let (mut pm, _, requests) = device();
         let s3 = SLEEP_ENABLE | (1 << SLEEP_TYPE_SHIFT);
         pm.write(PM1_CONTROL, &s3.to_le_bytes());
-        assert_eq!(asked.take(), []);
+        assert_eq!(requests.take(), []);
         pm.write(PM1_CONTROL, &SLEEP_ENABLE.to_le_bytes());
-        assert_eq!(asked.take(), [PowerRequest::PowerOff]);
+        assert_eq!(requests.take(), [PowerRequest::PowerOff]);
         assert_eq!(read_word(&mut pm, PM1_CONTROL), SCI_ENABLED);
     }
 
     #[test]
-    fn a_saved_state_goes_on_with_its_line_and_its_timer() {
+    fn restore_keeps_the_sci_and_the_timer() {
         let (mut old, _, _) = device();
         old.write(0x02, &POWER_BUTTON.to_le_bytes());
         old.write(GPE0 + 8, &[0x21]);
@@ -261,18 +263,18 @@ mod tests {
         old.state.timer_ns = 1_000_000_000_000;
         let saved = old.save();
         assert!(saved.timer_ns >= 1_000_000_000_000);
-        let (mut new, sci, asked) = device();
+        let (mut new, sci, requests) = device();
         let text = serde_json::to_string(&saved).unwrap();
         new.restore(serde_json::from_str(&text).unwrap());
-        assert!(sci.asserted(), "the button waits to be seen");
+        assert!(sci.asserted(), "the button event is still pending");
         assert!(new.elapsed() >= Duration::from_secs(1000));
         assert_eq!(read_word(&mut new, 0x00), POWER_BUTTON);
         assert_eq!(SavedPowerManagement { timer_ns: 0, ..new.save() }, SavedPowerManagement { timer_ns: 0, ..saved });
-        // A state that a guest cannot have: nothing is powered off by it, and no time is too much.
+        // An impossible state must neither power off the guest nor overflow the timer.
         new.restore(SavedPowerManagement { control: 0xffff, timer_ns: u64::MAX, ..new.save() });
         assert_eq!(read_word(&mut new, PM1_CONTROL), !SLEEP_ENABLE);
         new.save();
-        assert_eq!(asked.take(), []);
+        assert_eq!(requests.take(), []);
     }
 
     #[test]

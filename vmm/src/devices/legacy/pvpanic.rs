@@ -1,5 +1,5 @@
-//! pvpanic: one port by which a guest's kernel says that it has panicked. QEMU's interface (docs/specs/pvpanic), which Linux and
-//! Windows drivers know; the DSDT names it QEMU0001.
+//! pvpanic: the port through which a guest kernel reports a panic. This is QEMU's interface (docs/specs/pvpanic), which
+//! Linux and Windows drivers support; its DSDT id is QEMU0001.
 
 use std::sync::{Arc, Mutex};
 
@@ -10,14 +10,14 @@ use crate::bus::PioDevice;
 use crate::incident::PanicSink;
 use crate::sync::locked;
 
-/// The kernel has panicked and stays where it is, or restarts by itself.
+/// The kernel has panicked and halts, or reboots by itself.
 const PANICKED: u8 = 1 << 0;
-/// The kernel has panicked, and a crash kernel that was loaded before takes over.
+/// The kernel has panicked, and a preloaded crash kernel takes over.
 const CRASH_LOADED: u8 = 1 << 1;
-/// What a read tells: the events that are understood here.
+/// The supported events, which a read returns.
 const EVENTS: u8 = PANICKED | CRASH_LOADED;
 
-/// The port. Each event counts once in the life of a machine, so a guest that repeats itself costs nothing.
+/// The port. Each event is reported once per machine, so repeated writes cost nothing.
 pub struct PvPanic {
     reported: u8,
     sink: Arc<dyn PanicSink>,
@@ -33,7 +33,7 @@ pub struct SavedPvPanic {
 
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 pub enum PvPanicError {
-    #[error("the saved panic port has reported the events {found:#04x}, and there are {EVENTS:#04x}")]
+    #[error("the saved pvpanic state has the events {found:#04x}, but only {EVENTS:#04x} are supported")]
     Events { found: u8 },
 }
 
@@ -46,7 +46,7 @@ impl PvPanic {
         SavedPvPanic { reported: self.reported }
     }
 
-    /// What the guest has said of its end. A kernel that says both has no crash kernel left to run.
+    /// The panic that the guest has reported. If it reported both events, no crash kernel is left to run.
     pub fn reported(&self) -> Option<PanicKind> {
         match self.reported {
             0 => None,
@@ -55,7 +55,7 @@ impl PvPanic {
         }
     }
 
-    /// Takes over what was reported. Nobody is told again.
+    /// Restores the reported events without notifying the sink again.
     pub fn restore(&mut self, saved: &SavedPvPanic) -> Result<(), PvPanicError> {
         if saved.reported & !EVENTS != 0 {
             return Err(PvPanicError::Events { found: saved.reported });
@@ -65,7 +65,7 @@ impl PvPanic {
     }
 }
 
-/// Who hears of a panic in another way: it counts here with the others.
+/// Panics detected by other means are recorded and deduplicated here too.
 impl PanicSink for Mutex<PvPanic> {
     fn panicked(&self, kind: PanicKind) {
         let event = if kind == PanicKind::Panicked { PANICKED } else { CRASH_LOADED };
@@ -100,66 +100,66 @@ mod tests {
     use super::*;
 
     #[derive(Default)]
-    struct Told(Mutex<Vec<PanicKind>>);
+    struct RecordingSink(Mutex<Vec<PanicKind>>);
 
-    impl PanicSink for Told {
+    impl PanicSink for RecordingSink {
         fn panicked(&self, kind: PanicKind) {
             self.0.lock().unwrap().push(kind);
         }
     }
 
-    fn port() -> (PvPanic, Arc<Told>) {
-        let told = Arc::new(Told::default());
-        (PvPanic::new(told.clone()), told)
+    fn port() -> (PvPanic, Arc<RecordingSink>) {
+        let reports = Arc::new(RecordingSink::default());
+        (PvPanic::new(reports.clone()), reports)
     }
 
     #[test]
     fn a_driver_finds_both_events_and_reports_one() {
-        let (mut port, told) = port();
+        let (mut port, reports) = port();
         let mut events = [0];
         port.read(0, &mut events);
         assert_eq!(events, [3]);
         port.write(0, &[1]);
-        assert_eq!(*told.0.lock().unwrap(), [PanicKind::Panicked]);
+        assert_eq!(*reports.0.lock().unwrap(), [PanicKind::Panicked]);
     }
 
     #[test]
-    fn a_crash_kernel_that_panics_too_is_told_of() {
-        let (mut port, told) = port();
+    fn a_panic_of_the_crash_kernel_is_reported() {
+        let (mut port, reports) = port();
         port.write(0, &[2]);
         port.write(0, &[2]);
         port.write(0, &[1]);
-        assert_eq!(*told.0.lock().unwrap(), [PanicKind::CrashKernel, PanicKind::Panicked]);
+        assert_eq!(*reports.0.lock().unwrap(), [PanicKind::CrashKernel, PanicKind::Panicked]);
     }
 
     #[test]
-    fn what_was_reported_is_saved_and_not_told_again() {
+    fn a_restored_event_is_not_reported_again() {
         let (mut old, _) = port();
         old.write(0, &[1]);
         let saved = old.save();
-        let (mut new, told) = port();
+        let (mut new, reports) = port();
         new.restore(&saved).unwrap();
         new.write(0, &[1]);
-        assert!(told.0.lock().unwrap().is_empty());
+        assert!(reports.0.lock().unwrap().is_empty());
         assert_eq!(new.reported(), Some(PanicKind::Panicked));
         assert_eq!(new.restore(&SavedPvPanic { reported: 4 }), Err(PvPanicError::Events { found: 4 }));
     }
 
     proptest! {
-        /// Whatever a guest writes, in any width: at most one report of each event, and only of events that exist.
+        /// For any writes of any width, each supported event is reported at most once, and no other.
         #[test]
-        fn a_guest_that_repeats_itself_is_heard_once(
+        fn repeated_events_are_reported_once(
             writes in prop::collection::vec(prop::collection::vec(any::<u8>(), 1..5), 0..50)
         ) {
-            let (mut port, told) = port();
+            let (mut port, reports) = port();
             for data in &writes {
                 port.write(0, data);
             }
-            let told = told.0.lock().unwrap();
-            let said = |bit: u8| writes.iter().any(|data| data.len() == 1 && data[0] & bit != 0);
-            let count = |kind| told.iter().filter(|told| **told == kind).count();
-            prop_assert_eq!(count(PanicKind::Panicked), usize::from(said(PANICKED)));
-            prop_assert!(count(PanicKind::CrashKernel) <= usize::from(said(CRASH_LOADED)));
+            let reports = reports.0.lock().unwrap();
+            let was_written = |bit: u8| writes.iter().any(|data| data.len() == 1 && data[0] & bit != 0);
+            let count = |kind| reports.iter().filter(|reports| **reports == kind).count();
+            prop_assert_eq!(count(PanicKind::Panicked), usize::from(was_written(PANICKED)));
+            prop_assert!(count(PanicKind::CrashKernel) <= usize::from(was_written(CRASH_LOADED)));
         }
     }
 }

@@ -1,5 +1,5 @@
-//! The two ways a PC is told to reset: port 0xCF9, and command 0xFE of the keyboard controller. The keyboard controller has
-//! no keyboard here, which [`ps2`](crate::devices::ps2) has; it answers as an idle one, or not at all.
+//! The two ways to reset a PC: port 0xCF9, and command 0xFE of the keyboard controller. This keyboard controller has no
+//! keyboard (see [`ps2`](crate::devices::ps2) for one) and always reads as idle.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::{PowerControl, PowerRequest};
 use crate::bus::PioDevice;
 
-/// What the FADT tells the guest to write to 0xCF9: full reset.
+/// The value that the FADT specifies for 0xCF9: full reset.
 pub const RESET_VALUE: u8 = 0x0f;
 /// Bit 2 of 0xCF9 resets when it is set; bit 1 only chooses how.
 const RESET_CPU: u8 = 1 << 2;
@@ -62,7 +62,7 @@ pub struct KeyboardController {
 }
 
 impl KeyboardController {
-    /// Port 0x64, which takes commands.
+    /// Port 0x64, which accepts commands.
     pub fn command(power: Arc<dyn PowerControl>) -> Self {
         Self { power: Some(power) }
     }
@@ -96,31 +96,31 @@ pub const KEYBOARD_COMMAND_PORT: u16 = crate::devices::ps2::COMMAND_PORT;
 
 #[cfg(test)]
 mod tests {
-    use super::super::testing::Asked;
+    use super::super::testing::RecordedRequests;
     use super::*;
 
     #[test]
     fn only_the_reset_bit_resets() {
-        let asked = Asked::new();
-        let mut port = ResetPort::new(asked.clone());
+        let requests = RecordedRequests::new();
+        let mut port = ResetPort::new(requests.clone());
         port.write(0, &[0x02]);
-        assert_eq!(asked.take(), []);
-        let mut restored = ResetPort::new(asked.clone());
+        assert_eq!(requests.take(), []);
+        let mut restored = ResetPort::new(requests.clone());
         restored.restore(port.save());
         assert_eq!(restored.save(), SavedResetPort { value: 0x02 });
         port.write(0, &[0x06]);
         port.write(0, &[RESET_VALUE]);
-        assert_eq!(asked.take(), [PowerRequest::Reset; 2]);
+        assert_eq!(requests.take(), [PowerRequest::Reset; 2]);
     }
 
     #[test]
     fn the_keyboard_controller_resets_on_its_command_port_alone() {
-        let asked = Asked::new();
-        let mut command = KeyboardController::command(asked.clone());
+        let requests = RecordedRequests::new();
+        let mut command = KeyboardController::command(requests.clone());
         KeyboardController::data().write(0, &[KEYBOARD_RESET]);
         command.write(0, &[0x20]);
-        assert_eq!(asked.take(), []);
+        assert_eq!(requests.take(), []);
         command.write(0, &[KEYBOARD_RESET]);
-        assert_eq!(asked.take(), [PowerRequest::Reset]);
+        assert_eq!(requests.take(), [PowerRequest::Reset]);
     }
 }

@@ -18,7 +18,7 @@ pub const PORTS: u64 = 8;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SavedSerial(#[serde(with = "Registers")] SerialState);
 
-/// How the state of the library is written.
+/// The serialized form of `vm_superio`'s state.
 #[derive(Serialize, Deserialize)]
 #[serde(remote = "SerialState", deny_unknown_fields)]
 struct Registers {
@@ -36,12 +36,12 @@ struct Registers {
     in_buffer: Vec<u8>,
 }
 
-/// A saved serial port that cannot be taken over.
+/// A saved serial port state that cannot be restored.
 #[derive(Debug, thiserror::Error)]
-#[error("the saved serial port is none: {0}")]
+#[error("invalid saved serial port state: {0}")]
 pub struct NoSerial(String);
 
-/// The device. What is typed waits in the console's queue and enters the FIFO as the guest makes room.
+/// The UART. Input waits in the console's queue and enters the FIFO as the guest reads from it.
 pub struct SerialPort {
     line: Arc<dyn IrqLine>,
     uart: Serial<Line, NoEvents, Output>,
@@ -80,24 +80,25 @@ impl SerialPort {
         SavedSerial(self.uart.state())
     }
 
-    /// Takes over a saved state. An interrupt that the guest has not seen is raised again: the pulse of the line is not
-    /// saved, and a driver that waits to transmit would wait for ever.
+    /// Restores a saved state. A pending interrupt is raised again, because the edge is not saved and a driver waiting
+    /// to transmit would wait forever.
     pub fn restore(&mut self, SavedSerial(state): SavedSerial) -> Result<(), NoSerial> {
         let (line, output) = (Line(Arc::clone(&self.line)), Output(Arc::clone(&self.console)));
         self.uart = Serial::from_state(&state, line, NoEvents, output).map_err(|error| NoSerial(error.to_string()))?;
         Ok(())
     }
 
-    /// Says when something was typed. It is cleared by who polls it, before [`take_input`](Self::take_input).
+    /// Returns the device that signals pending input. The poller clears the signal before
+    /// [`take_input`](Self::take_input).
     pub fn input_ready(&self) -> Arc<ConsoleDevice> {
         Arc::clone(&self.console)
     }
 
-    /// Moves typed bytes into the FIFO. Called when the console says that there are some, and after each read of the guest.
+    /// Moves input into the FIFO. Called when the console signals input, and after each read by the guest.
     pub fn take_input(&mut self) {
         let mut bytes = [0; 64];
-        let room = self.uart.fifo_capacity().min(bytes.len());
-        let count = self.console.read(&mut bytes[..room]);
+        let free = self.uart.fifo_capacity().min(bytes.len());
+        let count = self.console.read(&mut bytes[..free]);
         if count > 0
             && let Err(error) = self.uart.enqueue_raw_bytes(&bytes[..count])
         {
@@ -135,7 +136,7 @@ mod tests {
     const LINE_STATUS: u16 = 5;
 
     #[test]
-    fn what_is_typed_reaches_the_guest_whole_though_the_fifo_is_small() {
+    fn input_larger_than_the_fifo_reaches_the_guest() {
         let hub = ConsoleHub::new();
         let line = Arc::new(FakeLine::default());
         let mut com1 = SerialPort::new(line.clone(), Arc::new(hub.device().unwrap()));
@@ -159,11 +160,11 @@ mod tests {
     }
 
     #[test]
-    fn a_saved_port_raises_again_what_the_guest_has_not_seen() {
+    fn restore_raises_a_pending_interrupt_again() {
         let hub = ConsoleHub::new();
         let line = Arc::new(FakeLine::default());
         let mut old = SerialPort::new(line.clone(), Arc::new(hub.device().unwrap()));
-        // The driver waits for room to transmit, and something was typed.
+        // The driver is waiting to transmit, and input is pending.
         old.write(INTERRUPT_ENABLE, &[3]);
         old.write(DATA, b"x");
         hub.attach().unwrap().send_input(b"typed");
@@ -185,14 +186,14 @@ mod tests {
     }
 
     #[test]
-    fn what_the_guest_prints_reaches_the_console() {
+    fn guest_output_reaches_the_console() {
         let hub = ConsoleHub::new();
         let line = Arc::new(FakeLine::default());
         let mut com1 = SerialPort::new(line, Arc::new(hub.device().unwrap()));
         for byte in b"hello" {
             com1.write(DATA, &[*byte]);
         }
-        // Accesses of another width are no register's.
+        // Accesses of another width are ignored.
         com1.write(DATA, b"xx");
         assert_eq!(hub.scrollback(), b"hello");
     }

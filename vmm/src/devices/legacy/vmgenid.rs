@@ -1,13 +1,12 @@
-//! The VM generation ID (Microsoft, "Virtual Machine Generation ID", 2012): 16 bytes in guest memory that change whenever the guest is
-//! taken back to an earlier moment, or copied, so that its random numbers are not used twice.
+//! The VM generation ID (Microsoft, "Virtual Machine Generation ID", 2012): 16 bytes in guest memory that change
+//! whenever the guest is reverted or cloned, so that it does not reuse random numbers.
 //!
-//! Where they are is told by ACPI, in the object `ADDR` of the device VGEN; that they changed, by general purpose event
-//! [`GPE_VM_GENERATION`](super::pm::GPE_VM_GENERATION). The page is the guest's to write, as real memory would be, so it is written and never
-//! read.
+//! ACPI publishes the address in the `ADDR` object of the VGEN device, and signals a change with the general purpose
+//! event [`GPE_VM_GENERATION`](super::pm::GPE_VM_GENERATION). The guest can write the page like any RAM, so the VMM
+//! only writes it and never reads it.
 //!
-//! A generation is given to a process with the guest's configuration. A guest that comes from elsewhere is told when this one is
-//! another than where it was saved: it was taken back to an earlier moment, or copied. One that was migrated keeps its generation and
-//! notices nothing.
+//! The VMM receives the ID with the guest's configuration. A restored guest is notified if the ID differs from the
+//! saved one, which means that it was reverted or cloned. A migrated guest keeps its ID and is not notified.
 
 use std::sync::{Arc, Mutex};
 
@@ -19,12 +18,12 @@ use super::pm::{GPE_VM_GENERATION, PowerManagement};
 use crate::memory::GuestMemory;
 use crate::sync::locked;
 
-/// The generation cannot be written: guest memory is not there.
+/// The ID cannot be written, because its page is not in guest memory.
 #[derive(Debug, thiserror::Error)]
-#[error("cannot reach the page of the VM's generation")]
+#[error("cannot write the VM generation ID to guest memory")]
 pub struct VmGenerationError(#[from] GuestMemoryError);
 
-/// The generation that a guest had where it was saved. An event that it has not heard of yet is in the registers of power management.
+/// The guest's ID when it was saved. A pending change event is saved with the power management registers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SavedVmGeneration {
@@ -39,15 +38,15 @@ pub struct VmGeneration {
 }
 
 impl VmGeneration {
-    /// Of the guest of a process. Its memory does not have it yet.
+    /// Creates the device without writing the ID to guest memory.
     pub fn new(memory: GuestMemory, page: u64, pm: Arc<Mutex<PowerManagement>>, generation: Uuid) -> Self {
         Self { memory, page: GuestAddress(page), pm, generation }
     }
 
-    /// For a machine that starts: the guest is not told.
+    /// Writes the ID for a starting machine, without notifying the guest.
     pub fn place(&self) -> Result<(), VmGenerationError> {
-        // Through guest memory's own methods, which note the page as written for a migration. A GUID's first three fields are
-        // little endian in memory.
+        // Guest memory's methods mark the page dirty for migration. A GUID's first three fields are little-endian in
+        // memory.
         Ok(self.memory.write_slice(&self.generation.to_bytes_le(), self.page)?)
     }
 
@@ -55,15 +54,15 @@ impl VmGeneration {
         SavedVmGeneration { generation: self.generation }
     }
 
-    /// For a guest from elsewhere whose memory and power management are in their place, and which stands: gives it this process's
-    /// generation and tells it. Does nothing, and returns false, when that is the one that it has.
+    /// Writes this process's ID and notifies the guest, which must be paused and have its memory and power management
+    /// restored. Does nothing and returns false if the ID is unchanged.
     pub fn restore(&self, saved: SavedVmGeneration) -> Result<bool, VmGenerationError> {
         if saved.generation == self.generation {
             return Ok(false);
         }
-        tracing::info!(from = %saved.generation, to = %self.generation, "the guest is told that it was taken back or copied");
+        tracing::info!(from = %saved.generation, to = %self.generation, "notifying the guest of a new VM generation ID after a revert or clone");
         self.place()?;
-        // Written before it is told: who hears of it reads the new one.
+        // Write before notifying, so that the handler reads the new ID.
         locked(&self.pm).raise_gpe(GPE_VM_GENERATION);
         Ok(true)
     }
@@ -77,7 +76,7 @@ mod tests {
     use super::*;
     use crate::bus::PioDevice;
     use crate::devices::legacy::pm::GPE0;
-    use crate::devices::legacy::testing::Asked;
+    use crate::devices::legacy::testing::RecordedRequests;
     use crate::interrupt::fake::FakeLine;
     use crate::machine::layout::{Layout, VM_GENERATION_ID};
 
@@ -87,8 +86,8 @@ mod tests {
     fn machine(generation: Uuid) -> (VmGeneration, Arc<FakeLine>, GuestMemory) {
         let memory = crate::memory::allocate(&Layout::new(16 << 20, 16 << 20), None).unwrap();
         let sci = Arc::new(FakeLine::default());
-        let pm = Arc::new(Mutex::new(PowerManagement::new(sci.clone(), Asked::new())));
-        // The guest enables the event, as its ACPI interpreter does for every method that there is.
+        let pm = Arc::new(Mutex::new(PowerManagement::new(sci.clone(), RecordedRequests::new())));
+        // The guest enables the event, as its ACPI interpreter does for every event that has a method.
         locked(&pm).write(GPE0 + 8, &[1 << GPE_VM_GENERATION]);
         (VmGeneration::new(memory.clone(), VM_GENERATION_ID, pm, generation), sci, memory)
     }
@@ -111,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn another_generation_is_written_noted_and_told() {
+    fn a_new_generation_is_written_marked_dirty_and_signaled() {
         let (old, ..) = machine(FIRST);
         let saved = serde_json::from_str(&serde_json::to_string(&old.save()).unwrap()).unwrap();
         let (generation, sci, memory) = machine(SECOND);
@@ -121,12 +120,12 @@ mod tests {
         let region = memory.find_region(GuestAddress(0)).unwrap();
         assert!(region.bitmap().dirty_at(VM_GENERATION_ID as usize));
         locked(&generation.pm).write(GPE0, &[1 << GPE_VM_GENERATION]);
-        assert!(!sci.asserted(), "the guest has seen it");
-        assert_eq!(generation.save().generation, SECOND, "saved again, this is the one that it had");
+        assert!(!sci.asserted(), "the guest has acknowledged the event");
+        assert_eq!(generation.save().generation, SECOND, "the next save has the new ID");
     }
 
     #[test]
-    fn a_guest_that_was_migrated_notices_nothing_whatever_it_has_written_there() {
+    fn migration_leaves_the_page_unchanged_and_raises_no_event() {
         let (old, ..) = machine(FIRST);
         let (generation, sci, memory) = machine(FIRST);
         memory.write_slice(&[0xff; 4096], GuestAddress(VM_GENERATION_ID)).unwrap();

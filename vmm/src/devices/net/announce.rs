@@ -1,8 +1,9 @@
-//! A guest that came from another host tells the network where it is now: switches and bridges send frames for its address where
-//! they last saw it, and would go on to.
+//! Announces a migrated guest's new location. Otherwise switches and bridges keep forwarding its frames to the old
+//! port.
 //!
-//! As QEMU does, in the guest's name and without its help: a reverse ARP request (RFC 903) of each card, some times over a second,
-//! as frames get lost while ports come up. Every switch on the way learns the address; nobody has to answer.
+//! Like QEMU, the VMM sends a reverse ARP request (RFC 903) for each NIC on the guest's behalf. It repeats the request
+//! over about a second, because frames are lost while ports come up. Every switch on the path learns the address; no
+//! response is needed.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,9 +14,9 @@ use super::header::HEADER_BYTES;
 use super::tap::{KernelTap, Tap};
 use crate::sandbox::Role;
 
-/// Before each frame but the first, in milliseconds.
+/// The delay before each frame except the first, in milliseconds.
 const PAUSES_MS: [u64; 4] = [50, 150, 250, 350];
-/// The least that Ethernet carries, without the checksum at its end.
+/// The minimum Ethernet frame size, without the trailing checksum.
 const FRAME_BYTES: usize = 60;
 
 const ETHERTYPE_RARP: [u8; 2] = [0x80, 0x35];
@@ -23,9 +24,9 @@ const HARDWARE_ETHERNET: [u8; 2] = [0, 1];
 const PROTOCOL_IPV4: [u8; 2] = [0x08, 0];
 const REQUEST_REVERSE: [u8; 2] = [0, 3];
 
-/// A frame from `card`, with the header that taps want before it: nothing in it is left to others.
-fn frame(card: MacAddr) -> [u8; HEADER_BYTES + FRAME_BYTES] {
-    let mac = card.octets();
+/// Builds the frame for `source`, preceded by the virtio header that taps require, with no offloads.
+fn frame(source: MacAddr) -> [u8; HEADER_BYTES + FRAME_BYTES] {
+    let mac = source.octets();
     let mut frame = [0; HEADER_BYTES + FRAME_BYTES];
     let mut at = HEADER_BYTES;
     let mut put = |bytes: &[u8]| {
@@ -39,39 +40,39 @@ fn frame(card: MacAddr) -> [u8; HEADER_BYTES + FRAME_BYTES] {
     put(&PROTOCOL_IPV4);
     put(&[6, 4]);
     put(&REQUEST_REVERSE);
-    // Its own address is what it asks about; protocol addresses are unknown and zero.
+    // The sender and target hardware addresses are both the NIC's; the protocol addresses are unknown and zero.
     put(&mac);
     put(&[0; 4]);
     put(&mac);
     frame
 }
 
-fn send(cards: &[(MacAddr, Arc<KernelTap>)]) {
-    for (mac, tap) in cards {
+fn send(nics: &[(MacAddr, Arc<KernelTap>)]) {
+    for (mac, tap) in nics {
         let mut frame = frame(*mac);
         let buffer = libc::iovec { iov_base: frame.as_mut_ptr().cast(), iov_len: frame.len() };
         // SAFETY: the buffer is `frame`, which lives until the call has returned.
         if let Err(error) = unsafe { tap.write_frame(&[buffer]) } {
-            tracing::debug!(%mac, %error, "a card is not announced");
+            tracing::debug!(%mac, %error, "cannot send the RARP announcement for a NIC");
         }
     }
 }
 
-/// Announces these cards from a thread of its own, which ends by itself.
-pub fn start(cards: Vec<(MacAddr, Arc<KernelTap>)>) {
-    if cards.is_empty() {
+/// Announces these NICs from a separate thread, which exits when done.
+pub fn start(nics: Vec<(MacAddr, Arc<KernelTap>)>) {
+    if nics.is_empty() {
         return;
     }
     let announce = move || {
-        send(&cards);
+        send(&nics);
         for pause in PAUSES_MS {
             std::thread::sleep(Duration::from_millis(pause));
-            send(&cards);
+            send(&nics);
         }
     };
     if let Err(error) = Role::Announce.spawn("", announce) {
-        // The guest's own first frame says the same.
-        tracing::warn!(%error, "the network is not told where the guest is now");
+        // The guest's first own frame has the same effect.
+        tracing::warn!(%error, "cannot start the thread that announces the guest's NICs to the network");
     }
 }
 
@@ -80,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_frame_is_a_reverse_arp_request_from_the_card_to_all() {
+    fn the_frame_is_a_broadcast_reverse_arp_request() {
         let mac = MacAddr::new(0x52, 0x54, 0, 1, 2, 3);
         let whole = frame(mac);
         let (header, frame) = whole.split_at(HEADER_BYTES);

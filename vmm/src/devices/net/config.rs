@@ -1,4 +1,4 @@
-//! What the VM's definition says of a network card, and what of it the driver reads as device configuration.
+//! A NIC's settings from the VM definition, its virtio device configuration, and the negotiated features.
 
 use pnet_base::MacAddr;
 use virtio_bindings::virtio_config::VIRTIO_F_VERSION_1;
@@ -16,17 +16,17 @@ pub const RECEIVE: u16 = 0;
 pub const TRANSMIT: u16 = 1;
 /// Part of the machine type.
 pub const QUEUE_SIZES: &[u16] = &[256, 256];
-/// Buffers of one chain, which an indirect table could make longer than the ring. Linux uses up to 19.
+/// Maximum buffers per chain, which an indirect table could otherwise make longer than the ring. Linux uses up to 19.
 pub const MAX_BUFFERS: usize = 256;
 /// Addresses, type and one VLAN tag.
 pub const ETHERNET_BYTES: usize = 18;
-/// Addresses and type: less is no frame.
+/// Addresses and type, the minimum for a frame.
 pub const MIN_FRAME_BYTES: usize = 14;
-/// The largest frame that segmentation makes: a full IP packet. Without its virtio header.
+/// The largest frame with segmentation offload: a full IP packet. Excludes the virtio header.
 pub const MAX_FRAME_BYTES: usize = (64 << 10) + ETHERNET_BYTES;
 const CONFIG_BYTES: usize = 12;
 
-/// Part of the machine type, whatever the host's kernel could do beyond it.
+/// Part of the machine type, even if the host kernel supports more.
 pub const FEATURES: u64 = 1 << VIRTIO_NET_F_MAC
     | 1 << VIRTIO_NET_F_MTU
     | 1 << VIRTIO_NET_F_STATUS
@@ -40,7 +40,7 @@ pub const FEATURES: u64 = 1 << VIRTIO_NET_F_MAC
     | 1 << VIRTIO_NET_F_GUEST_ECN
     | 1 << VIRTIO_NET_F_MRG_RXBUF;
 
-/// A network card as its definition describes it.
+/// A NIC's settings from the VM definition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NetConfig {
     /// The name in logs, metrics and errors.
@@ -50,7 +50,7 @@ pub struct NetConfig {
 }
 
 impl NetConfig {
-    /// The device configuration structure (virtio 1.2, 5.1.4), as far as it belongs to features that are offered.
+    /// The device configuration structure (virtio 1.2, 5.1.4), up to the last field of an offered feature.
     pub fn config_bytes(&self, link_up: bool) -> [u8; CONFIG_BYTES] {
         let mut bytes = [0; CONFIG_BYTES];
         let status = if link_up { VIRTIO_NET_S_LINK_UP as u16 } else { 0 };
@@ -61,7 +61,7 @@ impl NetConfig {
     }
 }
 
-/// Work on frames of one direction that the sender may leave to the receiver.
+/// The offloads of one direction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Offloads {
     pub checksum: bool,
@@ -73,18 +73,18 @@ pub struct Offloads {
 impl Offloads {
     pub const NONE: Self = Self { checksum: false, tso4: false, tso6: false, ecn: false };
 
-    /// What the guest may leave to the host.
+    /// The offloads for frames from the guest.
     pub fn from_guest(features: u64) -> Self {
         Self::of(features, [VIRTIO_NET_F_CSUM, VIRTIO_NET_F_HOST_TSO4, VIRTIO_NET_F_HOST_TSO6, VIRTIO_NET_F_HOST_ECN])
     }
 
-    /// What the host may leave to the guest.
+    /// The offloads for frames to the guest.
     pub fn to_guest(features: u64) -> Self {
         let bits = [VIRTIO_NET_F_GUEST_CSUM, VIRTIO_NET_F_GUEST_TSO4, VIRTIO_NET_F_GUEST_TSO6, VIRTIO_NET_F_GUEST_ECN];
         Self::of(features, bits)
     }
 
-    /// A driver that takes a feature without the one that it needs (virtio 1.2, 5.1.3.1) has neither.
+    /// Ignores a feature whose prerequisite was not negotiated (virtio 1.2, 5.1.3.1).
     fn of(features: u64, [checksum, tso4, tso6, ecn]: [u32; 4]) -> Self {
         let has = |bit: u32| features & 1 << bit != 0;
         let checksum = has(checksum);
@@ -98,15 +98,15 @@ impl Offloads {
     }
 }
 
-/// What driver and device agreed on.
+/// The negotiated parameters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Agreed {
     pub from_guest: Offloads,
     pub to_guest: Offloads,
     pub mergeable: bool,
-    /// Bytes of the header that the guest's buffers begin with.
+    /// The size of the virtio header in the guest's buffers.
     pub header_bytes: usize,
-    /// Bytes of a frame to the guest that is not to be segmented.
+    /// The maximum size of a frame to the guest without segmentation offload.
     pub frame_limit: usize,
 }
 
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn a_frame_is_as_long_as_was_agreed() {
+    fn the_frame_limit_follows_the_negotiated_features() {
         assert_eq!(Agreed::new(FEATURES, 1500).longest_frame(), MAX_FRAME_BYTES);
         assert_eq!(Agreed::new(1 << VIRTIO_NET_F_MTU, 1500).longest_frame(), 1518);
     }

@@ -1,4 +1,4 @@
-//! The network card as the transport sees it.
+//! The [`VirtioDevice`] implementation of a NIC, called by the virtio transport.
 
 use std::sync::Arc;
 
@@ -14,14 +14,14 @@ use crate::virtio::{Activation, DeviceKind, VirtioDevice};
 
 const NAME: &str = "net";
 
-/// A virtio network device. Its work is done by its thread.
+/// A virtio network device. The NIC thread does the I/O.
 pub struct Net {
     config: NetConfig,
     link: Arc<Link>,
 }
 
 impl Net {
-    /// Connects a card to its tap and starts its thread. Frames pass `gate`, as the guest's vCPUs do.
+    /// Connects a NIC to its tap and starts its thread. Frames pass only while `gate` is open, like the guest's vCPUs.
     pub fn open(
         config: NetConfig,
         tap: Box<dyn Tap>,
@@ -53,7 +53,7 @@ impl VirtioDevice for Net {
     fn activate(&self, mut activation: Activation) -> Result<(), DeviceError> {
         let queues = [RECEIVE, TRANSMIT].map(|index| activation.take(index, MAX_BUFFERS));
         let [Some((receive, receive_kick)), Some((transmit, transmit_kick))] = queues else {
-            // A card without both directions moves nothing.
+            // A NIC transfers nothing unless both queues are enabled.
             return Ok(());
         };
         self.link.send(Command::Activate(Box::new(Start {
@@ -77,7 +77,7 @@ impl VirtioDevice for Net {
     }
 
     fn save(&self) -> Result<serde_json::Value, DeviceError> {
-        // The thread answers in order: a cable that was pulled a moment ago is out when this returns.
+        // The thread handles commands in order, so any earlier link change has taken effect when this returns.
         self.link.positions()?;
         encode_state(NAME, &SavedNet::of(&self.config, self.link.is_link_up()))
     }
@@ -85,7 +85,7 @@ impl VirtioDevice for Net {
     fn restore(&self, saved: serde_json::Value) -> Result<(), DeviceError> {
         let saved: SavedNet = decode_state(NAME, saved)?;
         saved.check(&self.config)?;
-        self.link.show_link(saved.link_up);
+        self.link.set_link_status(saved.link_up);
         self.link.send(Command::Restored { link_up: saved.link_up })
     }
 }

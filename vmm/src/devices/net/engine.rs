@@ -1,5 +1,5 @@
-//! The state machine of a network card: two rings on one side, a tap on the other. No thread and no clock: each pass does a bounded
-//! amount of work and says what to wait for.
+//! A NIC's state machine, which passes frames between the two rings and the tap. No thread and no clock: each pass does
+//! a bounded amount of work and returns what to wait for.
 
 use std::io;
 use std::sync::Arc;
@@ -13,23 +13,23 @@ use super::transmit::{Sent, Transmitter};
 use crate::virtio::device::QueuePosition;
 use crate::virtio::{DeviceQueue, QueueError};
 
-/// More than a tap queues, unless somebody set it so: what comes on top is of now.
+/// More than a tap's default queue length. Any frames beyond it are treated as current.
 const STALE_FRAMES: usize = 4096;
 
 /// What to wait for after a pass.
 #[derive(Debug, Default)]
 pub struct Waits {
-    /// For nothing: there is more to do.
+    /// Do not wait: more work is pending.
     pub more: bool,
-    /// For a frame on the tap.
+    /// Wait for a frame on the tap.
     pub tap_readable: bool,
-    /// For room in the tap.
+    /// Wait for space in the tap.
     pub tap_writable: bool,
-    /// The tap has just become useless: the link is down for good.
+    /// The tap has just failed, so the link is permanently down.
     pub tap_error: Option<io::Error>,
 }
 
-/// The device side of a card.
+/// The device side of a NIC.
 pub struct Engine {
     tap: Box<dyn Tap>,
     metrics: Arc<NetMetrics>,
@@ -37,7 +37,7 @@ pub struct Engine {
     link_up: bool,
     /// The host deleted the interface.
     tap_gone: bool,
-    /// The driver came with a saved state: what waits in the tap is for it.
+    /// The state was restored, so the frames queued in the tap must be kept for the driver.
     restored: bool,
 }
 
@@ -57,7 +57,7 @@ impl Engine {
 
     pub fn set_link(&mut self, up: bool) {
         if up && !self.link_up {
-            // What came while the cable was out did not come.
+            // Drop the frames that arrived while the link was down.
             self.discard_waiting();
         }
         self.link_up = up;
@@ -68,31 +68,31 @@ impl Engine {
         self.restored = true;
     }
 
-    /// A driver has agreed on features and put up its queues.
+    /// Starts serving the queues with the negotiated features.
     pub fn activate(&mut self, receive: DeviceQueue, transmit: DeviceQueue, agreed: Agreed) {
         self.set_offloads(agreed.to_guest);
         if !std::mem::take(&mut self.restored) {
-            // Frames of before its time, and in a form that it may not know.
+            // These frames predate the driver and may use offloads that it does not support.
             self.discard_waiting();
         }
         self.queues =
             Some(Queues { receive: Receiver::new(receive, agreed), transmit: Transmitter::new(transmit, agreed) });
     }
 
-    /// Forgets the driver's queues: nothing writes to guest memory when this returns.
+    /// Drops the driver's queues. No write to guest memory happens after this returns.
     pub fn stop_serving(&mut self) {
         self.queues = None;
     }
 
-    /// Frames to nobody are plain ones.
+    /// Disables the offloads while there is no driver.
     pub fn forget_offloads(&self) {
         self.set_offloads(Offloads::NONE);
     }
 
     fn set_offloads(&self, to_guest: Offloads) {
         if let Err(error) = self.tap.set_offloads(to_guest) {
-            // Frames come as before: whole and with checksums from the start, else judged one by one.
-            tracing::warn!(%error, ?to_guest, "the tap does not take the driver's choice of offloads");
+            // The tap keeps its previous offloads, initially none, and each frame's header is still validated.
+            tracing::warn!(%error, ?to_guest, "cannot set the negotiated offloads on the tap");
         }
     }
 
@@ -100,7 +100,7 @@ impl Engine {
         let mut header = [0u8; HEADER_BYTES];
         let list = [libc::iovec { iov_base: header.as_mut_ptr().cast(), iov_len: HEADER_BYTES }];
         for _ in 0..STALE_FRAMES {
-            // SAFETY: the buffer is ours; what does not fit is lost, as intended.
+            // SAFETY: the buffer is local. The remainder of the frame is dropped, as intended.
             match unsafe { self.tap.read_frame(&list) } {
                 Err(error) if error.kind() != io::ErrorKind::Interrupted => break,
                 _ => {}
@@ -108,26 +108,26 @@ impl Engine {
         }
     }
 
-    /// Of both queues, while there is a driver.
+    /// The positions of both queues, or `None` without a driver.
     pub fn positions(&self) -> Option<[QueuePosition; 2]> {
         let queues = self.queues.as_ref()?;
         Some([queues.receive.position(), queues.transmit.position()])
     }
 
-    /// Moves frames both ways. The error is the driver's.
+    /// Transfers frames in both directions. An error is a protocol violation by the driver.
     pub fn serve(&mut self) -> Result<Waits, QueueError> {
         let Some(queues) = self.queues.as_mut() else {
             return Ok(Waits::default());
         };
         let mut waits = Waits::default();
-        let cable = (self.link_up && !self.tap_gone).then_some(&*self.tap);
-        match queues.transmit.serve(cable, &self.metrics)? {
+        let live_tap = (self.link_up && !self.tap_gone).then_some(&*self.tap);
+        match queues.transmit.serve(live_tap, &self.metrics)? {
             Sent::More => waits.more = true,
             Sent::AwaitsFrames => {}
             Sent::AwaitsRoom => waits.tap_writable = true,
             Sent::TapGone(error) => waits.tap_error = Some(error),
         }
-        if let Some(tap) = cable.filter(|_| waits.tap_error.is_none()) {
+        if let Some(tap) = live_tap.filter(|_| waits.tap_error.is_none()) {
             match queues.receive.serve(tap, &self.metrics)? {
                 Received::More => waits.more = true,
                 Received::AwaitsFrame => waits.tap_readable = true,
@@ -137,7 +137,7 @@ impl Engine {
         }
         if waits.tap_error.is_some() {
             self.tap_gone = true;
-            // What is in the ring is dropped from now on.
+            // Frames in the transmit ring are dropped from now on.
             waits.more = true;
         }
         Ok(waits)

@@ -1,4 +1,4 @@
-//! The header before each frame (virtio 1.2, 5.1.6): what its sender left for others to do. The tap uses the same one.
+//! The virtio header before each frame (virtio 1.2, 5.1.6), which describes its offloads. The tap uses the same header.
 
 use virtio_bindings::virtio_net::{
     VIRTIO_NET_HDR_F_DATA_VALID, VIRTIO_NET_HDR_F_NEEDS_CSUM, VIRTIO_NET_HDR_GSO_ECN, VIRTIO_NET_HDR_GSO_NONE,
@@ -9,7 +9,7 @@ use super::config::Offloads;
 
 /// Bytes of the header, with the count of buffers that virtio 1.x always has.
 pub const HEADER_BYTES: usize = 12;
-/// Of a driver from before virtio 1.0 that cannot merge buffers and has no such count.
+/// The header size for a legacy driver without mergeable buffers, which has no buffer count.
 pub const SHORT_HEADER_BYTES: usize = 10;
 
 const NEEDS_CHECKSUM: u8 = VIRTIO_NET_HDR_F_NEEDS_CSUM as u8;
@@ -20,16 +20,16 @@ const TCP6: u8 = VIRTIO_NET_HDR_GSO_TCPV6 as u8;
 const ECN: u8 = VIRTIO_NET_HDR_GSO_ECN as u8;
 const CHECKSUM_BYTES: usize = 2;
 
-/// Why a frame is dropped. Counted, not logged: a guest can make as many as it likes.
+/// Why a frame is dropped. Counted but not logged, because a guest could flood the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum HeaderError {
-    #[error("it asks for a checksum, which was not agreed")]
+    #[error("checksum offload was not negotiated")]
     ChecksumNotAgreed,
-    #[error("its checksum lies at {at} of {frame_bytes} bytes")]
+    #[error("the checksum offset {at} is outside the frame of {frame_bytes} bytes")]
     ChecksumOutside { at: usize, frame_bytes: usize },
-    #[error("it asks for segmentation of type {gso_type:#x}, which was not agreed")]
+    #[error("segmentation offload of type {gso_type:#x} was not negotiated")]
     SegmentationNotAgreed { gso_type: u8 },
-    #[error("it asks for segments without checksums or without a size")]
+    #[error("segmentation offload needs checksum offload and a segment size")]
     SegmentationIncomplete,
 }
 
@@ -70,8 +70,8 @@ impl FrameHeader {
         bytes
     }
 
-    /// The header that the host's kernel gets for the guest's: nothing in it that was not agreed, and nothing that the device
-    /// has to ignore (virtio 1.2, 5.1.6.2.2).
+    /// Validates and sanitizes a guest header for the host kernel: only negotiated offloads, and no fields that the
+    /// device must ignore (virtio 1.2, 5.1.6.2.2).
     pub fn toward_host(self, agreed: Offloads, frame_bytes: usize) -> Result<Self, HeaderError> {
         let flags = self.flags & NEEDS_CHECKSUM;
         self.check(flags, agreed, frame_bytes)?;
@@ -81,13 +81,13 @@ impl FrameHeader {
         if !self.is_segmented() && flags == 0 {
             return Ok(Self::default());
         }
-        // The hint may be wrong, and the kernel refuses one that is longer than the frame.
+        // The hint may be wrong, and the kernel rejects one that exceeds the frame.
         let header_len = usize::from(self.header_len).min(frame_bytes) as u16;
         Ok(Self { flags, header_len, buffers: 0, ..self })
     }
 
-    /// The header that the guest gets for the host's kernel's. An error is a frame that was in the tap's queue when the driver
-    /// took over.
+    /// Validates and sanitizes a host kernel header for the guest. Fails for a frame that was queued in the tap before
+    /// the driver negotiated its features.
     pub fn toward_guest(self, agreed: Offloads, frame_bytes: usize) -> Result<Self, HeaderError> {
         self.check(self.flags, agreed, frame_bytes)?;
         // Without GUEST_CSUM all flags are zero (virtio 1.2, 5.1.6.4.1).
@@ -115,7 +115,7 @@ impl FrameHeader {
         if is_agreed { Ok(()) } else { Err(HeaderError::SegmentationNotAgreed { gso_type: self.gso_type }) }
     }
 
-    /// Whether the frame stands for several on the wire.
+    /// Whether the frame represents several segments on the wire.
     pub fn is_segmented(&self) -> bool {
         self.gso_type != NONE
     }
@@ -147,16 +147,16 @@ mod tests {
     }
 
     #[test]
-    fn what_was_not_agreed_is_refused() {
-        let refused = |header: FrameHeader, agreed| header.toward_host(agreed, 4000).unwrap_err();
+    fn unnegotiated_offloads_are_rejected() {
+        let error_for = |header: FrameHeader, agreed| header.toward_host(agreed, 4000).unwrap_err();
         let unagreed = |gso_type| HeaderError::SegmentationNotAgreed { gso_type };
-        assert_eq!(refused(TCP, Offloads::NONE), HeaderError::ChecksumNotAgreed);
-        assert_eq!(refused(TCP, Offloads { tso4: false, ..ALL }), unagreed(TCP4));
+        assert_eq!(error_for(TCP, Offloads::NONE), HeaderError::ChecksumNotAgreed);
+        assert_eq!(error_for(TCP, Offloads { tso4: false, ..ALL }), unagreed(TCP4));
         let ecn = TCP4 | ECN;
-        assert_eq!(refused(FrameHeader { gso_type: ecn, ..TCP }, Offloads { ecn: false, ..ALL }), unagreed(ecn));
-        // UFO, USO, what nobody knows, and ECN of nothing.
+        assert_eq!(error_for(FrameHeader { gso_type: ecn, ..TCP }, Offloads { ecn: false, ..ALL }), unagreed(ecn));
+        // UFO, USO, an unknown type, and ECN without a type.
         for gso_type in [3, 5, 0x7f, ECN] {
-            assert_eq!(refused(FrameHeader { gso_type, ..TCP }, ALL), unagreed(gso_type));
+            assert_eq!(error_for(FrameHeader { gso_type, ..TCP }, ALL), unagreed(gso_type));
         }
     }
 
@@ -185,9 +185,10 @@ mod tests {
     }
 
     proptest! {
-        /// Whatever a guest writes: what comes out was agreed, lies in the frame, and says nothing about buffers.
+        /// For any guest header, the result uses only negotiated offloads, stays within the frame, and has no buffer
+        /// count.
         #[test]
-        fn the_kernel_gets_only_what_was_agreed(
+        fn the_kernel_gets_only_negotiated_offloads(
             bytes in any::<[u8; HEADER_BYTES]>(), bits in 0u8..16, frame_bytes in 14usize..65554
         ) {
             let bit = |n: u8| bits & 1 << n != 0;

@@ -1,4 +1,4 @@
-//! Counters of a network card. Written by its thread alone, read by whoever asks. Bytes are those of frames, without virtio's header.
+//! A NIC's counters. Only the NIC thread writes them; any thread may read them. Byte counts exclude the virtio header.
 
 use serde::Serialize;
 
@@ -10,17 +10,17 @@ pub struct NetMetrics {
     /// To the guest.
     pub rx_frames: Counter,
     pub rx_bytes: Counter,
-    /// Frames for the guest that did not fit its buffers, or that it has not agreed to.
+    /// Frames to the guest that did not fit its buffers or violated the negotiated features.
     pub rx_dropped: Counter,
-    /// Receive buffers too small for a header, given back empty.
+    /// Receive buffers too small for a header, returned empty.
     pub rx_bad_buffers: Counter,
     /// From the guest.
     pub tx_frames: Counter,
     pub tx_bytes: Counter,
-    /// Frames of the guest that are too long or too short, or whose header is wrong; and all while the link is down.
+    /// Guest frames with an invalid length or header, and all guest frames while the link is down.
     pub tx_dropped: Counter,
-    /// Frames of the guest that the host's kernel did not take.
+    /// Guest frames that the host kernel rejected.
     pub tx_refused: Counter,
-    /// Times that the driver broke the protocol.
+    /// Protocol violations by the driver.
     pub driver_errors: Counter,
 }

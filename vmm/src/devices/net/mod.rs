@@ -1,25 +1,26 @@
-//! virtio-net: a network card of the guest on a tap of the host, with checksums and TCP segments left to whoever can do them best.
+//! virtio-net: a guest NIC backed by a host tap, with checksum and TCP segmentation offload.
 //!
-//! Path of a frame from the guest: [`thread`] wakes on the doorbell and runs the [`engine`]; [`transmit`] pops a chain, judges its
-//! header ([`header`], pure) and hands header and frame to the [`tap`] in one `writev`, straight from guest memory. To the guest:
-//! the tap becomes readable, and [`receive`] reads the frame with one `readv` into the buffers that the driver has put out, as many
-//! as it needs (MRG_RXBUF), then gives them back together. When the guest has put out none, the frame stays in the tap's queue,
-//! and what no longer fits there is dropped by the host's kernel, as a real card would.
+//! Transmit: [`thread`] wakes on the doorbell and runs the [`engine`]. [`transmit`] pops a chain, validates its header
+//! ([`header`], pure) and writes header and frame to the [`tap`] in one `writev`, directly from guest memory. Receive:
+//! when the tap is readable, [`receive`] reads the frame with one `readv` into as many driver buffers as it needs
+//! (MRG_RXBUF) and completes them together. Without buffers the frame stays in the tap's queue, and the host kernel
+//! drops frames when that overflows, like a physical NIC.
 //!
-//! There is one queue pair and no control queue: the driver's filters have no place here, as the bridge behind the tap knows which
-//! frames are for it. USO is not offered, because a machine type offers the same on every host and older kernels lack it.
+//! There is one queue pair and no control queue: receive filters are unnecessary, because the bridge behind the tap
+//! selects the frames. USO is not offered, because a machine type must offer the same features on every host and older
+//! kernels lack it.
 //!
-//! A guest that stands still (paused, lease over, machine being taken down) neither sends nor receives: each pass goes through the
-//! guest's [`RunGate`](crate::cpu::gate::RunGate), and `RunGate::wait_parked` says when no frame is on its way. The queues' saved positions
-//! are those of the chains that the guest has not got back, so nothing of a frame has to be saved.
+//! A paused guest (on request, after lease expiry or during shutdown) neither sends nor receives: each pass enters the
+//! guest's [`RunGate`](crate::cpu::gate::RunGate), and `RunGate::wait_parked` returns when no frame is in progress. The
+//! saved queue positions treat uncompleted chains as not yet popped, so no frame data is saved.
 //!
-//! A driver that breaks the ring's protocol needs a reset, as with every device. A frame that is too long, or whose header asks for
-//! what was not agreed, is dropped and counted; so is one that the host's kernel refuses.
+//! After a ring protocol violation the device needs a reset, like every device. A frame is dropped and counted if it is
+//! too long, if its header requests an offload that was not negotiated, or if the host kernel rejects it.
 //!
 //! ```ignore
 //! let taps = tap::adopt_all(&config.nics, &options.tap_fds, options.lock_fd)?;  // before anything starts
-//! let (card, handle) = Net::open(config, Box::new(tap), gate.clone())?;          // Arc<Net>, Arc<NetHandle>
-//! let function = VirtioPci::new(card, memory, &*msi, io_events)?;                 // Arc<VirtioPci>
+//! let (nic, handle) = Net::open(config, Box::new(tap), gate.clone())?;          // Arc<Net>, Arc<NetHandle>
+//! let function = VirtioPci::new(nic, memory, &*msi, io_events)?;                // Arc<VirtioPci>
 //! topology.add_root_port_device(slot, function)?;
 //! ```
 
@@ -48,12 +49,12 @@ pub use metrics::NetMetrics;
 pub use tap::{KernelTap, Tap, TapError, TapFd};
 pub use thread::NetHandle;
 
-/// Why a network card cannot be opened.
+/// Why a NIC cannot be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum NetError {
     #[error(transparent)]
     Tap(#[from] TapError),
-    #[error("network card {nic}: cannot start its thread")]
+    #[error("NIC {nic}: cannot start its thread")]
     Thread {
         nic: String,
         #[source]

@@ -1,8 +1,8 @@
-//! From the tap to the guest: each frame is read straight into the buffers that the driver has put out.
+//! The receive path: each frame is read from the tap directly into the driver's buffers.
 //!
-//! How long the next frame is, nobody says before it is read. So the read is offered all buffers that a frame could need, as far as
-//! they are there, and behind them memory of our own: a frame that finds too few buffers ends in it, and waits for more. Chains that were
-//! taken from the ring and not needed stay in a stock for the next frame.
+//! A frame's length is unknown until it is read. Each read therefore gets as many available buffers as a frame could
+//! need, followed by an overflow buffer. A frame that spills into the overflow waits for more buffers. Chains that were
+//! popped but not needed stay in a pool for the next frame.
 
 use std::collections::VecDeque;
 use std::io;
@@ -17,40 +17,40 @@ use crate::virtio::chain::ChainError;
 use crate::virtio::device::QueuePosition;
 use crate::virtio::{Chain, DeviceQueue, QueueError};
 
-/// Frames of one pass.
+/// Maximum frames per pass.
 const FRAMES_PER_PASS: usize = 64;
-/// Header and overflow beside the guest's buffers.
+/// The header and overflow buffers, in addition to the guest's.
 const OWN_BUFFERS: usize = 2;
 const MAX_LIST: usize = libc::UIO_MAXIOV as usize;
 
-/// What a pass left.
+/// The result of a pass.
 #[derive(Debug)]
 pub enum Received {
-    /// More frames may be there.
+    /// More frames may be pending.
     More,
     /// The tap is empty.
     AwaitsFrame,
-    /// The driver has put out too few buffers; the doorbell will ring.
+    /// The driver has provided too few buffers; the doorbell is enabled.
     AwaitsBuffers,
-    /// The tap does not work any more.
+    /// The tap has failed permanently.
     TapGone(io::Error),
 }
 
-/// A chain that the driver has put out and that no frame has filled.
+/// A popped chain that no frame has filled yet.
 struct Ready {
     chain: Chain,
     bytes: u64,
     host: HostBuffers,
 }
 
-/// The chains that one read was offered, from the front of the stock.
+/// The chains passed to one read, from the front of the pool.
 #[derive(Clone, Copy)]
 struct Listed {
     chains: usize,
     bytes: u64,
 }
 
-/// A frame that filled all chains that it was offered, and ends in the overflow.
+/// A frame that filled all of its chains and continues in the overflow buffer.
 struct Split {
     header: FrameHeader,
     /// Header and frame.
@@ -61,12 +61,12 @@ struct Split {
 pub struct Receiver {
     queue: DeviceQueue,
     agreed: Agreed,
-    stock: VecDeque<Ready>,
-    stock_bytes: u64,
-    stock_buffers: usize,
+    pool: VecDeque<Ready>,
+    pool_bytes: u64,
+    pool_buffers: usize,
     split: Option<Split>,
     overflow: Box<[u8]>,
-    /// For the call: kept, so that a frame costs no allocation.
+    /// Reused for each read, to avoid an allocation per frame.
     list: HostBuffers,
     used: Vec<(u16, u32)>,
 }
@@ -76,9 +76,9 @@ impl Receiver {
         Self {
             queue,
             agreed,
-            stock: VecDeque::new(),
-            stock_bytes: 0,
-            stock_buffers: 0,
+            pool: VecDeque::new(),
+            pool_bytes: 0,
+            pool_buffers: 0,
             split: None,
             overflow: vec![0; MAX_FRAME_BYTES].into_boxed_slice(),
             list: HostBuffers::default(),
@@ -86,13 +86,13 @@ impl Receiver {
         }
     }
 
-    /// Where the guest goes on: chains of the stock are as if they had never been taken.
+    /// The position to resume from: chains in the pool count as not yet popped.
     pub fn position(&self) -> QueuePosition {
         let position = self.queue.position();
-        QueuePosition { next_avail: position.next_avail.wrapping_sub(self.stock.len() as u16), ..position }
+        QueuePosition { next_avail: position.next_avail.wrapping_sub(self.pool.len() as u16), ..position }
     }
 
-    /// Moves a bounded number of frames.
+    /// Receives a bounded number of frames.
     pub fn serve(&mut self, tap: &dyn Tap, metrics: &NetMetrics) -> Result<Received, QueueError> {
         self.queue.disable_doorbell()?;
         let used_before = self.queue.position().next_used;
@@ -109,7 +109,7 @@ impl Receiver {
         Ok(result)
     }
 
-    /// One frame, or a reason to wait.
+    /// Receives one frame, or returns the reason to wait.
     fn step(&mut self, tap: &dyn Tap, metrics: &NetMetrics) -> Result<Option<Received>, QueueError> {
         let longest = (self.agreed.header_bytes + self.agreed.longest_frame()) as u64;
         // Without mergeable buffers a frame has one chain, however short.
@@ -122,18 +122,19 @@ impl Receiver {
         if let Some(split) = self.split.take() {
             return self.finish(split, metrics);
         }
-        self.give_back_useless(metrics)?;
-        if self.stock.is_empty() {
-            // True when a chain has come meanwhile: the next step takes it.
+        self.return_short_chains(metrics)?;
+        if self.pool.is_empty() {
+            // `enable_doorbell` returns true if a chain arrived meanwhile; the next step pops it.
             return Ok((!self.queue.enable_doorbell()?).then_some(Received::AwaitsBuffers));
         }
         let mut header = [0; HEADER_BYTES];
         let listed = self.lay_out(&mut header);
-        // SAFETY: the list is of this moment: header and overflow are ours, and the queue keeps guest memory mapped.
+        // SAFETY: the list was just built: header and overflow are live local buffers, and the queue keeps guest memory
+        // mapped.
         match unsafe { tap.read_frame(&self.list.0) } {
             Ok(bytes) => {
                 let bytes = (bytes + self.agreed.header_bytes).saturating_sub(HEADER_BYTES);
-                self.take_in(FrameHeader::decode(&header), bytes as u64, listed, metrics)?;
+                self.process_frame(FrameHeader::decode(&header), bytes as u64, listed, metrics)?;
             }
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(Some(Received::AwaitsFrame)),
@@ -142,12 +143,12 @@ impl Receiver {
         Ok(None)
     }
 
-    /// Takes chains until the stock has room for so many bytes, or the ring is empty.
+    /// Pops chains until the pool holds `bytes` bytes or the ring is empty.
     fn fetch(&mut self, bytes: u64) -> Result<(), QueueError> {
-        // A frame that waits is copied, and needs chains beyond those that a list has room for.
+        // A waiting frame is copied, so the iovec limit does not apply to its chains.
         let is_listed = self.split.is_none();
-        while self.stock_bytes < bytes {
-            if is_listed && self.stock_buffers + MAX_BUFFERS + OWN_BUFFERS > MAX_LIST {
+        while self.pool_bytes < bytes {
+            if is_listed && self.pool_buffers + MAX_BUFFERS + OWN_BUFFERS > MAX_LIST {
                 break;
             }
             let Some(chain) = self.queue.pop()? else {
@@ -159,23 +160,23 @@ impl Receiver {
                 return Err(copy_failed(chain.head));
             }
             let bytes = chain.writable.len();
-            self.stock_bytes += bytes;
-            self.stock_buffers += host.0.len();
-            self.stock.push_back(Ready { chain, bytes, host });
+            self.pool_bytes += bytes;
+            self.pool_buffers += host.0.len();
+            self.pool.push_back(Ready { chain, bytes, host });
         }
         Ok(())
     }
 
     fn take_first(&mut self) -> Option<Ready> {
-        let ready = self.stock.pop_front()?;
-        self.stock_bytes -= ready.bytes;
-        self.stock_buffers -= ready.host.0.len();
+        let ready = self.pool.pop_front()?;
+        self.pool_bytes -= ready.bytes;
+        self.pool_buffers -= ready.host.0.len();
         Some(ready)
     }
 
-    /// A chain without room for the header cannot begin a frame.
-    fn give_back_useless(&mut self, metrics: &NetMetrics) -> Result<(), QueueError> {
-        while self.stock.front().is_some_and(|ready| ready.bytes < self.agreed.header_bytes as u64) {
+    /// Returns leading chains that are too small for the header, because they cannot start a frame.
+    fn return_short_chains(&mut self, metrics: &NetMetrics) -> Result<(), QueueError> {
+        while self.pool.front().is_some_and(|ready| ready.bytes < self.agreed.header_bytes as u64) {
             if let Some(ready) = self.take_first() {
                 metrics.rx_bad_buffers.add(1);
                 self.queue.complete(ready.chain.head, 0)?;
@@ -184,17 +185,17 @@ impl Receiver {
         Ok(())
     }
 
-    /// The list for one read: the header to us, for it is judged before the guest sees it; the frame behind its place in the
-    /// first chain; the overflow.
+    /// Builds the iovec list for one read: a local header, which is validated before the guest sees it; the chains,
+    /// after the header's space in the first; and the overflow buffer.
     fn lay_out(&mut self, header: &mut [u8; HEADER_BYTES]) -> Listed {
         let list = &mut self.list.0;
         let mut listed = Listed { chains: 0, bytes: 0 };
         list.clear();
         list.push(libc::iovec { iov_base: header.as_mut_ptr().cast(), iov_len: HEADER_BYTES });
         let mut skip = self.agreed.header_bytes;
-        let most = if self.agreed.mergeable { self.stock.len() } else { 1 };
-        for ready in self.stock.iter().take(most) {
-            // A frame that waited may have left a stock of more buffers than the kernel takes.
+        let max_chains = if self.agreed.mergeable { self.pool.len() } else { 1 };
+        for ready in self.pool.iter().take(max_chains) {
+            // A waiting frame may have left more buffers in the pool than the kernel accepts.
             if list.len() + ready.host.0.len() >= MAX_LIST {
                 break;
             }
@@ -204,7 +205,7 @@ impl Receiver {
                 let skipped = skip.min(buffer.iov_len);
                 skip -= skipped;
                 if skipped < buffer.iov_len {
-                    // SAFETY: inside of the buffer.
+                    // SAFETY: within the buffer.
                     let iov_base = unsafe { buffer.iov_base.add(skipped) };
                     list.push(libc::iovec { iov_base, iov_len: buffer.iov_len - skipped });
                 }
@@ -214,22 +215,22 @@ impl Receiver {
         listed
     }
 
-    /// Judges what was read.
-    fn take_in(
+    /// Validates a frame that was read, and delivers, holds or drops it.
+    fn process_frame(
         &mut self,
         header: FrameHeader,
         bytes: u64,
         listed: Listed,
         metrics: &NetMetrics,
     ) -> Result<(), QueueError> {
-        // Before all else: the guest's memory has changed, whatever becomes of the frame.
+        // Mark the pages first: guest memory has changed even if the frame is dropped.
         self.mark_written(bytes, listed)?;
         let frame_bytes = bytes.saturating_sub(self.agreed.header_bytes as u64) as usize;
         let limit = if header.is_segmented() { MAX_FRAME_BYTES } else { self.agreed.frame_limit };
         let has_length = (MIN_FRAME_BYTES..=limit).contains(&frame_bytes);
         let fits = self.agreed.mergeable || bytes <= listed.bytes;
-        let judged = header.toward_guest(self.agreed.to_guest, frame_bytes);
-        let (Ok(header), true, true) = (judged, has_length, fits) else {
+        let validated = header.toward_guest(self.agreed.to_guest, frame_bytes);
+        let (Ok(header), true, true) = (validated, has_length, fits) else {
             metrics.rx_dropped.add(1);
             return Ok(());
         };
@@ -242,7 +243,7 @@ impl Receiver {
 
     fn mark_written(&self, bytes: u64, listed: Listed) -> Result<(), QueueError> {
         let mut left = bytes;
-        for ready in self.stock.iter().take(listed.chains) {
+        for ready in self.pool.iter().take(listed.chains) {
             let now = left.min(ready.bytes);
             if !ready.chain.writable.mark_written(self.queue.memory(), now) {
                 return Err(copy_failed(ready.chain.head));
@@ -252,10 +253,10 @@ impl Receiver {
         Ok(())
     }
 
-    /// Goes on with a frame that waits for buffers.
+    /// Continues a frame that is waiting for buffers.
     fn finish(&mut self, split: Split, metrics: &NetMetrics) -> Result<Option<Received>, QueueError> {
-        if self.stock_bytes < split.bytes {
-            // All that the ring can hold is here, and it is too little: nothing will come.
+        if self.pool_bytes < split.bytes {
+            // The whole ring is in the pool and is still too small, so no more buffers can arrive.
             if self.queue.outstanding() >= self.queue.size() {
                 metrics.rx_dropped.add(1);
                 return Ok(None);
@@ -264,7 +265,7 @@ impl Receiver {
             return Ok((!self.queue.enable_doorbell()?).then_some(Received::AwaitsBuffers));
         }
         let mut rest = &self.overflow[..(split.bytes - split.filled.bytes) as usize];
-        for ready in self.stock.iter().skip(split.filled.chains) {
+        for ready in self.pool.iter().skip(split.filled.chains) {
             let (now, later) = rest.split_at(rest.len().min(ready.bytes as usize));
             if !ready.chain.writable.write(self.queue.memory(), now) {
                 return Err(copy_failed(ready.chain.head));
@@ -278,11 +279,11 @@ impl Receiver {
         Ok(None)
     }
 
-    /// Gives the guest the chains that a frame fills, all at once.
+    /// Completes all chains of a frame together.
     fn deliver(&mut self, header: FrameHeader, bytes: u64, metrics: &NetMetrics) -> Result<(), QueueError> {
         let mut left = bytes;
         self.used.clear();
-        for ready in &self.stock {
+        for ready in &self.pool {
             let now = left.min(ready.bytes);
             left -= now;
             self.used.push((ready.chain.head, now as u32));
@@ -291,7 +292,7 @@ impl Receiver {
             }
         }
         let header = FrameHeader { buffers: self.used.len() as u16, ..header };
-        if let Some(first) = self.stock.front()
+        if let Some(first) = self.pool.front()
             && !first.chain.writable.write(self.queue.memory(), &header.encode()[..self.agreed.header_bytes])
         {
             return Err(copy_failed(first.chain.head));

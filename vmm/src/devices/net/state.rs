@@ -1,5 +1,5 @@
-//! A network card as it is saved: what the guest may rely on, so that it is only ever resumed on a card of the same kind.
-//! Frames are not saved: one that was on its way is lost, as networks lose frames.
+//! A NIC's saved state: the properties that the guest relies on, so that it resumes only on a matching NIC. Frames in
+//! transit are not saved; they are lost, as on any network.
 
 use pnet_base::MacAddr;
 use serde::{Deserialize, Serialize};
@@ -19,15 +19,15 @@ pub struct SavedNet {
 }
 
 impl SavedNet {
-    pub fn of(card: &NetConfig, link_up: bool) -> Self {
-        Self { version: Version, mac: card.mac, mtu: card.mtu, link_up }
+    pub fn of(nic: &NetConfig, link_up: bool) -> Self {
+        Self { version: Version, mac: nic.mac, mtu: nic.mtu, link_up }
     }
 
-    /// Whether `card` can take the place of the saved one.
-    pub fn check(&self, card: &NetConfig) -> Result<(), DeviceError> {
-        let here = Self::of(card, self.link_up);
+    /// Checks that `nic` matches the saved NIC.
+    pub fn check(&self, nic: &NetConfig) -> Result<(), DeviceError> {
+        let here = Self::of(nic, self.link_up);
         if *self != here {
-            return Err(DeviceError::Unfit { device: DEVICE, what: format!("saved {self:?}, here {here:?}") });
+            return Err(DeviceError::Unfit { device: DEVICE, what: format!("saved {self:?}, current {here:?}") });
         }
         Ok(())
     }

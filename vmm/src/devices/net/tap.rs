@@ -1,7 +1,7 @@
-//! The host's end of the cable: a tap that hostd opened, attached to its bridge, and handed over as a descriptor.
+//! The host side of a NIC: a tap that hostd has opened, attached to a bridge and passed as a descriptor.
 //!
-//! The vmm needs no right over the host's network for it: attaching a descriptor to a tap takes one, using it takes none. What hostd
-//! hands over is checked before anything depends on it, so that a mistake has a name.
+//! The VMM needs no network privileges, because only attaching a descriptor to a tap requires them. The descriptors are
+//! validated before use, so that a mistake produces a clear error.
 
 use std::collections::BTreeSet;
 use std::ffi::{CStr, c_char, c_int, c_uint};
@@ -16,21 +16,21 @@ use super::config::Offloads;
 use super::header::HEADER_BYTES;
 use crate::sys;
 
-/// Descriptors that every process has: a tap is none of them.
+/// stdin, stdout and stderr, which cannot be taps.
 const STANDARD_DESCRIPTORS: RawFd = 3;
 
-/// Why the taps that were handed over cannot be used.
+/// Why the passed taps cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum TapError {
     #[error("{text:?} is not of the form ID=FD, with FD a descriptor above 2")]
     Form { text: String },
-    #[error("network card {nic}: no tap was handed over; start the vmm with --tap-fd {nic}=FD")]
+    #[error("NIC {nic}: no tap descriptor was passed; start the VMM with --tap-fd {nic}=FD")]
     NotHandedOver { nic: String },
-    #[error("--tap-fd {nic}={fd}: this VM has no network card {nic}")]
+    #[error("--tap-fd {nic}={fd}: this VM has no NIC {nic}")]
     NoSuchNic { nic: String, fd: RawFd },
-    #[error("--tap-fd {nic}={fd}: the network card has a tap already")]
+    #[error("--tap-fd {nic}={fd}: the NIC already has a tap")]
     SecondTap { nic: String, fd: RawFd },
-    #[error("--tap-fd {nic}={fd}: the descriptor was handed over for something else too")]
+    #[error("--tap-fd {nic}={fd}: the descriptor was also passed for another purpose")]
     SharedDescriptor { nic: String, fd: RawFd },
     #[error("--tap-fd {nic}={fd}: the descriptor is not open")]
     NotOpen {
@@ -39,24 +39,22 @@ pub enum TapError {
         #[source]
         source: io::Error,
     },
-    #[error("network card {nic}: what was handed over is not attached to a tap")]
+    #[error("NIC {nic}: the passed descriptor is not attached to a tap")]
     NotATap {
         nic: String,
         #[source]
         source: io::Error,
     },
-    #[error(
-        "network card {nic}: {interface} cannot be used, because {why}; open it with IFF_TAP, IFF_NO_PI and IFF_VNET_HDR"
-    )]
+    #[error("NIC {nic}: {interface} cannot be used, because {why}; open it with IFF_TAP, IFF_NO_PI and IFF_VNET_HDR")]
     WrongMode { nic: String, interface: String, why: &'static str },
-    #[error("network card {nic}: {interface} does not take the settings of a virtio card")]
+    #[error("NIC {nic}: cannot configure {interface} for virtio-net")]
     Settings {
         nic: String,
         interface: String,
         #[source]
         source: io::Error,
     },
-    #[error("network card {nic}: cannot duplicate its tap's descriptor")]
+    #[error("NIC {nic}: cannot duplicate its tap's descriptor")]
     Duplicate {
         nic: String,
         #[source]
@@ -64,36 +62,40 @@ pub enum TapError {
     },
 }
 
-/// Where frames come from and go to. Every frame has virtio's header before it, both ways. Owned by the card's thread; no
-/// method but [`set_offloads`](Self::set_offloads) waits.
+/// The source and sink of frames. In both directions, each frame starts with a virtio header. Owned by the NIC thread;
+/// only [`set_offloads`](Self::set_offloads) may block.
 pub trait Tap: Send {
-    /// Reads one frame. What does not fit is lost, and the result is as long as the buffers are. `WouldBlock` when there is none.
+    /// Reads one frame. A frame that does not fit is truncated, and the result is the size of the buffers. Returns
+    /// `WouldBlock` if there is no frame.
     ///
     /// # Safety
-    /// The memory of the buffers is mapped and may be written to.
+    ///
+    /// The buffers must be mapped and writable.
     unsafe fn read_frame(&self, buffers: &[libc::iovec]) -> io::Result<usize>;
 
-    /// Writes one frame. `WouldBlock` when there is no room for it now.
+    /// Writes one frame. Returns `WouldBlock` if there is no space for it now.
     ///
     /// # Safety
-    /// The memory of the buffers is mapped.
+    ///
+    /// The buffers must be mapped.
     unsafe fn write_frame(&self, buffers: &[libc::iovec]) -> io::Result<()>;
 
-    /// What frames to the guest may leave to it. May wait for other changes of the host's network.
+    /// Sets the offloads for frames to the guest. May block on other changes to the host's network.
     fn set_offloads(&self, to_guest: Offloads) -> io::Result<()>;
 
-    /// To wait for.
+    /// The descriptor to poll.
     fn descriptor(&self) -> BorrowedFd<'_>;
 }
 
-/// A list for one call: addresses in guest memory, which the queue keeps mapped, or of the device's own.
+/// The iovec list for one call. It points into guest memory, which the queue keeps mapped, or into the device's
+/// buffers.
 #[derive(Default)]
 pub(super) struct HostBuffers(pub(super) Vec<libc::iovec>);
 
 // SAFETY: plain addresses of memory that is not bound to a thread.
 unsafe impl Send for HostBuffers {}
 
-/// `--tap-fd ID=FD`: the descriptor of one card's tap.
+/// `--tap-fd ID=FD`: the descriptor of one NIC's tap.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TapFd {
     pub nic: String,
@@ -111,11 +113,11 @@ impl FromStr for TapFd {
     }
 }
 
-/// Takes over the taps of all cards, in the order of the cards. `taken` is the other descriptor that hostd hands over.
+/// Takes ownership of the taps of all NICs, in NIC order. `taken` is the other descriptor that hostd passes.
 pub fn adopt_all(nics: &[NicConfig], handed: &[TapFd], taken: Option<RawFd>) -> Result<Vec<KernelTap>, TapError> {
     let mut descriptors: BTreeSet<RawFd> = taken.into_iter().collect();
     let mut served = BTreeSet::new();
-    // All numbers are judged before one is taken over: owning a descriptor twice would close it under its other owner.
+    // Validate all descriptors before owning any: owning one twice would close it under its other owner.
     for TapFd { nic, fd } in handed {
         let (name, fd) = (|| nic.clone(), *fd);
         if !nics.iter().any(|known| known.id == *nic) {
@@ -148,8 +150,8 @@ pub struct KernelTap {
 }
 
 impl KernelTap {
-    /// Makes sure that it is a tap in the mode that a virtio card needs, as far as the kernel tells: of IFF_NO_PI it says that
-    /// it is set, whether it is or not.
+    /// Checks that `fd` is a tap in the mode that virtio-net needs. IFF_NO_PI cannot be checked, because the kernel
+    /// always reports it as set.
     pub fn adopt(nic: &str, fd: OwnedFd) -> Result<Self, TapError> {
         let (interface, flags) =
             attached_interface(&fd).map_err(|source| TapError::NotATap { nic: nic.to_owned(), source })?;
@@ -180,13 +182,13 @@ impl KernelTap {
         self.set_offloads(Offloads::NONE)
     }
 
-    /// The same tap, for the next machine of this process.
+    /// Duplicates the tap for the next machine of this process.
     pub fn try_clone(&self) -> Result<Self, TapError> {
         let fd = self.fd.try_clone().map_err(|source| TapError::Duplicate { nic: self.nic.clone(), source })?;
         Ok(Self { fd, nic: self.nic.clone(), interface: self.interface.clone() })
     }
 
-    /// Name of the host's interface, as it was when the tap was handed over.
+    /// The name that the host interface had when the tap was passed.
     pub fn interface(&self) -> &str {
         &self.interface
     }
@@ -206,18 +208,18 @@ fn attached_interface(fd: &OwnedFd) -> io::Result<(String, c_int)> {
     let name = CStr::from_bytes_until_nul(&name).map(CStr::to_string_lossy).unwrap_or_default();
     // SAFETY: TUNGETIFF fills the flags.
     let flags = unsafe { request.ifr_ifru.ifru_flags };
-    // The type is signed and the highest of the flags is its sign.
+    // The type is signed, and the highest flag is its sign bit.
     Ok((name.into_owned(), c_int::from(flags as u16)))
 }
 
 impl Tap for KernelTap {
     unsafe fn read_frame(&self, buffers: &[libc::iovec]) -> io::Result<usize> {
-        // SAFETY: our caller's promise.
+        // SAFETY: guaranteed by the caller.
         unsafe { read_message(self.fd.as_fd(), buffers) }
     }
 
     unsafe fn write_frame(&self, buffers: &[libc::iovec]) -> io::Result<()> {
-        // SAFETY: our caller's promise.
+        // SAFETY: guaranteed by the caller.
         unsafe { write_message(self.fd.as_fd(), buffers) }
     }
 
@@ -240,12 +242,13 @@ impl Tap for KernelTap {
     }
 }
 
-/// One message of a descriptor that keeps messages apart.
+/// Reads one message from a descriptor that preserves message boundaries.
 ///
 /// # Safety
+///
 /// As for [`Tap::read_frame`].
 pub(super) unsafe fn read_message(fd: BorrowedFd<'_>, buffers: &[libc::iovec]) -> io::Result<usize> {
-    // SAFETY: our caller's promise.
+    // SAFETY: guaranteed by the caller.
     let got = unsafe { libc::readv(fd.as_raw_fd(), buffers.as_ptr(), buffers.len() as c_int) };
     usize::try_from(got).map_err(|_| io::Error::last_os_error())
 }
@@ -253,7 +256,7 @@ pub(super) unsafe fn read_message(fd: BorrowedFd<'_>, buffers: &[libc::iovec]) -
 /// # Safety
 /// As for [`Tap::write_frame`].
 pub(super) unsafe fn write_message(fd: BorrowedFd<'_>, buffers: &[libc::iovec]) -> io::Result<()> {
-    // SAFETY: our caller's promise.
+    // SAFETY: guaranteed by the caller.
     let put = unsafe { libc::writev(fd.as_raw_fd(), buffers.as_ptr(), buffers.len() as c_int) };
     if put < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
 }
@@ -276,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn the_argument_names_a_card_and_a_descriptor() {
+    fn the_argument_names_a_nic_and_a_descriptor() {
         assert_eq!("lan=7".parse::<TapFd>().unwrap(), tap_fd("lan", 7));
         for wrong in ["lan", "lan=", "=7", "lan=seven", "lan=-1", "lan=2", "lan=99999999999"] {
             assert!(matches!(wrong.parse::<TapFd>(), Err(TapError::Form { .. })), "{wrong}");
@@ -284,23 +287,23 @@ mod tests {
     }
 
     #[test]
-    fn each_card_has_one_tap_and_each_tap_a_card() {
-        let refused = |ids: &[&str], handed: &[TapFd]| adopt_all(&nics(ids), handed, Some(5)).unwrap_err();
-        assert!(matches!(refused(&["lan"], &[]), TapError::NotHandedOver { .. }));
-        assert!(matches!(refused(&["lan"], &[tap_fd("dmz", 900)]), TapError::NoSuchNic { fd: 900, .. }));
+    fn nics_and_taps_match_one_to_one() {
+        let error_for = |ids: &[&str], handed: &[TapFd]| adopt_all(&nics(ids), handed, Some(5)).unwrap_err();
+        assert!(matches!(error_for(&["lan"], &[]), TapError::NotHandedOver { .. }));
+        assert!(matches!(error_for(&["lan"], &[tap_fd("dmz", 900)]), TapError::NoSuchNic { fd: 900, .. }));
         let twice = [tap_fd("lan", 900), tap_fd("lan", 901)];
-        assert!(matches!(refused(&["lan"], &twice), TapError::SecondTap { fd: 901, .. }));
+        assert!(matches!(error_for(&["lan"], &twice), TapError::SecondTap { fd: 901, .. }));
         let same = [tap_fd("lan", 900), tap_fd("dmz", 900)];
-        assert!(matches!(refused(&["lan", "dmz"], &same), TapError::SharedDescriptor { fd: 900, .. }));
-        assert!(matches!(refused(&["lan"], &[tap_fd("lan", 5)]), TapError::SharedDescriptor { fd: 5, .. }));
-        assert!(matches!(refused(&["lan"], &[tap_fd("lan", 900)]), TapError::NotOpen { fd: 900, .. }));
+        assert!(matches!(error_for(&["lan", "dmz"], &same), TapError::SharedDescriptor { fd: 900, .. }));
+        assert!(matches!(error_for(&["lan"], &[tap_fd("lan", 5)]), TapError::SharedDescriptor { fd: 5, .. }));
+        assert!(matches!(error_for(&["lan"], &[tap_fd("lan", 900)]), TapError::NotOpen { fd: 900, .. }));
         assert!(adopt_all(&[], &[], None).unwrap().is_empty());
     }
 
     #[test]
-    fn a_file_is_no_tap() {
+    fn a_file_is_not_a_tap() {
         let file = tempfile::tempfile().unwrap().into_raw_fd();
-        let refused = adopt_all(&nics(&["lan"]), &[tap_fd("lan", file)], None).unwrap_err();
-        assert!(matches!(refused, TapError::NotATap { .. }), "{refused}");
+        let error = adopt_all(&nics(&["lan"]), &[tap_fd("lan", file)], None).unwrap_err();
+        assert!(matches!(error, TapError::NotATap { .. }), "{error}");
     }
 }

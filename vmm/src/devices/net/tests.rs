@@ -1,4 +1,5 @@
-//! The card under a driver, with a pair of sockets for a cable: both directions, buffers of all sizes, pauses, the link, saved state.
+//! Tests the NIC with a fake driver and a socket pair as the tap: both directions, buffer sizes, pauses, link state and
+//! saved state.
 
 use std::io::{IoSlice, IoSliceMut};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
@@ -27,7 +28,7 @@ use crate::virtio::testing::{Buffer, FakeDriver, PATIENCE, attach};
 pub(super) const RX: usize = RECEIVE as usize;
 pub(super) const TX: usize = TRANSMIT as usize;
 const ALL: Offloads = Offloads { checksum: true, tso4: true, tso6: true, ecn: true };
-/// TCP over IPv4, as the kernel hands a large one to a guest.
+/// The header with which the kernel passes a large TCP/IPv4 frame to a guest.
 pub(super) const SEGMENTS: FrameHeader = FrameHeader {
     flags: 1,
     gso_type: 1,
@@ -47,18 +48,18 @@ pub(super) const PLAIN: FrameHeader = FrameHeader {
     buffers: 0,
 };
 
-/// A tap without a kernel: one end of a pair of sockets that keep messages apart.
+/// A fake tap: one end of a socket pair that preserves message boundaries.
 struct SocketTap {
     socket: OwnedFd,
-    seen: Arc<TapSeen>,
+    tap_state: Arc<TapState>,
 }
 
-/// What the test sees and does behind the card's back.
+/// The fake tap's state, which the test inspects and controls.
 #[derive(Default)]
-pub(super) struct TapSeen {
+pub(super) struct TapState {
     offloads: Mutex<Vec<Offloads>>,
     /// Writes fail with this error number, unless it is zero.
-    refuse: AtomicI32,
+    write_errno: AtomicI32,
 }
 
 impl Tap for SocketTap {
@@ -66,13 +67,13 @@ impl Tap for SocketTap {
         unsafe { read_message(self.socket.as_fd(), buffers) }
     }
     unsafe fn write_frame(&self, buffers: &[libc::iovec]) -> std::io::Result<()> {
-        match self.seen.refuse.load(Ordering::SeqCst) {
+        match self.tap_state.write_errno.load(Ordering::SeqCst) {
             0 => unsafe { write_message(self.socket.as_fd(), buffers) },
             error => Err(std::io::Error::from_raw_os_error(error)),
         }
     }
     fn set_offloads(&self, to_guest: Offloads) -> std::io::Result<()> {
-        locked(&self.seen.offloads).push(to_guest);
+        locked(&self.tap_state.offloads).push(to_guest);
         Ok(())
     }
     fn descriptor(&self) -> BorrowedFd<'_> {
@@ -80,33 +81,33 @@ impl Tap for SocketTap {
     }
 }
 
-/// A driver with a card, and the other end of its cable.
+/// A driver with a NIC, and the host end of its link.
 pub(super) struct Guest {
     pub(super) driver: FakeDriver,
     pub(super) handle: Arc<NetHandle>,
     gate: Arc<RunGate>,
     wire: OwnedFd,
-    seen: Arc<TapSeen>,
+    tap_state: Arc<TapState>,
 }
 
 fn config() -> NetConfig {
     NetConfig { name: "lan".into(), mac: MacAddr::new(0x52, 0x54, 0, 1, 2, 3), mtu: 1500 }
 }
 
-/// A card on a cable of its own.
-fn card(config: NetConfig, gate: &Arc<RunGate>) -> (Arc<Net>, Arc<NetHandle>, OwnedFd, Arc<TapSeen>) {
+/// Creates a NIC on a new socket pair.
+fn open_nic(config: NetConfig, gate: &Arc<RunGate>) -> (Arc<Net>, Arc<NetHandle>, OwnedFd, Arc<TapState>) {
     let flags = SocketFlags::NONBLOCK | SocketFlags::CLOEXEC;
     let (socket, wire) = rustix::net::socketpair(AddressFamily::UNIX, SocketType::SEQPACKET, flags, None).unwrap();
-    let seen = Arc::new(TapSeen::default());
-    let tap = Box::new(SocketTap { socket, seen: Arc::clone(&seen) });
+    let tap_state = Arc::new(TapState::default());
+    let tap = Box::new(SocketTap { socket, tap_state: Arc::clone(&tap_state) });
     let (net, handle) = Net::open(config, tap, Arc::clone(gate)).unwrap();
-    (net, handle, wire, seen)
+    (net, handle, wire, tap_state)
 }
 
 pub(super) fn guest() -> Guest {
     let gate = RunGate::new();
-    let (net, handle, wire, seen) = card(config(), &gate);
-    Guest { driver: attach(net), handle, gate, wire, seen }
+    let (net, handle, wire, tap_state) = open_nic(config(), &gate);
+    Guest { driver: attach(net), handle, gate, wire, tap_state }
 }
 
 pub(super) fn frame(len: usize, seed: u8) -> Vec<u8> {
@@ -125,14 +126,14 @@ impl Guest {
         guest
     }
 
-    /// Until the thread has seen the driver: what waited in the tap before is gone then.
+    /// Waits until the thread has handled the activation, which discards the frames queued in the tap.
     pub(super) fn wait_served(&self) {
-        self.driver.wait("the card to be served", |driver| {
+        self.driver.wait("the NIC to be activated", |driver| {
             driver.function.save().is_ok_and(|saved| saved["positions"].as_array().is_some_and(|p| p.len() == 2))
         });
     }
 
-    /// From the host.
+    /// Sends a frame from the host.
     pub(super) fn send(&self, header: FrameHeader, frame: &[u8]) {
         let parts = [header.encode().to_vec(), frame.to_vec()].concat();
         let sent =
@@ -140,7 +141,7 @@ impl Guest {
         assert_eq!(sent.unwrap(), parts.len());
     }
 
-    /// What the host gets next, if there is something.
+    /// Returns the next frame to the host, if any.
     pub(super) fn try_receive(&self) -> Option<(FrameHeader, Vec<u8>)> {
         let mut bytes = vec![0; 1 << 17];
         let got = rustix::net::recvmsg(
@@ -149,7 +150,7 @@ impl Guest {
             &mut Default::default(),
             RecvFlags::empty(),
         );
-        // Nothing at all is the end of the cable.
+        // A zero-length read means that the peer has closed.
         let got = got.ok()?.bytes.checked_sub(HEADER_BYTES)? + HEADER_BYTES;
         let header = bytes[..HEADER_BYTES].try_into().unwrap();
         Some((FrameHeader::decode(&header), bytes[HEADER_BYTES..got].to_vec()))
@@ -161,26 +162,26 @@ impl Guest {
             if let Some(received) = self.try_receive() {
                 return received;
             }
-            assert!(Instant::now() < until, "nothing comes");
+            assert!(Instant::now() < until, "no frame arrived");
             std::thread::sleep(std::time::Duration::from_millis(1));
         }
     }
 
-    /// The guest sends. Returns the chain's head.
+    /// Sends a frame from the guest. Returns the chain's head.
     pub(super) fn transmit(&mut self, header: FrameHeader, frame: &[u8]) -> u16 {
         let bytes = [header.encode().to_vec(), frame.to_vec()].concat();
         let at = self.driver.buffer(&bytes);
         self.driver.submit(TX, &[Buffer::Out(at, bytes.len() as u32)])
     }
 
-    /// The guest puts out a receive buffer. Returns its address.
+    /// Submits a receive buffer. Returns its address.
     pub(super) fn offer(&mut self, len: u32) -> u64 {
         let at = self.driver.buffer(&vec![0; len as usize]);
         self.driver.submit(RX, &[Buffer::In(at, len)]);
         at
     }
 
-    /// A frame in buffers of the same length that were offered at these addresses.
+    /// Reassembles a frame from the equally sized buffers at these addresses.
     fn take(&mut self, addresses: &[u64]) -> (FrameHeader, Vec<u8>) {
         let mut bytes = Vec::new();
         for at in addresses {
@@ -192,11 +193,11 @@ impl Guest {
     }
 
     fn offloads(&self) -> Vec<Offloads> {
-        locked(&self.seen.offloads).clone()
+        locked(&self.tap_state.offloads).clone()
     }
 
-    /// A frame each way, to see that the card works.
-    pub(super) fn both_ways_work(&mut self) {
+    /// Checks that the NIC works by sending a frame each way.
+    pub(super) fn assert_both_directions_work(&mut self) {
         let out = frame(60, 7);
         self.transmit(PLAIN, &out);
         assert_eq!(self.receive(), (PLAIN, out));
@@ -209,7 +210,7 @@ impl Guest {
 }
 
 #[test]
-fn a_frame_of_the_guest_reaches_the_cable() {
+fn a_guest_frame_reaches_the_tap() {
     let mut guest = Guest::started();
     let sent = frame(1514, 1);
     let head = guest.transmit(PLAIN, &sent);
@@ -256,7 +257,7 @@ fn a_long_frame_fills_several_buffers() {
     let (header, received) = guest.take(&buffers[..43]);
     assert_eq!(header, FrameHeader { buffers: 43, ..SEGMENTS });
     assert_eq!(received, sent);
-    // The buffers that it did not need are the next frame's.
+    // The unused buffers receive the next frame.
     let next = frame(100, 5);
     guest.send(PLAIN, &next);
     assert_eq!(guest.take(&buffers[43..44]).1, next);
@@ -268,7 +269,7 @@ fn a_frame_waits_in_the_tap_for_a_buffer() {
     let (first, second) = (frame(200, 6), frame(300, 7));
     guest.send(PLAIN, &first);
     guest.send(PLAIN, &second);
-    // Passes that find the frames and no buffer: each takes a frame of the guest too.
+    // Each transmitted frame triggers a pass, which finds the received frames but no buffer.
     for _ in 0..3 {
         guest.transmit(PLAIN, &frame(60, 0));
         guest.driver.used(TX);
@@ -286,7 +287,7 @@ fn a_frame_that_finds_too_few_buffers_waits_for_more_and_is_whole() {
     let sent = frame(4000, 8);
     guest.send(SEGMENTS, &sent);
     at.push(guest.offer(1536));
-    // It needs three: the driver must not see two of them.
+    // The frame needs three buffers, and the driver must not see a partial frame in two.
     guest.wait_served();
     assert!(guest.driver.try_used(RX).is_none());
     at.push(guest.offer(1536));
@@ -307,7 +308,7 @@ fn without_mergeable_buffers_a_frame_has_one_or_is_dropped() {
 }
 
 #[test]
-fn a_guest_that_stands_still_neither_sends_nor_receives() {
+fn a_paused_guest_neither_sends_nor_receives() {
     let mut guest = Guest::started();
     let at = guest.offer(1536);
     guest.gate.shut(Stop::Requested);
@@ -315,10 +316,10 @@ fn a_guest_that_stands_still_neither_sends_nor_receives() {
     let sent = frame(500, 11);
     guest.send(PLAIN, &sent);
     guest.transmit(PLAIN, &sent);
-    // The thread answers, so it has had its chance.
+    // The thread has responded, so it has had the chance to process the frames.
     guest.wait_served();
     assert!(guest.driver.try_used(RX).is_none() && guest.driver.try_used(TX).is_none());
-    assert_eq!(guest.driver.bytes(at, 1536), vec![0; 1536], "memory is as it was");
+    assert_eq!(guest.driver.bytes(at, 1536), vec![0; 1536], "guest memory is unchanged");
     assert!(guest.try_receive().is_none());
     guest.gate.open(Stop::Requested);
     assert_eq!(guest.take(&[at]).1, sent);
@@ -326,16 +327,16 @@ fn a_guest_that_stands_still_neither_sends_nor_receives() {
 }
 
 #[test]
-fn a_pulled_cable_is_seen_by_the_guest() {
+fn the_guest_sees_link_state_changes() {
     let mut guest = Guest::started();
     let status = |driver: &FakeDriver| driver.read(0x2006, 2);
     let config_interrupts = |driver: &FakeDriver| driver.vectors.vector(0).unwrap().delivered;
     assert_eq!(status(&guest.driver), 1);
     guest.handle.set_link(false).unwrap();
-    guest.driver.wait("the news", |driver| config_interrupts(driver) == 1);
+    guest.driver.wait("the link-down interrupt", |driver| config_interrupts(driver) == 1);
     assert_eq!(status(&guest.driver), 0);
-    assert_eq!(guest.driver.read(21, 1), 1, "another generation");
-    // Nothing passes, either way, and the driver gets its frames back.
+    assert_eq!(guest.driver.read(21, 1), 1, "the configuration generation has changed");
+    // No frame passes in either direction, and transmitted chains are still completed.
     let at = guest.offer(1536);
     guest.send(PLAIN, &frame(100, 12));
     guest.transmit(PLAIN, &frame(100, 13));
@@ -343,7 +344,7 @@ fn a_pulled_cable_is_seen_by_the_guest() {
     assert!(guest.try_receive().is_none());
     assert_eq!(guest.handle.metrics().tx_dropped.get(), 1);
     guest.handle.set_link(true).unwrap();
-    guest.driver.wait("the news", |driver| config_interrupts(driver) == 2);
+    guest.driver.wait("the link-up interrupt", |driver| config_interrupts(driver) == 2);
     assert_eq!(status(&guest.driver), 1);
     let late = frame(100, 14);
     guest.send(PLAIN, &late);
@@ -351,7 +352,7 @@ fn a_pulled_cable_is_seen_by_the_guest() {
 }
 
 #[test]
-fn the_tap_leaves_to_the_guest_what_its_driver_agreed_to() {
+fn the_tap_gets_the_negotiated_offloads() {
     let mut guest = Guest::started();
     assert_eq!(guest.offloads(), [ALL]);
     guest.driver.reset();
@@ -361,7 +362,7 @@ fn the_tap_leaves_to_the_guest_what_its_driver_agreed_to() {
 }
 
 #[test]
-fn frames_beyond_what_was_agreed_are_dropped_both_ways() {
+fn frames_that_violate_the_negotiated_features_are_dropped() {
     let unwanted = 1 << VIRTIO_NET_F_GUEST_CSUM | 1 << VIRTIO_NET_F_HOST_TSO4;
     let mut guest = Guest::started_with(!unwanted);
     let at = guest.offer(4096);
@@ -379,7 +380,7 @@ fn frames_beyond_what_was_agreed_are_dropped_both_ways() {
 }
 
 #[test]
-fn what_came_before_the_driver_is_forgotten() {
+fn frames_from_before_activation_are_discarded() {
     let mut guest = guest();
     guest.send(SEGMENTS, &frame(3000, 19));
     guest.send(PLAIN, &frame(60, 20));
@@ -414,7 +415,7 @@ fn pages_that_a_frame_was_read_into_are_dirty() {
 }
 
 #[test]
-fn a_frame_that_the_tap_has_no_room_for_is_sent_later() {
+fn a_frame_is_sent_later_if_the_tap_is_full() {
     let mut guest = Guest::started();
     let count = 200;
     let sent: Vec<Vec<u8>> = (0..count).map(|i| frame(9000, i)).collect();
@@ -431,20 +432,20 @@ fn a_frame_that_the_tap_has_no_room_for_is_sent_later() {
 }
 
 #[test]
-fn what_the_kernel_refuses_is_counted() {
+fn frames_rejected_by_the_kernel_are_counted() {
     let mut guest = Guest::started();
-    guest.seen.refuse.store(libc::EINVAL, Ordering::SeqCst);
+    guest.tap_state.write_errno.store(libc::EINVAL, Ordering::SeqCst);
     let head = guest.transmit(PLAIN, &frame(60, 24));
     assert_eq!(guest.driver.used(TX).0, head);
     assert_eq!(guest.handle.metrics().tx_refused.get(), 1);
-    guest.seen.refuse.store(0, Ordering::SeqCst);
-    guest.both_ways_work();
+    guest.tap_state.write_errno.store(0, Ordering::SeqCst);
+    guest.assert_both_directions_work();
 }
 
 #[test]
-fn a_tap_that_is_gone_is_a_link_that_is_down() {
+fn a_failed_tap_takes_the_link_down() {
     let mut guest = Guest::started();
-    guest.seen.refuse.store(libc::EBADFD, Ordering::SeqCst);
+    guest.tap_state.write_errno.store(libc::EBADFD, Ordering::SeqCst);
     guest.transmit(PLAIN, &frame(60, 25));
     guest.transmit(PLAIN, &frame(60, 26));
     guest.driver.used(TX);
@@ -454,65 +455,65 @@ fn a_tap_that_is_gone_is_a_link_that_is_down() {
     assert_eq!(guest.handle.metrics().tx_dropped.get(), 2);
 }
 
-/// The same guest on another card, as after a migration, with a frame that was there before it.
-fn moved(guest: Guest, config: NetConfig, early: &[u8]) -> Result<Guest, crate::pci::PciError> {
+/// Migrates the guest to another NIC, whose tap has already queued the frame `early`.
+fn migrated(guest: Guest, config: NetConfig, early: &[u8]) -> Result<Guest, crate::pci::PciError> {
     guest.gate.shut(Stop::Requested);
     assert!(guest.gate.wait_parked(Instant::now() + PATIENCE));
     let saved = guest.driver.function.save().unwrap();
     let gate = RunGate::new();
-    let (net, handle, wire, seen) = card(config, &gate);
+    let (net, handle, wire, tap_state) = open_nic(config, &gate);
     let msi = FakeMsi::new();
     let function = VirtioPci::new(net, guest.driver.memory.clone(), &*msi, FakeIoEvents::new()).unwrap();
-    let mut moved = Guest { driver: guest.driver, handle, gate, wire, seen };
-    moved.send(PLAIN, early);
+    let mut migrated = Guest { driver: guest.driver, handle, gate, wire, tap_state };
+    migrated.send(PLAIN, early);
     function.restore(saved)?;
-    moved.driver.function = function;
-    Ok(moved)
+    migrated.driver.function = function;
+    Ok(migrated)
 }
 
 #[test]
-fn buffers_that_no_frame_has_filled_go_with_the_guest() {
+fn unfilled_buffers_migrate_with_the_guest() {
     let mut guest = Guest::started();
     let at: Vec<u64> = (0..6).map(|_| guest.offer(600)).collect();
-    // The first frame leaves a stock of five; the second is cut off by the move.
+    // The first frame leaves five chains in the pool; the migration interrupts the second.
     guest.send(PLAIN, &frame(60, 27));
     guest.take(&at[..1]);
     guest.send(SEGMENTS, &frame(9000, 28));
     guest.handle.set_link(true).unwrap();
     guest.wait_served();
     let early = frame(80, 30);
-    let mut guest = moved(guest, config(), &early).unwrap();
+    let mut guest = migrated(guest, config(), &early).unwrap();
     guest.wait_served();
-    // What came for it while it was on its way is its own.
+    // A frame that arrived during the migration is delivered.
     assert_eq!(guest.take(&at[1..2]), (FrameHeader { buffers: 1, ..PLAIN }, early));
     for (i, at) in at[2..].iter().enumerate() {
         let sent = frame(80, 31 + i as u8);
         guest.send(PLAIN, &sent);
         assert_eq!(guest.take(&[*at]), (FrameHeader { buffers: 1, ..PLAIN }, sent));
     }
-    guest.both_ways_work();
-    assert_eq!(guest.offloads(), [ALL], "as the driver agreed before the move");
+    guest.assert_both_directions_work();
+    assert_eq!(guest.offloads(), [ALL], "the offloads negotiated before the migration");
 }
 
 #[test]
-fn a_pulled_cable_stays_pulled_when_the_guest_moves() {
+fn the_link_stays_down_after_migration() {
     let guest = Guest::started();
     guest.handle.set_link(false).unwrap();
     guest.driver.wait("the link", |_| !guest.handle.is_link_up());
-    let guest = moved(guest, config(), &frame(60, 29)).unwrap();
+    let guest = migrated(guest, config(), &frame(60, 29)).unwrap();
     assert_eq!(guest.driver.read(0x2006, 2), 0);
 }
 
 #[test]
-fn a_guest_does_not_move_to_another_kind_of_card() {
+fn migration_to_a_different_nic_is_rejected() {
     for other in [NetConfig { mtu: 9000, ..config() }, NetConfig { mac: MacAddr::new(2, 0, 0, 0, 0, 9), ..config() }] {
-        let refused = moved(Guest::started(), other, &frame(60, 29)).err().unwrap().to_string();
-        assert!(refused.contains("does not fit"), "{refused}");
+        let error = migrated(Guest::started(), other, &frame(60, 29)).err().unwrap().to_string();
+        assert!(error.contains("is incompatible"), "{error}");
     }
 }
 
 #[test]
-fn what_the_driver_is_offered_belongs_to_the_machine_type() {
+fn the_offered_features_are_fixed_by_the_machine_type() {
     let guest = guest();
     assert_eq!(guest.driver.offered(), FEATURES | TRANSPORT_FEATURES);
     // MAC, MTU, status, checksums and segments both ways, mergeable buffers: no queue pairs, no control queue, no UFO, no USO.
@@ -520,15 +521,15 @@ fn what_the_driver_is_offered_belongs_to_the_machine_type() {
     let mac: Vec<u8> = (0..6).map(|i| guest.driver.read(0x2000 + i, 1) as u8).collect();
     assert_eq!(mac, config().mac.octets());
     assert_eq!(guest.driver.read(0x200a, 2), 1500);
-    assert_eq!(guest.driver.read(0x2f00, 8), 0, "there is no more");
+    assert_eq!(guest.driver.read(0x2f00, 8), 0, "reads beyond the configuration return zero");
 }
 
 #[test]
-fn a_card_that_was_reset_leaves_memory_alone() {
+fn a_reset_nic_does_not_write_guest_memory() {
     let mut guest = Guest::started();
     let at = guest.offer(1536);
     guest.driver.reset();
-    // Its memory is the driver's again, from this moment.
+    // From now on the driver owns the buffer again.
     for _ in 0..50 {
         guest.send(PLAIN, &frame(100, 41));
         std::thread::yield_now();
@@ -537,11 +538,11 @@ fn a_card_that_was_reset_leaves_memory_alone() {
     guest.wait_served();
     assert_eq!(guest.driver.bytes(at, 1536), vec![0; 1536]);
     assert_eq!(guest.handle.metrics().rx_frames.get(), 0);
-    guest.both_ways_work();
+    guest.assert_both_directions_work();
 }
 
 #[test]
-fn a_stopped_card_lets_go_of_its_tap() {
+fn a_stopped_nic_closes_its_tap() {
     let mut guest = Guest::started();
     guest.handle.stop().unwrap();
     guest.transmit(PLAIN, &frame(60, 40));

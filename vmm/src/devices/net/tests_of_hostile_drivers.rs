@@ -1,4 +1,5 @@
-//! Drivers that break the rules: their frames are dropped and counted, or the card asks for a reset; it always works again.
+//! Tests malicious drivers: their frames are dropped and counted, or the NIC needs a reset, after which it always
+//! works.
 
 use proptest::prelude::*;
 
@@ -23,11 +24,11 @@ fn frames_of_absurd_lengths_are_dropped() {
         assert_eq!(guest.receive().1.len() as u32, len - 12);
         guest.driver.used(TX);
     }
-    guest.both_ways_work();
+    guest.assert_both_directions_work();
 }
 
 #[test]
-fn headers_that_lie_are_dropped() {
+fn frames_with_invalid_headers_are_dropped() {
     let mut guest = Guest::started();
     for header in [
         FrameHeader { gso_type: 3, ..SEGMENTS },
@@ -42,7 +43,7 @@ fn headers_that_lie_are_dropped() {
     }
     assert!(guest.try_receive().is_none());
     assert_eq!(guest.handle.metrics().tx_dropped.get(), 6);
-    // A wrong hint is corrected, and what the device ignores does not reach the kernel.
+    // A wrong hint is corrected, and ignored fields do not reach the kernel.
     let odd = FrameHeader { header_len: u16::MAX, flags: 0xff, buffers: 77, ..SEGMENTS };
     guest.transmit(odd, &frame(1000, 2));
     assert_eq!(guest.receive().0, FrameHeader { header_len: 1000, ..SEGMENTS });
@@ -94,10 +95,10 @@ fn a_ring_full_of_tiny_buffers_loses_the_long_frame_and_no_other() {
 }
 
 #[test]
-fn more_buffers_than_one_read_takes_are_filled_all_the_same() {
+fn a_frame_can_span_more_buffers_than_the_iovec_limit() {
     let mut guest = Guest::started();
     let area = guest.driver.buffer(&[0; 256 * 64]);
-    // Each chain is an indirect table of 64 buffers of one byte: the kernel takes fifteen of those in a list.
+    // Each chain is an indirect table of 64 one-byte buffers, so fifteen chains fit in one iovec list.
     let tables = guest.driver.buffer(&[0; 256 * 64 * 16]);
     for i in 0..256 * 64 {
         let flags = if i % 64 == 63 { WRITE } else { WRITE | NEXT };
@@ -110,7 +111,7 @@ fn more_buffers_than_one_read_takes_are_filled_all_the_same() {
         guest.driver.offer_quietly(RX, head);
     }
     guest.driver.kick(RX);
-    // More than all of them hold: it is given up, and leaves all of them in stock.
+    // This frame exceeds all chains together. It is dropped and leaves them all in the pool.
     guest.send(SEGMENTS, &frame(20_000, 1));
     let mut at = area;
     for len in [9000usize, 100, 1500] {
@@ -154,11 +155,11 @@ fn break_queue(guest: &mut Guest, queue: usize, descriptors: &[Descriptor]) {
     guest.driver.reset();
     guest.driver.start();
     guest.wait_served();
-    guest.both_ways_work();
+    guest.assert_both_directions_work();
 }
 
 #[test]
-fn a_broken_chain_stops_the_card_until_the_reset() {
+fn a_broken_chain_stops_the_nic_until_the_reset() {
     let looping = [0u16, 1].map(|i| Descriptor { address: 0x1000, len: 64, flags: NEXT, next: 1 - i });
     let far = [Descriptor { address: u64::MAX - 8, len: 16, flags: 0, next: 0 }];
     let too_far = [Descriptor { address: MEMORY_BYTES as u64 - 8, len: 2048, flags: WRITE, next: 0 }];
@@ -175,7 +176,7 @@ fn a_broken_chain_stops_the_card_until_the_reset() {
 }
 
 #[test]
-fn an_index_that_runs_away_stops_the_card() {
+fn an_invalid_avail_index_stops_the_nic() {
     for queue in [RX, TX] {
         let mut guest = Guest::started();
         guest.driver.set_avail_index(queue, 300);
@@ -184,21 +185,21 @@ fn an_index_that_runs_away_stops_the_card() {
         guest.driver.reset();
         guest.driver.start();
         guest.wait_served();
-        guest.both_ways_work();
+        guest.assert_both_directions_work();
     }
 }
 
 #[test]
-fn a_head_that_is_offered_again_and_again_stops_the_card() {
+fn a_repeatedly_offered_head_stops_the_nic() {
     let mut guest = Guest::started();
     let at = guest.driver.buffer(&[0; 64]);
     guest.driver.descriptor(RX, 0, Descriptor { address: at, len: 14, flags: WRITE, next: 0 });
     for _ in 0..256 {
         guest.driver.offer(RX, 0);
     }
-    // All of the ring is with the card, which can do no more than to give up a frame that does not fit.
+    // The NIC holds the whole ring, so it can only drop a frame that does not fit.
     guest.send(SEGMENTS, &frame(5000, 9));
-    guest.driver.wait("the frame to be given up", |_| guest.handle.metrics().rx_dropped.get() == 1);
+    guest.driver.wait("the frame to be dropped", |_| guest.handle.metrics().rx_dropped.get() == 1);
     assert!(!guest.driver.needs_reset());
     guest.driver.offer(RX, 0);
     guest.driver.wait("NEEDS_RESET", FakeDriver::needs_reset);
@@ -219,9 +220,9 @@ fn any_descriptor() -> impl Strategy<Value = Descriptor> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(96))]
 
-    /// Whatever a driver puts into its rings and whatever comes from the host: the card answers, and works after a reset.
+    /// For any ring content and host frames, the NIC stays responsive and works after a reset.
     #[test]
-    fn a_driver_of_any_malice_can_be_reset(
+    fn a_reset_recovers_from_any_driver(
         tables in prop::array::uniform2(prop::collection::vec(any_descriptor(), 32)),
         offers in prop::collection::vec((0usize..2, 0u16..40), 0..64),
         frames in prop::collection::vec((any::<bool>(), 1usize..9000), 0..12),
@@ -240,10 +241,10 @@ proptest! {
             guest.driver.offer(queue, head);
         }
         guest.driver.reset();
-        // What it sent while it could.
+        // Discard the frames sent before the reset.
         while guest.try_receive().is_some() {}
         guest.driver.start();
         guest.wait_served();
-        guest.both_ways_work();
+        guest.assert_both_directions_work();
     }
 }

@@ -1,7 +1,7 @@
-//! The thread of a network card, and the handle by which others reach it.
+//! A NIC's I/O thread, and the handle through which other threads control it.
 //!
-//! The thread waits for a command, a doorbell, and the tap. Each pass is made inside of the guest's gate; shut out, it waits for
-//! commands alone until the gate opens.
+//! The thread waits for commands, doorbells and the tap. Each pass runs inside the guest's gate. While the gate is
+//! closed, the thread waits only for commands.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, TryRecvError, channel};
@@ -23,25 +23,25 @@ use crate::virtio::device::{DeviceError, QueuePosition};
 use crate::virtio::{DeviceQueue, QueueError, VirtioInterrupt};
 
 const DEVICE: &str = "net";
-/// How long a caller waits for an answer. A pass takes milliseconds; settings of the tap wait for the host's network.
-const ANSWER: Duration = Duration::from_secs(2);
-/// Pause after an error of `poll`, which only a broken descriptor table gives.
-const AFTER_ERROR: Duration = Duration::from_millis(100);
+/// Timeout for a command. A pass takes milliseconds, but configuring the tap can block on the host's network.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
+/// The delay after a `poll` error, which only a corrupt descriptor table causes.
+const POLL_ERROR_DELAY: Duration = Duration::from_millis(100);
 
 pub(super) enum Command {
     Activate(Box<Start>),
-    /// The reset with this number.
+    /// A device reset, with its sequence number.
     Reset(u64),
     Positions(Sender<Option<[QueuePosition; 2]>>),
     Link(bool),
-    /// A saved state was taken over.
+    /// A saved state was restored.
     Restored {
         link_up: bool,
     },
     Stop(Sender<()>),
 }
 
-/// What a driver brings.
+/// The queues and features that the driver has configured.
 pub(super) struct Start {
     pub receive: DeviceQueue,
     pub transmit: DeviceQueue,
@@ -49,66 +49,67 @@ pub(super) struct Start {
     pub driver: Driver,
 }
 
-/// The driver, as the thread reaches it.
+/// The driver's doorbells and interrupt.
 pub(super) struct Driver {
     pub kicks: [Arc<EventNotifier>; 2],
     pub interrupt: Arc<dyn VirtioInterrupt>,
 }
 
-/// Reaches the thread.
+/// The command channel to the NIC thread, and the state shared with it.
 pub(super) struct Link {
     commands: Mutex<Sender<Command>>,
     wake: Arc<EventNotifier>,
     metrics: Arc<NetMetrics>,
     link_up: AtomicBool,
-    resets_asked: AtomicU64,
+    resets_requested: AtomicU64,
     resets_done: AtomicU64,
 }
 
 impl Link {
     pub(super) fn send(&self, command: Command) -> Result<(), DeviceError> {
-        // Bounded by its senders: the transport waits for a reset before it activates again, and the others are rare.
+        // The senders bound the channel: the transport waits for a reset before it activates again, and other commands
+        // are rare.
         let sent = locked(&self.commands).send(command);
         self.wake.notify();
         sent.map_err(|_| DeviceError::ThreadGone { device: DEVICE })
     }
 
     pub(super) fn begin_reset(&self) {
-        let number = self.resets_asked.fetch_add(1, Ordering::SeqCst) + 1;
+        let number = self.resets_requested.fetch_add(1, Ordering::SeqCst) + 1;
         if self.send(Command::Reset(number)).is_err() {
-            // A thread that has ended holds no guest memory.
+            // A thread that has exited holds no guest memory.
             self.resets_done.fetch_max(number, Ordering::SeqCst);
         }
     }
 
     pub(super) fn is_reset(&self) -> bool {
-        self.resets_done.load(Ordering::SeqCst) >= self.resets_asked.load(Ordering::SeqCst)
+        self.resets_done.load(Ordering::SeqCst) >= self.resets_requested.load(Ordering::SeqCst)
     }
 
     pub(super) fn positions(&self) -> Result<Option<[QueuePosition; 2]>, DeviceError> {
-        let (answer, positions) = channel();
-        self.send(Command::Positions(answer))?;
-        positions.recv_timeout(ANSWER).map_err(|_| DeviceError::NoAnswer { device: DEVICE })
+        let (reply, positions) = channel();
+        self.send(Command::Positions(reply))?;
+        positions.recv_timeout(RESPONSE_TIMEOUT).map_err(|_| DeviceError::NoAnswer { device: DEVICE })
     }
 
     pub(super) fn is_link_up(&self) -> bool {
         self.link_up.load(Ordering::SeqCst)
     }
 
-    /// What the driver reads from now on. It is not told here.
-    pub(super) fn show_link(&self, up: bool) {
+    /// Sets the link status that the driver reads, without notifying it.
+    pub(super) fn set_link_status(&self, up: bool) {
         self.link_up.store(up, Ordering::SeqCst);
     }
 }
 
 impl Drop for Link {
     fn drop(&mut self) {
-        // Nobody waits for the answer.
+        // The response is ignored.
         let _ = self.send(Command::Stop(channel().0));
     }
 }
 
-/// Starts the thread of a card.
+/// Starts a NIC's thread.
 pub(super) fn start(name: &str, tap: Box<dyn Tap>, gate: Arc<RunGate>) -> Result<Arc<Link>, NetError> {
     let failed = |source| NetError::Thread { nic: name.to_owned(), source };
     let metrics = Arc::new(NetMetrics::default());
@@ -120,7 +121,7 @@ pub(super) fn start(name: &str, tap: Box<dyn Tap>, gate: Arc<RunGate>) -> Result
         wake: Arc::clone(&wake),
         metrics: Arc::clone(&metrics),
         link_up: AtomicBool::new(true),
-        resets_asked: AtomicU64::new(0),
+        resets_requested: AtomicU64::new(0),
         resets_done: AtomicU64::new(0),
     });
     let thread = NicThread {
@@ -148,19 +149,19 @@ struct NicThread {
 
 impl NicThread {
     fn run(mut self) {
-        // `None` while the guest stands still.
+        // `None` while the guest is paused.
         let mut waits = Some(Waits::default());
         loop {
             self.wait(waits.as_ref());
-            if let Some(asked) = self.obey() {
-                self.end(asked);
+            if let Some(waiter) = self.handle_commands() {
+                self.shut_down(waiter);
                 return;
             }
             waits = self.pass();
         }
     }
 
-    /// Moves frames, if the guest may run.
+    /// Transfers frames if the guest may run.
     fn pass(&mut self) -> Option<Waits> {
         let gate = Arc::clone(&self.gate);
         let inside = gate.try_enter()?;
@@ -169,8 +170,8 @@ impl NicThread {
         match served {
             Ok(mut waits) => {
                 if let Some(error) = waits.tap_error.take() {
-                    tracing::error!(nic = %self.name, %error, "the tap is gone from the host: this network card has no link any more");
-                    self.tell_link(false);
+                    tracing::error!(nic = %self.name, %error, "the tap is no longer usable on the host; the NIC's link is down");
+                    self.notify_link_change(false);
                 }
                 Some(waits)
             }
@@ -200,11 +201,11 @@ impl NicThread {
         match poll(&mut fds, timeout) {
             Ok(_) | Err(nix::errno::Errno::EINTR) => {}
             Err(error) => {
-                tracing::error!(nic = %self.name, %error, "the network card's thread cannot wait");
-                std::thread::sleep(AFTER_ERROR);
+                tracing::error!(nic = %self.name, %error, "poll failed in the NIC thread");
+                std::thread::sleep(POLL_ERROR_DELAY);
             }
         }
-        // Before anything is looked at: what comes later notifies again.
+        // Clear before checking for work, so that later events notify again.
         self.wake.clear();
         if let Some(driver) = driver {
             for kick in &driver.kicks {
@@ -213,19 +214,19 @@ impl NicThread {
         }
     }
 
-    /// Carries out what was asked. At the end, who wants to know of it.
-    fn obey(&mut self) -> Option<Option<Sender<()>>> {
+    /// Handles the queued commands. Returns `Some` if the thread must exit, with the sender to notify, if any.
+    fn handle_commands(&mut self) -> Option<Option<Sender<()>>> {
         loop {
             match self.received.try_recv() {
-                Ok(Command::Stop(answer)) => return Some(Some(answer)),
+                Ok(Command::Stop(reply)) => return Some(Some(reply)),
                 Err(TryRecvError::Disconnected) => return Some(None),
                 Err(TryRecvError::Empty) => return None,
-                Ok(command) => self.carry_out(command),
+                Ok(command) => self.handle_command(command),
             }
         }
     }
 
-    fn carry_out(&mut self, command: Command) {
+    fn handle_command(&mut self, command: Command) {
         match command {
             Command::Activate(start) => {
                 let Start { receive, transmit, agreed, driver } = *start;
@@ -235,38 +236,38 @@ impl NicThread {
             Command::Reset(number) => {
                 self.driver = None;
                 self.engine.stop_serving();
-                // Told before the tap is: that may wait, and guest memory is free already.
+                // Complete the reset before reconfiguring the tap, which may block. Guest memory is already released.
                 if let Some(link) = self.link.upgrade() {
                     link.resets_done.fetch_max(number, Ordering::SeqCst);
                 }
                 self.engine.forget_offloads();
             }
-            Command::Positions(answer) => {
-                // Nobody there: the caller has given up waiting.
-                let _ = answer.send(self.engine.positions());
+            Command::Positions(reply) => {
+                // Sending fails if the caller has timed out.
+                let _ = reply.send(self.engine.positions());
             }
             Command::Link(up) => {
                 self.engine.set_link(up);
-                self.tell_link(up);
+                self.notify_link_change(up);
             }
             Command::Restored { link_up } => self.engine.restore(link_up),
             Command::Stop(_) => {}
         }
     }
 
-    fn tell_link(&self, up: bool) {
+    fn notify_link_change(&self, up: bool) {
         if let Some(link) = self.link.upgrade() {
-            link.show_link(up);
+            link.set_link_status(up);
         }
         if let Some(driver) = &self.driver {
             driver.interrupt.config_changed();
         }
     }
 
-    /// The driver broke the protocol: only its reset helps.
+    /// Stops the device after a protocol violation, until the driver resets it.
     fn stop_driver(&mut self, error: &QueueError) {
         let cause = std::error::Error::source(error).map(ToString::to_string);
-        tracing::warn!(nic = %self.name, %error, cause, "the guest's driver broke the protocol; the network card waits for its reset");
+        tracing::warn!(nic = %self.name, %error, cause, "the guest driver violated the virtio protocol; the NIC needs a reset");
         self.engine.count_driver_error();
         self.engine.stop_serving();
         if let Some(driver) = self.driver.take() {
@@ -274,22 +275,22 @@ impl NicThread {
         }
     }
 
-    fn end(self, asked: Option<Sender<()>>) {
+    fn shut_down(self, waiter: Option<Sender<()>>) {
         let Self { mut engine, link, .. } = self;
         engine.stop_serving();
         engine.forget_offloads();
         drop(engine);
-        // A reset that was asked for meanwhile is one that nobody will carry out, and nobody has to.
+        // No thread will handle a pending reset, and none is needed, so mark all resets as done.
         if let Some(link) = link.upgrade() {
             link.resets_done.store(u64::MAX, Ordering::SeqCst);
         }
-        if let Some(answer) = asked {
-            let _ = answer.send(());
+        if let Some(reply) = waiter {
+            let _ = reply.send(());
         }
     }
 }
 
-/// A network card from the outside. The machine keeps one for each.
+/// The handle for controlling a NIC. The machine has one per NIC.
 pub struct NetHandle {
     pub(super) config: NetConfig,
     pub(super) link: Arc<Link>,
@@ -309,19 +310,19 @@ impl NetHandle {
         self.link.is_link_up()
     }
 
-    /// Plugs the cable in, or pulls it: the guest is told, and nothing passes while it is out.
+    /// Sets the link up or down and notifies the guest. No frame passes while the link is down.
     pub fn set_link(&self, up: bool) -> Result<(), DeviceError> {
         self.link.send(Command::Link(up))
     }
 
-    /// Ends the thread. After it has answered, nothing of this card touches its tap, which the next machine may use.
+    /// Stops the thread. On success this NIC no longer accesses its tap, so the next machine may use it.
     pub fn stop(&self) -> Result<(), DeviceError> {
-        let (answer, stopped) = channel();
-        if self.link.send(Command::Stop(answer)).is_err() {
+        let (reply, stopped) = channel();
+        if self.link.send(Command::Stop(reply)).is_err() {
             return Ok(());
         }
-        match stopped.recv_timeout(ANSWER) {
-            // Without an answer it was on its way out already.
+        match stopped.recv_timeout(RESPONSE_TIMEOUT) {
+            // A disconnected channel means that the thread was already exiting.
             Ok(()) | Err(RecvTimeoutError::Disconnected) => Ok(()),
             Err(RecvTimeoutError::Timeout) => Err(DeviceError::NoAnswer { device: DEVICE }),
         }

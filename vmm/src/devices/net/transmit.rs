@@ -1,4 +1,4 @@
-//! From the guest to the tap: header and frame in one call, the frame straight from guest memory.
+//! The transmit path: writes header and frame to the tap in one call, the frame directly from guest memory.
 
 use std::io;
 
@@ -12,33 +12,33 @@ use crate::virtio::chain::ChainError;
 use crate::virtio::device::QueuePosition;
 use crate::virtio::{Chain, DeviceQueue, QueueError};
 
-/// Frames of one pass.
+/// Maximum frames per pass.
 const FRAMES_PER_PASS: usize = 64;
 
-/// What a pass left.
+/// The result of a pass.
 #[derive(Debug)]
 pub enum Sent {
-    /// More frames may be there.
+    /// More frames may be pending.
     More,
-    /// The ring is empty; the doorbell will ring.
+    /// The ring is empty; the doorbell is enabled.
     AwaitsFrames,
-    /// The tap has no room for the next frame.
+    /// The tap has no space for the next frame.
     AwaitsRoom,
-    /// The tap does not work any more.
+    /// The tap has failed permanently.
     TapGone(io::Error),
 }
 
 pub struct Transmitter {
     queue: DeviceQueue,
     agreed: Agreed,
-    /// A frame that the tap had no room for.
+    /// A frame that could not be written to the tap yet.
     held: Option<Chain>,
-    /// For the call: kept, so that a frame costs no allocation.
+    /// Reused for each write, to avoid an allocation per frame.
     list: HostBuffers,
 }
 
-/// What became of a frame.
-enum Fate {
+/// The result of sending one frame.
+enum SendResult {
     Done,
     Full,
     TapGone(io::Error),
@@ -49,14 +49,14 @@ impl Transmitter {
         Self { queue, agreed, held: None, list: HostBuffers::default() }
     }
 
-    /// Where the guest goes on: a frame that is held is as if it had never been taken.
+    /// The position to resume from: a held frame counts as not yet popped.
     pub fn position(&self) -> QueuePosition {
         let position = self.queue.position();
         let held = u16::from(self.held.is_some());
         QueuePosition { next_avail: position.next_avail.wrapping_sub(held), ..position }
     }
 
-    /// Moves a bounded number of frames. Without a tap they are dropped.
+    /// Sends a bounded number of frames. Without a tap they are dropped.
     pub fn serve(&mut self, tap: Option<&dyn Tap>, metrics: &NetMetrics) -> Result<Sent, QueueError> {
         self.queue.disable_doorbell()?;
         let used_before = self.queue.position().next_used;
@@ -74,13 +74,13 @@ impl Transmitter {
                 break;
             };
             match self.send(&chain, tap, metrics)? {
-                Fate::Done => self.queue.complete(chain.head, 0)?,
-                Fate::Full => {
+                SendResult::Done => self.queue.complete(chain.head, 0)?,
+                SendResult::Full => {
                     self.held = Some(chain);
                     result = Sent::AwaitsRoom;
                     break;
                 }
-                Fate::TapGone(error) => {
+                SendResult::TapGone(error) => {
                     self.held = Some(chain);
                     result = Sent::TapGone(error);
                     break;
@@ -93,23 +93,23 @@ impl Transmitter {
         Ok(result)
     }
 
-    /// Bytes of the frame behind the header, if both can be there.
+    /// Returns the frame length without the header, if it is valid.
     fn frame_bytes(&self, chain: &Chain) -> Option<usize> {
         let bytes = chain.readable.len().checked_sub(self.agreed.header_bytes as u64)?;
         let bytes = usize::try_from(bytes).ok()?;
         (MIN_FRAME_BYTES..=MAX_FRAME_BYTES).contains(&bytes).then_some(bytes)
     }
 
-    fn send(&mut self, chain: &Chain, tap: Option<&dyn Tap>, metrics: &NetMetrics) -> Result<Fate, QueueError> {
+    fn send(&mut self, chain: &Chain, tap: Option<&dyn Tap>, metrics: &NetMetrics) -> Result<SendResult, QueueError> {
         let dropped = || {
             metrics.tx_dropped.add(1);
-            Ok(Fate::Done)
+            Ok(SendResult::Done)
         };
         let (Some(tap), Some(frame_bytes)) = (tap, self.frame_bytes(chain)) else {
             return dropped();
         };
         let copy_failed = || QueueError::Chain { index: TRANSMIT, source: ChainError::Copy { head: chain.head } };
-        // A copy: the guest may write to its own at any moment, and what is judged is what the kernel gets.
+        // Copy the header, because the guest can modify it at any time and the kernel must get what was validated.
         let mut header = [0; HEADER_BYTES];
         let header_bytes = self.agreed.header_bytes;
         if !chain.readable.read(self.queue.memory(), &mut header[..header_bytes]) {
@@ -125,22 +125,22 @@ impl Transmitter {
         if !chain.readable.host_buffers(self.queue.memory(), Permissions::Read, header_bytes as u64, list) {
             return Err(copy_failed());
         }
-        // SAFETY: the header is ours, and the queue keeps guest memory mapped.
+        // SAFETY: the header is a live local buffer, and the queue keeps guest memory mapped.
         match unsafe { tap.write_frame(list) } {
             Ok(()) => {
                 metrics.tx_frames.add(1);
                 metrics.tx_bytes.add(frame_bytes as u64);
             }
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(Fate::Full),
-            Err(error) if is_gone(&error) => return Ok(Fate::TapGone(error)),
-            // The interface is down, the frame is not what it says, memory is short: a network loses frames.
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(SendResult::Full),
+            Err(error) if is_gone(&error) => return Ok(SendResult::TapGone(error)),
+            // The interface is down, the frame is malformed, or memory is short. Networks may lose frames, so drop it.
             Err(_) => metrics.tx_refused.add(1),
         }
-        Ok(Fate::Done)
+        Ok(SendResult::Done)
     }
 }
 
-/// The interface was deleted under its descriptor, which stays useless for ever.
+/// Whether the interface was deleted, which makes its descriptor permanently unusable.
 fn is_gone(error: &io::Error) -> bool {
     matches!(error.raw_os_error(), Some(libc::EBADFD | libc::EBADF))
 }

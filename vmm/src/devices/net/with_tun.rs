@@ -1,5 +1,5 @@
-//! The card on a tap of this machine's kernel, in a network of the test's own: what the sockets tell of offloads cannot. They need
-//! root and /dev/net/tun; `make test` leaves them out, and says so, where either is missing.
+//! Tests the NIC on a real kernel tap in a private network namespace, for the offloads that a socket pair cannot
+//! exercise. They need root and /dev/net/tun; without either, `make test` skips them and reports that.
 
 use std::ffi::{c_int, c_ulong};
 use std::io;
@@ -44,10 +44,10 @@ fn open_tun(mode: c_int) -> io::Result<OwnedFd> {
     Ok(tun.into())
 }
 
-/// A network of this thread's own with one tap in it.
-fn own_network(mode: c_int) -> OwnedFd {
+/// Moves this thread into a new network namespace with one tap.
+fn private_network(mode: c_int) -> OwnedFd {
     let made = unshare(CloneFlags::CLONE_NEWNET).map_err(io::Error::from).and_then(|()| open_tun(mode));
-    made.expect("a tap in a network namespace of one's own: root, and /dev/net/tun")
+    made.expect("creating a tap in a new network namespace needs root and /dev/net/tun")
 }
 
 fn socket(family: c_int, kind: c_int, protocol: c_int) -> OwnedFd {
@@ -63,10 +63,10 @@ struct Host {
 }
 
 impl Host {
-    /// Gives the tap an address, and the guest's to whoever asks for it.
+    /// Assigns the tap's address and adds a static ARP entry for the guest.
     fn up() -> Self {
         let control = socket(libc::AF_INET, libc::SOCK_DGRAM, 0);
-        let ask = |number: c_ulong, request: &mut libc::ifreq| {
+        let ioctl = |number: c_ulong, request: &mut libc::ifreq| {
             for (to, from) in request.ifr_name.iter_mut().zip(b"lan0") {
                 *to = *from as libc::c_char;
             }
@@ -74,26 +74,26 @@ impl Host {
         };
         let mut request: libc::ifreq = unsafe { zeroed() };
         request.ifr_ifru.ifru_addr = address(HOST_IP);
-        ask(libc::SIOCSIFADDR as _, &mut request);
+        ioctl(libc::SIOCSIFADDR as _, &mut request);
         request.ifr_ifru.ifru_flags = (libc::IFF_UP | libc::IFF_RUNNING) as _;
-        ask(libc::SIOCSIFFLAGS as _, &mut request);
-        ask(libc::SIOCGIFHWADDR as _, &mut request);
+        ioctl(libc::SIOCSIFFLAGS as _, &mut request);
+        ioctl(libc::SIOCGIFHWADDR as _, &mut request);
         let mac = unsafe { request.ifr_ifru.ifru_hwaddr.sa_data };
         let mac = MacAddr::from(std::array::from_fn::<u8, 6, _>(|i| mac[i] as u8));
-        ask(libc::SIOCGIFINDEX as _, &mut request);
+        ioctl(libc::SIOCGIFINDEX as _, &mut request);
         let index = unsafe { request.ifr_ifru.ifru_ifindex };
-        let mut neighbour: libc::arpreq = unsafe { zeroed() };
-        neighbour.arp_pa = address(GUEST_IP);
-        neighbour.arp_ha.sa_family = libc::ARPHRD_ETHER;
-        for (to, from) in neighbour.arp_ha.sa_data.iter_mut().zip(GUEST_MAC.octets()) {
+        let mut neighbor: libc::arpreq = unsafe { zeroed() };
+        neighbor.arp_pa = address(GUEST_IP);
+        neighbor.arp_ha.sa_family = libc::ARPHRD_ETHER;
+        for (to, from) in neighbor.arp_ha.sa_data.iter_mut().zip(GUEST_MAC.octets()) {
             *to = from as libc::c_char;
         }
-        neighbour.arp_flags = libc::ATF_PERM | libc::ATF_COM;
-        check(unsafe { libc::ioctl(control.as_raw_fd(), libc::SIOCSARP as _, &neighbour) }).unwrap();
+        neighbor.arp_flags = libc::ATF_PERM | libc::ATF_COM;
+        check(unsafe { libc::ioctl(control.as_raw_fd(), libc::SIOCSARP as _, &neighbor) }).unwrap();
         Self { mac, index }
     }
 
-    /// A socket for whole frames of the tap, each with a header before it.
+    /// Opens a packet socket on the tap, with a virtio header before each frame.
     fn frames(&self) -> OwnedFd {
         let protocol = (libc::ETH_P_IP as u16).to_be();
         let frames = socket(libc::AF_PACKET, libc::SOCK_RAW | libc::SOCK_NONBLOCK, c_int::from(protocol));
@@ -137,20 +137,20 @@ fn address(ip: Ipv4Addr) -> libc::sockaddr {
     libc::sockaddr { sa_family: libc::AF_INET as u16, sa_data: data }
 }
 
-/// The sum of RFC 1071 over 16-bit words, not complemented.
-fn sum(bytes: &[u8], start: u16) -> u16 {
+/// The RFC 1071 checksum, not complemented.
+fn total(bytes: &[u8], start: u16) -> u16 {
     let words = bytes.chunks(2).map(|word| u32::from(word[0]) << 8 | u32::from(*word.get(1).unwrap_or(&0)));
-    let mut sum = words.sum::<u32>() + u32::from(start);
-    while sum >> 16 != 0 {
-        sum = (sum & 0xffff) + (sum >> 16);
+    let mut total = words.sum::<u32>() + u32::from(start);
+    while total >> 16 != 0 {
+        total = (total & 0xffff) + (total >> 16);
     }
-    sum as u16
+    total as u16
 }
 
-/// The sum of the pseudo header: what a sender leaves in the field when the receiver is to complete it.
-fn pseudo(from: Ipv4Addr, to: Ipv4Addr, protocol: u8, len: usize) -> u16 {
+/// The pseudo-header checksum, which a sender leaves in the field for checksum offload.
+fn pseudo_header_checksum(from: Ipv4Addr, to: Ipv4Addr, protocol: u8, len: usize) -> u16 {
     let rest = [0, protocol, (len >> 8) as u8, len as u8];
-    sum(&[&from.octets()[..], &to.octets(), &rest].concat(), 0)
+    total(&[&from.octets()[..], &to.octets(), &rest].concat(), 0)
 }
 
 /// An IPv4 packet in a frame. `transport` has its header and checksum.
@@ -159,7 +159,7 @@ fn packet(to: (MacAddr, Ipv4Addr), from: (MacAddr, Ipv4Addr), protocol: u8, tran
     ip[2..4].copy_from_slice(&((20 + transport.len()) as u16).to_be_bytes());
     ip.extend(from.1.octets());
     ip.extend(to.1.octets());
-    let checksum = !sum(&ip, 0);
+    let checksum = !total(&ip, 0);
     ip[10..12].copy_from_slice(&checksum.to_be_bytes());
     [&to.0.octets()[..], &from.0.octets(), &[8, 0], &ip, transport].concat()
 }
@@ -170,12 +170,12 @@ fn udp(ports: (u16, u16), checksum: u16, payload: &[u8]) -> Vec<u8> {
     [header, payload.to_vec()].concat()
 }
 
-/// A segment with its checksum left to the receiver.
+/// A TCP segment with a partial checksum.
 fn tcp(from: Ipv4Addr, to: Ipv4Addr, payload: &[u8]) -> Vec<u8> {
     let mut header = vec![0; 20];
     header[..4].copy_from_slice(&[0x30, 0x39, 0x30, 0x3a]);
     (header[12], header[13]) = (0x50, 0x10);
-    header[16..18].copy_from_slice(&pseudo(from, to, TCP, 20 + payload.len()).to_be_bytes());
+    header[16..18].copy_from_slice(&pseudo_header_checksum(from, to, TCP, 20 + payload.len()).to_be_bytes());
     [header, payload.to_vec()].concat()
 }
 
@@ -192,7 +192,7 @@ struct Guest {
 }
 
 fn guest(features: u64) -> Guest {
-    let tap = own_network(TAP_MODE);
+    let tap = private_network(TAP_MODE);
     let tap = KernelTap::adopt("lan", tap).unwrap();
     assert_eq!(tap.interface(), "lan0");
     let config = NetConfig { name: "lan".into(), mac: GUEST_MAC, mtu: 1500 };
@@ -203,15 +203,15 @@ fn guest(features: u64) -> Guest {
     for at in &buffers {
         driver.submit(RX, &[Buffer::In(*at, 2048)]);
     }
-    // With the driver there from the start, nothing of the host's first words is discarded under a test.
-    driver.wait("the card to be served", |driver| {
+    // Activate the driver before the interface comes up, so that none of a test's frames are discarded.
+    driver.wait("the NIC to be activated", |driver| {
         driver.function.save().is_ok_and(|saved| saved["positions"].as_array().is_some_and(|p| p.len() == 2))
     });
     Guest { driver, handle, host: Host::up(), buffers, next: 0 }
 }
 
 impl Guest {
-    /// The next IPv4 frame of a protocol that the guest gets.
+    /// Returns the next IPv4 frame of `protocol` that the guest receives.
     fn receive(&mut self, protocol: u8) -> (FrameHeader, Vec<u8>) {
         loop {
             let mut bytes = Vec::new();
@@ -227,7 +227,7 @@ impl Guest {
             }
             let header = FrameHeader::decode(bytes[..HEADER_BYTES].try_into().unwrap());
             let frame = bytes.split_off(HEADER_BYTES);
-            // The kernel has words of its own, as of its groups.
+            // Skip the kernel's own traffic, such as multicast group reports.
             if frame[12..14] == [8, 0] && frame[ETHERNET + 9] == protocol {
                 return (header, frame);
             }
@@ -249,24 +249,24 @@ fn host_socket() -> UdpSocket {
 }
 
 #[test]
-fn a_checksum_is_left_to_a_guest_that_agreed_to_it() {
+fn a_guest_with_checksum_offload_gets_partial_checksums() {
     let mut guest = guest(u64::MAX);
     host_socket().send_to(&payload(600), (GUEST_IP, 9)).unwrap();
     let (header, frame) = guest.receive(UDP);
     let wanted = FrameHeader { flags: 1, checksum_start: 34, checksum_offset: 6, buffers: 1, ..PLAIN };
     assert_eq!(header, wanted);
     let left = u16::from_be_bytes([frame[40], frame[41]]);
-    assert_eq!(left, pseudo(HOST_IP, GUEST_IP, UDP, 608), "only the pseudo header is in it");
+    assert_eq!(left, pseudo_header_checksum(HOST_IP, GUEST_IP, UDP, 608), "only the pseudo header is in it");
     assert_eq!(frame[42..], payload(600));
 }
 
 #[test]
-fn a_guest_that_does_not_agree_gets_whole_checksums() {
+fn a_guest_without_checksum_offload_gets_full_checksums() {
     let mut guest = guest(!(1 << VIRTIO_NET_F_GUEST_CSUM));
     host_socket().send_to(&payload(600), (GUEST_IP, 9)).unwrap();
     let (header, frame) = guest.receive(UDP);
     assert_eq!(header, FrameHeader { buffers: 1, ..PLAIN });
-    assert_eq!(sum(&frame[34..], pseudo(HOST_IP, GUEST_IP, UDP, 608)), 0xffff);
+    assert_eq!(total(&frame[34..], pseudo_header_checksum(HOST_IP, GUEST_IP, UDP, 608)), 0xffff);
 }
 
 #[test]
@@ -275,8 +275,8 @@ fn the_host_completes_a_checksum_of_the_guest() {
     let socket = host_socket();
     let port = socket.local_addr().unwrap().port();
     let (to, from) = ((guest.host.mac, HOST_IP), (GUEST_MAC, GUEST_IP));
-    let partial = pseudo(GUEST_IP, HOST_IP, UDP, 8 + 5);
-    // The same checksum as a whole one is wrong: nobody gets that frame.
+    let partial = pseudo_header_checksum(GUEST_IP, HOST_IP, UDP, 8 + 5);
+    // Without the offload flag, the partial checksum is invalid, so this frame is dropped.
     guest.transmit(PLAIN, &packet(to, from, UDP, &udp((9, port), partial, b"wrong")));
     let header = FrameHeader { flags: 1, checksum_start: 34, checksum_offset: 6, ..PLAIN };
     guest.transmit(header, &packet(to, from, UDP, &udp((9, port), partial, b"right")));
@@ -287,7 +287,7 @@ fn the_host_completes_a_checksum_of_the_guest() {
 }
 
 #[test]
-fn segments_stay_together_for_a_guest_that_agreed_to_them() {
+fn a_guest_with_tso_gets_unsegmented_frames() {
     let mut guest = guest(u64::MAX);
     let sent = packet((GUEST_MAC, GUEST_IP), (guest.host.mac, HOST_IP), TCP, &tcp(HOST_IP, GUEST_IP, &payload(20_000)));
     send_segments(&guest.host.frames(), &sent);
@@ -299,7 +299,7 @@ fn segments_stay_together_for_a_guest_that_agreed_to_them() {
 }
 
 #[test]
-fn segments_are_cut_for_a_guest_that_does_not_agree() {
+fn a_guest_without_tso_gets_segmented_frames() {
     let mut guest = guest(!(1 << VIRTIO_NET_F_GUEST_TSO4));
     let sent = packet((GUEST_MAC, GUEST_IP), (guest.host.mac, HOST_IP), TCP, &tcp(HOST_IP, GUEST_IP, &payload(20_000)));
     send_segments(&guest.host.frames(), &sent);
@@ -313,7 +313,7 @@ fn segments_are_cut_for_a_guest_that_does_not_agree() {
     assert!(received == payload(20_000));
 }
 
-/// Through the host's stack, as one frame that stands for many.
+/// Sends a GSO frame through the host's network stack.
 fn send_segments(frames: &OwnedFd, frame: &[u8]) {
     let header = SEGMENTS.encode();
     let list = [&header[..HEADER_BYTES - 2], frame]
@@ -335,17 +335,17 @@ fn segments_of_the_guest_reach_the_host_as_one() {
             Ok(len) => break len,
             Err(error) => assert_eq!(error.kind(), io::ErrorKind::WouldBlock),
         }
-        assert!(Instant::now() < until, "the host gets nothing");
+        assert!(Instant::now() < until, "the host received no frame");
         std::thread::sleep(Duration::from_millis(1));
     };
-    // A packet socket gives the header of before virtio 1.
+    // A packet socket uses the legacy virtio header.
     let header_bytes = HEADER_BYTES - 2;
     assert_eq!((bytes[1], u16::from_le_bytes([bytes[4], bytes[5]])), (1, 1448));
     assert!(bytes[header_bytes..len] == sent, "{} bytes, not {}", len - header_bytes, sent.len());
 }
 
 #[test]
-fn a_tap_that_the_host_deletes_is_a_link_that_is_down() {
+fn deleting_the_tap_takes_the_link_down() {
     let guest = guest(u64::MAX);
     assert!(guest.handle.is_link_up());
     guest.host.delete();
@@ -355,18 +355,18 @@ fn a_tap_that_the_host_deletes_is_a_link_that_is_down() {
 }
 
 #[test]
-fn a_tap_in_another_mode_is_refused_in_words() {
+fn a_tap_in_another_mode_is_rejected() {
     for (mode, why) in [
         (libc::IFF_TUN | libc::IFF_NO_PI | libc::IFF_VNET_HDR, "is a tun"),
         (libc::IFF_TAP | libc::IFF_NO_PI, "without a virtio header"),
     ] {
-        let tap = own_network(mode);
-        let refused = KernelTap::adopt("lan", tap).unwrap_err();
-        assert!(matches!(refused, TapError::WrongMode { .. }));
-        let text = refused.to_string();
+        let tap = private_network(mode);
+        let error = KernelTap::adopt("lan", tap).unwrap_err();
+        assert!(matches!(error, TapError::WrongMode { .. }));
+        let text = error.to_string();
         assert!(text.contains(why) && text.contains("lan0"), "{text}");
     }
-    // One that nobody has attached yet.
+    // A descriptor that is not attached to an interface.
     let tun = std::fs::File::options().read(true).write(true).open("/dev/net/tun").unwrap();
     assert!(matches!(KernelTap::adopt("lan", tun.into()), Err(TapError::NotATap { .. })));
 }

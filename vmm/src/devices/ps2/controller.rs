@@ -1,4 +1,4 @@
-//! The chip 8042: which byte lies at port 0x60, whose it is, and what the guest's own bytes are for.
+//! The 8042 controller: selects the byte at port 0x60, tracks its source, and dispatches the guest's writes.
 
 use serde::{Deserialize, Serialize};
 
@@ -12,7 +12,7 @@ mod status {
     pub const SYSTEM: u8 = 0x04;
     /// The last write was a command.
     pub const COMMAND: u8 = 0x08;
-    /// The key of the case is not turned.
+    /// The keyboard lock is not engaged.
     pub const UNLOCKED: u8 = 0x10;
     pub const FROM_MOUSE: u8 = 0x20;
 }
@@ -20,12 +20,12 @@ mod status {
 mod mode {
     pub const KEYBOARD_INTERRUPT: u8 = 0x01;
     pub const MOUSE_INTERRUPT: u8 = 0x02;
-    /// The chip was tested. Firmware that finds it clear does that, and then sets up all.
+    /// The self-test has run. If this is clear, firmware runs it and then initializes everything.
     pub const SYSTEM: u8 = 0x04;
     pub const KEYBOARD_OFF: u8 = 0x10;
     pub const MOUSE_OFF: u8 = 0x20;
     pub const TRANSLATE: u8 = 0x40;
-    /// Ready for a kernel that starts without firmware: it takes over what it finds.
+    /// The initial mode, usable by a kernel that boots without firmware and keeps the mode that it finds.
     pub const AT_START: u8 = TRANSLATE | MOUSE_INTERRUPT | KEYBOARD_INTERRUPT;
 }
 
@@ -46,7 +46,7 @@ mod command {
     pub const AS_KEYBOARD: u8 = 0xd2;
     pub const AS_MOUSE: u8 = 0xd3;
     pub const TO_MOUSE: u8 = 0xd4;
-    /// From here on each bit that is clear pulses an output. The first one resets the machine.
+    /// From this command up, each clear bit pulses an output. Bit 0 resets the machine.
     pub const PULSE: u8 = 0xf0;
     pub const PULSE_RESET: u8 = 0x01;
 }
@@ -54,7 +54,7 @@ mod command {
 const TEST_PASSED: u8 = 0x55;
 const LINE_PASSED: u8 = 0x00;
 const INPUTS: u8 = 0x80;
-/// Not resetting, and with address line 20, which is always on here whatever the guest writes.
+/// Reset deasserted and A20 enabled. A20 stays enabled regardless of guest writes.
 const OUTPUTS: u8 = 0x03;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -63,24 +63,24 @@ pub enum Source {
     Mouse,
 }
 
-/// What the machine has to do after an access.
+/// The machine's required action after an access.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Effect {
-    /// The interrupt of this device.
+    /// The device whose interrupt must be raised.
     pub interrupt: Option<Source>,
     pub reset: bool,
 }
 
-/// The chip with both devices, which is also how it is saved.
+/// The controller with both devices. This is also the saved state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Controller {
     mode: u8,
     outputs: u8,
-    /// At port 0x60, and whether the guest has yet to read it.
+    /// The byte at port 0x60, followed by its source while it is unread.
     data: u8,
     waiting: Option<Source>,
-    /// An answer of the chip itself, which goes before all others.
+    /// The controller's own response, which has priority over device bytes.
     answer: Option<(u8, Source)>,
     last_was_command: bool,
     /// The command that the next byte at port 0x60 belongs to.
@@ -119,7 +119,7 @@ impl Controller {
         status::UNLOCKED | waiting | tested | command
     }
 
-    /// Without a byte that waits the last one is read again.
+    /// If no byte is pending, the last one is read again.
     pub fn read(&mut self) -> (u8, Effect) {
         let byte = self.data;
         self.waiting = None;
@@ -132,7 +132,7 @@ impl Controller {
         match self.unfinished.take() {
             None => {
                 self.keyboard.write(byte);
-                // Who talks to a device wants to hear it.
+                // Writing to a device enables it, so that its response is delivered.
                 self.mode &= !mode::KEYBOARD_OFF;
             }
             Some(command::WRITE_MODE) => self.mode = byte,
@@ -143,7 +143,7 @@ impl Controller {
                 self.mouse.write(byte);
                 self.mode &= !mode::MOUSE_OFF;
             }
-            // The chip's other memory is nobody's.
+            // Writes to the controller's remaining RAM are ignored.
             Some(_) => {}
         }
         self.deliver(interrupted)
@@ -154,7 +154,7 @@ impl Controller {
         self.unfinished = None;
         let interrupted = self.interrupts();
         match byte {
-            command::READ_MODE => self.say(self.mode),
+            command::READ_MODE => self.respond(self.mode),
             command::WRITE_MODE..=command::LAST_WRITE
             | command::WRITE_OUTPUTS
             | command::AS_KEYBOARD
@@ -166,18 +166,18 @@ impl Controller {
             command::KEYBOARD_ON => self.mode &= !mode::KEYBOARD_OFF,
             command::TEST => {
                 self.mode |= mode::SYSTEM;
-                self.say(TEST_PASSED);
+                self.respond(TEST_PASSED);
             }
-            command::TEST_MOUSE | command::TEST_KEYBOARD => self.say(LINE_PASSED),
-            command::READ_INPUTS => self.say(INPUTS),
-            command::READ_OUTPUTS => self.say(self.outputs),
+            command::TEST_MOUSE | command::TEST_KEYBOARD => self.respond(LINE_PASSED),
+            command::READ_INPUTS => self.respond(INPUTS),
+            command::READ_OUTPUTS => self.respond(self.outputs),
             command::PULSE.. if byte & command::PULSE_RESET == 0 => return Effect { interrupt: None, reset: true },
             _ => {}
         }
         self.deliver(interrupted)
     }
 
-    /// To be called after a device got something to say from outside.
+    /// Call after a device has received host input.
     pub fn wake(&mut self) -> Effect {
         let interrupted = self.interrupts();
         self.deliver(interrupted)
@@ -187,11 +187,11 @@ impl Controller {
         self.mode & bit != 0
     }
 
-    fn say(&mut self, byte: u8) {
+    fn respond(&mut self, byte: u8) {
         self.answer = Some((byte, Source::Keyboard));
     }
 
-    /// Whether the byte that waits holds its interrupt line.
+    /// Whether the pending byte asserts its interrupt line.
     fn interrupts(&self) -> bool {
         self.waiting.is_some_and(|source| match source {
             Source::Keyboard => self.has(mode::KEYBOARD_INTERRUPT),
@@ -199,8 +199,8 @@ impl Controller {
         })
     }
 
-    /// Puts the next byte where the guest reads it, if that place is free. An interrupt is due for each byte, and for one that lay there
-    /// when the guest turned interrupts on.
+    /// Loads the next byte into the output buffer if it is empty. Each byte raises an interrupt, as does enabling
+    /// interrupts while a byte is pending.
     fn deliver(&mut self, interrupted: bool) -> Effect {
         let is_new = self.waiting.is_none();
         if is_new && let Some((byte, source)) = self.next_byte() {
@@ -227,12 +227,12 @@ impl Controller {
         byte.map(|byte| (byte, Source::Mouse))
     }
 
-    /// A saved state, which may be anybody's.
+    /// Validates an untrusted saved state.
     pub fn checked(self) -> Result<Self, Overfull> {
         Ok(Self { keyboard: self.keyboard.checked()?, mouse: self.mouse.checked()?, ..self })
     }
 
-    /// The interrupt that the guest has to get again: a pulse of the line is not saved.
+    /// The interrupt to raise again after a restore, because the edge is not saved.
     pub fn unseen(&self) -> Option<Source> {
         self.waiting.filter(|_| self.interrupts())
     }

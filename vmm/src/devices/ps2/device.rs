@@ -1,4 +1,4 @@
-//! The controller at its ports, with its interrupts, for the guest on one side and viewers on the other.
+//! Connects the controller to its ports and interrupts, and to the input from VNC viewers.
 
 use std::sync::{Arc, Mutex};
 
@@ -40,12 +40,12 @@ impl Ps2 {
         Arc::new(Self { controller: Mutex::default(), keyboard_line, mouse_line, power })
     }
 
-    /// What belongs at [`DATA_PORT`](super::DATA_PORT).
+    /// The device for [`DATA_PORT`](super::DATA_PORT).
     pub fn data_port(self: &Arc<Self>) -> DataPort {
         DataPort(Arc::clone(self))
     }
 
-    /// What belongs at [`COMMAND_PORT`](super::COMMAND_PORT).
+    /// The device for [`COMMAND_PORT`](super::COMMAND_PORT).
     pub fn command_port(self: &Arc<Self>) -> CommandPort {
         CommandPort(Arc::clone(self))
     }
@@ -56,7 +56,7 @@ impl Ps2 {
 
     pub fn restore(&self, saved: SavedPs2) -> Result<(), Overfull> {
         let mut restored = saved.controller.checked()?;
-        // The viewers stay behind.
+        // Viewers do not migrate, so release their keys and buttons.
         restored.keyboard.release_all();
         restored.mouse.release_all();
         let mut controller = locked(&self.controller);
@@ -65,18 +65,18 @@ impl Ps2 {
             None => controller.wake(),
             interrupt => Effect { interrupt, reset: false },
         };
-        self.carry_out(effect);
+        self.apply(effect);
         Ok(())
     }
 
-    fn carry_out(&self, effect: Effect) {
+    fn apply(&self, effect: Effect) {
         let line = match effect.interrupt {
             Some(Source::Keyboard) => Some(&self.keyboard_line),
             Some(Source::Mouse) => Some(&self.mouse_line),
             None => None,
         };
         if let Some(Err(error)) = line.map(|line| line.trigger()) {
-            tracing::debug!(%error, "an interrupt of keyboard or mouse is lost");
+            tracing::debug!(%error, "cannot raise the keyboard or mouse interrupt");
         }
         if effect.reset {
             self.power.request(PowerRequest::Reset);
@@ -87,7 +87,7 @@ impl Ps2 {
         let mut controller = locked(&self.controller);
         change(&mut controller);
         let effect = controller.wake();
-        self.carry_out(effect);
+        self.apply(effect);
     }
 }
 
@@ -118,7 +118,7 @@ impl PioDevice for DataPort {
             let mut controller = locked(&self.0.controller);
             let (read, effect) = controller.read();
             *byte = read;
-            self.0.carry_out(effect);
+            self.0.apply(effect);
         }
     }
 
@@ -126,7 +126,7 @@ impl PioDevice for DataPort {
         if let [byte] = data {
             let mut controller = locked(&self.0.controller);
             let effect = controller.write(*byte);
-            self.0.carry_out(effect);
+            self.0.apply(effect);
         }
     }
 }
@@ -146,7 +146,7 @@ impl PioDevice for CommandPort {
         if let [byte] = data {
             let mut controller = locked(&self.0.controller);
             let effect = controller.command(*byte);
-            self.0.carry_out(effect);
+            self.0.apply(effect);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The keyboard: keys in, scan codes and answers out.
+//! The PS/2 keyboard: turns key events into scan codes and responds to commands.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -8,13 +8,14 @@ use super::scancode::{LONGEST_RELEASE, Set, pause, sent};
 use super::{Overfull, reply};
 use crate::screen::input::{Leds, Scancode};
 
-/// Bytes that wait for the guest. A person types a few before a busy guest reads them; a program that types types more.
+/// The scan code buffer size. A user types only a few keys before a busy guest reads them, but automated input sends
+/// more.
 pub const QUEUE_BYTES: usize = 256;
 const REPLY_BYTES: usize = 16;
 /// A keyboard of the AT or later.
 const IDENTITY: [u8; 2] = [0xab, 0x83];
 
-/// As viewers name them, and as they are on the wire.
+/// Special keys, by the codes that viewers send and by those on the wire.
 const SYSTEM_REQUEST: Scancode = Scancode(0x54);
 const PRINT: Scancode = Scancode(0xb7);
 const PAUSE: Scancode = Scancode(0xc6);
@@ -31,14 +32,14 @@ mod command {
     pub const ENABLE: u8 = 0xf4;
     pub const DISABLE: u8 = 0xf5;
     pub const SET_DEFAULTS: u8 = 0xf6;
-    /// Whether keys repeat, for all of them: only set 3 has a use for it.
+    /// The commands that set the repeat mode of all keys, which only set 3 uses.
     pub const FIRST_OF_ALL_KEYS: u8 = 0xf7;
     pub const LAST_OF_ALL_KEYS: u8 = 0xfa;
     pub const RESEND: u8 = 0xfe;
     pub const RESET: u8 = 0xff;
 }
 
-/// The keyboard, which is also how it is saved.
+/// The keyboard. This is also the saved state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Keyboard {
@@ -50,7 +51,7 @@ pub struct Keyboard {
     last_sent: u8,
     replies: VecDeque<u8>,
     codes: VecDeque<u8>,
-    /// Keys that the guest knows, or will know, to be pressed.
+    /// Keys whose press has been sent or queued.
     held: BTreeSet<Scancode>,
 }
 
@@ -78,15 +79,15 @@ impl Keyboard {
         self.held.contains(&key)
     }
 
-    /// A key that is pressed, or held so long that it repeats, or released. A guest that does not read loses presses, never the
-    /// release of a key that it saw pressed: there is always room for all of those.
+    /// Handles a key press, repeat or release. If the guest does not read, presses are dropped, but never the release
+    /// of a queued press: space for those is reserved.
     pub fn key(&mut self, key: Scancode, down: bool) {
         if down { self.press(key) } else { self.release(key) }
     }
 
     fn press(&mut self, key: Scancode) {
         if matches!(key.0 & 0x7f, 0x00 | 0x60 | 0x61) {
-            // No keyboard has these: the guest would take their release for the beginning of another key.
+            // No keyboard has these codes, and the guest would mistake their release for a prefix byte.
             return;
         }
         let with = |keys: [Scancode; 2]| keys.iter().any(|key| self.holds(*key));
@@ -110,7 +111,7 @@ impl Keyboard {
         }
     }
 
-    /// Whoever held them cannot release them any more.
+    /// Releases all keys, because the viewer that held them is gone.
     pub fn release_all(&mut self) {
         for key in std::mem::take(&mut self.held) {
             if self.scans {
@@ -119,7 +120,7 @@ impl Keyboard {
         }
     }
 
-    /// What the guest reads next.
+    /// Returns the next byte for the guest.
     pub fn next_byte(&mut self) -> Option<u8> {
         let byte = self.replies.pop_front().or_else(|| self.codes.pop_front())?;
         self.last_sent = byte;
@@ -172,21 +173,22 @@ impl Keyboard {
             }
             (command::SCAN_CODE_SET, 1) => self.set = Set::One,
             (command::SCAN_CODE_SET, 2) => self.set = Set::Two,
-            // Drivers that ask for set 3 go on with set 2.
+            // Drivers that request set 3 fall back to set 2.
             (command::SCAN_CODE_SET, _) => return self.reply(&[reply::RESEND]),
             _ => {}
         }
         self.reply(&[reply::ACK]);
     }
 
-    /// Answers go before keys: a driver waits for them. One that never reads them gets no more.
+    /// Responses have priority over scan codes, because the driver waits for them. They are dropped if the buffer is
+    /// full.
     fn reply(&mut self, bytes: &[u8]) {
         if self.replies.len() + bytes.len() <= REPLY_BYTES {
             self.replies.extend(bytes);
         }
     }
 
-    /// A saved state, which may be anybody's.
+    /// Validates an untrusted saved state.
     pub fn checked(self) -> Result<Self, Overfull> {
         let waiting = self.codes.len() + LONGEST_RELEASE * self.held.len();
         if waiting > QUEUE_BYTES || self.replies.len() > REPLY_BYTES {

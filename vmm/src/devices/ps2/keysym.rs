@@ -1,10 +1,10 @@
-//! Keys by what they write, for viewers that do not tell where a key is: a US keyboard, with shift as needed.
+//! Maps keysyms to the keys of a US keyboard, with Shift as needed, for viewers that do not send scan codes.
 
 use super::keyboard::{Keyboard, SHIFTS};
 use crate::screen::input::Scancode;
 
-/// Keys that write something: the first one's scan code, then what each writes without and with shift.
-const WRITING: [(u8, &[u8], &[u8]); 5] = [
+/// Rows of printable keys: the first key's scan code, then the characters without and with Shift.
+const PRINTABLE_KEYS: [(u8, &[u8], &[u8]); 5] = [
     (0x02, b"1234567890-=", b"!@#$%^&*()_+"),
     (0x10, b"qwertyuiop[]", b"QWERTYUIOP{}"),
     (0x1e, b"asdfghjkl;'`", b"ASDFGHJKL:\"~"),
@@ -12,8 +12,8 @@ const WRITING: [(u8, &[u8], &[u8]); 5] = [
     (0x39, b" ", b" "),
 ];
 
-/// Keys that do something, by the numbers of `keysymdef.h`.
-const DOING: [(u32, u8); 63] = [
+/// Non-printable keys, by their numbers in `keysymdef.h`.
+const SPECIAL_KEYS: [(u32, u8); 63] = [
     (0xff08, 0x0e), // BackSpace
     (0xff09, 0x0f), // Tab
     (0xfe20, 0x0f), // ISO_Left_Tab
@@ -78,48 +78,48 @@ const DOING: [(u32, u8); 63] = [
     (0xffec, 0xdc), // Super_R
     (0xffff, 0xd3), // Delete
 ];
-/// F1 to F10 follow each other in both.
+/// F1 to F10 are consecutive as both keysyms and scan codes.
 const F1: (u32, u8) = (0xffbe, 0x3b);
 const F10: u32 = 0xffc7;
 
-/// The key, and whether it needs shift where that matters.
-fn place(keysym: u32) -> Option<(Scancode, Option<bool>)> {
+/// Returns the key and, for a printable one, whether it needs Shift.
+fn key_for(keysym: u32) -> Option<(Scancode, Option<bool>)> {
     if (F1.0..=F10).contains(&keysym) {
         return Some((Scancode(F1.1 + (keysym - F1.0) as u8), None));
     }
-    if let Some((_, code)) = DOING.iter().find(|(number, _)| *number == keysym) {
+    if let Some((_, code)) = SPECIAL_KEYS.iter().find(|(number, _)| *number == keysym) {
         return Some((Scancode(*code), None));
     }
     // The first 127 keysyms are ASCII.
-    let written = u8::try_from(keysym).ok()?;
-    WRITING.iter().find_map(|(first, plain, shifted)| {
-        let find = |row: &[u8]| row.iter().position(|byte| *byte == written).map(|at| Scancode(first + at as u8));
+    let ascii = u8::try_from(keysym).ok()?;
+    PRINTABLE_KEYS.iter().find_map(|(first, plain, shifted)| {
+        let find = |row: &[u8]| row.iter().position(|byte| *byte == ascii).map(|at| Scancode(first + at as u8));
         find(plain).map(|key| (key, Some(false))).or_else(|| find(shifted).map(|key| (key, Some(true))))
     })
 }
 
-/// Presses or releases the key that writes `keysym`. Where the guest sees shift otherwise than a US keyboard needs it, because the
-/// viewer's keyboard is another one, it is pressed or let go for a moment.
+/// Presses or releases the key for `keysym`. If the viewer's layout leaves Shift in a different state than a US
+/// keyboard needs, Shift is toggled around the key press.
 pub fn type_on(keyboard: &mut Keyboard, keysym: u32, down: bool) {
-    let Some((key, needs_shift)) = place(keysym) else {
+    let Some((key, needs_shift)) = key_for(keysym) else {
         return;
     };
     let Some(needs_shift) = needs_shift.filter(|_| down) else {
         return keyboard.key(key, down);
     };
-    let is_letter = u8::try_from(keysym).is_ok_and(|written| written.is_ascii_alphabetic());
+    let is_letter = u8::try_from(keysym).is_ok_and(|ascii| ascii.is_ascii_alphabetic());
     let needs_shift = needs_shift ^ (is_letter && keyboard.leds().caps);
     let held: Vec<Scancode> = SHIFTS.into_iter().filter(|shift| keyboard.holds(*shift)).collect();
-    let for_a_moment = match (needs_shift, held.is_empty()) {
+    let toggled = match (needs_shift, held.is_empty()) {
         (true, true) => vec![(SHIFTS[0], true)],
         (false, false) => held.into_iter().map(|shift| (shift, false)).collect(),
         _ => Vec::new(),
     };
-    for (shift, down) in &for_a_moment {
+    for (shift, down) in &toggled {
         keyboard.key(*shift, *down);
     }
     keyboard.key(key, true);
-    for (shift, down) in for_a_moment {
+    for (shift, down) in toggled {
         keyboard.key(shift, !down);
     }
 }
@@ -146,11 +146,11 @@ mod tests {
 
     #[test]
     fn every_character_of_ascii_has_a_key() {
-        for written in b' '..=b'~' {
-            assert!(place(written.into()).is_some(), "{}", written as char);
+        for ascii in b' '..=b'~' {
+            assert!(key_for(ascii.into()).is_some(), "{}", ascii as char);
         }
-        assert_eq!(place('ä'.into()), None);
-        assert_eq!(place(0xffc0), Some((Scancode(0x3d), None)), "F3");
+        assert_eq!(key_for('ä'.into()), None);
+        assert_eq!(key_for(0xffc0), Some((Scancode(0x3d), None)), "F3");
     }
 
     #[test]

@@ -1,11 +1,12 @@
-//! Keyboard and mouse: the controller 8042 at ports 0x60 and 0x64, with a PS/2 keyboard and a PS/2 mouse with a wheel behind it.
+//! The 8042 controller at ports 0x60 and 0x64, with a PS/2 keyboard and a PS/2 wheel mouse.
 //!
-//! - [`controller`]: the chip, and which byte the guest reads next. Pure.
-//! - [`keyboard`], [`mouse`]: the devices behind it. Pure; each keeps a bounded number of bytes for a guest that does not read.
-//! - [`scancode`]: the two sets of scan codes; [`keysym`]: keys by what they write.
-//! - [`device`]: the ports, the interrupts 1 and 12, and the reset of the machine that the chip can ask for.
+//! - [`controller`]: the 8042, which selects the next byte for the guest. Pure.
+//! - [`keyboard`], [`mouse`]: the attached devices. Pure; each buffers a bounded number of bytes for a guest that does
+//!   not read.
+//! - [`scancode`]: scan code sets 1 and 2; [`keysym`]: maps keysyms to keys.
+//! - [`device`]: the ports, IRQs 1 and 12, and the machine reset that the 8042 can request.
 //!
-//! What firmware and systems send was taken from SeaBIOS, edk2, Linux (`i8042`, `atkbd`, `psmouse`) and FreeBSD (`atkbdc`).
+//! The supported commands come from SeaBIOS, edk2, Linux (`i8042`, `atkbd`, `psmouse`) and FreeBSD (`atkbdc`).
 
 pub mod controller;
 pub mod device;
@@ -19,20 +20,20 @@ mod tests;
 
 pub use device::{CommandPort, DataPort, Ps2, SavedPs2};
 
-/// Ports of the controller, one each. The one in between is the timer's.
+/// The controller's two ports. The timer's port lies between them.
 pub const DATA_PORT: u16 = 0x60;
 pub const COMMAND_PORT: u16 = 0x64;
 
-/// What both devices say to a command.
+/// Command responses common to both devices.
 mod reply {
     pub const ACK: u8 = 0xfa;
     pub const RESEND: u8 = 0xfe;
     pub const SELF_TEST_PASSED: u8 = 0xaa;
 }
 
-/// A saved keyboard controller that cannot be taken over.
+/// A saved keyboard controller state that cannot be restored.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
-#[error("the saved keyboard or mouse has {found} bytes waiting, more than there is room for")]
+#[error("the saved keyboard or mouse has {found} bytes waiting, which exceeds its buffer")]
 pub struct Overfull {
     found: usize,
 }

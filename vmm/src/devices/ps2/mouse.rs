@@ -1,7 +1,7 @@
-//! The mouse: movements in, packets and answers out.
+//! The PS/2 mouse: turns pointer events into packets and responds to commands.
 //!
-//! Viewers tell where their pointer is; a PS/2 mouse tells how far it went. What lies between is a guess, since guests accelerate: so a
-//! pointer that reaches an edge pushes on beyond it, and both are at the same place again.
+//! Viewers send absolute positions, but a PS/2 mouse reports relative motion. Guest pointer acceleration makes the
+//! conversion inexact, so a pointer that reaches an edge moves on beyond it, which realigns both pointers.
 
 use std::collections::VecDeque;
 
@@ -10,14 +10,14 @@ use serde::{Deserialize, Serialize};
 use super::{Overfull, reply};
 use crate::screen::input::{Buttons, PointerEvent};
 
-/// Movements that wait for the guest, one for each change of the buttons.
+/// Maximum queued motions, one per button change.
 const MOTIONS: usize = 32;
 const REPLY_BYTES: usize = 16;
-/// What a packet can tell in each direction.
+/// The maximum distance per packet and axis.
 const STEP: i32 = 255;
-/// More than any screen is wide.
-const FARTHEST: i32 = 1 << 15;
-/// Rates that a driver sets one after the other when it looks for a wheel.
+/// Larger than any display width.
+const MAX_DISTANCE: i32 = 1 << 15;
+/// The sample rate sequence with which a driver probes for a wheel.
 const WHEEL_KNOCK: [u8; 3] = [200, 100, 80];
 const PLAIN_MOUSE: u8 = 0;
 const WHEEL_MOUSE: u8 = 3;
@@ -41,7 +41,7 @@ mod command {
     pub const RESET: u8 = 0xff;
 }
 
-/// How far the mouse went with the same buttons pressed. Down and right are positive, as is a turn of the wheel towards the user.
+/// Relative motion with constant buttons. Down, right and a wheel turn towards the user are positive.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Motion {
@@ -55,20 +55,20 @@ struct Motion {
 impl Motion {
     fn bounded(self) -> Self {
         Self {
-            x: self.x.clamp(-FARTHEST, FARTHEST),
-            y: self.y.clamp(-FARTHEST, FARTHEST),
+            x: self.x.clamp(-MAX_DISTANCE, MAX_DISTANCE),
+            y: self.y.clamp(-MAX_DISTANCE, MAX_DISTANCE),
             wheel: self.wheel.clamp(-STEP, STEP),
             buttons: self.buttons & 7,
         }
     }
 }
 
-/// The mouse, which is also how it is saved.
+/// The mouse. This is also the saved state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Mouse {
     reports: bool,
-    /// Tells only when asked.
+    /// Remote mode: reports only when polled.
     remote: bool,
     echoes: bool,
     scale_2: bool,
@@ -78,12 +78,12 @@ pub struct Mouse {
     identity: u8,
     unfinished: Option<u8>,
     last_sent: u8,
-    /// Answers, and packets that the guest has begun to read.
+    /// Responses, and packets that the guest has started to read.
     sending: VecDeque<u8>,
     motions: VecDeque<Motion>,
-    /// What was told last.
+    /// The last reported buttons.
     buttons: u8,
-    /// Where the viewer's pointer was, and what was pressed on it.
+    /// The viewer's last pointer position and pressed buttons.
     pointer: Option<(u16, u16)>,
     pressed: u8,
 }
@@ -122,13 +122,13 @@ fn distance(old: u16, new: u16, len: u16) -> i32 {
 }
 
 impl Mouse {
-    /// What a viewer's pointer did.
+    /// Handles a viewer's pointer event.
     pub fn pointer(&mut self, event: PointerEvent) {
         let (old_x, old_y) = self.pointer.replace((event.x, event.y)).unwrap_or((event.x, event.y));
         let Buttons(now) = event.buttons;
         let pressed = Buttons(now & !std::mem::replace(&mut self.pressed, now));
         let bit = |button: u8, bit: u8| if event.buttons.has(button) { bit } else { 0 };
-        self.moved(Motion {
+        self.queue_motion(Motion {
             x: distance(old_x, event.x, event.width),
             y: distance(old_y, event.y, event.height),
             wheel: i32::from(pressed.has(Buttons::WHEEL_DOWN)) - i32::from(pressed.has(Buttons::WHEEL_UP)),
@@ -136,19 +136,19 @@ impl Mouse {
         });
     }
 
-    /// The viewer is gone.
+    /// Releases all buttons, because the viewer is gone.
     pub fn release_all(&mut self) {
         self.pressed = 0;
-        self.moved(Motion::default());
+        self.queue_motion(Motion::default());
     }
 
-    fn moved(&mut self, motion: Motion) {
+    fn queue_motion(&mut self, motion: Motion) {
         if !self.reports {
             return;
         }
         let is_full = self.motions.len() >= MOTIONS;
         match self.motions.back_mut() {
-            // Clicks that a guest did not see in time are lost; how it ends is not.
+            // If the queue is full, intermediate clicks are lost, but the final state is kept.
             Some(last) if last.buttons == motion.buttons || is_full => {
                 let (x, y, wheel) = (last.x + motion.x, last.y + motion.y, last.wheel + motion.wheel);
                 *last = Motion { x, y, wheel, buttons: motion.buttons }.bounded();
@@ -158,7 +158,7 @@ impl Mouse {
         }
     }
 
-    /// What the guest reads next.
+    /// Returns the next byte for the guest.
     pub fn next_byte(&mut self) -> Option<u8> {
         if self.sending.is_empty() && self.reports && !self.remote && !self.motions.is_empty() {
             self.send_packet();
@@ -171,7 +171,7 @@ impl Mouse {
     fn send_packet(&mut self) {
         let mut motion = self.motions.pop_front().unwrap_or(Motion { buttons: self.buttons, ..Motion::default() });
         let (x, y) = (motion.x.clamp(-STEP, STEP), motion.y.clamp(-STEP, STEP));
-        // The wheel has four bits and a sign; drivers take eight.
+        // The wheel has four bits and a sign; drivers read eight.
         let wheel = motion.wheel.clamp(-7, 7);
         self.buttons = motion.buttons;
         // In a packet up is positive.
@@ -210,7 +210,7 @@ impl Mouse {
     }
 
     fn begin(&mut self, byte: u8) {
-        // A driver that talks to the mouse throws away what it was told.
+        // A driver that sends a command discards unread bytes.
         self.sending.clear();
         match byte {
             command::SCALE_1 | command::SCALE_2 => self.scale_2 = byte == command::SCALE_2,
@@ -227,10 +227,10 @@ impl Mouse {
                 self.reports = byte == command::ENABLE;
                 self.motions.clear();
             }
-            command::SET_DEFAULTS => *self = Self { identity: self.identity, ..self.at_rest() },
+            command::SET_DEFAULTS => *self = Self { identity: self.identity, ..self.after_reset() },
             command::RESEND => return self.reply(&[self.last_sent]),
             command::RESET => {
-                *self = self.at_rest();
+                *self = self.after_reset();
                 return self.reply(&[reply::ACK, reply::SELF_TEST_PASSED, PLAIN_MOUSE]);
             }
             _ => return self.reply(&[reply::RESEND]),
@@ -238,13 +238,13 @@ impl Mouse {
         self.reply(&[reply::ACK]);
     }
 
-    /// As after power-on. The viewer's pointer is where it was.
-    fn at_rest(&self) -> Self {
+    /// The power-on state, keeping the viewer's pointer state.
+    fn after_reset(&self) -> Self {
         Self { pointer: self.pointer, pressed: self.pressed, ..Self::default() }
     }
 
     fn status(&self) -> u8 {
-        // Here left and right have changed places.
+        // The status byte has the left and right buttons swapped.
         let buttons = (self.buttons & 1) << 2 | (self.buttons & 2) >> 1 | (self.buttons & 4) >> 1;
         u8::from(self.remote) << 6 | u8::from(self.reports) << 5 | u8::from(self.scale_2) << 4 | buttons
     }
@@ -255,9 +255,9 @@ impl Mouse {
         }
     }
 
-    /// A saved state, which may be anybody's.
+    /// Validates an untrusted saved state.
     pub fn checked(mut self) -> Result<Self, Overfull> {
-        // An answer, and the packet after it.
+        // A response may be followed by a packet.
         if self.sending.len() > REPLY_BYTES + 4 || self.motions.len() > MOTIONS + 1 {
             return Err(Overfull { found: self.sending.len().max(self.motions.len()) });
         }

@@ -1,20 +1,20 @@
-//! Scan codes. A keyboard speaks set 2; the controller translates to set 1, because that is what the first PC's keyboard spoke.
+//! Scan codes. A keyboard sends set 2, and the controller translates it to set 1, which the original PC keyboard used.
 
 use crate::screen::input::Scancode;
 
-/// Before the code of a key that the first PC did not have.
+/// The prefix for keys that the original PC did not have.
 pub const EXTENDED: u8 = 0xe0;
-/// In set 2, before the code of a key that is released.
+/// The set 2 prefix for a key release.
 pub const RELEASED: u8 = 0xf0;
-/// In set 1, in the code of a key that is released.
+/// The set 1 bit for a key release.
 const RELEASED_BIT: u8 = 0x80;
-/// Pause sends all of it when pressed, and nothing when released.
+/// Pause sends this whole sequence when pressed, and nothing when released.
 const PAUSE: [u8; 8] = [0xe1, 0x14, 0x77, 0xe1, RELEASED, 0x14, RELEASED, 0x77];
 const PAUSE_SET_1: [u8; 6] = [0xe1, 0x1d, 0x45, 0xe1, 0x9d, 0xc5];
-/// What a key sends at most when it is released.
+/// The maximum length of a release sequence.
 pub const LONGEST_RELEASE: usize = 3;
 
-/// Set 1 for the lower half of set 2 (the controller's ROM, as every PC has it).
+/// Translates the lower half of set 2 to set 1, like the controller ROM of every PC.
 const SET_1: [u8; 128] = [
     0xff, 0x43, 0x41, 0x3f, 0x3d, 0x3b, 0x3c, 0x58, 0x64, 0x44, 0x42, 0x40, 0x3e, 0x0f, 0x29, 0x59, //
     0x65, 0x38, 0x2a, 0x70, 0x1d, 0x10, 0x02, 0x5a, 0x66, 0x71, 0x2c, 0x1f, 0x1e, 0x11, 0x03, 0x5b, //
@@ -27,7 +27,7 @@ const SET_1: [u8; 128] = [
 ];
 const SET_2: [u8; 128] = inverse();
 
-/// Keys of set 2 that lie in its upper half: F7, and Print together with Alt.
+/// Also handles the keys in the upper half of set 2: F7 and Alt+Print.
 const fn translated(code: u8) -> u8 {
     match code {
         0x00..=0x7f => SET_1[code as usize],
@@ -39,7 +39,7 @@ const fn translated(code: u8) -> u8 {
 
 const fn inverse() -> [u8; 128] {
     let mut set_2 = [0; 128];
-    // The upper half comes last: two codes of the lower one mean the same, but no keyboard sends them.
+    // The upper half overrides two codes of the lower half that mean the same but that no keyboard sends.
     let mut code = 1;
     while code <= 0x84 {
         let key = translated(code);
@@ -58,7 +58,7 @@ pub enum Set {
     Two,
 }
 
-/// What a keyboard sends for a key.
+/// Returns the byte sequence for a key press or release.
 pub fn sent(set: Set, key: Scancode, down: bool) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(LONGEST_RELEASE);
     if key.0 & 0x80 != 0 {
@@ -77,7 +77,7 @@ pub fn sent(set: Set, key: Scancode, down: bool) -> Vec<u8> {
     bytes
 }
 
-/// What it sends for Pause.
+/// Returns the byte sequence for Pause.
 pub fn pause(set: Set) -> &'static [u8] {
     match set {
         Set::One => &PAUSE_SET_1,
@@ -88,12 +88,12 @@ pub fn pause(set: Set) -> &'static [u8] {
 /// The controller's translation, byte by byte.
 #[derive(Debug, Clone, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Translator {
-    /// The next code is one of a key that is released.
+    /// The next code is a key release.
     released: bool,
 }
 
 impl Translator {
-    /// Nothing comes of the byte that only announces a release.
+    /// Returns `None` for the release prefix.
     pub fn translate(&mut self, byte: u8) -> Option<u8> {
         if byte == RELEASED {
             self.released = true;
@@ -127,12 +127,12 @@ mod tests {
     }
 
     #[test]
-    fn keys_have_the_codes_that_books_have() {
+    fn keys_have_the_documented_codes() {
         for (key, codes) in [(0x1e, vec![0x1c]), (0x41, vec![0x83]), (0x9d, vec![0xe0, 0x14]), (0x54, vec![0x84])] {
             assert_eq!(sent(Set::Two, Scancode(key), true), codes);
         }
         assert_eq!(sent(Set::Two, Scancode(0xd3), false), [0xe0, 0xf0, 0x71]);
-        // Answers to commands go through the same ROM: this is a keyboard's identity.
+        // Command responses are translated too. This one is the keyboard ID.
         assert_eq!(through_the_controller(&[0xfa, 0xab, 0x83]), [0xfa, 0xab, 0x41]);
     }
 }

@@ -1,4 +1,4 @@
-//! Keyboard and mouse under drivers that do what firmware and systems do, and under ones that do anything. No KVM.
+//! Tests keyboard and mouse with the command sequences of firmware and OS drivers, and with random input. No KVM.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use super::keyboard::{Keyboard, QUEUE_BYTES};
 use super::*;
 use crate::bus::PioDevice;
 use crate::devices::legacy::PowerRequest;
-use crate::devices::legacy::testing::Asked;
+use crate::devices::legacy::testing::RecordedRequests;
 use crate::interrupt::fake::FakeLine;
 use crate::screen::input::{Buttons, Input, Key, Leds, PointerEvent, Scancode};
 
@@ -23,15 +23,15 @@ struct Pc {
     command: CommandPort,
     keyboard_line: Arc<FakeLine>,
     mouse_line: Arc<FakeLine>,
-    asked: Arc<Asked>,
+    requests: Arc<RecordedRequests>,
 }
 
 impl Pc {
     fn new() -> Self {
         let (keyboard_line, mouse_line) = (Arc::new(FakeLine::default()), Arc::new(FakeLine::default()));
-        let asked = Asked::new();
-        let ps2 = Ps2::new(keyboard_line.clone(), mouse_line.clone(), asked.clone());
-        Self { data: ps2.data_port(), command: ps2.command_port(), ps2, keyboard_line, mouse_line, asked }
+        let requests = RecordedRequests::new();
+        let ps2 = Ps2::new(keyboard_line.clone(), mouse_line.clone(), requests.clone());
+        Self { data: ps2.data_port(), command: ps2.command_port(), ps2, keyboard_line, mouse_line, requests }
     }
 
     fn status(&mut self) -> u8 {
@@ -46,7 +46,7 @@ impl Pc {
         byte[0]
     }
 
-    /// All that waits, with whose it is: the mouse's bytes have 0x100 added.
+    /// Reads all pending bytes. Bytes from the mouse have 0x100 added.
     fn drain(&mut self) -> Vec<u16> {
         let mut seen = Vec::new();
         loop {
@@ -98,7 +98,7 @@ fn linux_finds_the_controller_and_its_mouse_port() {
     assert_eq!(pc.command(0x20, None), [0x43]);
     assert_eq!((pc.status() & TESTED, pc.command(0xaa, None)), (0, vec![0x55]));
     assert_eq!(pc.status() & TESTED, TESTED);
-    // A byte that the chip is to send in the mouse's name, with its interrupt; no multiplexer answers.
+    // The controller loops a byte back as if from the mouse, with its interrupt. There is no multiplexer.
     for byte in [0x5a, 0xf0, 0x56, 0xa4] {
         assert_eq!(pc.command(0xd3, Some(byte)), from_mouse(&[byte]));
     }
@@ -113,7 +113,7 @@ fn linux_finds_the_controller_and_its_mouse_port() {
 }
 
 #[test]
-fn linux_sets_up_the_keyboard_and_hears_keys() {
+fn linux_sets_up_the_keyboard_and_receives_keys() {
     let mut pc = Pc::new();
     // Identity, LEDs, rate, scan codes; translated on the way.
     assert_eq!(pc.keyboard(&[0xf2]), [0xfa, 0xab, 0x41]);
@@ -131,7 +131,7 @@ fn linux_sets_up_the_keyboard_and_hears_keys() {
 }
 
 #[test]
-fn firmware_that_takes_set_two_itself_gets_it() {
+fn firmware_can_read_untranslated_set_two() {
     let mut pc = Pc::new();
     pc.command(0x60, Some(0x05));
     assert_eq!(pc.keyboard(&[0xf5, 0xf0, 0x02, 0xf4]), [0xfa; 4]);
@@ -161,7 +161,7 @@ fn print_and_pause_are_two_keys_each() {
 }
 
 #[test]
-fn a_key_that_waited_while_interrupts_were_off_is_told_when_they_are_on() {
+fn a_pending_key_interrupts_when_interrupts_are_enabled() {
     let mut pc = Pc::new();
     pc.command(0x60, Some(0x44));
     pc.press(0x1e, true);
@@ -169,7 +169,7 @@ fn a_key_that_waited_while_interrupts_were_off_is_told_when_they_are_on() {
     pc.command.write(0, &[0x60]);
     pc.data.write(0, &[0x45]);
     assert_eq!(pc.keyboard_line.pulses(), 1);
-    // Off altogether: the key waits in the keyboard.
+    // With the keyboard disabled, the key stays queued in it.
     assert_eq!(pc.drain(), [0x1e]);
     pc.command(0xad, None);
     pc.press(0x1f, true);
@@ -178,7 +178,7 @@ fn a_key_that_waited_while_interrupts_were_off_is_told_when_they_are_on() {
 }
 
 #[test]
-fn a_mouse_tells_drivers_that_ask_for_its_wheel() {
+fn the_mouse_reports_its_wheel_when_probed() {
     let mut pc = Pc::new();
     assert_eq!(pc.mouse(&[0xff]), from_mouse(&[0xfa, 0xaa, 0x00]));
     assert_eq!(pc.mouse(&[0xf2]), from_mouse(&[0xfa, 0x00]));
@@ -229,19 +229,19 @@ fn clicks_arrive_in_order_while_the_guest_is_busy() {
 }
 
 #[test]
-fn the_chip_resets_the_machine_and_address_line_20_harms_nobody() {
+fn the_controller_resets_the_machine_and_a20_stays_enabled() {
     let mut pc = Pc::new();
     pc.command(0xd1, Some(0xdd));
     pc.command(0xd1, Some(0x00));
     assert_eq!(pc.command(0xd0, None), [0x03]);
     pc.command(0xff, None);
-    assert_eq!(pc.asked.take(), []);
+    assert_eq!(pc.requests.take(), []);
     pc.command(0xfe, None);
-    assert_eq!(pc.asked.take(), [PowerRequest::Reset]);
+    assert_eq!(pc.requests.take(), [PowerRequest::Reset]);
 }
 
 #[test]
-fn a_saved_keyboard_goes_on_and_raises_again_what_was_not_read() {
+fn restore_keeps_unread_bytes_and_raises_their_interrupt() {
     let mut old = Pc::new();
     old.mouse(&[0xf4]);
     old.keyboard(&[0xed, 4]);
@@ -253,10 +253,10 @@ fn a_saved_keyboard_goes_on_and_raises_again_what_was_not_read() {
     new.ps2.restore(serde_json::from_str(&saved).unwrap()).unwrap();
     assert_eq!(new.keyboard_line.pulses(), 1);
     assert!(new.ps2.leds().caps);
-    // Whoever held two keys and a button there cannot release them here.
+    // The viewer that held two keys and a button on the source cannot release them here.
     assert_eq!(new.drain(), [0x2a, 0x1e, 0x9e, 0xaa, 0x109, 0x100, 0x100, 0x108, 0x100, 0x100]);
 
-    // One that the guest has seen pressed.
+    // A key whose press the guest has already read.
     let (mut old, mut new) = (Pc::new(), Pc::new());
     old.press(0x2a, true);
     assert_eq!(old.drain(), [0x2a]);
@@ -270,7 +270,7 @@ fn a_saved_keyboard_goes_on_and_raises_again_what_was_not_read() {
 }
 
 proptest! {
-    /// However much is typed for a guest that reads when it likes: no key stays pressed that was released, and nothing grows.
+    /// For any input and read pattern, no released key stays pressed and the buffer stays bounded.
     #[test]
     fn no_key_sticks(steps in prop::collection::vec((1u8..=0xff, any::<bool>(), 0usize..6), 0..600)) {
         let mut keyboard = Keyboard::default();
@@ -286,7 +286,7 @@ proptest! {
         let rest: Vec<u8> = std::iter::from_fn(|| keyboard.next_byte()).collect();
         prop_assert!(rest.len() <= QUEUE_BYTES);
         seen.extend(rest);
-        // What the guest makes of it.
+        // Decodes the bytes as the guest would.
         let mut translator = scancode::Translator::default();
         let mut held = std::collections::BTreeSet::new();
         let mut prefix = 0;
@@ -302,7 +302,7 @@ proptest! {
         prop_assert_eq!(held, std::collections::BTreeSet::new());
     }
 
-    /// Guest and viewers do anything: the state stays one that can be taken over.
+    /// For any guest and viewer input, the state can be restored.
     #[test]
     fn hostile_guests_break_nothing(steps in prop::collection::vec((0u8..6, any::<u8>(), any::<u16>()), 0..400)) {
         let mut pc = Pc::new();
@@ -319,7 +319,7 @@ proptest! {
         }
         let new = Pc::new();
         prop_assert!(new.ps2.restore(pc.ps2.save()).is_ok());
-        // Without the keys that were held, it stays as it is.
+        // Once the held keys are released, another restore changes nothing.
         let (saved, next) = (new.ps2.save(), Pc::new());
         prop_assert!(next.ps2.restore(saved.clone()).is_ok());
         prop_assert_eq!(next.ps2.save(), saved);

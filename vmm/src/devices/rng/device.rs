@@ -1,4 +1,4 @@
-//! The entropy device as the transport sees it.
+//! The [`VirtioDevice`] implementation of the entropy device.
 
 use std::sync::Arc;
 
@@ -23,14 +23,14 @@ pub struct Rng {
     metrics: Arc<RngMetrics>,
 }
 
-/// The device as it is saved: what it has given away is the guest's, and it keeps nothing.
+/// The saved state, which is only a version because the device holds no entropy.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SavedRng {
     pub version: Version<1>,
 }
 
 impl Rng {
-    /// On the host's entropy. Requests are answered while `gate` is open.
+    /// Creates a device that uses the host's entropy. Requests are served only while `gate` is open.
     pub fn open(gate: Arc<RunGate>) -> Result<Arc<Self>, RngError> {
         Self::with_entropy(Box::new(HostEntropy), gate)
     }

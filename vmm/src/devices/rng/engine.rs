@@ -1,4 +1,4 @@
-//! What the entropy device does with its one queue. No thread and no clock.
+//! Serves the entropy device's single queue. No thread and no clock.
 
 use std::io;
 use std::sync::Arc;
@@ -13,17 +13,17 @@ use crate::virtio::device::QueuePosition;
 use crate::virtio::worker::{Pass, Work, WorkError};
 use crate::virtio::{Activation, DeviceQueue, VirtioInterrupt};
 
-/// The most that one request is given. Linux asks for 64 bytes, or a page.
+/// Maximum bytes per request. Linux requests 64 bytes or a page.
 pub const MAX_REQUEST_BYTES: usize = 4096;
-/// Of all requests together. The host's kernel makes some 500 MB/s on one processor.
+/// The total rate limit. The host kernel generates about 500 MB/s on one CPU.
 pub const BYTES_PER_SECOND: u64 = 1 << 20;
-/// What may come at once after a rest.
+/// The burst size after an idle period.
 const BURST_BYTES: u64 = 256 << 10;
-/// What a request costs at least, so that those without room are bounded too.
-const LEAST_PRICE_BYTES: u64 = 64;
-/// Requests served before others get the lock.
+/// The minimum cost of a request, so that empty requests are rate-limited too.
+const MIN_COST_BYTES: u64 = 64;
+/// Requests served before the lock is released.
 const CHAINS_PER_PASS: usize = 16;
-/// Buffers of one request. Linux uses one.
+/// Maximum buffers per request. Linux uses one.
 const MAX_BUFFERS: usize = 64;
 
 /// Where entropy comes from.
@@ -48,7 +48,7 @@ impl Entropy for HostEntropy {
     }
 }
 
-/// What the driver gave at DRIVER_OK.
+/// The queue that the driver configured at DRIVER_OK.
 struct Active {
     queue: DeviceQueue,
     kick: Arc<EventNotifier>,
@@ -88,7 +88,7 @@ impl Engine {
             if served == CHAINS_PER_PASS {
                 break Pass::More;
             }
-            // Before a request is taken: one that waits stays in the ring, where a save finds it.
+            // Check the limit before popping, so that a waiting request stays in the ring and survives a save.
             let wait = self.rate.wait(MAX_REQUEST_BYTES as u64);
             if !wait.is_zero() {
                 self.metrics.limited.add(1);
@@ -102,7 +102,7 @@ impl Engine {
             self.entropy.fill(bytes)?;
             let written = if chain.writable.write(queue.memory(), bytes) { bytes.len() } else { 0 };
             queue.complete(chain.head, written as u32)?;
-            self.rate.take((written as u64).max(LEAST_PRICE_BYTES));
+            self.rate.take((written as u64).max(MIN_COST_BYTES));
             self.metrics.requests.add(1);
             self.metrics.bytes.add(written as u64);
             served += 1;

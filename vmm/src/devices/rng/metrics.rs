@@ -7,10 +7,10 @@ use crate::metrics::Counter;
 #[derive(Debug, Default, Serialize)]
 pub struct RngMetrics {
     pub requests: Counter,
-    /// Given to the guest.
+    /// Bytes delivered to the guest.
     pub bytes: Counter,
-    /// Times that the device waited for its rate.
+    /// How often the rate limit delayed the device.
     pub limited: Counter,
-    /// Times that the driver broke the protocol, or the host gave no entropy.
+    /// Protocol violations by the driver, and failures of the host's entropy source.
     pub errors: Counter,
 }

@@ -1,12 +1,12 @@
-//! virtio-rng: entropy of the host's kernel for the guest. Every guest has one, at 00:1c.0.
+//! virtio-rng: supplies the guest with entropy from the host kernel. Every guest has one, at 00:1c.0.
 //!
-//! [`engine`] is the device's work, pure but for its source of entropy; [`device`] joins it to the transport and to a thread
-//! ([`Worker`](crate::virtio::worker::Worker)).
+//! [`engine`] serves the queue and is pure except for its entropy source; [`device`] connects it to the transport and a
+//! thread ([`Worker`](crate::virtio::worker::Worker)).
 //!
-//! A request is answered with at most [`MAX_REQUEST_BYTES`](engine::MAX_REQUEST_BYTES), however much room it has (virtio 1.2, 5.4.6.1
-//! lets the device choose), and all requests together at [`BYTES_PER_SECOND`](engine::BYTES_PER_SECOND): far above what a kernel
-//! asks for, and a small part of what a host's processor can make. Nothing is drawn in advance: no entropy waits in this process's
-//! memory, and none is saved.
+//! A request gets at most [`MAX_REQUEST_BYTES`](engine::MAX_REQUEST_BYTES), regardless of its buffer size (virtio 1.2,
+//! 5.4.6.1 lets the device choose). The total is limited to [`BYTES_PER_SECOND`](engine::BYTES_PER_SECOND): far more
+//! than a kernel requests, and a small fraction of what a host CPU can generate. Entropy is not prefetched, so none is
+//! held in this process or saved.
 
 pub mod device;
 pub mod engine;

@@ -1,4 +1,4 @@
-//! The entropy device under a driver, a hostile one too. No KVM.
+//! Tests the entropy device with well-behaved and malicious fake drivers. No KVM.
 
 use std::io;
 use std::sync::Arc;
@@ -81,7 +81,7 @@ fn a_request_for_everything_is_given_a_page() {
 }
 
 #[test]
-fn a_request_without_room_comes_back_empty() {
+fn a_request_without_a_writable_buffer_completes_empty() {
     let mut guest = guest();
     let at = guest.driver.buffer(b"says something");
     guest.driver.submit(0, &[Buffer::Out(at, 14)]);
@@ -139,35 +139,35 @@ fn a_host_without_entropy_stops_the_device_rather_than_give_zeros() {
 }
 
 #[test]
-fn a_guest_that_stands_still_is_given_nothing() {
+fn a_paused_guest_gets_no_entropy() {
     let mut guest = guest();
     let at = guest.driver.buffer(&[0; 8]);
     guest.gate.shut(Stop::Requested);
     assert!(guest.gate.wait_parked(std::time::Instant::now() + crate::virtio::testing::PATIENCE));
     guest.driver.submit(0, &[Buffer::In(at, 8)]);
-    // As much time as a served request takes many times over; a device that ignored the gate would be seen here.
+    // Far longer than serving a request takes, so a device that ignored the gate would be caught.
     std::thread::sleep(Duration::from_millis(50));
     assert!(guest.driver.try_used(0).is_none());
     assert_eq!(guest.driver.bytes(at, 8), [0; 8]);
     guest.gate.open(Stop::Requested);
-    assert_eq!(guest.driver.used(0).1, 8, "the doorbell of meanwhile was kept");
+    assert_eq!(guest.driver.used(0).1, 8, "the doorbell that rang during the pause was not lost");
 }
 
 #[test]
-fn a_saved_device_goes_on_with_its_next_request() {
+fn a_restored_device_serves_the_next_request() {
     let mut guest = guest();
     let at = guest.driver.buffer(&[0; 8]);
     guest.driver.submit(0, &[Buffer::In(at, 8)]);
     guest.driver.used(0);
-    // As for every save: the guest stands still, and its device with it.
+    // As for every save, the guest and its device are paused.
     guest.gate.shut(Stop::Requested);
     let saved = guest.driver.function.save().unwrap();
 
-    let moved = Rng::with_entropy(Box::new(Counting(100)), RunGate::new()).unwrap();
+    let destination = Rng::with_entropy(Box::new(Counting(100)), RunGate::new()).unwrap();
     let msi = crate::interrupt::fake::FakeMsi::new();
     let io_events = crate::interrupt::fake::FakeIoEvents::new();
     let memory = guest.driver.memory.clone();
-    let function = crate::virtio::VirtioPci::new(moved.clone(), memory, &*msi, io_events).unwrap();
+    let function = crate::virtio::VirtioPci::new(destination.clone(), memory, &*msi, io_events).unwrap();
     function.restore(saved).unwrap();
     guest.driver.function = function;
     let head = guest.driver.submit(0, &[Buffer::In(at, 1)]);
@@ -175,12 +175,12 @@ fn a_saved_device_goes_on_with_its_next_request() {
     assert_eq!(guest.driver.bytes(at, 2), [101, 2]);
 
     for state in [serde_json::json!({"version": 2}), serde_json::json!({})] {
-        assert!(matches!(moved.restore(state), Err(DeviceError::Encoding { .. })));
+        assert!(matches!(destination.restore(state), Err(DeviceError::Encoding { .. })));
     }
 }
 
 #[test]
-fn a_greedy_driver_gets_the_rate_and_costs_no_more() {
+fn a_greedy_driver_is_rate_limited() {
     let (mut driver, activation) = activated(0, &[64]);
     let metrics = Arc::new(RngMetrics::default());
     let mut engine = Engine::new(Box::new(Counting(0)), Arc::clone(&metrics));
@@ -189,7 +189,7 @@ fn a_greedy_driver_gets_the_rate_and_costs_no_more() {
     let at = driver.buffer(&[0; MAX_REQUEST_BYTES]);
     let end = Duration::from_secs(4);
     let mut now = Duration::ZERO;
-    // Far more than it takes, for a device that never has the driver wait.
+    // Far more iterations than needed; the bound stops the loop if the device never throttles.
     for _ in 0..10_000 {
         while driver.try_used(0).is_some() {}
         for _ in 0..16 {
@@ -215,7 +215,7 @@ fn a_greedy_driver_gets_the_rate_and_costs_no_more() {
     assert!((wanted..wanted + (400 << 10)).contains(&given), "{given} bytes in {now:?}");
     assert!(metrics.limited.get() > 0);
 
-    // Requests without room are no way around it.
+    // Empty requests do not bypass the limit.
     let (before, start) = (metrics.requests.get(), now);
     for _ in 0..100_000 {
         driver.submit(0, &[Buffer::Out(at, 1)]);
@@ -233,9 +233,9 @@ fn a_greedy_driver_gets_the_rate_and_costs_no_more() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(128))]
 
-    /// Whatever is offered: no panic, and not a byte changes but in the rings and in what the driver named for writing.
+    /// For any input: no panic, and only the rings and the driver's writable buffers change.
     #[test]
-    fn nothing_is_written_that_was_not_asked_for(offers in prop::collection::vec(hostile::offer(1), 1..30)) {
+    fn only_writable_buffers_are_written(offers in prop::collection::vec(hostile::offer(1), 1..30)) {
         let (mut driver, activation) = activated(0, &[64]);
         let metrics = Arc::new(RngMetrics::default());
         let mut engine = Engine::new(Box::new(Counting(0)), Arc::clone(&metrics));

@@ -1,4 +1,5 @@
-//! The fields of a command (a CDB). They are big endian, and those that the transport did not bring are zero.
+//! The fields of a command descriptor block (CDB). They are big-endian, and bytes that the transport did not supply
+//! read as zero.
 
 /// Operation codes (SPC-4, SBC-3, MMC-6).
 pub mod opcode {
@@ -29,7 +30,7 @@ pub mod opcode {
     pub const VERIFY_16: u8 = 0x8f;
     pub const SYNCHRONIZE_CACHE_16: u8 = 0x91;
     pub const WRITE_SAME_16: u8 = 0x93;
-    /// What it does its second byte says.
+    /// The second byte selects the service action.
     pub const SERVICE_ACTION_IN_16: u8 = 0x9e;
     pub const REPORT_LUNS: u8 = 0xa0;
     pub const READ_12: u8 = 0xa8;
@@ -44,7 +45,7 @@ pub mod opcode {
 #[derive(Debug, Clone, Copy)]
 pub struct Command<'a>(pub &'a [u8]);
 
-/// Blocks of a medium, as a command names them: there may be none, or not so many.
+/// The block range that a command specifies. It may be empty or out of bounds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Range {
     pub first: u64,
@@ -76,7 +77,8 @@ impl Command<'_> {
         u64::from(self.u32(at)) << 32 | u64::from(self.u32(at + 4))
     }
 
-    /// What a command for blocks names. Where that is depends on the command's length, which the code tells (SPC-4, 4.2.5.1).
+    /// Returns the command's block range. The field positions depend on the CDB length, which the opcode determines
+    /// (SPC-4, 4.2.5.1).
     pub fn range(self) -> Range {
         const SIX_BYTES: u8 = 0;
         const SIXTEEN_BYTES: u8 = 4;
@@ -96,7 +98,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn fields_are_big_endian_and_what_was_not_sent_is_zero() {
+    fn fields_are_big_endian_and_missing_bytes_are_zero() {
         let command = Command(&[0x28, 1, 2, 3, 4]);
         assert_eq!(
             (command.opcode(), command.u16(1), command.u24(2), command.u32(1)),

@@ -1,10 +1,10 @@
-//! Who a device is, as INQUIRY tells it, and which units there are behind an address (SPC-4, 6.6 and 6.33).
+//! INQUIRY and REPORT LUNS: a device's identity and its logical units (SPC-4, 6.6 and 6.33).
 
 use super::{Answer, Command, Sense};
 
 const VENDOR: &str = "Quorate";
 const REVISION: &str = "1.0";
-/// SPC-3, with answers in the format that it describes.
+/// Version SPC-3, and its response data format.
 const STANDARD: [u8; 2] = [5, 2];
 const REMOVABLE: u8 = 1 << 7;
 const COMMAND_QUEUE: u8 = 1 << 1;
@@ -19,26 +19,26 @@ pub struct Identity {
     /// 0 a disk, 5 a CD-ROM drive.
     pub device_type: u8,
     pub is_removable: bool,
-    /// It takes a command before it has answered the last one.
+    /// Whether the device supports command queuing.
     pub takes_many: bool,
     /// At most 16 characters.
     pub product: &'static str,
     pub serial: String,
 }
 
-/// A field of text, which is ASCII, on the left, and filled with spaces.
+/// Encodes a text field: ASCII, left-aligned and padded with spaces.
 pub fn text(value: &str, len: usize) -> Vec<u8> {
     let printable = value.bytes().map(|byte| if (b' '..=b'~').contains(&byte) { byte } else { b'_' });
     printable.chain(std::iter::repeat(b' ')).take(len).collect()
 }
 
 impl Identity {
-    /// `others` are pages that only this kind of device has, by their numbers and in their order.
+    /// `others` are the VPD pages specific to this device type, in page number order.
     pub fn inquiry(&self, command: Command, others: &[(u8, Vec<u8>)]) -> Answer {
         let allocation = command.u16(3).into();
-        let asks_for_page = command.u8(1) & 1 != 0;
+        let is_vpd = command.u8(1) & 1 != 0;
         let page = command.u8(2);
-        if !asks_for_page {
+        if !is_vpd {
             return match page {
                 0 => Answer::data(self.standard(), allocation),
                 _ => Answer::Sense(Sense::INVALID_FIELD),
@@ -64,7 +64,7 @@ impl Identity {
     fn standard(&self) -> Vec<u8> {
         let mut data = vec![self.device_type, if self.is_removable { REMOVABLE } else { 0 }];
         data.extend(STANDARD);
-        // How many bytes follow, and abilities.
+        // The additional length and the capability flags.
         data.extend([31, 0, 0, if self.takes_many { COMMAND_QUEUE } else { 0 }]);
         data.extend(text(VENDOR, 8));
         data.extend(text(self.product, 16));
@@ -72,12 +72,12 @@ impl Identity {
         data
     }
 
-    /// At most as long as ATA has room for, so that a drive has one serial number however it is asked.
+    /// Truncated to ATA's limit, so that ATA and SCSI report the same serial number.
     fn serial_field(&self) -> Vec<u8> {
         text(&self.serial, self.serial.len().min(20))
     }
 
-    /// One designator: ASCII, of a kind that begins with the vendor.
+    /// One ASCII designator that starts with the vendor ID.
     fn designator(&self) -> Vec<u8> {
         let mut name = text(VENDOR, 8);
         name.extend(self.serial_field());
@@ -87,7 +87,7 @@ impl Identity {
     }
 }
 
-/// Unit 0 is the only one.
+/// Reports LUN 0 as the only unit.
 pub fn report_one_lun(command: Command) -> Answer {
     const LUN_BYTES: u8 = 8;
     let mut data = vec![0, 0, 0, LUN_BYTES, 0, 0, 0, 0];
@@ -99,28 +99,28 @@ pub fn report_one_lun(command: Command) -> Answer {
 mod tests {
     use super::*;
 
-    fn ask(command: &[u8]) -> Answer {
+    fn inquire(command: &[u8]) -> Answer {
         let serial = "installer-iso".to_owned();
         let drive = Identity { device_type: 5, is_removable: true, takes_many: false, product: "CD-ROM", serial };
         drive.inquiry(Command(command), &[(0xb1, vec![7, 7])])
     }
 
     #[test]
-    fn a_device_says_who_it_is_in_as_many_bytes_as_are_wanted() {
-        let Answer::Data(data) = ask(&[0x12, 0, 0, 0, 96, 0]) else { panic!("no answer") };
+    fn inquiry_data_is_truncated_to_the_allocation_length() {
+        let Answer::Data(data) = inquire(&[0x12, 0, 0, 0, 96, 0]) else { panic!("expected data") };
         assert_eq!((data.len(), data[0], data[1], data[4]), (36, 5, 0x80, 31));
         assert_eq!(&data[8..], b"Quorate CD-ROM          1.0 ");
-        assert_eq!(ask(&[0x12, 0, 0, 0, 5, 0]), Answer::Data(data[..5].to_vec()));
+        assert_eq!(inquire(&[0x12, 0, 0, 0, 5, 0]), Answer::Data(data[..5].to_vec()));
     }
 
     #[test]
-    fn the_pages_that_are_listed_are_there_and_no_others() {
-        assert_eq!(ask(&[0x12, 1, 0, 0, 255, 0]), Answer::Data(vec![5, 0, 0, 4, 0, 0x80, 0x83, 0xb1]));
-        assert_eq!(ask(&[0x12, 1, 0xb1, 0, 255, 0]), Answer::Data(vec![5, 0xb1, 0, 2, 7, 7]));
-        assert_eq!(ask(&[0x12, 1, 0x80, 0, 255, 0]), Answer::Data(b"\x05\x80\x00\x0dinstaller-iso".to_vec()));
-        let Answer::Data(data) = ask(&[0x12, 1, 0x83, 0, 255, 0]) else { panic!("no answer") };
+    fn exactly_the_listed_vpd_pages_exist() {
+        assert_eq!(inquire(&[0x12, 1, 0, 0, 255, 0]), Answer::Data(vec![5, 0, 0, 4, 0, 0x80, 0x83, 0xb1]));
+        assert_eq!(inquire(&[0x12, 1, 0xb1, 0, 255, 0]), Answer::Data(vec![5, 0xb1, 0, 2, 7, 7]));
+        assert_eq!(inquire(&[0x12, 1, 0x80, 0, 255, 0]), Answer::Data(b"\x05\x80\x00\x0dinstaller-iso".to_vec()));
+        let Answer::Data(data) = inquire(&[0x12, 1, 0x83, 0, 255, 0]) else { panic!("expected data") };
         assert_eq!(data, b"\x05\x83\x00\x19\x02\x01\x00\x15Quorate installer-iso");
-        assert_eq!(ask(&[0x12, 1, 0xb0, 0, 255, 0]), Answer::Sense(Sense::INVALID_FIELD));
-        assert_eq!(ask(&[0x12, 0, 0x80, 0, 255, 0]), Answer::Sense(Sense::INVALID_FIELD));
+        assert_eq!(inquire(&[0x12, 1, 0xb0, 0, 255, 0]), Answer::Sense(Sense::INVALID_FIELD));
+        assert_eq!(inquire(&[0x12, 0, 0x80, 0, 255, 0]), Answer::Sense(Sense::INVALID_FIELD));
     }
 }

@@ -1,14 +1,14 @@
-//! SCSI commands as a guest's drives answer them, whatever carries the commands there. Pure: no I/O, no guest memory.
+//! Transport-independent SCSI command emulation for a guest's drives. Pure: no I/O, no guest memory.
 //!
 //! - [`command`]: the fields of a command.
-//! - [`sense`]: why a command was not carried out.
-//! - [`identity`]: INQUIRY and REPORT LUNS, which every kind of device answers.
-//! - [`mode`]: MODE SENSE, likewise.
+//! - [`sense`]: sense data for failed commands.
+//! - [`identity`]: INQUIRY and REPORT LUNS, common to all device types.
+//! - [`mode`]: MODE SENSE, also common to all.
 //! - [`cdrom`]: a CD-ROM drive.
 //! - [`disk`]: a disk.
 //!
-//! A device gets a [`Command`] and gives an [`Answer`]. Who carries commands brings the data to the guest, reads what is to be read, and shows
-//! the sense data in its own way: ATAPI when the driver asks for it, virtio-scsi at once.
+//! A device receives a [`Command`] and returns an [`Answer`]. The transport copies data to the guest, reads the medium,
+//! and delivers the sense data: ATAPI on request, virtio-scsi with the response.
 
 pub mod cdrom;
 pub mod command;
@@ -20,14 +20,14 @@ pub mod sense;
 pub use command::Command;
 pub use sense::Sense;
 
-/// What becomes of a command.
+/// The result of a command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Answer {
-    /// It is carried out. The guest gets these bytes, of which there may be none.
+    /// The command succeeded and returns these bytes, possibly none.
     Data(Vec<u8>),
-    /// The guest gets these blocks, which the medium has.
+    /// The command returns these blocks, which are within the medium.
     Read(Blocks),
-    /// It is not carried out.
+    /// The command failed.
     Sense(Sense),
 }
 
@@ -39,10 +39,10 @@ pub struct Blocks {
 }
 
 impl Answer {
-    /// Carried out, and nothing to tell.
+    /// Success without data.
     pub const DONE: Self = Self::Data(Vec::new());
 
-    /// As much of `bytes` as the driver has room for.
+    /// Returns `bytes`, truncated to the driver's allocation length.
     pub fn data(mut bytes: Vec<u8>, allocation: usize) -> Self {
         bytes.truncate(allocation);
         Self::Data(bytes)

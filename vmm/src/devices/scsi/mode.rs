@@ -1,12 +1,12 @@
-//! MODE SENSE (SPC-4, 6.11 and 6.12): pages of settings, behind the header of their command.
+//! MODE SENSE (SPC-4, 6.11 and 6.12): mode pages, preceded by the header for the command's length.
 
 use super::command::opcode;
 use super::{Answer, Command, Sense};
 
 const ALL_PAGES: u8 = 0x3f;
 
-/// `pages` are as they are now, each with its number and its length in front, and none can be changed. `about` are the type of the medium and
-/// what only this kind of device says in the header.
+/// `pages` are the current mode pages, each starting with its number and length; none is changeable. `about` holds the
+/// header's medium type and device-specific parameter.
 pub fn sense(command: Command, about: [u8; 2], pages: impl IntoIterator<Item = Vec<u8>>) -> Answer {
     const CHANGEABLE: u8 = 1;
     const SAVED: u8 = 3;

@@ -1,9 +1,9 @@
-//! Why a command was not carried out (SPC-4, 4.5): a key, and a code with its qualifier.
+//! Sense data, which explains why a command failed (SPC-4, 4.5): a key, an additional sense code and its qualifier.
 
 use serde::{Deserialize, Serialize};
 
 pub const SENSE_BYTES: usize = 18;
-/// Of this command, in the fixed format.
+/// The response code for a current error in fixed format.
 const CURRENT: u8 = 0x70;
 
 const NOT_READY: u8 = 2;
@@ -22,7 +22,7 @@ pub struct Sense {
 }
 
 impl Sense {
-    /// Nothing was wrong.
+    /// No error.
     pub const NONE: Self = Self::new(0, 0, 0);
     pub const NO_MEDIUM: Self = Self::new(NOT_READY, 0x3a, 0);
     pub const MEDIUM_MAY_HAVE_CHANGED: Self = Self::new(UNIT_ATTENTION, 0x28, 0);
@@ -31,7 +31,7 @@ impl Sense {
     pub const UNKNOWN_COMMAND: Self = Self::new(ILLEGAL_REQUEST, 0x20, 0);
     pub const OUT_OF_RANGE: Self = Self::new(ILLEGAL_REQUEST, 0x21, 0);
     pub const INVALID_FIELD: Self = Self::new(ILLEGAL_REQUEST, 0x24, 0);
-    /// Of what came with the command.
+    /// An invalid field in the parameter list.
     pub const INVALID_PARAMETER: Self = Self::new(ILLEGAL_REQUEST, 0x26, 0);
     pub const WRITE_PROTECTED: Self = Self::new(DATA_PROTECT, 0x27, 0);
     pub const WRONG_FORMAT: Self = Self::new(ILLEGAL_REQUEST, 0x30, 2);
@@ -42,11 +42,11 @@ impl Sense {
         Self { key, code, qualifier }
     }
 
-    /// As a driver reads it.
+    /// Encodes the sense data in fixed format.
     pub fn bytes(self) -> [u8; SENSE_BYTES] {
         let mut bytes = [0; SENSE_BYTES];
         (bytes[0], bytes[2]) = (CURRENT, self.key & 0xf);
-        // What follows.
+        // The additional sense length.
         bytes[7] = SENSE_BYTES as u8 - 8;
         (bytes[12], bytes[13]) = (self.code, self.qualifier);
         bytes

@@ -1,4 +1,5 @@
-//! The TPM of a guest, which outlives its machines: a thread carries its commands out, has what changed kept, and only then shows the answer.
+//! A guest's TPM, which outlives its machines. A thread executes each command, persists any state change, and only then
+//! delivers the response.
 
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -15,8 +16,8 @@ use crate::sandbox::Role;
 use crate::state::Version;
 use crate::sync::locked;
 
-/// While the guest stands. Before it does, whoever saves it has waited for the command of then.
-const WHILE_IT_STANDS: Duration = Duration::from_secs(5);
+/// How long a save waits for a command while the guest is paused. The caller has already waited once before the pause.
+const PAUSED_SAVE_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Debug, thiserror::Error)]
 pub enum TpmError {
@@ -26,7 +27,7 @@ pub enum TpmError {
     Kept(#[from] FlashError),
     #[error("cannot start the thread of the guest's TPM")]
     Thread(#[source] io::Error),
-    #[error("the guest's TPM is busy with a command, as for a key; try again in a minute")]
+    #[error("the guest's TPM is busy with a long command, such as key generation; try again in a minute")]
     Busy,
     #[error("the saved state of the guest's TPM is damaged")]
     Damaged,
@@ -37,18 +38,18 @@ pub enum TpmError {
 pub struct SavedTpm {
     version: Version<1>,
     registers: Registers,
-    /// Of a command that was carried out, and whose answer the guest has not seen.
+    /// The response to an executed command that has not been delivered yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     answer: Option<Vec<u8>>,
-    /// Empty: it has kept nothing so far.
+    /// Empty if the TPM has no permanent state yet.
     #[serde(with = "crate::state::bytes")]
     permanent: Vec<u8>,
-    /// Empty of one that has failed: where the guest goes, it has one that was just turned on.
+    /// Empty if the TPM had failed. The restored guest then gets a freshly powered-on TPM.
     #[serde(with = "crate::state::bytes")]
     volatile: Vec<u8>,
 }
 
-/// Without the guest's keys.
+/// Omits the guest's keys.
 impl fmt::Debug for SavedTpm {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("SavedTpm").finish_non_exhaustive()
@@ -59,21 +60,24 @@ pub struct Tpm {
     variables: Arc<Variables>,
     state: Mutex<State>,
     changed: Condvar,
-    /// Whoever waits for a command holds this one, and never `state`.
+    /// Held while waiting for a command; `state` never is.
     chip: Mutex<Chip>,
 }
 
 struct Chip {
-    /// One that has failed is let go: a late answer would be taken for that of the next command.
+    /// Dropped after a failure, because a late response would be mistaken for the next command's.
     emulator: Option<Emulator>,
     has_been_on: bool,
-    /// What it keeps, as the file has it or is about to.
+    /// The permanent state, as written or about to be written to the file.
     permanent: Option<Vec<u8>>,
 }
 
 impl Chip {
-    fn ask<T>(&mut self, what: impl FnOnce(&mut Emulator) -> Result<T, EmulatorError>) -> Result<T, EmulatorError> {
-        let done = self.emulator.as_mut().ok_or(EmulatorError::Gone).and_then(what);
+    fn with_emulator<T>(
+        &mut self,
+        action: impl FnOnce(&mut Emulator) -> Result<T, EmulatorError>,
+    ) -> Result<T, EmulatorError> {
+        let done = self.emulator.as_mut().ok_or(EmulatorError::Gone).and_then(action);
         if done.is_err() {
             self.emulator = None;
         }
@@ -84,59 +88,61 @@ impl Chip {
 #[derive(Default)]
 struct State {
     registers: Registers,
-    /// Counts machines: what an old one asked is answered to nobody.
+    /// A machine counter, used to drop responses to a previous machine's commands.
     machine: u64,
-    order: Option<Order>,
+    job: Option<Job>,
     is_working: bool,
-    answer: Option<Vec<u8>>,
-    /// That must be kept before an answer is shown.
-    given: u64,
+    response: Option<Vec<u8>>,
+    /// The number of the state write that must be durable before a response is delivered.
+    write_seq: u64,
 }
 
-enum Order {
+enum Job {
     Run(Vec<u8>),
-    /// An answer from before the guest was moved.
-    Show,
+    /// Deliver a response from before the guest was restored.
+    Deliver,
 }
 
 impl Tpm {
-    /// With what the file of `variables` has of it, of a guest that starts here.
+    /// Creates the TPM of a guest that starts on this host, with the permanent state from the `variables` file.
     pub fn new(emulator: Emulator, variables: Arc<Variables>) -> Result<Arc<Self>, TpmError> {
         let chip = Mutex::new(Chip { emulator: Some(emulator), has_been_on: false, permanent: variables.read_tpm()? });
         let tpm = Arc::new(Self { variables, state: Mutex::default(), changed: Condvar::new(), chip });
-        let life = Arc::clone(&tpm);
-        Role::Tpm.spawn("", move || life.serve()).map_err(TpmError::Thread)?;
+        let worker = Arc::clone(&tpm);
+        Role::Tpm.spawn("", move || worker.serve()).map_err(TpmError::Thread)?;
         Ok(tpm)
     }
 
-    /// For a new machine, as after a loss of power. One that has failed leaves the guest without, and does not keep it from a restart.
+    /// Power-cycles the TPM for a new machine. If it has failed, the guest restarts without a TPM.
     pub fn turn_on(&self) -> Result<(), TpmError> {
-        let mut state = self.settled(2 * PATIENCE)?;
-        *state = State { machine: state.machine + 1, given: state.given, ..State::default() };
+        let mut state = self.wait_idle(2 * PATIENCE)?;
+        *state = State { machine: state.machine + 1, write_seq: state.write_seq, ..State::default() };
         drop(state);
         let mut chip = locked(&self.chip);
-        // It knows better itself what it had when it was turned off.
+        // After the first power-on, swtpm's own state is authoritative.
         let permanent = chip.permanent.clone().filter(|_| !chip.has_been_on);
-        let done = chip.ask(|emulator| emulator.turn_on(permanent.as_deref()));
+        let done = chip.with_emulator(|emulator| emulator.turn_on(permanent.as_deref()));
         match done {
-            Err(error) if chip.has_been_on => tracing::error!("the guest restarts without its TPM: {}", chain(&error)),
+            Err(error) if chip.has_been_on => {
+                tracing::error!("restarting the guest without its TPM: {}", chain(&error))
+            }
             done => done?,
         }
         chip.has_been_on = true;
         Ok(())
     }
 
-    /// While the guest runs, so that it need not stand for that.
+    /// Waits for the current command while the guest still runs, to keep that wait out of the pause.
     pub fn look_ahead(&self) {
-        // Whoever waits in vain hears it when the guest stands.
-        drop(self.settled(PATIENCE));
+        // A timeout is reported later, by the save of the paused guest.
+        drop(self.wait_idle(PATIENCE));
     }
 
-    /// When no command is on its way.
-    fn settled(&self, at_most: Duration) -> Result<MutexGuard<'_, State>, TpmError> {
-        let until = Instant::now() + at_most;
+    /// Waits until no command is in progress.
+    fn wait_idle(&self, timeout: Duration) -> Result<MutexGuard<'_, State>, TpmError> {
+        let until = Instant::now() + timeout;
         let mut state = locked(&self.state);
-        while state.order.is_some() || state.is_working {
+        while state.job.is_some() || state.is_working {
             let left = until.saturating_duration_since(Instant::now());
             if left.is_zero() {
                 return Err(TpmError::Busy);
@@ -151,45 +157,45 @@ impl Tpm {
     fn serve(&self) {
         loop {
             let mut state = locked(&self.state);
-            let order = loop {
-                match state.order.take() {
-                    Some(order) => break order,
+            let job = loop {
+                match state.job.take() {
+                    Some(job) => break job,
                     None => state = self.changed.wait(state).unwrap_or_else(PoisonError::into_inner),
                 }
             };
             let machine = state.machine;
             state.is_working = true;
             drop(state);
-            let done = match order {
-                Order::Run(command) => Some(self.carry_out(&command)),
-                Order::Show => None,
+            let done = match job {
+                Job::Run(command) => Some(self.execute(&command)),
+                Job::Deliver => None,
             };
             let mut state = locked(&self.state);
-            if let Some((answer, given)) = done {
-                (state.answer, state.given) = (Some(answer), given.unwrap_or(state.given));
+            if let Some((response, write_seq)) = done {
+                (state.response, state.write_seq) = (Some(response), write_seq.unwrap_or(state.write_seq));
             }
-            let given = state.given;
+            let write_seq = state.write_seq;
             state.is_working = false;
             self.changed.notify_all();
             drop(state);
-            self.variables.wait_for_tpm(given);
+            self.variables.wait_for_tpm(write_seq);
             let mut state = locked(&self.state);
             if state.machine == machine
-                && let Some(answer) = state.answer.take()
+                && let Some(response) = state.response.take()
             {
-                state.registers.answer(&answer);
+                state.registers.answer(&response);
             }
         }
     }
 
-    /// Returns the answer, and the number of what has to be kept before it.
-    fn carry_out(&self, command: &[u8]) -> (Vec<u8>, Option<u64>) {
+    /// Returns the response, and the number of the state write that must precede it, if any.
+    fn execute(&self, command: &[u8]) -> (Vec<u8>, Option<u64>) {
         let mut chip = locked(&self.chip);
-        match chip.ask(|emulator| Ok((emulator.run(command)?, emulator.state(Kind::Permanent)?))) {
-            Ok((answer, now)) if chip.permanent.as_ref() == Some(&now) => (answer, None),
-            Ok((answer, now)) => (answer, Some(self.variables.keep_tpm(chip.permanent.insert(now).clone()))),
+        match chip.with_emulator(|emulator| Ok((emulator.run(command)?, emulator.state(Kind::Permanent)?))) {
+            Ok((response, now)) if chip.permanent.as_ref() == Some(&now) => (response, None),
+            Ok((response, now)) => (response, Some(self.variables.keep_tpm(chip.permanent.insert(now).clone()))),
             Err(error) => {
-                tracing::error!("the guest is told that its TPM has failed: {}", chain(&error));
+                tracing::error!("TPM command failed; returning TPM_RC_FAILURE to the guest: {}", chain(&error));
                 (Refusal::Failure.answer(), None)
             }
         }
@@ -202,44 +208,44 @@ impl Tpm {
 
     // -- saving
 
-    /// Of a guest that stands.
+    /// The guest must be paused.
     pub fn save(&self) -> Result<SavedTpm, TpmError> {
-        let state = self.settled(WHILE_IT_STANDS)?;
-        let (registers, answer) = (state.registers.clone(), state.answer.clone());
+        let state = self.wait_idle(PAUSED_SAVE_TIMEOUT)?;
+        let (registers, response) = (state.registers.clone(), state.response.clone());
         drop(state);
         let mut chip = locked(&self.chip);
         let states = |emulator: &mut Emulator| Ok((emulator.state(Kind::Permanent)?, emulator.state(Kind::Volatile)?));
-        let (permanent, volatile) = chip.ask(states).unwrap_or_else(|error| {
-            tracing::error!("the guest goes without what its TPM has measured: {}", chain(&error));
+        let (permanent, volatile) = chip.with_emulator(states).unwrap_or_else(|error| {
+            tracing::error!("saving the guest without the volatile state of its TPM: {}", chain(&error));
             (chip.permanent.clone().unwrap_or_default(), Vec::new())
         });
-        Ok(SavedTpm { version: Version, registers, answer, permanent, volatile })
+        Ok(SavedTpm { version: Version, registers, answer: response, permanent, volatile })
     }
 
     pub fn restore(&self, saved: SavedTpm) -> Result<(), TpmError> {
-        let SavedTpm { version: Version, registers, answer, permanent, volatile } = saved;
-        if !registers.are_whole() || registers.is_running() != answer.is_some() {
+        let SavedTpm { version: Version, registers, answer: response, permanent, volatile } = saved;
+        if !registers.are_whole() || registers.is_running() != response.is_some() {
             return Err(TpmError::Damaged);
         }
         let mut chip = locked(&self.chip);
-        let kept = Some(permanent).filter(|permanent| !permanent.is_empty());
-        chip.ask(|emulator| match &kept {
+        let permanent_state = Some(permanent).filter(|permanent| !permanent.is_empty());
+        chip.with_emulator(|emulator| match &permanent_state {
             Some(permanent) if !volatile.is_empty() => emulator.go_on(permanent, &volatile),
-            kept => emulator.turn_on(kept.as_deref()),
+            permanent_state => emulator.turn_on(permanent_state.as_deref()),
         })?;
-        // It may have changed there without having been written.
-        let given = kept.clone().map_or(0, |permanent| self.variables.keep_tpm(permanent));
-        (chip.permanent, chip.has_been_on) = (kept, true);
+        // The state may have changed on the source without having been written.
+        let write_seq = permanent_state.clone().map_or(0, |permanent| self.variables.keep_tpm(permanent));
+        (chip.permanent, chip.has_been_on) = (permanent_state, true);
         drop(chip);
         let mut state = locked(&self.state);
-        let order = answer.is_some().then_some(Order::Show);
-        *state = State { registers, machine: state.machine + 1, order, is_working: false, answer, given };
+        let job = response.is_some().then_some(Job::Deliver);
+        *state = State { registers, machine: state.machine + 1, job, is_working: false, response, write_seq };
         self.changed.notify_all();
         Ok(())
     }
 }
 
-/// The guest's way there.
+/// The guest's MMIO window to the TPM.
 pub struct TpmWindow(pub Arc<Tpm>);
 
 impl MmioDevice for TpmWindow {
@@ -250,7 +256,7 @@ impl MmioDevice for TpmWindow {
     fn write(&mut self, offset: u64, data: &[u8]) {
         let mut state = locked(&self.0.state);
         if let Some(command) = state.registers.write(offset, data) {
-            state.order = Some(Order::Run(command));
+            state.job = Some(Job::Run(command));
             self.0.changed.notify_all();
         }
     }

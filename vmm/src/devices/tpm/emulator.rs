@@ -1,7 +1,8 @@
-//! `swtpm`, which is the TPM: how it is started, and the language of its control channel (`tpm_ioctl.h` of swtpm). All numbers are big endian.
+//! Starts `swtpm`, which implements the TPM, and speaks its control channel protocol (`tpm_ioctl.h` of swtpm). All
+//! numbers are big-endian.
 //!
-//! It lives in a mount namespace whose /tmp is its own memory, in an empty network, as the user of the guest's process, and reaches no other file that it
-//! could write; where Debian has an AppArmor profile for it, that allows this place. It ends when this process does.
+//! swtpm runs as the VMM's user, in an empty network namespace and a mount namespace with a private tmpfs on /tmp. It
+//! can write no other file. Debian's AppArmor profile for swtpm allows this location. swtpm exits with this process.
 
 use std::ffi::{CStr, OsStr};
 use std::fs::File;
@@ -17,11 +18,11 @@ use std::time::Duration;
 use vmm_control::variables::MAX_TPM_BYTES;
 
 use super::registers::{BUFFER_BYTES, HEADER_BYTES, length};
-use crate::sandbox::{UserId, restrict_program};
+use crate::sandbox::{UserId, restrict_helper};
 
-/// A processor that is emulated itself makes a key of RSA in half a minute.
+/// An emulated CPU takes half a minute to generate an RSA key.
 pub const PATIENCE: Duration = Duration::from_secs(120);
-/// Its own /tmp.
+/// swtpm's private /tmp.
 const DIRECTORY: &CStr = c"/tmp";
 
 const CMD_INIT: u32 = 2;
@@ -30,7 +31,7 @@ const CMD_SET_STATEBLOB: u32 = 13;
 const CMD_STOP: u32 = 14;
 const CMD_SET_BUFFERSIZE: u32 = 17;
 const DECRYPTED: u32 = 1;
-/// What it knew of the moment is used once.
+/// The volatile state is deleted after it is loaded.
 const DELETE_VOLATILE: u32 = 1;
 
 #[derive(Debug, thiserror::Error)]
@@ -41,17 +42,17 @@ pub enum EmulatorError {
         #[source]
         source: io::Error,
     },
-    #[error("the guest's TPM does not answer; its own words are in vmm.log")]
+    #[error("the guest's TPM does not respond; see vmm.log for the output of swtpm")]
     Silent(#[source] io::Error),
-    #[error("the guest's TPM refused to {what} (error {code:#x})")]
+    #[error("the guest's TPM failed to {what} (error {code:#x})")]
     Refused { what: &'static str, code: u32 },
-    #[error("the guest's TPM answers with {0} bytes")]
+    #[error("the guest's TPM returned an invalid length of {0} bytes")]
     Length(u32),
-    #[error("the guest's TPM has failed; the guest has one again when it is stopped and started")]
+    #[error("the guest's TPM has failed; stop and start the VM to restart it")]
     Gone,
 }
 
-/// What it keeps and what it knows of the moment.
+/// The two kinds of TPM state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u32)]
 pub enum Kind {
@@ -59,7 +60,7 @@ pub enum Kind {
     Volatile = 2,
 }
 
-/// One that runs.
+/// A running swtpm process.
 #[derive(Debug)]
 pub struct Emulator {
     commands: File,
@@ -67,7 +68,7 @@ pub struct Emulator {
 }
 
 impl Emulator {
-    /// Starts the program. The caller has one thread.
+    /// Starts swtpm. The calling process must be single-threaded.
     pub fn start(program: &Path, user: Option<UserId>) -> Result<Self, EmulatorError> {
         let failed = |source| EmulatorError::Start { program: program.display().to_string(), source };
         let [(commands, their_commands), (control, their_control)] =
@@ -86,53 +87,53 @@ impl Emulator {
             .env_clear()
             .stdin(Stdio::null())
             .stdout(Stdio::null());
-        // SAFETY: the caller has one thread, so that nothing is locked that the new process could wait for.
+        // SAFETY: the caller is single-threaded, so the child cannot block on a lock held at fork.
         unsafe { command.pre_exec(move || confine(theirs, user)) };
-        // Nobody waits for it: this process ends with it, or it with this process.
+        // The child is never waited for, because the two processes exit together.
         drop(command.spawn().map_err(failed)?);
         let file = |stream: UnixStream| File::from(OwnedFd::from(stream));
         Ok(Self { commands: file(commands), control: file(control) })
     }
 
-    /// Turns it on as after a loss of power. What it keeps is from elsewhere, or as it was here.
+    /// Power-cycles the TPM. `permanent`, if given, replaces its permanent state.
     pub fn turn_on(&mut self, permanent: Option<&[u8]>) -> Result<(), EmulatorError> {
-        self.ask(CMD_STOP, &[], "stop")?;
+        self.request(CMD_STOP, &[], "stop")?;
         if let Some(permanent) = permanent {
             self.set_state(Kind::Permanent, permanent)?;
         }
-        self.begin(0)
+        self.init(0)
     }
 
-    /// Goes on where another one stood.
+    /// Resumes from the saved state of another swtpm.
     pub fn go_on(&mut self, permanent: &[u8], volatile: &[u8]) -> Result<(), EmulatorError> {
-        self.ask(CMD_STOP, &[], "stop")?;
+        self.request(CMD_STOP, &[], "stop")?;
         self.set_state(Kind::Permanent, permanent)?;
         self.set_state(Kind::Volatile, volatile)?;
-        self.begin(DELETE_VOLATILE)
+        self.init(DELETE_VOLATILE)
     }
 
-    fn begin(&mut self, flags: u32) -> Result<(), EmulatorError> {
-        self.ask(CMD_SET_BUFFERSIZE, &[BUFFER_BYTES as u32], "take the length of its buffer")?;
-        // What follows its result: the length, the least, and the most.
+    fn init(&mut self, flags: u32) -> Result<(), EmulatorError> {
+        self.request(CMD_SET_BUFFERSIZE, &[BUFFER_BYTES as u32], "set its buffer size")?;
+        // The result is followed by the current, minimum and maximum size.
         self.receive::<3>()?;
-        self.ask(CMD_INIT, &[flags], "start")
+        self.request(CMD_INIT, &[flags], "start")
     }
 
-    /// Has it carry a command out.
+    /// Executes a TPM command.
     pub fn run(&mut self, command: &[u8]) -> Result<Vec<u8>, EmulatorError> {
         self.commands.write_all(command).map_err(EmulatorError::Silent)?;
-        let mut answer = vec![0; HEADER_BYTES];
-        self.commands.read_exact(&mut answer).map_err(EmulatorError::Silent)?;
-        let claimed = u32::from_be_bytes([answer[2], answer[3], answer[4], answer[5]]);
-        let length = length(&answer).ok_or(EmulatorError::Length(claimed))?;
-        answer.resize(length, 0);
-        self.commands.read_exact(&mut answer[HEADER_BYTES..]).map_err(EmulatorError::Silent)?;
-        Ok(answer)
+        let mut response = vec![0; HEADER_BYTES];
+        self.commands.read_exact(&mut response).map_err(EmulatorError::Silent)?;
+        let claimed = u32::from_be_bytes([response[2], response[3], response[4], response[5]]);
+        let length = length(&response).ok_or(EmulatorError::Length(claimed))?;
+        response.resize(length, 0);
+        self.commands.read_exact(&mut response[HEADER_BYTES..]).map_err(EmulatorError::Silent)?;
+        Ok(response)
     }
 
     pub fn state(&mut self, kind: Kind) -> Result<Vec<u8>, EmulatorError> {
-        self.ask(CMD_GET_STATEBLOB, &[DECRYPTED, kind as u32, 0], "tell its state")?;
-        // What kind of state follows, how much there is, and how much comes.
+        self.request(CMD_GET_STATEBLOB, &[DECRYPTED, kind as u32, 0], "return its state")?;
+        // The kind of state, its total length, and the length that follows.
         let [_, _, bytes] = self.receive()?;
         if bytes as usize > MAX_TPM_BYTES {
             return Err(EmulatorError::Length(bytes));
@@ -146,10 +147,10 @@ impl Emulator {
         let words = [CMD_SET_STATEBLOB, 0, kind as u32, state.len() as u32];
         let message = [&words.map(u32::to_be_bytes).concat()[..], state].concat();
         self.control.write_all(&message).map_err(EmulatorError::Silent)?;
-        self.result("take its state")
+        self.result("load its state")
     }
 
-    fn ask(&mut self, command: u32, words: &[u32], what: &'static str) -> Result<(), EmulatorError> {
+    fn request(&mut self, command: u32, words: &[u32], what: &'static str) -> Result<(), EmulatorError> {
         let message: Vec<u8> = std::iter::once(&command).chain(words).flat_map(|word| word.to_be_bytes()).collect();
         self.control.write_all(&message).map_err(EmulatorError::Silent)?;
         self.result(what)
@@ -173,10 +174,10 @@ impl Emulator {
     }
 }
 
-/// In the new process, before it is swtpm.
+/// Runs in the child process before it executes swtpm.
 fn confine(inherited: [i32; 2], user: Option<UserId>) -> io::Result<()> {
     let checked = |result: i32| if result < 0 { Err(io::Error::last_os_error()) } else { Ok(()) };
-    // SAFETY: plain system calls; every text ends, and what is null may be.
+    // SAFETY: plain system calls; every string is NUL-terminated, and null is passed only where it is allowed.
     unsafe {
         for descriptor in inherited {
             checked(libc::fcntl(descriptor, libc::F_SETFD, 0))?;
@@ -193,8 +194,8 @@ fn confine(inherited: [i32; 2], user: Option<UserId>) -> io::Result<()> {
             checked(libc::setresuid(user, user, user))?;
         }
         checked(libc::prctl(libc::PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0))?;
-        // A command may take it long, and until its end it would not see that nobody is there.
+        // swtpm would not notice the VMM's exit until a long command has finished.
         checked(libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL, 0, 0, 0))?;
     }
-    restrict_program(Path::new(OsStr::from_bytes(DIRECTORY.to_bytes())))
+    restrict_helper(Path::new(OsStr::from_bytes(DIRECTORY.to_bytes())))
 }

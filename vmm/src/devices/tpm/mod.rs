@@ -1,17 +1,18 @@
-//! A TPM 2.0: the chip in which systems keep the keys of their disks. Windows 11 asks for one.
+//! A virtual TPM 2.0, in which an OS stores its disk encryption keys. Windows 11 requires one.
 //!
-//! - [`registers`]: what drivers see, by the TCG's "Command Response Buffer" interface;
-//! - [`emulator`]: the TPM itself, which is `swtpm` in a process of its own: its language, and its start;
-//! - [`device`]: between the two, and what is saved of them.
+//! - [`registers`]: the TCG Command Response Buffer (CRB) interface that drivers use;
+//! - [`emulator`]: starts `swtpm`, which implements the TPM in a separate process, and speaks its protocol;
+//! - [`device`]: connects the two and saves their state.
 //!
 //! ```text
 //! driver -> registers -> thread "tpm" -> swtpm
-//!                             |  what it keeps has changed?
+//!                             |  has the permanent state changed?
 //!                             v
-//!                        file of the UEFI variables, synced; then the answer is shown
+//!                        write and sync the UEFI variables file; then deliver the response
 //! ```
 //!
-//! So a guest that was told that a key is kept finds it after every loss of power, and on every host. swtpm has no file that outlives it.
+//! A key whose storage was acknowledged therefore survives any power loss, on any host. swtpm has no file that outlives
+//! it.
 
 pub mod device;
 pub mod emulator;

@@ -1,14 +1,14 @@
-//! The registers of a TPM with a Command Response Buffer (TCG PC Client Platform TPM Profile, 6.5), locality 0 alone, without interrupts: drivers ask
-//! until the answer is there. Pure: whoever owns them carries a command out.
+//! The registers of a TPM with a Command Response Buffer (TCG PC Client Platform TPM Profile, 6.5). Only locality 0,
+//! and no interrupts: drivers poll for the response. Pure: the owner executes the commands.
 
 use serde::{Deserialize, Serialize};
 
 use crate::bus::read_registers;
 
-/// Where every PC has its TPM.
+/// The standard TPM address on a PC.
 pub const BASE: u64 = 0xfed4_0000;
 pub const BYTES: u64 = 0x1000;
-/// The part that ACPI tells drivers of.
+/// The address that ACPI publishes to drivers.
 pub const CONTROL_AREA: u64 = BASE + CTRL_REQ as u64;
 
 const LOC_STATE: usize = 0x00;
@@ -23,10 +23,10 @@ const CTRL_CMD_ADDR: usize = 0x5c;
 const CTRL_RSP_SIZE: usize = 0x64;
 const CTRL_RSP_ADDR: usize = 0x68;
 const BUFFER: usize = 0x80;
-/// Commands and answers.
+/// The size of the command and response buffer.
 pub const BUFFER_BYTES: usize = BYTES as usize - BUFFER;
 
-/// LOC_STATE: nobody has measured a launch; somebody has the locality; the register is valid.
+/// LOC_STATE: no measured launch has occurred; the locality is assigned; the register is valid.
 const NOT_ESTABLISHED: u32 = 1;
 const ASSIGNED: u32 = 1 << 1;
 const VALID: u32 = 1 << 7;
@@ -43,20 +43,20 @@ const IDLE: u32 = 1 << 1;
 /// CTRL_START.
 const START: u32 = 1;
 
-/// A CRB of version 1 and no other interface, that moves 64 bytes at once, and cannot be changed; made by IBM, as swtpm says of itself.
+/// CRB version 1 as the only, locked interface, with 64-byte transfers. The vendor is IBM, as swtpm reports.
 const INTERFACE: u64 = 1 | 1 << 4 | 0b11 << 11 | 1 << 14 | 1 << 17 | 1 << 19 | 0x1014 << 32 | 1 << 48;
 
 /// Tag, length and code.
 pub const HEADER_BYTES: usize = 10;
 const TPM_ST_NO_SESSIONS: u16 = 0x8001;
 
-/// What a TPM says where it has nothing else to say.
+/// Error codes that the VMM returns in place of swtpm.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u32)]
 pub enum Refusal {
-    /// It does not work any more.
+    /// The TPM has failed.
     Failure = 0x101,
-    /// The command is not as long as it says.
+    /// The command's length field is invalid.
     CommandSize = 0x142,
 }
 
@@ -67,7 +67,7 @@ impl Refusal {
     }
 }
 
-/// The length that a command or an answer gives itself.
+/// Returns the length field of a command or response, if it is valid.
 pub fn length(header: &[u8]) -> Option<usize> {
     let length = header.get(2..6)?.try_into().map(u32::from_be_bytes).ok()?;
     usize::try_from(length).ok().filter(|length| (HEADER_BYTES..=BUFFER_BYTES).contains(length))
@@ -78,7 +78,7 @@ pub fn length(header: &[u8]) -> Option<usize> {
 pub struct Registers {
     is_granted: bool,
     is_idle: bool,
-    /// From the start of a command until its answer is in the buffer.
+    /// Set from the start of a command until its response is in the buffer.
     is_running: bool,
     #[serde(with = "crate::state::bytes")]
     buffer: Vec<u8>,
@@ -114,11 +114,11 @@ impl Registers {
         read_registers(&bytes, offset, data);
     }
 
-    /// Returns a command that is to be carried out.
+    /// Returns a command to execute, if the write started one.
     pub fn write(&mut self, offset: u64, data: &[u8]) -> Option<Vec<u8>> {
         let offset = usize::try_from(offset).ok()?;
         if offset >= BUFFER {
-            // The buffer is the TPM's as long as it works.
+            // The TPM owns the buffer while a command runs.
             if let Some(place) = self.buffer.get_mut(offset - BUFFER..).filter(|_| !self.is_running) {
                 place.iter_mut().zip(data).for_each(|(byte, new)| *byte = *new);
             }
@@ -145,14 +145,14 @@ impl Registers {
         None
     }
 
-    /// Ends the command.
-    pub fn answer(&mut self, answer: &[u8]) {
+    /// Completes the command with this response.
+    pub fn answer(&mut self, response: &[u8]) {
         self.buffer.fill(0);
-        self.buffer.iter_mut().zip(answer).for_each(|(byte, new)| *byte = *new);
+        self.buffer.iter_mut().zip(response).for_each(|(byte, new)| *byte = *new);
         self.is_running = false;
     }
 
-    /// Whether these can be the registers of a guest that was saved.
+    /// Whether these are valid saved registers.
     pub fn are_whole(&self) -> bool {
         self.buffer.len() == BUFFER_BYTES
     }

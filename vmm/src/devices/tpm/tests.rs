@@ -18,7 +18,7 @@ use crate::sandbox;
 const LOC_CTRL: u64 = 0x08;
 const START: u64 = 0x4c;
 const BUFFER: u64 = 0x80;
-const SOON: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// TPM2_Startup(CLEAR), TPM2_GetRandom(16) and TPM2_Clear by the platform.
 const STARTUP: &[u8] = &[0x80, 1, 0, 0, 0, 12, 0, 0, 1, 0x44, 0, 0];
@@ -29,49 +29,49 @@ fn extend() -> Vec<u8> {
     let start = [0x80, 2, 0, 0, 0, 65, 0, 0, 1, 0x82, 0, 0, 0, 16, 0, 0, 0, 9, 0x40, 0, 0, 9, 0, 0, 0, 0, 0];
     [&start[..], &[0, 0, 0, 1, 0, 0x0b], &[0x11; 32]].concat()
 }
-/// TPM2_PCR_Read of that one.
+/// TPM2_PCR_Read of the same PCR.
 const READ_PCR: &[u8] = &[0x80, 1, 0, 0, 0, 20, 0, 0, 1, 0x7e, 0, 0, 0, 1, 0, 0x0b, 3, 0, 0, 1];
 
-fn code(answer: &[u8]) -> u32 {
-    u32::from_be_bytes(answer[6..10].try_into().unwrap())
+fn code(response: &[u8]) -> u32 {
+    u32::from_be_bytes(response[6..10].try_into().unwrap())
 }
 
 #[test]
-fn a_driver_asks_for_the_locality_writes_a_command_and_reads_the_answer() {
+fn a_driver_requests_the_locality_writes_a_command_and_reads_the_response() {
     let mut registers = Registers::default();
     let read = |registers: &Registers, at: u64| {
         let mut word = [0; 4];
         registers.read(at, &mut word);
         u32::from_le_bytes(word)
     };
-    // What Linux and edk2 look at: a CRB, valid, idle, and where its buffers are.
+    // Linux and edk2 check for a valid, idle CRB and read its buffer addresses.
     assert_eq!((read(&registers, 0x30) & 0xff, read(&registers, 0), read(&registers, 0x44)), (0x11, 0x81, 2));
     assert_eq!([0x58, 0x5c, 0x64, 0x68].map(|at| read(&registers, at)), [0xf80, 0xfed4_0080, 0xf80, 0xfed4_0080]);
     for (at, byte) in (BUFFER..).zip(RANDOM) {
         assert_eq!(registers.write(at, &[*byte]), None);
     }
-    assert_eq!(registers.write(START, &1u32.to_le_bytes()), None, "it is nobody's yet");
+    assert_eq!(registers.write(START, &1u32.to_le_bytes()), None, "the locality was not requested");
     registers.write(LOC_CTRL, &1u32.to_le_bytes());
     registers.write(0x40, &1u32.to_le_bytes());
     assert_eq!((read(&registers, 0), read(&registers, 0x0c), read(&registers, 0x44)), (0x83, 1, 0));
     assert_eq!(registers.write(START, &1u32.to_le_bytes()).unwrap(), RANDOM);
-    assert_eq!(registers.write(START, &1u32.to_le_bytes()), None, "it works already");
+    assert_eq!(registers.write(START, &1u32.to_le_bytes()), None, "a command is already running");
     registers.write(BUFFER, &[7; 8]);
-    assert_eq!((read(&registers, START), read(&registers, BUFFER)), (1, 0x0180), "the buffer is the TPM's");
+    assert_eq!((read(&registers, START), read(&registers, BUFFER)), (1, 0x0180), "the TPM owns the buffer");
     registers.answer(&[1, 2, 3, 4, 5]);
     assert_eq!((read(&registers, START), read(&registers, BUFFER), read(&registers, BUFFER + 4)), (0, 0x0403_0201, 5));
 }
 
 #[test]
-fn a_command_that_is_no_command_is_answered_here() {
+fn a_command_with_an_invalid_length_is_rejected() {
     for length in [0u32, 9, BUFFER_BYTES as u32 + 1, u32::MAX] {
         let mut registers = Registers::default();
         registers.write(LOC_CTRL, &[1]);
         registers.write(BUFFER + 2, &length.to_be_bytes());
         assert_eq!(registers.write(START, &[1]), None);
-        let mut answer = [0; 10];
-        registers.read(BUFFER, &mut answer);
-        assert_eq!(answer, *Refusal::CommandSize.answer(), "{length}");
+        let mut response = [0; 10];
+        registers.read(BUFFER, &mut response);
+        assert_eq!(response, *Refusal::CommandSize.answer(), "{length}");
         assert!(!registers.is_running());
     }
     let mut registers = Registers::default();
@@ -124,21 +124,21 @@ impl Guest {
         self.window.write(START, &[1]);
     }
 
-    fn has_answer(&mut self) -> bool {
+    fn has_response(&mut self) -> bool {
         let mut start = [0];
         self.window.read(START, &mut start);
         start == [0]
     }
 
     fn end(&mut self) -> Vec<u8> {
-        let until = Instant::now() + SOON;
-        while !self.has_answer() {
-            assert!(Instant::now() < until, "no answer");
+        let until = Instant::now() + TIMEOUT;
+        while !self.has_response() {
+            assert!(Instant::now() < until, "no response");
             std::thread::yield_now();
         }
-        let mut answer = vec![0; 80];
-        self.window.read(BUFFER, &mut answer);
-        answer
+        let mut response = vec![0; 80];
+        self.window.read(BUFFER, &mut response);
+        response
     }
 
     fn run(&mut self, command: &[u8]) -> Vec<u8> {
@@ -146,29 +146,29 @@ impl Guest {
         self.end()
     }
 
-    /// What the file has.
-    fn kept(&self) -> Option<Vec<u8>> {
+    /// The permanent state in the file.
+    fn persisted(&self) -> Option<Vec<u8>> {
         self.variables.read_tpm().unwrap()
     }
 }
 
-fn place() -> tempfile::TempDir {
+fn vars_dir() -> tempfile::TempDir {
     let dir = tempfile::tempdir().unwrap();
     fs::write(dir.path().join("vars"), []).unwrap();
     dir
 }
 
 #[test]
-fn keys_outlive_a_reset_and_the_loss_of_the_host_and_what_was_measured_does_not_with_swtpm() {
-    let dir = place();
+fn keys_survive_a_reset_and_a_host_failure_but_pcrs_do_not_with_swtpm() {
+    let dir = vars_dir();
     let mut guest = Guest::new(dir.path(), false);
     guest.tpm.turn_on().unwrap();
-    assert_eq!(code(&guest.run(RANDOM)), 0x100, "it wants to be started first");
+    assert_eq!(code(&guest.run(RANDOM)), 0x100, "TPM2_Startup is required first");
     assert_eq!(code(&guest.run(STARTUP)), 0);
-    let first = guest.kept().expect("a new TPM is kept before its first answer");
+    let first = guest.persisted().expect("a new TPM's state is persisted before its first response");
     assert_eq!(code(&guest.run(CLEAR)), 0);
-    let second = guest.kept().unwrap();
-    assert!(second != first, "the owner's seed is another");
+    let second = guest.persisted().unwrap();
+    assert!(second != first, "the owner seed has changed");
     let blank = guest.run(READ_PCR);
     assert_eq!(code(&guest.run(&extend())), 0);
     let measured = guest.run(READ_PCR);
@@ -178,52 +178,52 @@ fn keys_outlive_a_reset_and_the_loss_of_the_host_and_what_was_measured_does_not_
     assert_eq!(code(&guest.run(STARTUP)), 0);
     assert_eq!(guest.run(READ_PCR)[30..], blank[30..]);
     drop(guest);
-    // Another host, which has nothing but the file.
+    // Another host, which has only the file.
     let mut guest = Guest::new(dir.path(), false);
-    let kept = guest.kept().unwrap();
+    let persisted = guest.persisted().unwrap();
     guest.tpm.turn_on().unwrap();
     assert_eq!(code(&guest.run(STARTUP)), 0);
-    // The seeds lie at the same places; what differs counts starts.
-    let same = kept.iter().zip(guest.kept().unwrap()).filter(|(old, new)| **old == *new).count();
-    assert!(same > kept.len() * 9 / 10, "{same} of {} bytes", kept.len());
+    // The seeds are at the same offsets; only startup counters differ.
+    let same = persisted.iter().zip(guest.persisted().unwrap()).filter(|(old, new)| **old == *new).count();
+    assert!(same > persisted.len() * 9 / 10, "{same} of {} bytes", persisted.len());
 }
 
 #[test]
-fn an_answer_waits_until_its_change_is_kept_here_or_where_the_guest_goes_with_swtpm() {
-    let dir = place();
+fn a_response_waits_until_its_change_is_persisted_across_migration_with_swtpm() {
+    let dir = vars_dir();
     let (first, second) = (emulator(), emulator());
-    moves(dir.path(), first, second);
+    migrate_tpm(dir.path(), first, second);
 }
 
-/// The child of the next test.
+/// The child process of the next test.
 #[test]
-#[ignore = "is run by another test, and ends its process where the filters forbid something"]
+#[ignore = "run by another test; a seccomp violation kills its process"]
 fn a_tpm_under_filters() {
-    let dir = std::env::var(PLACE).unwrap();
+    let dir = std::env::var(DIR_VARIABLE).unwrap();
     let (first, second) = (emulator(), emulator());
-    // The filters are of the thread that asks for them, and of those that it starts.
-    let life = move || {
+    // The filters apply to the installing thread and to the threads that it starts.
+    let body = move || {
         sandbox::filter_calls().unwrap();
-        moves(Path::new(&dir), first, second);
+        migrate_tpm(Path::new(&dir), first, second);
     };
-    std::thread::spawn(life).join().unwrap();
+    std::thread::spawn(body).join().unwrap();
 }
 
-const PLACE: &str = "QUORATE_TEST_PLACE";
+const DIR_VARIABLE: &str = "QUORATE_TEST_PLACE";
 
 #[test]
 fn the_sandbox_leaves_a_tpm_what_it_needs_with_swtpm() {
-    let dir = place();
+    let dir = vars_dir();
     let child = Command::new(std::env::current_exe().unwrap())
         .args(["--exact", "devices::tpm::tests::a_tpm_under_filters", "--ignored", "--nocapture", "--test-threads=1"])
-        .env(PLACE, dir.path())
+        .env(DIR_VARIABLE, dir.path())
         .output()
         .unwrap();
-    let said = String::from_utf8_lossy(&[child.stdout, child.stderr].concat()).into_owned();
-    assert!(child.status.success() && said.contains("1 passed"), "{said}");
+    let output = String::from_utf8_lossy(&[child.stdout, child.stderr].concat()).into_owned();
+    assert!(child.status.success() && output.contains("1 passed"), "{output}");
 }
 
-fn moves(dir: &Path, first: Emulator, second: Emulator) {
+fn migrate_tpm(dir: &Path, first: Emulator, second: Emulator) {
     let mut guest = Guest::of(first, dir, false);
     guest.tpm.turn_on().unwrap();
     guest.run(STARTUP);
@@ -232,22 +232,22 @@ fn moves(dir: &Path, first: Emulator, second: Emulator) {
     guest.gate.close();
     guest.begin(CLEAR);
     let saved = serde_json::to_value(guest.tpm.save().unwrap()).unwrap();
-    assert!(!guest.has_answer(), "nothing may leave");
-    guest.variables.cancel_and_drain(Instant::now() + SOON).unwrap();
+    assert!(!guest.has_response(), "no response while the gate is closed");
+    guest.variables.cancel_and_drain(Instant::now() + TIMEOUT).unwrap();
     guest.variables.close();
 
     let mut target = Guest::of(second, dir, true);
     target.tpm.restore(serde_json::from_value(saved).unwrap()).unwrap();
-    assert!(!target.has_answer(), "its file is not open yet");
+    assert!(!target.has_response(), "the variables file is not open yet");
     target.variables.reopen().unwrap();
     assert_eq!(code(&target.end()), 0);
-    assert!(target.kept().is_some());
-    assert_eq!(target.run(READ_PCR)[30..], measured[30..], "what was measured comes along");
+    assert!(target.persisted().is_some());
+    assert_eq!(target.run(READ_PCR)[30..], measured[30..], "the PCR values migrate");
 }
 
 #[test]
-fn damaged_states_are_refused_with_swtpm() {
-    let dir = place();
+fn damaged_states_are_rejected_with_swtpm() {
+    let dir = vars_dir();
     let mut guest = Guest::new(dir.path(), false);
     guest.tpm.turn_on().unwrap();
     guest.run(STARTUP);
@@ -265,25 +265,25 @@ fn damaged_states_are_refused_with_swtpm() {
     restore(&["registers", "buffer"], "AAAA".into()).unwrap_err();
     restore(&["registers", "is_running"], true.into()).unwrap_err();
     restore(&["permanent"], "AAAA".into()).unwrap_err();
-    assert!(!format!("{:?}", guest.tpm.save().unwrap()).contains("permanent"), "no key is in a log");
+    assert!(!format!("{:?}", guest.tpm.save().unwrap()).contains("permanent"), "keys must not be logged");
 }
 
 #[test]
-fn a_tpm_that_has_failed_says_so_with_swtpm() {
-    let dir = place();
+fn a_failed_tpm_reports_failure_with_swtpm() {
+    let dir = vars_dir();
     let mut guest = Guest::new(dir.path(), false);
     guest.tpm.turn_on().unwrap();
     guest.run(STARTUP);
-    let kept = guest.kept();
+    let persisted = guest.persisted();
     guest.tpm.lose_emulator();
     assert_eq!(code(&guest.run(RANDOM)), Refusal::Failure as u32);
-    guest.tpm.turn_on().expect("a guest restarts without it");
+    guest.tpm.turn_on().expect("a guest restarts without its TPM");
     assert_eq!(code(&guest.run(STARTUP)), Refusal::Failure as u32);
 
     let mut target = Guest::new(dir.path(), true);
     target.tpm.restore(guest.tpm.save().unwrap()).unwrap();
     guest.variables.close();
     target.variables.reopen().unwrap();
-    assert_eq!(code(&target.run(STARTUP)), 0, "where it goes it has one again");
-    assert!(kept.is_some() && target.kept().is_some());
+    assert_eq!(code(&target.run(STARTUP)), 0, "the TPM works again on the destination");
+    assert!(persisted.is_some() && target.persisted().is_some());
 }

@@ -1,18 +1,18 @@
 //! A request to a device (USB 2.0, 9.3).
 
-/// The device does not know the request, or does not want it.
+/// The device does not support the request, or rejects it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Stall;
 
-/// The packet that begins a control transfer.
+/// The packet that starts a control transfer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Setup {
-    /// Direction, kind and receiver.
+    /// Direction, type and recipient.
     pub request_type: u8,
     pub request: u8,
     pub value: u16,
     pub index: u16,
-    /// The most that is to be sent, in either direction.
+    /// The maximum data length, in either direction.
     pub length: u16,
 }
 
@@ -23,7 +23,7 @@ impl From<[u8; 8]> for Setup {
     }
 }
 
-/// Requests by their receivers, as `request_type` names those.
+/// Values of `request_type`, by direction and recipient.
 pub mod receiver {
     pub const TO_DEVICE: u8 = 0x00;
     pub const TO_INTERFACE: u8 = 0x01;
@@ -31,12 +31,12 @@ pub mod receiver {
     pub const FROM_DEVICE: u8 = 0x80;
     pub const FROM_INTERFACE: u8 = 0x81;
     pub const FROM_ENDPOINT: u8 = 0x82;
-    /// Of the class of human interface devices.
+    /// HID class requests.
     pub const TO_HID: u8 = 0x21;
     pub const FROM_HID: u8 = 0xa1;
 }
 
-/// Requests that every device knows (USB 2.0, table 9-4).
+/// Standard requests (USB 2.0, table 9-4).
 pub mod request {
     pub const GET_STATUS: u8 = 0;
     pub const CLEAR_FEATURE: u8 = 1;
@@ -47,7 +47,7 @@ pub mod request {
     pub const SET_INTERFACE: u8 = 11;
 }
 
-/// Those of human interface devices (HID 1.11, 7.2).
+/// HID class requests (HID 1.11, 7.2).
 pub mod hid_request {
     pub const GET_REPORT: u8 = 0x01;
     pub const GET_IDLE: u8 = 0x02;

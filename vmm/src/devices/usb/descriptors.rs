@@ -1,11 +1,12 @@
-//! What the tablet says of itself (USB 2.0, 9.6; HID 1.11, 6.2).
+//! The tablet's descriptors (USB 2.0, 9.6; HID 1.11, 6.2).
 //!
-//! It is a mouse whose position is absolute, with the ids of QEMU's: drivers and their exceptions know that one. It is no boot device:
-//! firmware would read its reports as those of a plain mouse. Nor does it wake anybody, so no system puts it to sleep while it is in use.
+//! The tablet is a mouse with absolute positions. It uses the IDs of QEMU's, which drivers and their quirk tables know.
+//! It is not a boot device, because firmware would parse its reports as those of a plain mouse. It has no remote
+//! wakeup, so no OS suspends it while it is in use.
 
 use super::control::Stall;
 
-/// Positions go from 0 to this.
+/// The maximum coordinate.
 pub const FARTHEST: u16 = 0x7fff;
 /// A report: buttons, x, y, wheel.
 pub const REPORT_BYTES: usize = 6;
@@ -24,22 +25,22 @@ const PRODUCT: &str = "USB Tablet";
 /// USB 2.0, packets of 64 bytes on the default pipe, 0627:0001, strings 1 and 2, one configuration.
 const DEVICE: [u8; 18] = [18, kind::DEVICE, 0x00, 0x02, 0, 0, 0, 64, 0x27, 0x06, 0x01, 0x00, 0x00, 0x01, 1, 2, 0, 1];
 
-/// One configuration, which begins with this: 34 bytes in all, one interface, 100 mA from the bus.
+/// The only configuration: 34 bytes in total, one interface, 100 mA from the bus.
 const CONFIGURATION: [u8; 9] = [9, kind::CONFIGURATION, 34, 0, 1, 1, 0, 0x80, 50];
 /// A human interface device with one endpoint beside the default pipe.
 const INTERFACE: [u8; 9] = [9, 4, 0, 0, 1, 3, 0, 0, 0];
 /// HID 1.11, with one descriptor of its reports.
 const HID: [u8; 9] = [9, kind::HID, 0x11, 0x01, 0, 1, kind::REPORT, 72, 0];
-/// Endpoint 1, in, by interrupts: 8 bytes at most, each millisecond.
+/// Endpoint 1, interrupt IN: at most 8 bytes, every millisecond.
 const ENDPOINT: [u8; 7] = [7, 5, 0x81, 3, 8, 0, 4];
 
-/// What is where in a report.
+/// The report descriptor.
 const REPORT: [&[u8]; 7] = [
     // A mouse, which has a pointer.
     &[0x05, 0x01, 0x09, 0x02, 0xa1, 0x01, 0x09, 0x01, 0xa1, 0x00],
     // Buttons 1 to 3, a bit each,
     &[0x05, 0x09, 0x19, 0x01, 0x29, 0x03, 0x15, 0x00, 0x25, 0x01, 0x95, 0x03, 0x75, 0x01, 0x81, 0x02],
-    // and five bits of nothing.
+    // and five bits of padding.
     &[0x95, 0x01, 0x75, 0x05, 0x81, 0x01],
     // X and y, absolute, 16 bits each.
     &[0x05, 0x01, 0x09, 0x30, 0x09, 0x31, 0x15, 0x00, 0x26, 0xff, 0x7f, 0x35, 0x00, 0x46, 0xff, 0x7f],
@@ -49,7 +50,7 @@ const REPORT: [&[u8]; 7] = [
     &[0xc0, 0xc0],
 ];
 
-/// The descriptor that a request names by the two bytes of its value.
+/// Returns the descriptor whose index and type are the two bytes of `value`.
 pub fn descriptor(value: u16) -> Result<Vec<u8>, Stall> {
     let [index, wanted] = value.to_le_bytes();
     match (wanted, index) {

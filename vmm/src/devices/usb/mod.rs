@@ -1,10 +1,10 @@
-//! USB devices as their controller knows them: requests and pointers in, answers and reports out. Pure.
+//! USB device emulation: turns control requests and pointer events into responses and reports. Pure.
 //!
-//! - [`control`]: a request, as a driver sends it to any device.
-//! - [`descriptors`]: what the tablet says of itself.
-//! - [`tablet`]: the one device that there is.
+//! - [`control`]: control requests, common to all devices.
+//! - [`descriptors`]: the tablet's descriptors.
+//! - [`tablet`]: the only device.
 //!
-//! What systems ask for was taken from Linux (`usbcore`, `usbhid`), edk2 (`UsbBusDxe`) and SeaBIOS.
+//! The supported requests come from Linux (`usbcore`, `usbhid`), edk2 (`UsbBusDxe`) and SeaBIOS.
 
 pub mod control;
 pub mod descriptors;

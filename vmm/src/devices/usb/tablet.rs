@@ -1,4 +1,4 @@
-//! The tablet: a pointer that tells where it is, not how far it went. So the guest's pointer is where the viewer's is.
+//! The USB tablet. It reports absolute positions, so the guest's pointer matches the viewer's.
 
 use std::collections::VecDeque;
 
@@ -8,17 +8,17 @@ use super::control::{Setup, Stall, hid_request, receiver, request};
 use super::descriptors::{FARTHEST, REPORT_BYTES, descriptor};
 use crate::screen::input::{Buttons, PointerEvent};
 
-/// Reports that wait for the guest. Movements do not add to them, clicks and turns of the wheel do.
+/// Maximum queued reports. Movements are coalesced; clicks and wheel turns are not.
 const REPORTS: usize = 64;
 
-/// A saved tablet that cannot be taken over.
+/// A saved tablet state that cannot be restored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("the saved tablet has {found} reports waiting, more than there is room for")]
+#[error("the saved tablet has {found} reports waiting, which exceeds its queue")]
 pub struct Overfull {
     found: usize,
 }
 
-/// What the guest is told at one time.
+/// One input report.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Report {
@@ -36,48 +36,48 @@ impl Report {
         [self.buttons, x0, x1, y0, y1, self.wheel as u8]
     }
 
-    /// Says no more than where the pointer is, to who knows `before`.
+    /// Whether only the position differs from `before`.
     fn is_movement(self, before: Self) -> bool {
         self.buttons == before.buttons && self.wheel == 0
     }
 }
 
-/// The tablet, which is also how it is saved.
+/// The tablet. This is also the saved state.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Tablet {
     is_configured: bool,
-    /// How often it is to repeat itself. It never does: drivers ask for that from keyboards.
+    /// The HID idle rate. It is stored but not implemented, because drivers need it only for keyboards.
     idle: u8,
     waiting: VecDeque<Report>,
-    /// What was told last.
+    /// The last report sent.
     told: Report,
-    /// On the viewer's pointer, for which a turn of the wheel is a press.
+    /// The viewer's pressed buttons. A viewer sends a wheel turn as a button press.
     pressed: u8,
 }
 
-/// The middle of a pixel of `len`: rounding, which systems do in different ways, leaves the pointer in it.
-fn place(pixel: u16, len: u16) -> u16 {
+/// Scales the center of a pixel to a coordinate, so that the pointer lands in that pixel however the guest rounds.
+fn scale(pixel: u16, len: u16) -> u16 {
     let len = u64::from(len.max(1));
     let middle = (2 * u64::from(pixel) + 1) * (u64::from(FARTHEST) + 1) / (2 * len);
     middle.min(FARTHEST.into()) as u16
 }
 
 impl Tablet {
-    /// What a viewer's pointer did.
+    /// Handles a viewer's pointer event.
     pub fn pointer(&mut self, event: PointerEvent) {
         let Buttons(now) = event.buttons;
         let pressed = Buttons(now & !std::mem::replace(&mut self.pressed, now));
         let bit = |button: u8, bit: u8| if event.buttons.has(button) { bit } else { 0 };
-        self.tell(Report {
-            x: place(event.x, event.width),
-            y: place(event.y, event.height),
+        self.enqueue(Report {
+            x: scale(event.x, event.width),
+            y: scale(event.y, event.height),
             buttons: bit(Buttons::LEFT, 1) | bit(Buttons::RIGHT, 2) | bit(Buttons::MIDDLE, 4),
             wheel: i8::from(pressed.has(Buttons::WHEEL_UP)) - i8::from(pressed.has(Buttons::WHEEL_DOWN)),
         });
     }
 
-    fn tell(&mut self, new: Report) {
+    fn enqueue(&mut self, new: Report) {
         let count = self.waiting.len();
         let before = if count < 2 { self.told } else { self.waiting[count - 2] };
         let last = self.waiting.back().copied().unwrap_or(self.told);
@@ -85,15 +85,15 @@ impl Tablet {
             return;
         }
         match self.waiting.back_mut() {
-            // A click stays where it was: only movements are made one.
+            // Coalesce only movements, so that a click keeps its position.
             Some(last) if new.is_movement(*last) && last.is_movement(before) => *last = new,
-            // Clicks that a guest did not see in time are lost; how it ends is not.
+            // If the queue is full, intermediate clicks are lost, but the final state is kept.
             Some(last) if count >= REPORTS => *last = Report { wheel: last.wheel.saturating_add(new.wheel), ..new },
             _ => self.waiting.push_back(new),
         }
     }
 
-    /// Whether its driver has turned it on.
+    /// Whether the driver has configured the device.
     pub fn is_configured(&self) -> bool {
         self.is_configured
     }
@@ -102,19 +102,19 @@ impl Tablet {
         self.is_configured && !self.waiting.is_empty()
     }
 
-    /// What the guest is told next.
+    /// Returns the next report for the guest.
     pub fn report(&mut self) -> Option<[u8; REPORT_BYTES]> {
         let report = self.waiting.pop_front()?;
         self.told = Report { wheel: 0, ..report };
         Some(report.bytes())
     }
 
-    /// The port was reset. What nobody listened to is forgotten.
+    /// Handles a port reset, which drops unread reports.
     pub fn reset(&mut self) {
         *self = Self { pressed: self.pressed, ..Self::default() };
     }
 
-    /// Answers a request. Who asks cuts off what there is no room for.
+    /// Handles a control request. The caller truncates the response to the requested length.
     pub fn control(&mut self, setup: Setup) -> Result<Vec<u8>, Stall> {
         use receiver as of;
         match (setup.request_type, setup.request) {
@@ -128,7 +128,7 @@ impl Tablet {
             }
             (of::FROM_INTERFACE, request::GET_INTERFACE) => Ok(vec![0]),
             (of::TO_INTERFACE, request::SET_INTERFACE) if setup.value == 0 => Ok(Vec::new()),
-            // Its endpoint is never halted.
+            // The endpoint is never halted.
             (of::TO_ENDPOINT, request::CLEAR_FEATURE) if setup.value == 0 => Ok(Vec::new()),
             (of::FROM_HID, hid_request::GET_REPORT) => Ok(self.told.bytes().to_vec()),
             (of::FROM_HID, hid_request::GET_IDLE) => Ok(vec![self.idle]),
@@ -140,7 +140,7 @@ impl Tablet {
         }
     }
 
-    /// A saved state, which may be anybody's.
+    /// Validates an untrusted saved state.
     pub fn checked(self) -> Result<Self, Overfull> {
         match self.waiting.len() {
             0..=REPORTS => Ok(self),
@@ -165,7 +165,7 @@ mod tests {
         PointerEvent { x, y, width: 1024, height: 768, buttons: Buttons(buttons) }
     }
 
-    /// Buttons, the pixel that a system of 1024 by 768 makes of the report, and the wheel.
+    /// Decodes a report into buttons, the pixel on a 1024x768 display, and the wheel.
     fn read([buttons, x0, x1, y0, y1, wheel]: [u8; REPORT_BYTES]) -> (u8, u16, u16, i8) {
         let pixel = |bytes, len: u32| (u32::from(u16::from_le_bytes(bytes)) * len / 0x8000) as u16;
         (buttons, pixel([x0, x1], 1024), pixel([y0, y1], 768), wheel as i8)
@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn movements_become_one_and_clicks_stay_where_they_were() {
+    fn movements_are_coalesced_and_clicks_keep_their_position() {
         let mut tablet = configured();
         for event in [at(1, 1, 0), at(50, 60, 0), at(100, 200, 0), at(100, 200, 1), at(110, 210, 1), at(300, 310, 1)] {
             tablet.pointer(event);
@@ -199,14 +199,14 @@ mod tests {
             tablet.pointer(at(9, 9, buttons));
         }
         assert_eq!(reports(&mut tablet), [(0, 9, 9, 0), (0, 9, 9, 1), (0, 9, 9, 1), (0, 9, 9, -1)]);
-        // However long it lasts, and wherever the pointer goes meanwhile.
+        // A press is one turn, however long it lasts and wherever the pointer moves.
         tablet.pointer(at(9, 9, Buttons::WHEEL_UP));
         tablet.pointer(at(30, 30, Buttons::WHEEL_UP));
         assert_eq!(reports(&mut tablet), [(0, 9, 9, 1), (0, 30, 30, 0)]);
     }
 
     #[test]
-    fn a_guest_that_does_not_listen_learns_how_it_ended() {
+    fn a_full_queue_keeps_the_final_state() {
         let mut tablet = configured();
         for n in 0..999 {
             tablet.pointer(at(n, 7, (n % 2) as u8));
@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn descriptors_are_as_long_as_they_say() {
+    fn descriptors_match_their_length_fields() {
         let mut tablet = Tablet::default();
         let mut get = |request_type: u8, kind: u8, index: u8| {
             tablet.control(Setup::from([request_type, 6, index, kind, 0, 0, 0xff, 0xff]))
@@ -239,7 +239,7 @@ mod tests {
             let found = get(0x80, kind, index).unwrap();
             assert_eq!((found.len(), found[1]), (usize::from(found[0]), kind));
         }
-        // What there is only of other devices: a qualifier, Microsoft's string.
+        // Unsupported descriptors: the device qualifier and the Microsoft OS string.
         assert_eq!((get(0x80, 6, 0), get(0x80, 3, 0xee)), (Err(Stall), Err(Stall)));
     }
 
@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn the_report_is_what_its_descriptor_tells() {
+    fn the_report_matches_its_descriptor() {
         let descriptor = descriptor(0x2200).unwrap();
         let fields = fields(&descriptor);
         assert_eq!(fields, [(1, 3, 2), (5, 1, 1), (16, 2, 2), (8, 1, 6)]);
@@ -271,16 +271,17 @@ mod tests {
     }
 
     proptest! {
-        /// Whatever the screen's size: the pixel that a system computes is the one under the viewer's pointer.
+        /// For any display size, the guest computes the pixel that is under the viewer's pointer.
         #[test]
-        fn the_pointer_is_where_it_is(len in 1u16..=16384, pixel in any::<u16>()) {
+        fn scaling_preserves_the_pixel(len in 1u16..=16384, pixel in any::<u16>()) {
             let pixel = pixel % len;
-            let told = u32::from(place(pixel, len));
-            prop_assert!(told <= u32::from(FARTHEST));
-            prop_assert_eq!(told * u32::from(len) / 0x8000, u32::from(pixel));
+            let coordinate = u32::from(scale(pixel, len));
+            prop_assert!(coordinate <= u32::from(FARTHEST));
+            prop_assert_eq!(coordinate * u32::from(len) / 0x8000, u32::from(pixel));
         }
 
-        /// Whenever the guest listens: it sees every press and release in its place, and in the end where the pointer is.
+        /// For any read pattern, the guest sees every press and release at its position, and the final pointer
+        /// position.
         #[test]
         fn nothing_is_lost_but_movements(steps in prop::collection::vec((0u16..1024, 0u16..768, 0u8..3, 0usize..3), 1..60)) {
             let mut tablet = configured();

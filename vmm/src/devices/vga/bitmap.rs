@@ -1,4 +1,5 @@
-//! Pictures of the old modes: eight dots a [cell](super::raster), whose colours are spread over the planes in one of three ways. Pure.
+//! Renders the legacy graphics modes: eight dots per [cell](super::raster), whose colors are stored in the planes in
+//! one of three layouts. Pure.
 
 use super::raster::{CELL_DOTS, Raster};
 use super::registers::{VgaRegisters, crt, graphics};
@@ -7,13 +8,13 @@ use super::registers::{VgaRegisters, crt, graphics};
 pub struct Bitmap {
     pub raster: Raster,
     dots: Dots,
-    /// Lines of a row that the first PC's cards had in other parts of memory: the bits of the address that say which.
+    /// CGA-style interleaving: the address bits that the line number within a row replaces.
     banks: [Option<u16>; 2],
-    /// Of the numbers that dots have. None: those of the whole palette.
+    /// The colors of the dot values. `None` if the values index the whole palette.
     pub colours: Option<[u32; 16]>,
 }
 
-/// How a word has the colours of its eight dots.
+/// How a word encodes the colors of its eight dots.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Dots {
     /// A bit in each plane.
@@ -38,7 +39,7 @@ impl Bitmap {
         Self { raster: Raster::new(registers, 8), dots, banks, colours }
     }
 
-    /// Draws a part of a line, as numbers of colours. `word` reads the planes.
+    /// Draws part of a line as color indexes. `word` reads the planes.
     pub fn draw(&self, x: usize, y: usize, pixels: &mut [u8], word: impl Fn(u16) -> u32) {
         self.raster.draw(x, y, pixels, |address, line| {
             let address = (0..).zip(self.banks).fold(address, |address, (nth, bank)| match bank {
@@ -114,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn odd_lines_of_the_first_cards_lie_elsewhere() {
+    fn cga_modes_interleave_odd_lines() {
         // Mode 4, with four colours, and mode 6, with two.
         let four = bitmap(0x09, 0x30, &[(0x01, 0x27), (0x09, 0xc1), (0x13, 0x14), (0x17, 0xa2)]);
         let two = bitmap(0x01, 0x00, &[(0x01, 0x4f), (0x09, 0xc1), (0x13, 0x28), (0x17, 0xc2)]);

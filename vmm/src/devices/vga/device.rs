@@ -1,4 +1,4 @@
-//! The screen as a PCI function, and its ports.
+//! The display adapter's PCI function and I/O ports.
 
 use std::sync::Arc;
 
@@ -26,25 +26,25 @@ const IDENTITY: Identity = Identity {
 };
 const FRAMEBUFFER_BAR: u8 = 0;
 const REGISTER_BAR: u8 = 2;
-/// In a memory BAR's register: reading has no side effects, so the guest may cache and combine.
+/// Memory BAR flag: reads have no side effects, so the guest may cache and combine accesses.
 const PREFETCHABLE: u32 = 1 << 3;
 
-/// Where the parts of BAR 2 begin.
+/// The offsets of the parts of BAR 2.
 const VGA: u64 = 0x400;
 const MODES: u64 = 0x500;
 const EXTENSION: u64 = 0x600;
 const VGA_BYTES: u64 = 0x20;
 const MODE_BYTES: u64 = 0x20;
-/// Its size, and the order of bytes in a pixel: little endian, for ever, as every guest here is.
+/// The extension's size, and the pixel byte order: always little-endian, like every guest here.
 const EXTENSION_REGISTERS: [u8; 8] = [8, 0, 0, 0, 0x1e, 0x1e, 0x1e, 0x1e];
 
-/// Black, piece by piece.
+/// One chunk of black.
 const ZEROS: [u8; 4096] = [0; 4096];
 
 /// The machine's side of BAR 0.
 pub trait FramebufferSlot: Send + Sync {
-    /// The guest reaches the framebuffer at `base` from now on, or nowhere. Called on vCPU threads, under the lock of configuration space:
-    /// must not come back to the bus.
+    /// Maps the framebuffer at `base`, or unmaps it. Called on vCPU threads under the configuration space lock, so it
+    /// must not call back into the bus.
     fn place(&self, base: Option<u64>);
 }
 
@@ -65,7 +65,7 @@ pub struct SavedVga {
 }
 
 impl Vga {
-    /// Memory for a framebuffer. It costs only what the guest draws on.
+    /// Allocates a framebuffer. Only the pages that the guest draws on use memory.
     pub fn memory() -> Result<Arc<MmapRegion>, VgaError> {
         MmapRegion::new(FRAMEBUFFER_BYTES).map(Arc::new).map_err(VgaError::Memory)
     }
@@ -79,22 +79,22 @@ impl Vga {
         space.add_bar(Bar { index: FRAMEBUFFER_BAR, kind: BarKind::Memory32, size: FRAMEBUFFER_BYTES as u64 });
         space.init_u32(register::BAR0, PREFETCHABLE);
         space.add_bar(Bar { index: REGISTER_BAR, kind: BarKind::Memory32, size: REGISTER_BYTES });
-        // OVMF leaves a VGA alone whose ports cannot be turned on. Ours always answer.
+        // OVMF ignores a VGA whose I/O decoding cannot be enabled. These ports always respond.
         space.allow_u16(register::COMMAND, command::WRITABLE | command::IO);
         Ok(Arc::new(Self { shared: Arc::new(Shared::new(memory, space)), slot }))
     }
 
-    /// The picture.
+    /// Returns a reader for the displayed image.
     pub fn display(&self) -> Display {
         Display { shared: Arc::clone(&self.shared) }
     }
 
-    /// What belongs at [`MODE_PORTS`](super::MODE_PORTS).
+    /// The device for [`MODE_PORTS`](super::MODE_PORTS).
     pub fn mode_ports(&self) -> ModePorts {
         ModePorts(Arc::clone(&self.shared))
     }
 
-    /// What belongs at [`VGA_PORTS`](super::VGA_PORTS).
+    /// The device for [`VGA_PORTS`](super::VGA_PORTS).
     pub fn vga_ports(&self) -> VgaPorts {
         VgaPorts(Arc::clone(&self.shared))
     }
@@ -184,7 +184,7 @@ impl PciFunction for Vga {
         }
     }
 
-    /// The framebuffer's part is for the moments in which the machine has not mapped it.
+    /// Framebuffer writes arrive here only while the machine has not mapped it.
     fn bar_write(&self, bar: u8, offset: u64, data: &[u8]) {
         if bar == REGISTER_BAR {
             self.shared.write_register_bar(offset, data);

@@ -1,4 +1,4 @@
-//! The picture, for who wants to see it: viewers and screenshots read the framebuffer while the guest writes it.
+//! Read access to the displayed image. Viewers and screenshots read the framebuffer while the guest writes it.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -12,13 +12,13 @@ use super::text::Text;
 use crate::pci::config_space::ConfigSpace;
 use crate::sync::locked;
 
-/// Pixels that are read in one go.
+/// Pixels read at a time.
 const CHUNK_PIXELS: usize = 64;
 
-/// How a pixel lies in the framebuffer, lowest byte first.
+/// The layout of a pixel in the framebuffer, lowest byte first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PixelFormat {
-    /// A number of the palette.
+    /// A palette index.
     Indexed8,
     Rgb555,
     Rgb565,
@@ -49,48 +49,48 @@ impl PixelFormat {
     }
 }
 
-/// What the guest shows.
+/// The guest's current display mode.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Mode {
-    /// Another one with each change of what is below, and whenever the framebuffer changed without the guest's own writes: then KVM's
-    /// log of dirty pages does not tell, and all of the picture may be new.
+    /// Changes with any field below, and whenever the framebuffer changed other than by direct guest writes. KVM's
+    /// dirty log misses such changes, so the whole image may be new.
     pub generation: u64,
-    /// A dark screen is black, whatever the framebuffer has.
+    /// If false, the display is black regardless of the framebuffer.
     pub is_lit: bool,
     pub width: u16,
     pub height: u16,
     pub source: Source,
 }
 
-/// What the picture is made of.
+/// The source of the image.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Source {
     /// Pixels, line after line.
     Linear(Linear),
     Text(Text),
-    /// A picture in planes.
+    /// A planar graphics mode.
     Bitmap(Bitmap),
 }
 
-/// Where pixels lie in the framebuffer.
+/// The layout of a linear framebuffer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Linear {
     /// From one line to the next, in bytes.
     pub stride: u32,
-    /// Of the first pixel, in bytes.
+    /// The byte offset of the first pixel.
     pub offset: u32,
     pub format: PixelFormat,
 }
 
 impl Linear {
-    /// Of a pixel, in bytes.
+    /// Returns the byte offset of a pixel.
     pub fn place(&self, x: usize, y: usize) -> usize {
         self.offset as usize + y * self.stride as usize + x * self.format.bytes()
     }
 }
 
 impl Mode {
-    /// While the guest shows nothing: a dark screen of the size of a PC's text mode.
+    /// The mode while the guest displays nothing: black, with the size of a PC's text mode.
     pub const DARK: Self = Self {
         generation: 0,
         is_lit: false,
@@ -100,13 +100,13 @@ impl Mode {
     };
 }
 
-/// Reads the guest's screen. Clones see the same one.
+/// Reads the guest's display. Clones share the same one.
 #[derive(Clone)]
 pub struct Display {
     pub(super) shared: Arc<Shared>,
 }
 
-/// The device's state, between the guest and readers.
+/// The device state, shared by the guest and readers.
 pub(super) struct Shared {
     pub memory: Arc<MmapRegion>,
     pub registers: Mutex<Registers>,
@@ -118,7 +118,7 @@ impl Shared {
         Self { memory, registers: Mutex::new(Registers::new(space)), own_writes: AtomicU64::new(0) }
     }
 
-    /// Writes to the framebuffer in the guest's place.
+    /// Writes to the framebuffer on the guest's behalf.
     pub fn write(&self, offset: usize, data: &[u8]) {
         if let Ok(memory) = self.memory.get_slice(offset, data.len()) {
             memory.copy_from(data);
@@ -143,15 +143,16 @@ pub(super) struct Registers {
 impl Registers {
     pub fn new(space: ConfigSpace) -> Self {
         let (modes, vga) = (ModeRegisters::default(), VgaRegisters::default());
-        let mode = shown(&modes, &vga, 1);
+        let mode = current_mode(&modes, &vga, 1);
         Self { space, modes, vga, mode }
     }
 
-    /// Looks what registers show after a write. `redrawn`: pixels changed without the guest's writes to memory.
+    /// Recomputes the mode after a register write. `redrawn` means that pixels changed other than by direct guest
+    /// writes.
     pub fn refresh(&mut self, redrawn: bool) {
         let generation = self.mode.generation;
-        if redrawn || shown(&self.modes, &self.vga, generation) != self.mode {
-            self.mode = shown(&self.modes, &self.vga, generation + 1);
+        if redrawn || current_mode(&self.modes, &self.vga, generation) != self.mode {
+            self.mode = current_mode(&self.modes, &self.vga, generation + 1);
         }
     }
 
@@ -165,13 +166,13 @@ impl Registers {
         self.refresh(is_used);
     }
 
-    /// Planes have changed that may be shown.
+    /// Records a change to planes that may be displayed.
     pub fn redraw(&mut self) {
         self.mode.generation += 1;
     }
 }
 
-fn shown(modes: &ModeRegisters, vga: &VgaRegisters, generation: u64) -> Mode {
+fn current_mode(modes: &ModeRegisters, vga: &VgaRegisters, generation: u64) -> Mode {
     if let Some(Window { width, height, stride, offset, format }) = modes.window() {
         let source = Source::Linear(Linear { stride, offset, format });
         return Mode { generation, is_lit: vga.is_lit(), width, height, source };
@@ -200,13 +201,13 @@ impl Display {
         &self.shared.memory
     }
 
-    /// How often this process wrote to the framebuffer, not the guest: when it turns a mode on, the screen becomes black. KVM's log of
-    /// dirty pages does not have that, so who copies the framebuffer copies all of it again when this number has changed.
+    /// Counts the framebuffer writes by the VMM, such as clearing it when a mode is enabled. KVM's dirty log misses
+    /// them, so code that copies the framebuffer must copy all of it when this number changes.
     pub fn own_writes(&self) -> u64 {
         self.shared.own_writes.load(Ordering::SeqCst)
     }
 
-    /// Reads a part of a line as 0x00RRGGBB. What is outside the picture is black.
+    /// Reads part of a line as 0x00RRGGBB. Pixels outside the image are black.
     pub fn read(&self, mode: &Mode, x: usize, y: usize, pixels: &mut [u32]) {
         let inside = usize::from(mode.width).saturating_sub(x).min(pixels.len());
         let (inside, outside) = pixels.split_at_mut(inside);
@@ -264,7 +265,8 @@ impl Display {
     }
 }
 
-/// A pixel of 5 bits a colour, and `green` of them for green. Full stays full: the upper bits fill the lower ones.
+/// Expands a pixel with 5 bits for red and blue and `green` bits for green. The upper bits are replicated, so that full
+/// intensity is preserved.
 fn widened(pixel: u16, green: u32) -> u32 {
     let pixel = u32::from(pixel);
     let part = |shift: u32, bits: u32| {

@@ -1,19 +1,19 @@
-//! What the monitor says of itself: an EDID 1.4 base block (VESA E-EDID standard, release A2).
+//! The monitor's EDID 1.4 base block (VESA E-EDID standard, release A2).
 //!
-//! Its preferred mode is what OVMF and Linux choose by themselves. The others are what people may choose in the guest's settings; all fit
-//! into the framebuffer.
+//! OVMF and Linux choose the preferred mode by default. Users can select the others in the guest; all fit in the
+//! framebuffer.
 
 pub const EDID_BYTES: usize = 128;
 
 /// "QRT": three letters of five bits each.
 const MAKER: u16 = (b'Q' as u16 - 64) << 10 | (b'R' as u16 - 64) << 5 | (b'T' as u16 - 64);
-/// Millimetres, so that a guest finds about 96 pixels an inch and does not scale its desktop.
+/// Millimeters, chosen so that a guest computes about 96 DPI and does not scale its desktop.
 const WIDTH_MM: u16 = 339;
 const HEIGHT_MM: u16 = 212;
 /// 640x480, 800x600 and 1024x768 at 60 Hz.
 const ESTABLISHED: [u8; 3] = [0x21, 0x08, 0x00];
 
-/// Aspect ratios as a standard timing has them.
+/// Aspect ratios as encoded in a standard timing.
 const SIXTEEN_TO_TEN: u8 = 0x00;
 const FOUR_TO_THREE: u8 = 0x40;
 const FIVE_TO_FOUR: u8 = 0x80;
@@ -30,7 +30,7 @@ const STANDARD: [(u16, u8); 8] = [
     (1920, SIXTEEN_TO_TEN),
 ];
 
-/// 1280x800 at 60 Hz as VESA's list of monitor timings has it: 83.5 MHz, 400 pixels and 31 lines of blanking.
+/// 1280x800 at 60 Hz from VESA's monitor timings: 83.5 MHz, 400 pixels and 31 lines of blanking.
 const PREFERRED: [u8; 18] = [
     0x9e,
     0x20,
@@ -65,9 +65,9 @@ pub fn edid() -> [u8; EDID_BYTES] {
     put(10, &0x1111u16.to_le_bytes());
     // Model of 2025, EDID 1.4.
     put(16, &[0xff, 35, 1, 4]);
-    // Digital, 8 bits a colour; size in centimetres; gamma 2.2; RGB, sRGB, a preferred mode, any frequency.
+    // Digital, 8 bits per color; size in centimeters; gamma 2.2; RGB, sRGB, a preferred mode, continuous frequency.
     put(20, &[0xa0, (WIDTH_MM / 10) as u8, (HEIGHT_MM / 10) as u8, 120, 0x07]);
-    // The colours of sRGB.
+    // The sRGB chromaticity.
     put(25, &[0xee, 0x91, 0xa3, 0x54, 0x4c, 0x99, 0x26, 0x0f, 0x50, 0x54]);
     put(35, &ESTABLISHED);
     for (n, (width, aspect)) in STANDARD.iter().enumerate() {
@@ -86,7 +86,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_driver_takes_it_and_finds_the_preferred_mode() {
+    fn the_edid_is_valid_and_has_the_preferred_mode() {
         let edid = edid();
         assert_eq!(edid[..8], [0, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0]);
         assert_eq!(edid.iter().fold(0u8, |sum, byte| sum.wrapping_add(*byte)), 0);

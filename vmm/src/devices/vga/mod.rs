@@ -1,24 +1,24 @@
-//! The guest's screen: the standard VGA of QEMU (1234:1111), because every firmware and every system has a driver for that one. At 00:01.0.
+//! The guest's display adapter: QEMU's standard VGA (1234:1111), which every firmware and OS supports. At 00:01.0.
 //!
-//! It is two cards in one. Systems of today set a linear mode, in which the picture lies in memory, pixel after pixel:
+//! It has two interfaces. A modern OS sets a linear mode, in which the framebuffer holds consecutive pixels:
 //!
-//! - [`modes`]: the mode registers of Bochs, by which a guest sets size, depth and place of the picture.
-//! - [`edid`]: what the monitor says of itself.
+//! - [`modes`]: the Bochs mode registers, which set the size, depth and offset of the image.
+//! - [`edid`]: the monitor's EDID.
 //!
-//! A BIOS, boot loaders and old systems use it as IBM's VGA of 1987, most of them for text:
+//! A BIOS, boot loaders and old systems use it as IBM's VGA of 1987, mostly for text:
 //!
-//! - [`registers`]: what there is to write to. It all means something only together, so each of the others reads them as it needs them.
-//! - [`planes`]: the memory, and what the processor's accesses do there.
-//! - [`raster`]: the picture's size, and the memory behind each of its lines; [`text`] and [`bitmap`] make pixels of that.
+//! - [`registers`]: the VGA registers. They have meaning only in combination, so the other modules interpret them.
+//! - [`planes`]: the planar memory, and the effect of CPU accesses on it.
+//! - [`raster`]: the image size and the memory behind each scan line; [`text`] and [`bitmap`] render the pixels.
 //!
-//! All of these are pure. Around them:
+//! These modules are pure. The others connect them:
 //!
-//! - [`device`]: the PCI function and its ports. [`window`]: the old memory at its address.
-//! - [`display`]: the picture for who wants to see it.
+//! - [`device`]: the PCI function and its ports. [`window`]: the legacy memory window.
+//! - [`display`]: read access to the image for viewers.
 //!
-//! BAR 0 is the framebuffer: memory that the guest writes without leaving. The machine maps it wherever the guest puts the BAR
-//! ([`FramebufferSlot`]). Its start is the memory of the old modes too, as on the real cards. BAR 2 has the EDID and all registers, which lie at
-//! their ports too: OVMF uses the ports, Linux the BAR.
+//! BAR 0 is the framebuffer, which the guest writes without VM exits. The machine maps it wherever the guest places the
+//! BAR ([`FramebufferSlot`]). Its start is also the memory of the legacy modes, as on real adapters. BAR 2 has the EDID
+//! and all registers, which are also available at their ports: OVMF uses the ports, Linux the BAR.
 
 pub mod bitmap;
 pub mod device;
@@ -42,20 +42,20 @@ pub use window::OldMemory;
 
 /// The framebuffer's size, and BAR 0's.
 pub const FRAMEBUFFER_BYTES: usize = 16 << 20;
-/// BAR 2's.
+/// The size of BAR 2.
 pub const REGISTER_BYTES: u64 = 4096;
-/// Where [`ModePorts`] go, and how many ports they are.
+/// The first port and port count of [`ModePorts`].
 pub const MODE_PORTS: (u16, u16) = (0x1ce, 4);
-/// Where [`VgaPorts`] go, and how many ports they are.
+/// The first port and port count of [`VgaPorts`].
 pub const VGA_PORTS: (u16, u16) = (0x3c0, 0x20);
-/// Where [`OldMemory`] goes, and its bytes.
+/// The address and size of [`OldMemory`].
 pub const OLD_MEMORY: (u64, u64) = (0xa_0000, 0x2_0000);
 
-/// Why there is no screen.
+/// Why the display adapter cannot be created.
 #[derive(Debug, thiserror::Error)]
 pub enum VgaError {
-    #[error("cannot map {FRAMEBUFFER_BYTES} bytes for the guest's screen")]
+    #[error("cannot map {FRAMEBUFFER_BYTES} bytes for the guest's framebuffer")]
     Memory(#[source] vm_memory::mmap::MmapRegionError),
-    #[error("the memory for the guest's screen is {found} bytes, not {FRAMEBUFFER_BYTES}")]
+    #[error("the guest's framebuffer has {found} bytes, expected {FRAMEBUFFER_BYTES}")]
     Size { found: usize },
 }

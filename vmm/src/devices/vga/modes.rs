@@ -1,6 +1,7 @@
-//! The mode registers ("VBE DISPI" of Bochs): which part of the framebuffer is the picture, and how it is to be read.
+//! The mode registers (Bochs VBE DISPI), which select the displayed part of the framebuffer and its pixel format.
 //!
-//! Pure. A guest may write anything: what does not fit into the framebuffer is cut as QEMU cuts it, and drivers read back what is left.
+//! Pure. A guest may write any value: a mode that exceeds the framebuffer is clamped as in QEMU, and drivers read back
+//! the result.
 
 use serde::{Deserialize, Serialize};
 
@@ -19,19 +20,19 @@ pub mod index {
     pub const VIRTUAL_HEIGHT: u16 = 7;
     pub const X: u16 = 8;
     pub const Y: u16 = 9;
-    /// Of the framebuffer, in units of 64 KiB.
+    /// The framebuffer size, in units of 64 KiB.
     pub const MEMORY: u16 = 10;
 }
 
 pub mod enable {
     //! Bits of the register ENABLE.
     pub const ON: u16 = 0x01;
-    /// Width, height and depth read as the largest there are.
+    /// Width, height and depth read as their maximums.
     pub const CAPABILITIES: u16 = 0x02;
-    /// Colours of the palette have 8 bits instead of 6.
+    /// Palette components have 8 bits instead of 6.
     pub const WIDE_PALETTE: u16 = 0x20;
     pub const LINEAR: u16 = 0x40;
-    /// Turning on leaves the memory as it is.
+    /// Enabling a mode does not clear the memory.
     pub const KEEP_MEMORY: u16 = 0x80;
 }
 
@@ -50,16 +51,16 @@ pub struct Window {
     pub height: u16,
     /// From one line to the next, in bytes.
     pub stride: u32,
-    /// Of the first pixel, in bytes.
+    /// The byte offset of the first pixel.
     pub offset: u32,
     pub format: PixelFormat,
 }
 
-/// The registers, which are also how they are saved: every value has a meaning.
+/// The registers. This is also the saved state, in which every value is valid.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ModeRegisters {
-    /// What was last written to the port that chooses.
+    /// The last value written to the index port.
     chosen: u16,
     values: [u16; REGISTERS],
 }
@@ -82,17 +83,17 @@ impl ModeRegisters {
     }
 
     pub fn read(&self, register: u16) -> u16 {
-        let tells_limits = self.get(index::ENABLE) & enable::CAPABILITIES != 0;
+        let reports_limits = self.get(index::ENABLE) & enable::CAPABILITIES != 0;
         match register {
-            index::WIDTH if tells_limits => MAX_WIDTH,
-            index::HEIGHT if tells_limits => MAX_HEIGHT,
-            index::DEPTH if tells_limits => MAX_DEPTH,
+            index::WIDTH if reports_limits => MAX_WIDTH,
+            index::HEIGHT if reports_limits => MAX_HEIGHT,
+            index::DEPTH if reports_limits => MAX_DEPTH,
             index::MEMORY => (FRAMEBUFFER_BYTES >> 16) as u16,
             _ => self.get(register),
         }
     }
 
-    /// Returns how many bytes of the framebuffer, from its start, the write has made black.
+    /// Returns how many bytes at the start of the framebuffer must be cleared.
     pub fn write(&mut self, register: u16, value: u16) -> Option<usize> {
         match register {
             index::ID if !(OLDEST_ID..=NEWEST_ID).contains(&value) => {}
@@ -124,12 +125,12 @@ impl ModeRegisters {
         self.get(index::ENABLE) & enable::WIDE_PALETTE != 0
     }
 
-    /// Where the processor's window of 64 KiB to the framebuffer begins.
+    /// The framebuffer offset of the CPU's 64 KiB window.
     pub fn bank(&self) -> usize {
         usize::from(self.get(index::BANK)) << 16
     }
 
-    /// What is shown, while a mode is on.
+    /// The displayed region, if a mode is enabled.
     pub fn window(&self) -> Option<Window> {
         if !self.is_on() {
             return None;
@@ -145,7 +146,7 @@ impl ModeRegisters {
         })
     }
 
-    /// Registers of a saved state, which may be anybody's.
+    /// Clamps the registers of an untrusted saved state.
     pub fn fitted(mut self) -> Self {
         self.fit();
         self
@@ -173,7 +174,7 @@ impl ModeRegisters {
         u32::from(self.get(index::X)) * format.bytes() as u32 + u32::from(self.get(index::Y)) * stride
     }
 
-    /// While a mode is on, its picture lies in the framebuffer.
+    /// Clamps an enabled mode so that its image lies within the framebuffer.
     fn fit(&mut self) {
         if !self.is_on() {
             return;
@@ -238,15 +239,15 @@ mod tests {
         assert_eq!((window.offset, window.stride), (800 * 5120, 5120));
         modes.write(index::VIRTUAL_WIDTH, 2048);
         assert_eq!(modes.window().unwrap().stride, 8192);
-        // There is no room for a third picture so far down.
+        // An image at this offset would exceed the framebuffer.
         modes.write(index::Y, 1900);
         assert_eq!(modes.window().unwrap().offset, 0);
     }
 
     #[test]
-    fn turning_on_clears_what_is_shown_unless_told_not_to() {
+    fn enabling_a_mode_clears_it_unless_keep_memory_is_set() {
         let mut modes = on(640, 480, 16);
-        assert_eq!(modes.write(index::ENABLE, enable::ON), None, "it is on");
+        assert_eq!(modes.write(index::ENABLE, enable::ON), None, "the mode is already enabled");
         modes.write(index::ENABLE, 0);
         assert_eq!(modes.write(index::ENABLE, enable::ON | enable::KEEP_MEMORY), None);
         modes.write(index::ENABLE, 0);
@@ -254,9 +255,9 @@ mod tests {
     }
 
     proptest! {
-        /// Whatever a guest writes in whichever order, the picture lies in the framebuffer.
+        /// For any writes in any order, the image lies within the framebuffer.
         #[test]
-        fn no_picture_leaves_the_framebuffer(
+        fn no_mode_exceeds_the_framebuffer(
             writes in prop::collection::vec(
                 (0u16..12, prop_oneof![any::<u16>(), 0u16..64, Just(0xffff), Just(1), 1000u16..13000]), 0..60)
         ) {

@@ -1,23 +1,24 @@
-//! The old memory of a VGA: four planes of 64 KiB, and what stands between them and the processor.
+//! The legacy VGA memory: four planes of 64 KiB, and the logic between them and the CPU.
 //!
-//! An address has a byte in each plane. They are kept side by side, as a word with plane 0 in its lowest byte, because the card handles them so: a
-//! read takes all four into the latches, and a write combines the processor's byte with them. Pure: registers and words in, words out.
+//! Each address has one byte in each plane. The four are stored as one word, with plane 0 in the lowest byte, because
+//! the adapter handles them together: a read loads all four into the latches, and a write combines the CPU's byte with
+//! them. Pure.
 //!
-//! On a real card two of three ways to spread the processor's bytes over the planes leave gaps. Here they leave none, as in QEMU: so the words of
-//! a 256-colour picture are its pixels in their order, and nothing else can tell.
+//! On real hardware, two of the three addressing modes leave gaps in the planes. Here, as in QEMU, they do not, so the
+//! words of a 256-color image are its pixels in order. The difference is not otherwise visible.
 
 use super::registers::{VgaRegisters, graphics, sequencer};
 
-/// Addresses, each with a word.
+/// The number of addresses, each with one word.
 pub const WORDS: usize = 1 << 16;
 
-/// Where an access goes.
+/// The target of an access.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Place {
     pub address: u16,
-    /// The one that is read.
+    /// The plane to read.
     plane: u8,
-    /// Those that are written to, where the map mask lets them: all bits of their bytes.
+    /// A byte mask of the planes to write, subject to the map mask.
     planes: u32,
 }
 
@@ -30,7 +31,7 @@ fn repeated(byte: u8) -> u32 {
     u32::from_le_bytes([byte; 4])
 }
 
-/// Finds the place of an access, `offset` bytes behind the start of the window. The card answers in a part of it.
+/// Decodes an access at `offset` in the legacy window. The adapter responds only in part of the window.
 pub fn locate(registers: &VgaRegisters, offset: u32) -> Option<Place> {
     let (start, bytes) = match registers.graphics(graphics::MISCELLANEOUS) >> 2 & 3 {
         0 => (0, 0x2_0000),
@@ -50,18 +51,18 @@ pub fn locate(registers: &VgaRegisters, offset: u32) -> Option<Place> {
     Some(Place { address: address as u16, plane, planes: spread(planes) })
 }
 
-/// What the processor reads of a word.
+/// Returns the byte that the CPU reads from a word.
 pub fn read(registers: &VgaRegisters, place: Place, word: u32) -> u8 {
     if registers.graphics(graphics::MODE) & graphics::COMPARE == 0 {
         return word.to_le_bytes()[usize::from(place.plane)];
     }
-    // A bit for each pixel that has the colour, as far as its planes count.
+    // One bit for each pixel that matches the color in the compared planes.
     let colour = spread(registers.graphics(graphics::COMPARED_COLOUR));
     let [a, b, c, d] = ((word ^ colour) & spread(registers.graphics(graphics::COMPARED_PLANES))).to_le_bytes();
     !(a | b | c | d)
 }
 
-/// What becomes of a word when the processor writes to it.
+/// Returns a word's new value after a CPU write.
 pub fn write(registers: &VgaRegisters, place: Place, value: u8, latches: u32, word: u32) -> u32 {
     let rotation = registers.graphics(graphics::ROTATION);
     let rotated = repeated(value.rotate_right(u32::from(rotation & 7)));
@@ -130,10 +131,10 @@ mod tests {
     }
 
     #[test]
-    fn each_write_mode_does_its_own() {
+    fn each_write_mode_has_its_effect() {
         let latches = 0x0f0f_0f0f;
         assert_eq!(written(&planar(&[]), 0, 0x81, latches, 0), 0x8181_8181);
-        assert_eq!(written(&planar(&[(3, 0x01)]), 0, 0x81, latches, 0), 0xc0c0_c0c0, "turned by one");
+        assert_eq!(written(&planar(&[(3, 0x01)]), 0, 0x81, latches, 0), 0xc0c0_c0c0, "rotated by one");
         assert_eq!(written(&planar(&[(3, 0x18)]), 0, 0xff, latches, 0), 0xf0f0_f0f0, "exclusive or");
         assert_eq!(written(&planar(&[(0, 0x5), (1, 0xf), (8, 0xf0)]), 0, 0, latches, 0), 0x0fff_0fff);
         assert_eq!(written(&planar(&[(5, 1)]), 0, 0x81, latches, 0), latches);
@@ -155,7 +156,7 @@ mod tests {
     }
 
     proptest! {
-        /// The words do at once what the card's books describe plane by plane and bit by bit.
+        /// The word operations match the hardware documentation, which describes them per plane and bit.
         #[test]
         fn words_are_four_planes_of_bits(
             registers in prop::collection::vec(any::<u8>(), 9), map_mask: u8, value: u8, latches: u32, word: u32,
@@ -166,13 +167,13 @@ mod tests {
             let bit = |byte: u8, at: u32| byte >> (at % 8) & 1 != 0;
             for at in 0..32 {
                 let (plane, latch) = (at / 8, latches >> at & 1 != 0);
-                let turned = bit(value.rotate_right(u32::from(registers[3] & 7)), at);
+                let rotated = bit(value.rotate_right(u32::from(registers[3] & 7)), at);
                 let (data, is_free) = match registers[5] & 3 {
                     0 if bit(registers[1], plane) => (bit(registers[0], plane), bit(registers[8], at)),
-                    0 => (turned, bit(registers[8], at)),
+                    0 => (rotated, bit(registers[8], at)),
                     1 => (latch, false),
                     2 => (bit(value, plane), bit(registers[8], at)),
-                    _ => (bit(registers[0], plane), bit(registers[8], at) && turned),
+                    _ => (bit(registers[0], plane), bit(registers[8], at) && rotated),
                 };
                 let combined = [data, data & latch, data | latch, data ^ latch][usize::from(registers[3] >> 3 & 3)];
                 let new = if is_free { combined } else { latch };

@@ -1,6 +1,7 @@
-//! The picture's size, and what each of its lines shows: what a VGA's CRT controller counts.
+//! The VGA CRT controller's raster: the image size and the memory behind each scan line.
 //!
-//! Every old mode is made of cells, side by side: a character, or eight dots of a picture. Each has one address in the [planes](super::planes). Pure.
+//! Every legacy mode consists of cells: a character, or eight graphics dots. Each cell has one address in the
+//! [planes](super::planes). Pure.
 
 use super::registers::{VgaRegisters, crt, sequencer};
 
@@ -11,28 +12,28 @@ pub const CELL_DOTS: usize = 9;
 pub struct Raster {
     columns: u16,
     lines: u16,
-    /// Of a cell: eight or nine.
+    /// Dots per cell: eight or nine.
     dots: u8,
-    /// The card counts at half its speed: a dot is two pixels wide.
+    /// The dot clock is halved, so a dot is two pixels wide.
     is_wide: bool,
     /// Each line is shown twice.
     is_doubled: bool,
-    /// Of a row, before they are doubled.
+    /// Scan lines per row, before doubling.
     row_lines: u16,
-    /// Of the first cell.
+    /// The address of the first cell.
     start: u16,
     /// From one row to the next.
     stride: u16,
-    /// After this line the picture begins anew, with address 0.
+    /// After this line the image restarts at address 0.
     split: u16,
 }
 
-/// Part of a row.
+/// One scan line of a row.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RowLine {
-    /// Of the row's first cell.
+    /// The address of the row's first cell.
     pub address: u16,
-    /// Counted from the row's first.
+    /// The line number within the row.
     pub line: u8,
 }
 
@@ -74,7 +75,7 @@ impl Raster {
         RowLine { address: start.wrapping_add((row as u16).wrapping_mul(self.stride)), line: line as u8 }
     }
 
-    /// Draws a part of a line. `cell` has the dots of a cell, by its address and the line of its row.
+    /// Draws part of a line. `cell` returns a cell's dots, given its address and the line within its row.
     pub fn draw<T: Copy>(&self, x: usize, y: usize, pixels: &mut [T], cell: impl Fn(u16, u8) -> [T; CELL_DOTS]) {
         let RowLine { address, line } = self.row_line(y);
         let (mut x, mut pixels) = (x, pixels);
@@ -95,7 +96,7 @@ impl Raster {
 mod tests {
     use super::*;
 
-    /// As a BIOS sets them for text of 80 by 25.
+    /// The registers that a BIOS sets for 80x25 text.
     fn text(changes: &[(u8, u8)]) -> VgaRegisters {
         let mut registers = VgaRegisters::default();
         let usual = [(0x01, 0x4f), (0x07, 0x1f), (0x09, 0x4f), (0x12, 0x8f), (0x13, 0x28), (0x18, 0xff)];
@@ -116,7 +117,7 @@ mod tests {
         let registers = text(&[]);
         assert_eq!(Raster::new(&registers, 9).size(), (720, 400));
         assert_eq!([0, 15, 16, 399].map(|y| row_line(&registers, y)), [(0, 0), (0, 15), (80, 0), (24 * 80, 15)]);
-        // A console scrolls so, without a copy.
+        // A console scrolls this way, without copying.
         let scrolled = text(&[(0x0c, 0x01), (0x0d, 0x40)]);
         assert_eq!(row_line(&scrolled, 16), (0x140 + 80, 0));
     }
@@ -131,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn a_part_of_a_line_is_what_the_whole_line_has_there() {
+    fn a_partial_line_matches_the_whole_line() {
         let mut registers = text(&[]);
         for clocking in [0x00, 0x08] {
             registers.write(0x04, 0x01);

@@ -1,7 +1,8 @@
 //! The registers of an IBM VGA at ports 0x3C0 to 0x3DF.
 //!
-//! They keep what is written, and mean nothing here but for the palette: [`planes`](super::planes), [`raster`](super::raster), [`text`](super::text)
-//! and [`bitmap`](super::bitmap) say what they do. Linear modes need only the palette, and the bit that makes the screen dark. Pure.
+//! This module stores them and interprets only the palette; [`planes`](super::planes), [`raster`](super::raster),
+//! [`text`](super::text) and [`bitmap`](super::bitmap) interpret the rest. Linear modes need only the palette and the
+//! blanking bit. Pure.
 
 use serde::{Deserialize, Serialize};
 
@@ -28,7 +29,7 @@ mod port {
 pub mod sequencer {
     //! Registers behind the sequencer's index, and bits in them.
     pub const RESET: u8 = 0;
-    /// Both parts of the card run.
+    /// Neither sequencer reset is asserted.
     pub const RUNNING: u8 = 3;
     pub const CLOCKING: u8 = 1;
     pub const EIGHT_DOTS: u8 = 1;
@@ -43,10 +44,10 @@ pub mod sequencer {
 pub mod graphics {
     //! Registers behind the graphics controller's index, and bits in them.
     pub const COLOUR: u8 = 0;
-    /// Planes that get the colour in place of what the processor writes.
+    /// Enable set/reset: the planes that get the color instead of the CPU's data.
     pub const COLOURED_PLANES: u8 = 1;
     pub const COMPARED_COLOUR: u8 = 2;
-    /// With the function that combines what is written with the latches.
+    /// Also selects the function that combines written data with the latches.
     pub const ROTATION: u8 = 3;
     pub const READ_PLANE: u8 = 4;
     /// The write mode, in the lowest two bits, and others.
@@ -64,7 +65,7 @@ pub mod graphics {
 pub mod crt {
     //! Registers behind the CRT controller's index, and bits in them.
     pub const LAST_COLUMN: u8 = 0x01;
-    /// Bits for which other registers have no room.
+    /// The high bits of other registers.
     pub const OVERFLOW: u8 = 0x07;
     /// The last line of a row.
     pub const ROW: u8 = 0x09;
@@ -82,19 +83,19 @@ pub mod crt {
 }
 
 pub mod attribute {
-    //! Registers behind the attribute controller's index, and bits in them. The first sixteen are colours.
+    //! The attribute controller's indexed registers and their bits. The first sixteen are colors.
     pub const MODE: u8 = 0x10;
     pub const JOIN_FRAMES: u8 = 1 << 2;
     pub const BLINK: u8 = 1 << 3;
-    /// Four bits of a colour's number come from one register, not two.
+    /// The color select register supplies four bits of a color index instead of two.
     pub const FOUR_HIGH_BITS: u8 = 1 << 7;
     pub const SHOWN_PLANES: u8 = 0x12;
     pub const HIGH_BITS: u8 = 0x14;
 }
 
-/// In the attribute index: the palette belongs to the screen, not to the processor. Without it the screen is dark.
+/// In the attribute index: the display, not the CPU, uses the palette. If clear, the display is blank.
 const PALETTE_ON: u8 = 0x20;
-/// In the status: a line, or the whole picture, is between its end and the next start.
+/// Status bits: horizontal or vertical retrace.
 const RETRACE: u8 = 0x09;
 const PALETTE_BYTES: usize = 3 * 256;
 
@@ -116,7 +117,7 @@ impl Indexed {
     }
 }
 
-/// The registers, which are also how they are saved.
+/// The registers. This is also the saved state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct VgaRegisters {
@@ -125,13 +126,13 @@ pub struct VgaRegisters {
     attribute_value_next: bool,
     misc: u8,
     feature: u8,
-    /// Changes with each look, so that a driver which waits for a retrace finds one.
+    /// Toggles on each read, so that a driver waiting for a retrace sees one.
     status: u8,
     sequencer: Indexed,
     graphics: Indexed,
     crt: Indexed,
     palette: Palette,
-    /// What the processor read last, of all [planes](super::planes).
+    /// The bytes of all [planes](super::planes) from the CPU's last read.
     pub latches: u32,
 }
 
@@ -139,7 +140,7 @@ pub struct VgaRegisters {
 #[serde(deny_unknown_fields)]
 struct Palette {
     mask: u8,
-    /// Of the next colour's part, in `colours`.
+    /// The index of the next component in `colours`.
     read_at: u16,
     write_at: u16,
     reads: bool,
@@ -164,7 +165,7 @@ impl Default for VgaRegisters {
     }
 }
 
-/// A saved palette that is none.
+/// A saved palette of the wrong size.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 #[error("the saved palette has {found} bytes, not {PALETTE_BYTES}")]
 pub struct NoPalette {
@@ -172,7 +173,7 @@ pub struct NoPalette {
 }
 
 impl VgaRegisters {
-    /// A saved state, which may be anybody's.
+    /// Validates an untrusted saved state.
     pub fn checked(mut self) -> Result<Self, NoPalette> {
         if self.palette.colours.len() != PALETTE_BYTES {
             return Err(NoPalette { found: self.palette.colours.len() });
@@ -203,7 +204,7 @@ impl VgaRegisters {
         self.attribute.get(register)
     }
 
-    /// The colours of text and of pictures in four planes, as 0x00RRGGBB.
+    /// The 16 colors of text and four-plane modes, as 0x00RRGGBB.
     pub fn sixteen_colours(&self) -> [u32; 16] {
         let high = self.attribute(attribute::HIGH_BITS);
         let has_four = self.attribute(attribute::MODE) & attribute::FOUR_HIGH_BITS != 0;
@@ -214,12 +215,12 @@ impl VgaRegisters {
         })
     }
 
-    /// Whether the screen is lit.
+    /// Whether the display is not blanked.
     pub fn is_lit(&self) -> bool {
         self.attribute.index & PALETTE_ON != 0
     }
 
-    /// A colour as 0x00RRGGBB. It has 6 bits a part, or 8 where `wide`.
+    /// A palette color as 0x00RRGGBB. Its components have 6 bits, or 8 if `wide`.
     pub fn colour(&self, index: u8, wide: bool) -> u32 {
         let at = usize::from(index & self.palette.mask) * 3;
         self.palette.colours[at..at + 3].iter().fold(0, |colour, part| {
@@ -319,7 +320,7 @@ pub mod tests {
         vga
     }
 
-    /// Colours that can be told apart by their [`number`], and the attribute controller's mode.
+    /// Sets the attribute controller's mode, and colors that [`number`] can distinguish.
     pub fn set_colours(vga: &mut VgaRegisters, mode: u8) {
         vga.read(port::STATUS);
         for (register, value) in
@@ -348,7 +349,7 @@ pub mod tests {
         assert_eq!(vga.read(port::ATTRIBUTE_READ), 0x77);
         vga.write(port::ATTRIBUTE, 0x20);
         assert!(vga.is_lit());
-        // A look at the status starts the turn anew.
+        // Reading the status resets the index/value flip-flop.
         vga.read(port::STATUS);
         vga.write(port::ATTRIBUTE, 0x00);
         assert!(!vga.is_lit());
@@ -368,7 +369,7 @@ pub mod tests {
     }
 
     #[test]
-    fn a_driver_that_waits_for_a_retrace_goes_on() {
+    fn a_driver_that_waits_for_a_retrace_sees_one() {
         let mut vga = VgaRegisters::default();
         let seen = [(); 2].map(|()| vga.read(port::STATUS) & 8);
         assert!(seen.contains(&0) && seen.contains(&8));

@@ -1,4 +1,4 @@
-//! The screen under drivers that do what Linux's and OVMF's do, and under ones that do anything. No KVM.
+//! Tests the display adapter with the access sequences of Linux and OVMF, and with random accesses. No KVM.
 
 use std::sync::{Arc, Mutex};
 
@@ -10,7 +10,7 @@ use super::*;
 use crate::bus::PioBus;
 use crate::pci::{PciError, PciFunction};
 
-/// Remembers where the framebuffer was put.
+/// Records where the framebuffer was mapped.
 #[derive(Default)]
 pub struct Places(Mutex<Vec<Option<u64>>>);
 
@@ -87,7 +87,7 @@ fn a_driver_finds_a_vga_with_a_framebuffer_of_sixteen_mebibytes() {
         vga.config_write(bar, &[0xff; 4]);
         assert_eq!(config_u32(&vga, bar), size, "{bar:#x}");
     }
-    // OVMF wants to turn ports on.
+    // OVMF enables I/O decoding.
     vga.config_write(0x04, &[0x03, 0]);
     assert_eq!(config_u32(&vga, 0x04) & 3, 3);
     vga.config_write(0x10, &0xc000_0000u32.to_le_bytes());
@@ -95,7 +95,7 @@ fn a_driver_finds_a_vga_with_a_framebuffer_of_sixteen_mebibytes() {
 }
 
 #[test]
-fn the_machine_is_told_where_the_framebuffer_is() {
+fn the_machine_is_notified_of_the_framebuffer_address() {
     let places = Arc::new(Places::default());
     let vga = Vga::new(Vga::memory().unwrap(), places.clone()).unwrap();
     vga.routed(2, Some(0xc200_0000));
@@ -107,7 +107,7 @@ fn the_machine_is_told_where_the_framebuffer_is() {
 }
 
 #[test]
-fn linux_finds_all_it_looks_for_and_shows_a_picture() {
+fn linux_probes_the_device_and_displays_an_image() {
     let linux = Linux(screen());
     assert_eq!(linux.dispi(index::ID) & 0xfff0, 0xb0c0);
     assert_eq!(u32::from(linux.dispi(index::MEMORY)) << 16, 16 << 20);
@@ -135,13 +135,13 @@ fn linux_finds_all_it_looks_for_and_shows_a_picture() {
 }
 
 impl Vga {
-    /// What a guest does without leaving.
+    /// Simulates a direct guest write, which causes no VM exit.
     pub fn memory_write(&self, offset: usize, data: &[u8]) {
         self.display().memory().get_slice(offset, data.len()).unwrap().copy_from(data);
     }
 }
 
-/// Both ways to the second port, and the values that OVMF writes.
+/// Uses both addresses of the data port, with the values that OVMF writes.
 #[test]
 fn ovmf_sets_a_mode_by_ports() {
     let vga = screen();
@@ -164,7 +164,7 @@ fn ovmf_sets_a_mode_by_ports() {
         assert_eq!(u16::from_le_bytes(data), 0x41);
         let mode = vga.display().mode();
         assert_eq!((mode.width, mode.height, mode.is_lit), (width, 600, true));
-        // It resets the turn of the attribute port by reading the status.
+        // OVMF resets the attribute flip-flop by reading the status.
         bus.read(0x3da, &mut data[..1]);
     }
 }
@@ -192,7 +192,7 @@ fn every_depth_shows_its_colours() {
 }
 
 #[test]
-fn writes_that_are_not_the_guests_are_told() {
+fn writes_by_the_vmm_are_counted() {
     let linux = Linux(screen());
     linux.0.memory_write(5000, &[1; 4]);
     let display = linux.0.display();
@@ -201,14 +201,14 @@ fn writes_that_are_not_the_guests_are_told() {
     let (writes, generation) = (display.own_writes(), display.mode().generation);
     let mut pixel = [7];
     linux.0.bar_read(0, 5000, &mut pixel);
-    assert!(writes > 0 && pixel == [0], "a new mode begins black");
+    assert!(writes > 0 && pixel == [0], "a new mode starts black");
     linux.0.bar_write(0, 5000, &[9]);
     linux.0.bar_read(0, 5000, &mut pixel);
     assert!(display.own_writes() > writes && display.mode().generation > generation && pixel == [9]);
 }
 
 #[test]
-fn a_new_palette_is_a_new_picture_only_where_it_is_used() {
+fn a_palette_change_redraws_only_indexed_modes() {
     let linux = Linux(screen());
     linux.set_mode(64, 64);
     let display = linux.0.display();
@@ -222,7 +222,7 @@ fn a_new_palette_is_a_new_picture_only_where_it_is_used() {
 }
 
 #[test]
-fn a_saved_screen_shows_the_same_elsewhere() {
+fn a_restored_adapter_has_the_same_mode() {
     let old = Linux(screen());
     old.set_mode(1024, 768);
     old.set_dispi(index::Y, 768);
@@ -248,9 +248,9 @@ fn a_saved_screen_shows_the_same_elsewhere() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
-    /// Accesses of any width at any place of BAR 2: the picture can be read to its last pixel, and the state goes on elsewhere.
+    /// After any accesses to BAR 2, the whole image can be read and the state can be restored.
     #[test]
-    fn hostile_writes_leave_a_picture(
+    fn hostile_writes_leave_a_readable_image(
         writes in prop::collection::vec((0u64..0x620, prop::collection::vec(any::<u8>(), 1..9)), 0..60)
     ) {
         let vga = screen();

@@ -1,4 +1,4 @@
-//! The screen under a BIOS that does what SeaBIOS does, and under one that does anything. No KVM.
+//! Tests the legacy modes with the access sequences of SeaBIOS, and with random accesses. No KVM.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use super::*;
 use crate::bus::{MmioDevice, PioDevice};
 use crate::pci::PciFunction;
 
-/// Where the text is in the window.
+/// The offset of the text buffer in the window.
 pub const TEXT: u64 = 0x1_8000;
 
 pub struct Bios(pub Arc<Vga>);
@@ -91,7 +91,7 @@ fn text_is_shown_where_it_is_written() {
 }
 
 #[test]
-fn a_text_that_stays_the_same_is_the_same_picture() {
+fn unchanged_text_keeps_the_generation() {
     let bios = Bios::new();
     bios.set_text_mode();
     let generation = || bios.0.display().mode().generation;
@@ -105,7 +105,7 @@ fn a_text_that_stays_the_same_is_the_same_picture() {
 }
 
 #[test]
-fn a_picture_of_sixteen_colours_is_drawn_by_latches() {
+fn a_sixteen_color_image_is_drawn_through_the_latches() {
     let bios = Bios::new();
     bios.program(0x3c4, &[(0, 3), (1, 1), (2, 0xf), (4, 6)]);
     bios.program(0x3ce, &[(5, 0), (6, 5), (7, 0xf), (8, 0xff)]);
@@ -116,7 +116,7 @@ fn a_picture_of_sixteen_colours_is_drawn_by_latches() {
     bios.set_colours();
     let mode = bios.0.display().mode();
     assert_eq!((mode.width, mode.height), (640, 480));
-    // One pixel in the colour 7, as a driver sets it: the others of its byte come back from the latches.
+    // Sets one pixel to color 7 as a driver does: the other pixels of its byte come from the latches.
     bios.program(0x3ce, &[(0, 7), (1, 0xf), (8, 0x20)]);
     bios.load::<1>(80);
     bios.store(80, &[0]);
@@ -167,9 +167,9 @@ fn access() -> impl Strategy<Value = Access> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
-    /// Whatever a guest does after a mode was set: the picture can be read to its last pixel, and goes on elsewhere.
+    /// After any guest accesses, the whole image can be read and the state can be restored.
     #[test]
-    fn hostile_text_leaves_a_picture(is_lit: bool, accesses in prop::collection::vec(access(), 0..100)) {
+    fn hostile_text_leaves_a_readable_image(is_lit: bool, accesses in prop::collection::vec(access(), 0..100)) {
         let bios = Bios::new();
         bios.set_text_mode();
         for access in accesses {

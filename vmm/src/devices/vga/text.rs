@@ -1,23 +1,23 @@
-//! Text as a VGA shows it: characters in plane 0, their colours in plane 1, the font in plane 2. Pure.
+//! Renders VGA text modes: characters in plane 0, their colors in plane 1, the font in plane 2. Pure.
 //!
-//! Nothing blinks, neither text nor cursor: a console on which nothing happens costs its viewers nothing.
+//! Neither text nor cursor blinks, so an idle console causes no updates for its viewers.
 
 use super::raster::{CELL_DOTS, Raster};
 use super::registers::{VgaRegisters, attribute, crt, sequencer};
 
 /// A character has 32 lines in a font, whatever its height.
 const GLYPH_LINES: u16 = 32;
-/// Characters that draw frames: they reach their right neighbour.
+/// Line-drawing characters, which extend to their right neighbor.
 const FRAMES: std::ops::RangeInclusive<u8> = 0xc0..=0xdf;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Text {
     pub raster: Raster,
-    /// The ninth dot of characters that draw frames is as their eighth.
+    /// The ninth dot of line-drawing characters repeats the eighth.
     joins_frames: bool,
-    /// Then the highest bit of a colour does not belong to the background.
+    /// If set, the highest attribute bit means blinking and is not part of the background color.
     can_blink: bool,
-    /// Where the two fonts are in plane 2. The brightness of the character chooses.
+    /// The offsets of the two fonts in plane 2. The character's intensity bit selects one.
     fonts: [u16; 2],
     cursor: Option<Cursor>,
     colours: [u32; 16],
@@ -36,7 +36,7 @@ impl Text {
         let dots = if registers.sequencer(sequencer::CLOCKING) & sequencer::EIGHT_DOTS != 0 { 8 } else { 9 };
         let mode = registers.attribute(attribute::MODE);
         let fonts = registers.sequencer(sequencer::FONTS);
-        // Their numbers count 16 KiB, and 8 KiB for the highest bit, which stands apart.
+        // The low bits of a font number count 16 KiB, and the separate high bit 8 KiB.
         let font = |low: u8, high: u8| u16::from(fonts >> low & 3) * 0x4000 + u16::from(fonts >> high & 1) * 0x2000;
         let (first, last) = (registers.crt(crt::CURSOR_FIRST), registers.crt(crt::CURSOR_LAST) & 0x1f);
         let cursor = Cursor { address: registers.crt_pair(crt::CURSOR), first: first & 0x1f, last };
@@ -74,8 +74,8 @@ mod tests {
     use super::super::registers::tests::{number, program, set_colours};
     use super::*;
 
-    /// Text of 80 by 25 as a BIOS sets it, with a font in which a character's number is the first line of its glyph, and each line is turned
-    /// by one more.
+    /// Sets up 80x25 text as a BIOS does. The first line of each glyph is the character code, and each further line is
+    /// rotated by one more bit.
     fn screen() -> (VgaRegisters, Vec<u32>) {
         let mut registers = VgaRegisters::default();
         program(&mut registers, 0x04, &[(2, 0x03), (4, 0x02)]);
@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn what_would_blink_is_there_or_has_a_bright_background() {
+    fn the_blink_bit_is_ignored_or_brightens_the_background() {
         let (mut registers, mut memory) = screen();
         put(&mut memory, 0, 0x80, 0x9e);
         assert_eq!(line(&registers, &memory, 0, 0, 2), [14, 1]);
@@ -140,9 +140,9 @@ mod tests {
     }
 
     #[test]
-    fn bright_characters_can_have_a_font_of_their_own() {
+    fn bright_characters_can_have_a_separate_font() {
         let (mut registers, mut memory) = screen();
-        // The second of 16 KiB, in its upper half, for bright ones.
+        // The font for bright characters: the upper half of the second 16 KiB.
         memory[0x6000 + 32] |= 0xff << 16;
         put(&mut memory, 0, 1, 0x0f);
         put(&mut memory, 1, 1, 0x07);

@@ -1,7 +1,7 @@
-//! The memory of old modes as the processor reaches it: 128 KiB below 1 MiB, where no RAM is.
+//! The legacy VGA memory window: 128 KiB below 1 MiB that are not RAM.
 //!
-//! The guest leaves for each access. That is little for text that is written, and 7,760 times a line where a BIOS scrolls it, byte by byte. Linux
-//! scrolls by the registers.
+//! Each access causes a VM exit. That is cheap for writing text, but a BIOS that scrolls byte by byte causes 7,760
+//! exits per line. Linux scrolls with the registers.
 
 use std::sync::Arc;
 
@@ -13,10 +13,10 @@ use super::planes;
 use crate::bus::MmioDevice;
 use crate::sync::locked;
 
-/// What a linear mode has there of the framebuffer.
+/// The size of the framebuffer bank that the window shows in a linear mode.
 const BANK_BYTES: u64 = 64 << 10;
 
-/// Belongs at [`OLD_MEMORY`](super::OLD_MEMORY).
+/// The device for [`OLD_MEMORY`](super::OLD_MEMORY).
 pub struct OldMemory(Arc<Shared>);
 
 impl Vga {
@@ -64,7 +64,7 @@ impl MmioDevice for OldMemory {
     }
 }
 
-/// In a linear mode the start of the window is a part of the framebuffer, for systems that cannot reach it elsewhere.
+/// In a linear mode the window starts with one framebuffer bank, for systems that cannot access the BAR.
 impl OldMemory {
     fn read_bank(&self, registers: &Registers, offset: u64, data: &mut [u8]) {
         let place = registers.modes.bank() + offset as usize;

@@ -36,7 +36,7 @@ pub struct Watchdog {
     shared: Arc<Shared>,
 }
 
-/// The watchdog from the outside: ends its thread.
+/// The handle that stops the watchdog's thread.
 pub struct WatchdogHandle {
     shared: Arc<Shared>,
     thread: Mutex<Option<JoinHandle<()>>>,
@@ -47,7 +47,7 @@ struct Shared {
     gate: Arc<RunGate>,
     wake: Arc<EventNotifier>,
     sink: Arc<dyn WatchdogSink>,
-    /// What the next machine's watchdog tells its driver: the last restart was this one's doing.
+    /// Lets the next machine's watchdog report to its driver that the watchdog caused the last restart.
     has_fired: Arc<AtomicBool>,
 }
 
@@ -89,14 +89,14 @@ impl Watchdog {
 }
 
 impl WatchdogHandle {
-    /// Ends the thread. After this the watchdog acts no more: the next machine is not this one's to restart.
+    /// Stops the thread. The watchdog cannot fire afterwards, so it cannot restart the next machine.
     pub fn stop(&self) {
         locked(&self.shared.inner).ended = true;
         self.shared.wake.notify();
         if let Some(thread) = locked(&self.thread).take()
             && thread.join().is_err()
         {
-            tracing::error!("the watchdog's thread ended by a panic");
+            tracing::error!("the watchdog's thread panicked");
         }
     }
 }
@@ -108,8 +108,8 @@ impl Drop for WatchdogHandle {
 }
 
 impl Inner {
-    /// Configuration space shows what the timer has made of a write.
-    fn show_registers(&mut self) {
+    /// Copies the timer's effective register values to the configuration space.
+    fn sync_registers(&mut self) {
         self.space.set_u16(CONFIG, self.timer.config());
         self.space.set_u16(LOCK, u16::from(self.timer.lock()));
     }
@@ -125,14 +125,14 @@ impl Shared {
                 }
                 inner.timer.next_end()
             };
-            // While the guest stands still no time passes, and the gate notifies when it goes on.
+            // No time passes while the guest is paused; the gate notifies when it resumes.
             let wait = next_end.filter(|_| self.gate.is_open()).map(|end| end.saturating_sub(self.gate.ran_for()));
             self.wake.wait(wait);
             self.access(|_, _| ());
         }
     }
 
-    /// Lets the guest's time pass up to now, then touches the registers.
+    /// Advances the timer to the guest's current run time, then accesses the registers.
     fn access<R>(&self, touch: impl FnOnce(&mut Inner, Duration) -> R) -> R {
         let mut inner = locked(&self.inner);
         let before = inner.timer.next_end();
@@ -164,7 +164,7 @@ impl PciFunction for Watchdog {
             inner.space.write(register, data);
             inner.timer.write_config(inner.space.u16(CONFIG));
             inner.timer.write_lock(inner.space.u8(LOCK), now);
-            inner.show_registers();
+            inner.sync_registers();
         });
     }
 
@@ -207,7 +207,7 @@ impl PciFunction for Watchdog {
             inner.space.restore(&saved.config)?;
             inner.timer = timer;
             self.shared.has_fired.store(inner.timer.timed_out(), Ordering::SeqCst);
-            inner.show_registers();
+            inner.sync_registers();
             Ok(())
         })
     }

@@ -1,4 +1,4 @@
-//! The watchdog under a driver that does what Linux's does, and under ones that do anything. No KVM.
+//! Tests the watchdog with the access sequences of Linux, and with random accesses. No KVM.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
@@ -22,7 +22,7 @@ const FREE_RUNNING: u8 = 4;
 const MEGAHERTZ: u16 = 4;
 const OUTPUT_OFF: u16 = 32;
 
-/// What Linux does, on the bare state machine.
+/// Imitates the Linux driver on the bare state machine.
 struct Driver {
     timer: Timer,
     now: Duration,
@@ -66,7 +66,7 @@ impl Driver {
         driver
     }
 
-    /// Lets time pass, with somebody looking every now and then. How often it acted.
+    /// Advances the time in steps. Returns how often the watchdog fired.
     fn wait(&mut self, time: Duration) -> u32 {
         let end = self.now + time;
         let mut fired = 0;
@@ -98,7 +98,7 @@ fn a_heartbeat_of_thirty_seconds_is_about_that() {
 }
 
 #[test]
-fn a_guest_that_feeds_it_is_left_alone() {
+fn regular_keepalives_prevent_firing() {
     let mut driver = Driver::start(30);
     for _ in 0..100 {
         assert_eq!(driver.wait(29 * SECOND), 0);
@@ -122,7 +122,7 @@ fn locked_on_it_stays_on() {
 }
 
 #[test]
-fn nothing_is_written_without_both_keys_and_one_write_closes_again() {
+fn each_write_needs_the_full_unlock_sequence() {
     let mut driver = Driver::start(30);
     let short = 1u32.to_le_bytes();
     driver.timer.write(TIMER_1, &short, driver.now);
@@ -130,11 +130,11 @@ fn nothing_is_written_without_both_keys_and_one_write_closes_again() {
     driver.timer.write(TIMER_1, &short, driver.now);
     driver.timer.write(RELOAD, &0x80u16.to_le_bytes(), driver.now);
     driver.timer.write(TIMER_1, &short, driver.now);
-    // A look in between closes, too.
+    // A read in between locks the registers again.
     driver.unlock();
     assert!(!driver.timed_out());
     driver.timer.write(TIMER_1, &short, driver.now);
-    // So does a write that counts.
+    // So does a successful write.
     driver.write(TIMER_2, &(30u32 << 9).to_le_bytes());
     driver.timer.write(TIMER_1, &short, driver.now);
     let mut preload = [0; 4];
@@ -143,7 +143,7 @@ fn nothing_is_written_without_both_keys_and_one_write_closes_again() {
 }
 
 #[test]
-fn what_timed_out_is_told_after_the_restart_until_the_driver_clears_it() {
+fn the_timeout_flag_survives_a_restart_until_cleared() {
     let mut driver = Driver::start(1);
     assert_eq!(driver.wait(2 * SECOND), 1);
     driver.timer.reset();
@@ -179,13 +179,13 @@ fn a_saved_timer_has_as_much_time_left_on_another_clock() {
     let saved = serde_json::to_value(driver.timer.save(driver.now)).unwrap();
     let saved = serde_json::from_value(saved).unwrap();
     let start = 5000 * SECOND;
-    let mut moved = Driver { timer: Timer::restore(&saved, start).unwrap(), now: start };
-    assert_eq!(moved.wait(10 * SECOND), 0);
-    assert_eq!(moved.wait(SECOND), 1);
+    let mut restored = Driver { timer: Timer::restore(&saved, start).unwrap(), now: start };
+    assert_eq!(restored.wait(10 * SECOND), 0);
+    assert_eq!(restored.wait(SECOND), 1);
 }
 
 #[test]
-fn a_saved_timer_that_cannot_be_is_refused() {
+fn an_invalid_saved_timer_is_rejected() {
     let driver = Driver::start(30);
     let good = serde_json::to_value(driver.timer.save(driver.now)).unwrap();
     let restore = |field: &str, value: serde_json::Value| {
@@ -214,7 +214,7 @@ enum Step {
     Read(u64, usize),
     Pass(u64),
     Reset,
-    Move,
+    Migrate,
 }
 
 fn step() -> impl Strategy<Value = Step> {
@@ -227,13 +227,13 @@ fn step() -> impl Strategy<Value = Step> {
         (0u64..17, 0usize..9).prop_map(|(offset, len)| Step::Read(offset, len)),
         (0u64..2_000_000_000_000).prop_map(Step::Pass),
         Just(Step::Reset),
-        Just(Step::Move),
+        Just(Step::Migrate),
     ]
 }
 
 proptest! {
-    /// Whatever a driver does, and however often the guest is moved: the timer acts only while it is on and only once between two
-    /// reloads, a lock holds until the reset, and what is saved goes on as it was.
+    /// For any driver behavior and migrations: the timer fires only while enabled and at most once per reload, a lock
+    /// holds until reset, and a restore preserves the state.
     #[test]
     fn a_hostile_driver_gets_no_more_than_a_watchdog(steps in prop::collection::vec(step(), 0..80)) {
         let mut driver = Driver::new();
@@ -259,13 +259,13 @@ proptest! {
                         prop_assert!(driver.timer.lock() & ON != 0 && may_fire);
                         may_fire = false;
                     }
-                    prop_assert!(!driver.timer.advance(driver.now), "twice at one time");
+                    prop_assert!(!driver.timer.advance(driver.now), "fired twice at the same time");
                 }
                 Step::Reset => driver.timer.reset(),
-                Step::Move => {
+                Step::Migrate => {
                     let saved = driver.timer.save(driver.now);
                     let new = Timer::restore(&saved, driver.now).unwrap();
-                    // A stage whose end nobody has looked at yet ends at once.
+                    // A stage whose expiry has not been processed yet ends immediately.
                     if driver.timer.next_end().is_none_or(|end| end >= driver.now) {
                         prop_assert_eq!(&new, &driver.timer);
                     }
@@ -330,7 +330,7 @@ impl Machine {
         self.bus.mmio_write(self.bar + offset, data);
     }
 
-    /// Both stages of so many microseconds, about.
+    /// Starts the watchdog with two stages of about `micros` microseconds each.
     fn start(&self, micros: u32) {
         self.bus.config_write(FUNCTION, 0x60, &MEGAHERTZ.to_le_bytes());
         self.write(TIMER_1, &micros.to_le_bytes());
@@ -345,7 +345,7 @@ impl Machine {
     fn until_fired(&self, count: u32) {
         let until = std::time::Instant::now() + PATIENCE;
         while self.fired() < count {
-            assert!(std::time::Instant::now() < until, "the watchdog does not act");
+            assert!(std::time::Instant::now() < until, "the watchdog did not fire");
             std::thread::yield_now();
         }
     }
@@ -357,7 +357,7 @@ fn a_driver_finds_it_at_its_address() {
     let mut id = [0; 4];
     machine.bus.config_read(FUNCTION, 0, &mut id);
     assert_eq!(u32::from_le_bytes(id), 0x25ab_8086);
-    assert_eq!(machine.bar, 0xc000_0000 + 24 * (2 << 20), "an address that guests know");
+    assert_eq!(machine.bar, 0xc000_0000 + 24 * (2 << 20), "the address is part of the guest ABI");
     machine.bus.config_write(FUNCTION, 0x60, &[0xff; 2]);
     machine.bus.config_write(FUNCTION, 0x68, &[0xff; 2]);
     let mut registers = [0; 12];
@@ -369,7 +369,7 @@ fn a_driver_finds_it_at_its_address() {
 }
 
 #[test]
-fn the_thread_acts_and_the_next_machine_knows() {
+fn the_thread_fires_and_the_next_machine_sees_the_flag() {
     let machine = Machine::new();
     machine.start(500);
     machine.until_fired(1);
@@ -382,7 +382,7 @@ fn the_thread_acts_and_the_next_machine_knows() {
     assert_eq!(status, 0x200u16.to_le_bytes());
     next.write(RELOAD, &0x200u16.to_le_bytes());
     assert!(!next.has_fired.load(Ordering::SeqCst));
-    // And starts anew.
+    // The new watchdog works too.
     next.start(500);
     next.until_fired(1);
     next.write(RELOAD, &0x100u16.to_le_bytes());
@@ -390,16 +390,16 @@ fn the_thread_acts_and_the_next_machine_knows() {
 }
 
 #[test]
-fn it_does_not_run_while_the_guest_stands_for_whatever_reason() {
+fn the_timer_does_not_run_while_the_guest_is_paused() {
     let machine = Machine::new();
     // Two stages of 100 ms.
     machine.start(100_000);
     for reason in [Stop::Requested, Stop::Lease, Stop::IoError, Stop::Incident] {
         machine.gate.shut(reason);
-        let stood = machine.gate.ran_for();
-        // Longer than both stages together, were they to run.
+        let paused_at = machine.gate.ran_for();
+        // Longer than both stages together.
         std::thread::sleep(Duration::from_millis(250));
-        assert_eq!((machine.fired(), machine.gate.ran_for()), (0, stood), "{reason:?}");
+        assert_eq!((machine.fired(), machine.gate.ran_for()), (0, paused_at), "{reason:?}");
         machine.gate.open(reason);
     }
     machine.until_fired(1);
@@ -407,7 +407,7 @@ fn it_does_not_run_while_the_guest_stands_for_whatever_reason() {
 }
 
 #[test]
-fn a_watchdog_that_was_stopped_acts_no_more() {
+fn a_stopped_watchdog_does_not_fire() {
     let machine = Machine::new();
     machine.start(20_000);
     machine.handle.stop();
@@ -421,7 +421,7 @@ fn a_watchdog_that_was_stopped_acts_no_more() {
 }
 
 #[test]
-fn a_saved_function_goes_on() {
+fn a_restored_watchdog_keeps_running() {
     let old = Machine::new();
     old.start(1_000_000);
     old.gate.shut(Stop::Requested);

@@ -1,4 +1,4 @@
-//! The watchdog's registers and its two stages. Pure: time comes in with each call.
+//! The watchdog's registers and its two stages. Pure: the caller passes in the time.
 //!
 //! ```text
 //! configuration space                        memory, 16 bytes
@@ -8,11 +8,11 @@
 //! 0x68 byte: bit 2 free running, bit 1 on, bit 0 locked
 //! ```
 //!
-//! A write to the memory registers counts only behind 0x80 and 0x86 at 0x0c. Started or reloaded, timer 1 counts down, then timer 2, and
-//! at its end the output pin acts: what that means is the configuration's to decide. After it has acted, the timer stands until its
-//! driver reloads it: one action for each hang.
+//! A write to the memory registers takes effect only after the unlock sequence 0x80, 0x86 at 0x0c. After a start or
+//! reload, timer 1 counts down, then timer 2, and then the output fires; the VM's configuration determines the action.
+//! The timer then stops until the driver reloads it, so it fires once per hang.
 //!
-//! The interrupt of stage 1 is not wired; Linux switches it off.
+//! The stage 1 interrupt is not connected; Linux disables it.
 
 use std::time::Duration;
 
@@ -44,13 +44,13 @@ const PCI_CLOCK_HZ: u128 = 33_000_000;
 const KILOHERTZ_SHIFT: u32 = 15;
 const MEGAHERTZ_SHIFT: u32 = 5;
 
-/// How far the driver has come with unlocking.
+/// The progress of the unlock sequence.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum Unlock {
     Locked,
     First,
-    /// The next write counts.
+    /// The next write takes effect.
     Open,
 }
 
@@ -62,7 +62,7 @@ enum Counting {
     Second { ends: Duration },
 }
 
-/// The state machine. `now` counts from any fixed moment, and only while the guest is let run.
+/// The state machine. `now` is measured from any fixed origin and advances only while the guest runs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Timer {
     config: u16,
@@ -74,7 +74,7 @@ pub struct Timer {
     counting: Counting,
 }
 
-/// [`Timer`] as it is saved: with the time that is left in the place of the time at which it ends.
+/// The saved state of a [`Timer`], with the remaining time instead of the deadline.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SavedTimer {
     config: u16,
@@ -93,13 +93,13 @@ enum SavedCounting {
     Second { left_ns: u64 },
 }
 
-/// A saved timer that cannot be.
+/// An invalid saved timer state.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
-#[error("the saved watchdog is in a state that no watchdog can have: {0}")]
+#[error("invalid saved watchdog state: {0}")]
 pub struct Impossible(&'static str);
 
 impl Timer {
-    /// As after power-on. `timed_out` is what the last machine's watchdog left behind.
+    /// The power-on state. `timed_out` is the flag from the previous machine's watchdog.
     pub fn new(timed_out: bool) -> Self {
         Self {
             config: 0,
@@ -115,7 +115,7 @@ impl Timer {
         *self = Self::new(self.timed_out);
     }
 
-    /// Whether it has acted, and its driver has not cleared that.
+    /// Whether the watchdog has fired and the driver has not cleared the flag.
     pub fn timed_out(&self) -> bool {
         self.timed_out
     }
@@ -192,7 +192,7 @@ impl Timer {
         }
     }
 
-    /// Free running, the first stage is left out.
+    /// Free-running mode skips the first stage.
     fn restart(&mut self, now: Duration) {
         self.counting = if self.lock & LOCK_FREE_RUNNING != 0 {
             Counting::Second { ends: now + self.period(1) }
@@ -214,20 +214,20 @@ impl Timer {
         }
     }
 
-    /// Lets time pass. True when the output acts: the guest has not fed its watchdog.
+    /// Advances the time. Returns true if the output fires because the guest has not reloaded the watchdog.
     pub fn advance(&mut self, now: Duration) -> bool {
         if let Counting::First { ends } = self.counting
             && ends <= now
         {
-            // From the end of the first, not from when somebody looked.
+            // The second stage starts at the first stage's deadline, not at `now`.
             self.counting = Counting::Second { ends: ends + self.period(1) };
         }
         match self.counting {
             Counting::Second { ends } if ends <= now => {
                 self.counting = Counting::Stopped;
-                let acts = self.config & CONFIG_OUTPUT_OFF == 0;
-                self.timed_out |= acts;
-                acts
+                let fires = self.config & CONFIG_OUTPUT_OFF == 0;
+                self.timed_out |= fires;
+                fires
             }
             _ => false,
         }
@@ -249,18 +249,18 @@ impl Timer {
         }
     }
 
-    /// A timer that goes on at `now` with the time that was left.
+    /// Restores a timer that resumes at `now` with the saved remaining time.
     pub fn restore(saved: &SavedTimer, now: Duration) -> Result<Self, Impossible> {
         if saved.config & !CONFIG_WRITABLE != 0 || saved.lock & !LOCK_WRITABLE != 0 {
-            return Err(Impossible("bits that do not exist are set"));
+            return Err(Impossible("reserved bits are set"));
         }
         if saved.preload.iter().any(|preload| *preload > PRELOAD_MAX) {
-            return Err(Impossible("a timer is longer than its register"));
+            return Err(Impossible("a preload value exceeds its register"));
         }
         let ends = |left_ns: u64| {
             let left = Duration::from_nanos(left_ns);
             let possible = left <= period(PRELOAD_MAX, KILOHERTZ_SHIFT);
-            possible.then_some(now + left).ok_or(Impossible("more time is left than a timer can have"))
+            possible.then_some(now + left).ok_or(Impossible("the remaining time exceeds the maximum period"))
         };
         let counting = match saved.counting {
             SavedCounting::Stopped => Counting::Stopped,
@@ -268,7 +268,7 @@ impl Timer {
             SavedCounting::Second { left_ns } => Counting::Second { ends: ends(left_ns)? },
         };
         if saved.lock & LOCK_ON == 0 && counting != Counting::Stopped {
-            return Err(Impossible("it counts while it is off"));
+            return Err(Impossible("the timer is running while it is disabled"));
         }
         let SavedTimer { config, lock, preload, unlock, timed_out, .. } = *saved;
         Ok(Self { config, lock, preload, unlock, timed_out, counting })

@@ -7,18 +7,18 @@ use super::ring::{Ring, Steps};
 use super::trb::{Completion, Fault, Trb, flag, kind, load};
 use crate::memory::GuestMemory;
 
-type Ended = Result<Completion, Fault>;
-/// With the slot that it was for.
-type EndedFor = Result<(Completion, u8), Fault>;
+type CommandResult = Result<Completion, Fault>;
+/// A completion code with its slot.
+type SlotResult = Result<(Completion, u8), Fault>;
 
-/// Of what is added: the slot's own context, that of the default pipe, and that of the reports.
+/// The add and drop flags of the slot context, the default pipe and the report endpoint.
 const FLAG_SLOT: u32 = 1 << SLOT;
 const FLAG_CONTROL: u32 = 1 << CONTROL;
 const FLAG_REPORTS: u32 = 1 << REPORTS;
 
 impl Controller {
-    /// How it ended, and for which slot.
-    pub(super) fn execute(&mut self, trb: Trb, memory: &GuestMemory, steps: &mut Steps) -> EndedFor {
+    /// Executes a command. Returns its completion code and slot.
+    pub(super) fn execute(&mut self, trb: Trb, memory: &GuestMemory, steps: &mut Steps) -> SlotResult {
         let number = trb.slot();
         match trb.kind() {
             kind::NO_OP_COMMAND => return Ok((Completion::Success, 0)),
@@ -32,7 +32,7 @@ impl Controller {
         let Some(slot) = self.slots.get_mut(&number) else {
             return Ok((Completion::SlotNotEnabled, number));
         };
-        let ended = match trb.kind() {
+        let code = match trb.kind() {
             kind::ADDRESS_DEVICE => self.address_device(number, trb, memory)?,
             kind::CONFIGURE_ENDPOINT => slot.configure(trb, memory)?,
             kind::EVALUATE_CONTEXT => slot.evaluate(trb, memory)?,
@@ -42,7 +42,7 @@ impl Controller {
             kind::STOP_ENDPOINT => self.stop_endpoint(number, trb.endpoint(), memory, steps)?,
             _ => Completion::TrbError,
         };
-        Ok((ended, number))
+        Ok((code, number))
     }
 
     fn enable_slot(&mut self) -> (Completion, u8) {
@@ -60,16 +60,16 @@ impl Controller {
         }
     }
 
-    fn address_device(&mut self, number: u8, trb: Trb, memory: &GuestMemory) -> Ended {
+    fn address_device(&mut self, number: u8, trb: Trb, memory: &GuestMemory) -> CommandResult {
         let (_, input) = Contexts::input(memory, trb.parameter)?;
         if input.root_port()? != Some(TABLET_PORT) || !self.port.is_enabled {
             return Ok(Completion::TransactionError);
         }
-        let place = self.contexts.wrapping_add(u64::from(number) * 8);
-        let contexts = u64::from_le_bytes(load(memory, place)?) & !0x3f;
-        let is_told = !trb.has(flag::NOT_TO_DEVICE);
+        let entry = self.contexts.wrapping_add(u64::from(number) * 8);
+        let contexts = u64::from_le_bytes(load(memory, entry)?) & !0x3f;
+        let sets_address = !trb.has(flag::NOT_TO_DEVICE);
         let slot = Slot {
-            state: if is_told { SlotState::Addressed } else { SlotState::Default },
+            state: if sets_address { SlotState::Addressed } else { SlotState::Default },
             contexts,
             control: Endpoint { state: EndpointState::Running, ring: input.ring(CONTROL)?, is_rung: false },
             reports: Endpoint::default(),
@@ -78,18 +78,18 @@ impl Controller {
         output.copy(&input, SLOT)?;
         output.copy(&input, CONTROL)?;
         output.endpoint_is(CONTROL, &slot.control)?;
-        // Any address does: there is no other device.
-        output.slot_is(slot.state, if is_told { number } else { 0 })?;
+        // Any address works, because there is no other device.
+        output.slot_is(slot.state, if sets_address { number } else { 0 })?;
         self.slots.insert(number, slot);
         self.owner = Some(number);
         Ok(Completion::Success)
     }
 
-    /// Of a transfer that waits the driver is told that it was stopped. It stays where it is.
-    fn stop_endpoint(&mut self, number: u8, endpoint: u8, memory: &GuestMemory, steps: &mut Steps) -> Ended {
+    /// Stops an endpoint. A waiting transfer gets a Stopped event and stays in the ring.
+    fn stop_endpoint(&mut self, number: u8, endpoint: u8, memory: &GuestMemory, steps: &mut Steps) -> CommandResult {
         let Some(slot) = self.slots.get_mut(&number) else { return Ok(Completion::SlotNotEnabled) };
         let mut waiting = None;
-        let ended = slot.change(endpoint, memory, |endpoint| {
+        let code = slot.change(endpoint, memory, |endpoint| {
             if endpoint.state != EndpointState::Running {
                 return Completion::ContextState;
             }
@@ -100,9 +100,9 @@ impl Controller {
         let next = waiting.map(|mut ring: Ring| ring.block(memory, steps)).transpose()?.flatten();
         if let Some((at, trb)) = next {
             let left = trb.buffer_bytes().unwrap_or_default();
-            self.tell_transfer((number, endpoint), Completion::Stopped, at, left, memory)?;
+            self.post_transfer_event((number, endpoint), Completion::Stopped, at, left, memory)?;
         }
-        Ok(ended)
+        Ok(code)
     }
 }
 
@@ -118,7 +118,7 @@ impl Slot {
         Contexts::output(memory, self.contexts)
     }
 
-    /// An endpoint that the driver has enabled.
+    /// Returns an endpoint if the driver has enabled it.
     pub(super) fn endpoint(&mut self, number: u8) -> Option<&mut Endpoint> {
         let endpoint = match number {
             CONTROL => &mut self.control,
@@ -128,26 +128,26 @@ impl Slot {
         (endpoint.state != EndpointState::Disabled).then_some(endpoint)
     }
 
-    /// Changes an endpoint, and writes down what it is then.
+    /// Modifies an endpoint and writes its new state to the output context.
     pub(super) fn change(
         &mut self,
         number: u8,
         memory: &GuestMemory,
         change: impl FnOnce(&mut Endpoint) -> Completion,
-    ) -> Ended {
+    ) -> CommandResult {
         let output = self.output(memory);
         let Some(endpoint) = self.endpoint(number) else {
             return Ok(Completion::EndpointNotEnabled);
         };
-        let ended = change(endpoint);
+        let code = change(endpoint);
         output.endpoint_is(number, endpoint)?;
-        Ok(ended)
+        Ok(code)
     }
 
-    /// The driver has put something into the ring of an endpoint.
+    /// Handles an endpoint's doorbell.
     pub(super) fn ring(&mut self, number: u8, memory: &GuestMemory) -> Result<(), Fault> {
         let Some(endpoint) = self.endpoint(number) else { return Ok(()) };
-        // Linux rings for all endpoints when a port wakes, though nobody may listen to the tablet.
+        // Linux rings all endpoints when a port resumes, even if no report transfer is queued.
         let mut ring = endpoint.ring;
         let is_rung = number == CONTROL || ring.block(memory, &mut Steps::default())?.is_some();
         match endpoint.state {
@@ -162,7 +162,7 @@ impl Slot {
         Ok(())
     }
 
-    fn configure(&mut self, trb: Trb, memory: &GuestMemory) -> Ended {
+    fn configure(&mut self, trb: Trb, memory: &GuestMemory) -> CommandResult {
         if !matches!(self.state, SlotState::Addressed | SlotState::Configured) {
             return Ok(Completion::ContextState);
         }
@@ -192,7 +192,7 @@ impl Slot {
         Ok(Completion::Success)
     }
 
-    fn evaluate(&mut self, trb: Trb, memory: &GuestMemory) -> Ended {
+    fn evaluate(&mut self, trb: Trb, memory: &GuestMemory) -> CommandResult {
         if self.state == SlotState::Disabled {
             return Ok(Completion::ContextState);
         }
@@ -205,8 +205,8 @@ impl Slot {
         Ok(Completion::Success)
     }
 
-    /// Follows a reset of the device.
-    fn reset(&mut self, memory: &GuestMemory) -> Ended {
+    /// Handles Reset Device.
+    fn reset(&mut self, memory: &GuestMemory) -> CommandResult {
         if self.state == SlotState::Disabled {
             return Ok(Completion::ContextState);
         }

@@ -1,5 +1,5 @@
-//! Contexts: what driver and controller tell each other of a device and its endpoints (xHCI 1.1, 6.2). They lie in guest memory. The
-//! controller takes from them what a command brings, writes down what it did, and never reads that again.
+//! The device and endpoint contexts that driver and controller exchange in guest memory (xHCI 1.1, 6.2). The controller
+//! reads a command's input contexts and writes the output contexts, but never takes its own state from them.
 
 use serde::{Deserialize, Serialize};
 
@@ -12,7 +12,7 @@ const WORDS: usize = 8;
 
 type Context = [u32; WORDS];
 
-/// Endpoints by the numbers of their contexts. The slot's own is 0.
+/// Context indexes of the endpoints. Index 0 is the slot context.
 pub const SLOT: u8 = 0;
 pub const CONTROL: u8 = 1;
 /// Endpoint 1, in.
@@ -21,7 +21,7 @@ pub const REPORTS: u8 = 3;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum SlotState {
-    /// Or enabled, which only the slot's driver knows.
+    /// Also Enabled, which has the same value.
     Disabled = 0,
     Default = 1,
     Addressed = 2,
@@ -43,7 +43,7 @@ pub enum EndpointState {
 pub struct Endpoint {
     pub state: EndpointState,
     pub ring: Ring,
-    /// The driver has said that there is something in the ring. It may be taken already.
+    /// The driver has rung the doorbell. The transfer may already be consumed.
     pub is_rung: bool,
 }
 
@@ -53,7 +53,7 @@ impl Endpoint {
     }
 }
 
-/// The contexts of a device, from that of its slot on.
+/// A device's contexts, starting with the slot context.
 #[derive(Clone, Copy)]
 pub struct Contexts<'a> {
     memory: &'a GuestMemory,
@@ -61,12 +61,12 @@ pub struct Contexts<'a> {
 }
 
 impl<'a> Contexts<'a> {
-    /// Those that the controller writes.
+    /// The output contexts, which the controller writes.
     pub fn output(memory: &'a GuestMemory, base: u64) -> Self {
         Self { memory, base }
     }
 
-    /// Those that come with a command, behind the flags of what is dropped and what is added.
+    /// Returns a command's drop and add flags and the input contexts that follow them.
     pub fn input(memory: &'a GuestMemory, base: u64) -> Result<([u32; 2], Self), Fault> {
         let base = base & !0xf;
         let [a, b, c, d, e, f, g, h] = load(memory, base)?;
@@ -104,25 +104,25 @@ impl<'a> Contexts<'a> {
         Ok((route & ROUTE == 0).then_some((port >> 16) as u8))
     }
 
-    /// Where an endpoint's ring begins.
+    /// The start of an endpoint's ring.
     pub fn ring(&self, number: u8) -> Result<Ring, Fault> {
         let [_, _, low, high, ..] = self.get(number)?;
         Ok(Ring::at(u64::from(low) | u64::from(high) << 32))
     }
 
-    /// Takes a context over as it came.
+    /// Copies a context unchanged.
     pub fn copy(&self, from: &Self, number: u8) -> Result<(), Fault> {
         self.put(number, from.get(number)?)
     }
 
-    /// Takes over how many contexts there are.
+    /// Copies the number of context entries.
     pub fn copy_count(&self, from: &Self) -> Result<(), Fault> {
         const COUNT: u32 = 0x1f << 27;
         let [count, ..] = from.get(SLOT)?;
         self.change(SLOT, |slot| slot[0] = slot[0] & !COUNT | count & COUNT)
     }
 
-    /// Takes over what may change of a device that is in use: the latency of its slot, the packets of its default pipe.
+    /// Copies the fields that Evaluate Context may change: the slot's exit latency and the default pipe's packet size.
     pub fn evaluate(&self, from: &Self, number: u8) -> Result<(), Fault> {
         const OF_SLOT: u32 = 0xffff;
         let mask = if number == SLOT { OF_SLOT } else { !OF_SLOT };

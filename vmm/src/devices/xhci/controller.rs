@@ -1,4 +1,4 @@
-//! The controller: its registers, and what follows when its driver writes them. All work is done at once, and is bounded.
+//! The controller's registers and the effects of writing them. All work is synchronous and bounded.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +22,7 @@ mod command {
     pub const INTERRUPTS: u32 = 1 << 2;
     pub const SAVE: u32 = 1 << 8;
     pub const RESTORE: u32 = 1 << 9;
-    /// Run, interrupts, and two that only a driver reads.
+    /// Run, interrupts, and two bits that are only stored for the driver.
     pub const KEPT: u32 = 0xc0d;
 }
 
@@ -33,7 +33,7 @@ mod status {
     pub const PORT_CHANGED: u32 = 1 << 4;
     pub const NOT_RESTORED: u32 = 1 << 10;
     pub const CONTROLLER_ERROR: u32 = 1 << 12;
-    /// The driver takes these back by writing ones.
+    /// The write-1-to-clear bits.
     pub const CLEARED: u32 = EVENT | PORT_CHANGED | NOT_RESTORED;
     pub const ALL: u32 = CLEARED | CONTROLLER_ERROR;
 }
@@ -41,43 +41,43 @@ mod status {
 /// Bits of the command ring's register.
 const STOP_OR_ABORT: u32 = 3 << 1;
 const COMMANDS_RUN: u32 = 1 << 3;
-/// What one command, or one control transfer, has to tell at most.
-const EVENTS_AT_ONCE: u32 = 3;
+/// The most events that one command or control transfer generates.
+const MAX_EVENTS_PER_OPERATION: u32 = 3;
 
-/// A slot that the driver has enabled, for a device of which there is one.
+/// A slot that the driver has enabled for the only device.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Slot {
     pub state: SlotState,
-    /// Where the controller writes its contexts. Nowhere before it has an address.
+    /// The address of the output contexts. Unset until the device is addressed.
     pub contexts: u64,
     pub control: Endpoint,
     pub reports: Endpoint,
 }
 
-/// The controller with its device, which is also how it is saved.
+/// The controller with its device. This is also the saved state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Controller {
     command: u32,
-    /// What has happened, as the status register has it.
+    /// The event bits of the status register.
     events: u32,
     notifications: u32,
     pub(super) commands: Ring,
     commands_run: bool,
-    /// The driver has asked for an end of that, and was not told yet that it came.
+    /// The driver has requested a command ring stop, whose event has not been posted yet.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     commands_end: bool,
-    /// The driver has put commands into the ring. They may be done already.
+    /// The driver has rung the command doorbell. The commands may already be done.
     has_commands: bool,
-    /// Where the driver says where the contexts of each slot are.
+    /// The address of the device context base address array.
     pub(super) contexts: u64,
     configure: u32,
     frame: u32,
     interrupter: Interrupter,
     pub(super) port: Port,
     pub(super) slots: BTreeMap<u8, Slot>,
-    /// The slot that has given the tablet its address last: it answers no other.
+    /// The slot that last addressed the tablet. The tablet responds to no other.
     pub(super) owner: Option<u8>,
     pub(super) tablet: Tablet,
 }
@@ -123,21 +123,21 @@ impl Controller {
     pub fn read(&mut self, offset: u64) -> u32 {
         match register(offset) {
             Register::Capability(value) => value,
-            Register::Operational(place) => self.read_operational(place),
+            Register::Operational(relative) => self.read_operational(relative),
             Register::Port(TABLET_PORT) => self.port.read(),
             Register::Port(_) => EMPTY_PORT,
-            // Only what isochronous transfers are planned by, and there are none: it is enough that time goes on.
+            // Only isochronous transfers use the frame index, and there are none, so it just has to advance.
             Register::FrameIndex => {
                 self.frame = (self.frame + 1) & 0x3fff;
                 self.frame
             }
-            Register::Interrupter(place) => self.interrupter.read(place),
+            Register::Interrupter(relative) => self.interrupter.read(relative),
             Register::Doorbell(_) | Register::Nothing => 0,
         }
     }
 
-    fn read_operational(&self, place: u64) -> u32 {
-        match place {
+    fn read_operational(&self, offset: u64) -> u32 {
+        match offset {
             operational::COMMAND => self.command,
             operational::STATUS => self.events | if self.runs() { 0 } else { status::HALTED },
             // 4 KiB.
@@ -153,26 +153,27 @@ impl Controller {
 
     pub fn write(&mut self, offset: u64, value: u32, memory: &GuestMemory) {
         match register(offset) {
-            Register::Operational(place) => self.write_operational(place, value),
+            Register::Operational(relative) => self.write_operational(relative, value),
             Register::Port(TABLET_PORT) => {
                 if self.port.write(value) {
                     self.tablet.reset();
                 }
-                // Of a controller that stands nothing is told later: Linux before 5.19 loses an interrupt that comes while it starts one.
+                // Changes on a halted controller are not reported later, because Linux before 5.19 loses an interrupt
+                // that arrives while it starts the controller.
                 self.port.has_news &= self.runs();
             }
-            Register::Interrupter(place) => self.interrupter.write(place, value),
+            Register::Interrupter(relative) => self.interrupter.write(relative, value),
             Register::Doorbell(slot) => {
                 let rung = self.ring(slot, value as u8, memory);
-                self.note(rung);
+                self.halt_on_fault(rung);
             }
             Register::Port(_) | Register::Capability(_) | Register::FrameIndex | Register::Nothing => return,
         }
         self.go_on(memory);
     }
 
-    fn write_operational(&mut self, place: u64, value: u32) {
-        match place {
+    fn write_operational(&mut self, offset: u64, value: u32) {
+        match offset {
             operational::COMMAND => self.write_command(value),
             operational::STATUS => self.events &= !(value & status::CLEARED),
             operational::NOTIFICATIONS => self.notifications = value & 0xffff,
@@ -193,7 +194,7 @@ impl Controller {
         if value & command::RESET != 0 {
             return self.reset();
         }
-        // Nothing is kept for a machine that sleeps. A driver that hears so begins anew.
+        // No state is saved for system sleep. A driver that sees the restore error reinitializes.
         if value & command::SAVE != 0 {
             self.events &= !status::NOT_RESTORED;
         }
@@ -226,83 +227,85 @@ impl Controller {
 
     // -- work
 
-    /// Does all that there is to do and to tell.
+    /// Processes all pending work and posts its events.
     pub fn go_on(&mut self, memory: &GuestMemory) {
         if self.runs() {
-            let done = self.try_go_on(memory);
-            self.note(done);
+            let done = self.try_process(memory);
+            self.halt_on_fault(done);
         }
     }
 
-    fn note(&mut self, done: Result<(), Fault>) {
+    fn halt_on_fault(&mut self, done: Result<(), Fault>) {
         if let Err(fault) = done {
-            tracing::warn!(%fault, "the USB controller waits for its driver's reset");
+            tracing::warn!(%fault, "the guest driver caused a USB controller error; the controller needs a reset");
             self.events |= status::CONTROLLER_ERROR;
             self.command &= !command::RUN;
         }
     }
 
-    fn try_go_on(&mut self, memory: &GuestMemory) -> Result<(), Fault> {
+    fn try_process(&mut self, memory: &GuestMemory) -> Result<(), Fault> {
         let mut steps = Steps::default();
         if self.port.has_news && self.interrupter.has_room(1, memory)? {
             self.port.has_news = false;
             self.events |= status::PORT_CHANGED;
             let port = u64::from(TABLET_PORT) << 24;
-            self.tell(Trb::new(kind::PORT_STATUS_CHANGE, port, (Completion::Success as u32) << 24, 0), memory)?;
+            self.post_event(Trb::new(kind::PORT_STATUS_CHANGE, port, (Completion::Success as u32) << 24, 0), memory)?;
         }
         if self.commands_end && self.interrupter.has_room(1, memory)? {
             self.end_commands();
-            self.tell(completion(Completion::CommandRingStopped, self.commands.next, 0), memory)?;
+            self.post_event(completion(Completion::CommandRingStopped, self.commands.next, 0), memory)?;
         }
-        while self.has_commands && !self.commands_end && self.interrupter.has_room(EVENTS_AT_ONCE, memory)? {
+        while self.has_commands && !self.commands_end && self.interrupter.has_room(MAX_EVENTS_PER_OPERATION, memory)? {
             let Some((at, trb)) = self.commands.block(memory, &mut steps)? else {
                 self.has_commands = false;
                 break;
             };
-            let (ended, slot) = self.execute(trb, memory, &mut steps)?;
-            self.tell(completion(ended, at, slot), memory)?;
+            let (code, slot) = self.execute(trb, memory, &mut steps)?;
+            self.post_event(completion(code, at, slot), memory)?;
         }
         for slot in 1..=SLOTS {
-            while self.interrupter.has_room(EVENTS_AT_ONCE, memory)? && self.transfer(slot, memory, &mut steps)? {}
+            while self.interrupter.has_room(MAX_EVENTS_PER_OPERATION, memory)?
+                && self.transfer(slot, memory, &mut steps)?
+            {}
         }
         Ok(())
     }
 
-    pub(super) fn tell(&mut self, event: Trb, memory: &GuestMemory) -> Result<(), Fault> {
+    pub(super) fn post_event(&mut self, event: Trb, memory: &GuestMemory) -> Result<(), Fault> {
         self.events |= status::EVENT;
         self.interrupter.tell(event, memory)
     }
 
-    /// Whether the driver is to be interrupted now.
+    /// Whether an interrupt must be sent now.
     pub fn take_interrupt(&mut self) -> bool {
         let is_due = self.command & command::INTERRUPTS != 0 && self.interrupter.take_interrupt();
-        // Drivers take an interrupt without it for somebody else's.
+        // Without this bit, drivers assume that the interrupt is another device's.
         self.events |= if is_due { status::EVENT } else { 0 };
         is_due
     }
 
-    /// Slots that the driver uses.
+    /// The number of slots that the driver has configured.
     pub(super) fn slots_in_use(&self) -> u8 {
         (self.configure as u8).min(SLOTS)
     }
 
     // -- the viewer's side
 
-    /// Whether the guest listens to the tablet.
+    /// Whether the guest's driver is polling the tablet.
     pub fn has_listener(&self) -> bool {
         let is_on = self.runs() && self.port.is_enabled && self.tablet.is_configured();
         let slot = self.owner.filter(|_| is_on).and_then(|owner| self.slots.get(&owner));
         slot.is_some_and(|slot| slot.reports.is_at_work())
     }
 
-    /// What a viewer's pointer did. It is told when the controller [goes on](Self::go_on).
+    /// Queues a viewer's pointer event, which [`process`](Self::process) delivers.
     pub fn pointer(&mut self, event: PointerEvent) {
         self.tablet.pointer(event);
     }
 
-    // -- moves
+    // -- save and restore
 
-    /// A saved state, which may be anybody's.
+    /// Validates an untrusted saved state.
     pub fn checked(self) -> Result<Self, XhciError> {
         let interrupter = self.interrupter.checked().ok_or(XhciError::EventRing)?;
         if self.slots.keys().any(|slot| !(1..=SLOTS).contains(slot)) {
@@ -314,12 +317,12 @@ impl Controller {
         Ok(Self { command, events, frame, interrupter, port, tablet, ..self })
     }
 
-    /// The guest goes on here. What its driver may wait for is raised again.
+    /// Called after a restore. Raises any interrupt that the driver may be waiting for.
     pub fn arrive(&mut self) {
         self.interrupter.go_on();
     }
 }
 
-fn completion(ended: Completion, command: u64, slot: u8) -> Trb {
-    Trb::new(kind::COMMAND_COMPLETION, command, (ended as u32) << 24, u32::from(slot) << 24)
+fn completion(code: Completion, command: u64, slot: u8) -> Trb {
+    Trb::new(kind::COMMAND_COMPLETION, command, (code as u32) << 24, u32::from(slot) << 24)
 }

@@ -1,7 +1,6 @@
-//! The controller as a PCI function, with the thread that tells the guest what a viewer does.
+//! The controller's PCI function, and the thread that delivers viewer input to the guest.
 //!
-//! A guest that stands still changes in nothing: what its viewers do meanwhile waits in the tablet, and the thread tells it when the guest
-//! runs again.
+//! A paused guest must not change, so input is queued in the tablet and delivered when the guest resumes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,7 +23,7 @@ use crate::virtio::VirtioInterrupt;
 use crate::virtio::worker::{Pass, Work, WorkError, Worker};
 
 const NAME: &str = "usb";
-/// QEMU's: no driver makes an exception for it.
+/// QEMU's IDs, for which no driver has a quirk.
 const IDENTITY: Identity = Identity {
     vendor: 0x1b36,
     device: 0x000d,
@@ -33,11 +32,11 @@ const IDENTITY: Identity = Identity {
     class: [0x0c, 0x03, 0x30],
     subsystem: Some((0x1af4, 0x1100)),
 };
-/// Of the controller, in configuration space: USB 3.0, and frames of the usual length.
+/// Configuration registers: serial bus release 3.0 and the default frame length.
 const RELEASE: u16 = 0x60;
 const RELEASE_3_0: u16 = 0x2030;
 
-/// The PCI function. Its thread ends with it.
+/// The PCI function. Dropping it stops its thread.
 pub struct Xhci {
     worker: Worker<Engine>,
 }
@@ -54,51 +53,53 @@ pub struct SavedXhci {
 struct Engine {
     space: ConfigSpace,
     controller: Controller,
-    /// `None` at the end: the thread may outlive the machine for a moment, and must not keep its memory.
+    /// `None` after shutdown: the thread may briefly outlive the machine, and must not keep its memory alive.
     guest: Option<Guest>,
-    /// The guest does not know of the function.
+    /// The function is hidden from the guest.
     is_hidden: bool,
 }
 
-/// What the controller has of its guest.
+/// The guest resources that the controller holds.
 struct Guest {
     memory: GuestMemory,
     msi: Msi,
 }
 
 impl Xhci {
-    /// Reports are told while `gate` is open.
+    /// Reports are delivered only while `gate` is open.
     pub fn open(memory: GuestMemory, sink: &dyn MsiSink, gate: Arc<RunGate>) -> Result<Arc<Self>, XhciError> {
         let engine = Engine::new(memory, sink)?;
         Ok(Arc::new(Self { worker: Worker::start(NAME, gate, engine).map_err(XhciError::Thread)? }))
     }
 
-    /// One whose reports nobody tells but who calls [`step_here`](Self::step_here).
+    /// Creates a controller without a thread. The caller delivers reports with [`step_here`](Self::step_here).
     #[cfg(any(test, feature = "fuzzing"))]
     pub fn without_thread(memory: GuestMemory, sink: &dyn MsiSink, gate: Arc<RunGate>) -> Result<Arc<Self>, XhciError> {
         let engine = Engine::new(memory, sink)?;
         Ok(Arc::new(Self { worker: Worker::without_thread(NAME, gate, engine).map_err(XhciError::Thread)? }))
     }
 
-    /// Does what the thread would do next, in the thread of a test.
+    /// Runs one pass on the test's thread.
     #[cfg(any(test, feature = "fuzzing"))]
     pub fn step_here(&self) {
         self.worker.pass_here();
     }
 
-    /// Nothing of this machine is reached any more, and guest memory is let go. A viewer may be the last to have this, and could not do that.
+    /// Detaches from the machine and releases guest memory. A viewer may hold the last reference, and could not do
+    /// that.
     pub fn stop(&self) {
         self.worker.change(|engine| engine.guest = None);
     }
 
-    /// What a viewer's pointer did. False when the guest does not listen to the tablet: another device is to tell it.
+    /// Queues a viewer's pointer event. Returns false if the guest is not polling the tablet, so that another device
+    /// can deliver it.
     pub fn pointer(&self, event: PointerEvent) -> bool {
         self.worker.with(|engine| {
-            let is_heard = engine.controller.has_listener();
-            if is_heard {
+            let is_polled = engine.controller.has_listener();
+            if is_polled {
                 engine.controller.pointer(event);
             }
-            is_heard
+            is_polled
         })
     }
 }
@@ -116,14 +117,14 @@ impl Engine {
         Ok(Self { space, controller: Controller::default(), guest, is_hidden: false })
     }
 
-    /// Configuration space has changed, and with it what interrupts the driver.
-    fn follow_space(&mut self) {
+    /// Updates the MSI state after a configuration space change.
+    fn sync_msi(&mut self) {
         if let Some(guest) = &mut self.guest {
             guest.msi.follow(&self.space);
         }
     }
 
-    /// Changes the controller, and interrupts its driver if there is something to tell.
+    /// Modifies the controller and sends an interrupt if one is due.
     fn change(&mut self, change: impl FnOnce(&mut Controller, &GuestMemory)) {
         if let Some(guest) = &self.guest {
             change(&mut self.controller, &guest.memory);
@@ -162,7 +163,7 @@ impl PciFunction for Xhci {
         self.worker.change(|engine| {
             if !engine.is_hidden {
                 engine.space.write(register, data);
-                engine.follow_space();
+                engine.sync_msi();
             }
         });
     }
@@ -185,7 +186,7 @@ impl PciFunction for Xhci {
         });
     }
 
-    /// Drivers write whole registers, one or two at a time. Other writes are lost.
+    /// Drivers write whole registers, one or two at a time. Other writes are ignored.
     fn bar_write(&self, _bar: u8, offset: u64, data: &[u8]) {
         if !offset.is_multiple_of(4) {
             return;
@@ -200,7 +201,7 @@ impl PciFunction for Xhci {
     fn reset(&self) {
         self.worker.change(|engine| {
             engine.space.reset();
-            engine.follow_space();
+            engine.sync_msi();
             engine.controller = Controller::default();
         });
     }
@@ -225,10 +226,10 @@ impl PciFunction for Xhci {
     fn restore(&self, saved: serde_json::Value) -> Result<(), PciError> {
         let saved: SavedXhci = serde_json::from_value(saved)?;
         let controller = saved.controller.checked().map_err(|error| PciError::Device(error.to_string()))?;
-        // Its thread tells what came last as soon as the guest runs.
+        // The thread delivers the queued reports as soon as the guest runs.
         self.worker.with(|engine| {
             engine.space.restore(&saved.config)?;
-            engine.follow_space();
+            engine.sync_msi();
             engine.controller = controller;
             engine.change(|controller, _| controller.arrive());
             Ok(())

@@ -1,14 +1,14 @@
-//! The ring by which the driver hears of events, and when it is interrupted (xHCI 1.1, 4.9.4 and 4.17).
+//! The event ring and its interrupter (xHCI 1.1, 4.9.4 and 4.17).
 //!
-//! An event is never lost: the controller does nothing that has one to tell while there is no room for it ([`Interrupter::has_room`]), and
-//! goes on when the driver has read some.
+//! No event is lost: the controller defers work that would post one while the ring is full
+//! ([`Interrupter::has_space`]), and continues when the driver has consumed some.
 
 use serde::{Deserialize, Serialize};
 
 use super::trb::{Fault, TRB_BYTES, Trb, load};
 use crate::memory::GuestMemory;
 
-/// Registers, from the first of the interrupter's on.
+/// Register offsets within the interrupter.
 mod register {
     pub const MANAGEMENT: u64 = 0x00;
     pub const MODERATION: u64 = 0x04;
@@ -21,20 +21,20 @@ mod register {
 
 const IS_PENDING: u32 = 1 << 0;
 const IS_ENABLED: u32 = 1 << 1;
-/// Of the dequeue pointer: the driver is reading.
+/// Event handler busy, in the dequeue pointer register.
 const IS_BUSY: u32 = 1 << 3;
-const USUAL_MODERATION: u32 = 4000;
-/// Entries of the ring (6.5).
-const FEWEST: u32 = 16;
-const MOST: u32 = 4096;
+const DEFAULT_MODERATION: u32 = 4000;
+/// The limits on the number of ring entries (6.5).
+const MIN_ENTRIES: u32 = 16;
+const MAX_ENTRIES: u32 = 4096;
 
-/// Where the ring is, once an event was to be told.
+/// The ring's location and enqueue position, read when the first event is due.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Place {
     base: u64,
     entries: u32,
-    /// That is written next.
+    /// The entry to write next.
     next: u32,
     cycle: bool,
 }
@@ -45,18 +45,18 @@ impl Place {
     }
 }
 
-/// The interrupter, which is also how it is saved.
+/// The interrupter. This is also the saved state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Interrupter {
     is_enabled: bool,
     is_pending: bool,
-    /// Kept for the driver alone: a person's hand is slower than any limit.
+    /// Only stored for the driver, because human input is slower than any moderation limit.
     moderation: u32,
     table_entries: u32,
     table: u64,
     dequeue: u64,
-    /// It was interrupted, and has not said since that it has read everything.
+    /// An interrupt was sent, and the driver has not yet reported that it has handled the events.
     is_busy: bool,
     place: Option<Place>,
 }
@@ -66,7 +66,7 @@ impl Default for Interrupter {
         Self {
             is_enabled: false,
             is_pending: false,
-            moderation: USUAL_MODERATION,
+            moderation: DEFAULT_MODERATION,
             table_entries: 0,
             table: 0,
             dequeue: 0,
@@ -112,7 +112,7 @@ impl Interrupter {
                 set_half(&mut self.dequeue, false, value & !0xf);
                 if value & IS_BUSY != 0 {
                     self.is_busy = false;
-                    self.remind();
+                    self.retrigger();
                 }
             }
             register::DEQUEUE_HIGH => set_half(&mut self.dequeue, true, value),
@@ -120,8 +120,8 @@ impl Interrupter {
         }
     }
 
-    /// Interrupts again where there are events that the driver has not read. It may have looked just before they came.
-    fn remind(&mut self) {
+    /// Interrupts again if there are unread events, which may have arrived just after the driver checked.
+    fn retrigger(&mut self) {
         if self.place.is_some_and(|place| place.address(place.next) != self.dequeue) {
             self.interrupt();
         }
@@ -131,20 +131,20 @@ impl Interrupter {
         self.is_pending |= !std::mem::replace(&mut self.is_busy, true);
     }
 
-    /// Whether the driver is to be interrupted now. By a message, which ends what is pending.
+    /// Whether an interrupt must be sent now. Sending an MSI clears the pending flag.
     pub fn take_interrupt(&mut self) -> bool {
         self.is_enabled && std::mem::take(&mut self.is_pending)
     }
 
-    /// Whether so many events can be told.
+    /// Whether the ring has space for this many events.
     pub fn has_room(&mut self, events: u32, memory: &GuestMemory) -> Result<bool, Fault> {
         let place = match self.place {
             Some(place) => place,
             None if self.table_entries == 0 => return Ok(false),
-            None => *self.place.insert(self.find(memory)?),
+            None => *self.place.insert(self.read_segment(memory)?),
         };
         let unread = self.dequeue.wrapping_sub(place.base) / TRB_BYTES;
-        // A driver that reads elsewhere is not ready yet.
+        // A dequeue pointer outside the ring means that the driver is not ready yet.
         let Some(first) = u32::try_from(unread).ok().filter(|unread| *unread < place.entries) else {
             return Ok(false);
         };
@@ -152,16 +152,16 @@ impl Interrupter {
         Ok(unread + events < place.entries)
     }
 
-    fn find(&self, memory: &GuestMemory) -> Result<Place, Fault> {
+    fn read_segment(&self, memory: &GuestMemory) -> Result<Place, Fault> {
         let [a, b, c, d, e, f, g, h, entries @ ..] = load::<12>(memory, self.table)?;
         let entries = u32::from_le_bytes(entries) & 0xffff;
-        if !(FEWEST..=MOST).contains(&entries) {
+        if !(MIN_ENTRIES..=MAX_ENTRIES).contains(&entries) {
             return Err(Fault::EventRing(entries));
         }
         Ok(Place { base: u64::from_le_bytes([a, b, c, d, e, f, g, h]) & !0x3f, entries, next: 0, cycle: true })
     }
 
-    /// Tells an event, for which there is room.
+    /// Posts an event. The caller has checked for space.
     pub fn tell(&mut self, event: Trb, memory: &GuestMemory) -> Result<(), Fault> {
         let Some(place) = &mut self.place else { return Ok(()) };
         event.store(memory, place.address(place.next), place.cycle)?;
@@ -171,15 +171,16 @@ impl Interrupter {
         Ok(())
     }
 
-    /// Of a guest that goes on elsewhere: an interrupt that was under way is lost, and this raises it once more.
+    /// Called after a restore. An interrupt in transit was lost, so it is raised again.
     pub fn go_on(&mut self) {
         self.is_busy = false;
-        self.remind();
+        self.retrigger();
     }
 
-    /// A saved state, which may be anybody's. `None`: no ring is like this.
+    /// Validates an untrusted saved state. `None` if the ring is invalid.
     pub fn checked(self) -> Option<Self> {
-        let is_possible = |place: Place| (FEWEST..=MOST).contains(&place.entries) && place.next < place.entries;
+        let is_possible =
+            |place: Place| (MIN_ENTRIES..=MAX_ENTRIES).contains(&place.entries) && place.next < place.entries;
         self.place.is_none_or(is_possible).then_some(self)
     }
 }

@@ -1,19 +1,21 @@
-//! A tablet behind a USB controller, so that the guest's pointer is where the viewer's is. At 00:02.0, for guests whose configuration asks for
-//! one. The controller is one of xHCI 1.0, the only kind that firmware and systems of today all have a driver for.
+//! A USB controller with a tablet, so that the guest's pointer matches the viewer's. At 00:02.0, if the guest's
+//! configuration enables it. The controller is xHCI 1.0, the only type that all current firmware and operating systems
+//! support.
 //!
-//! The path of a report, and where each step lives:
+//! The path of a report, by module:
 //!
-//! - [`device`]: the PCI function, and the thread that brings what a viewer does into the guest's memory.
-//! - [`controller`]: the state behind the [`registers`], and the work that a driver's write causes. Pure from here on.
-//! - [`command`]: slots and endpoints, as the driver sets them up. [`context`]: how both sides tell each other of them.
-//! - [`transfer`]: requests to the [tablet](crate::devices::usb), and its reports.
-//! - [`ring`], [`trb`]: what the driver gives. [`event`]: what it is told, and when it is interrupted. [`port`]: the plug.
+//! - [`device`]: the PCI function, and the thread that delivers viewer input to guest memory.
+//! - [`controller`]: the state behind the [`registers`], and the work that a register write causes. This and the
+//!   following modules are pure.
+//! - [`command`]: the commands that set up slots and endpoints. [`context`]: their contexts in guest memory.
+//! - [`transfer`]: control requests to the [tablet](crate::devices::usb), and its reports.
+//! - [`ring`], [`trb`]: the driver's rings. [`event`]: the event ring and interrupts. [`port`]: the root hub port.
 //!
-//! A driver's write has done all its work when it returns, so nothing is ever under way: a report that the driver waits for is a block in its ring
-//! and nothing else, and a guest can be saved at any moment.
+//! A register write completes all its work before it returns, so nothing is ever in flight: an awaited report is only a
+//! TRB in the driver's ring, and a guest can be saved at any moment.
 //!
-//! What a driver does wrong ends in a code of its own, or stops the controller until the driver resets it. No write looks at more
-//! than some thousand blocks, and nothing that waits here grows.
+//! A driver error produces a completion code, or stops the controller until the driver resets it. No write processes
+//! more than a few thousand TRBs, and all queues are bounded.
 
 pub mod command;
 pub mod context;
@@ -37,21 +39,21 @@ mod tests_of_moves;
 
 pub use device::Xhci;
 
-/// Devices that a driver can prepare at one time. It needs one, and a second while it gives the first up.
+/// The number of device slots. A driver needs one, and a second while it releases the first.
 pub const SLOTS: u8 = 8;
 
-/// Why the controller cannot be made, or a saved one not taken over.
+/// Why the controller cannot be created or restored.
 #[derive(Debug, thiserror::Error)]
 pub enum XhciError {
-    #[error("cannot lay out the configuration space of the USB controller")]
+    #[error("cannot set up the PCI configuration space of the USB controller")]
     Config(#[from] crate::pci::config_space::ConfigError),
-    #[error("no interrupt for the USB controller")]
+    #[error("cannot set up the interrupt of the USB controller")]
     Interrupt(#[from] crate::interrupt::InterruptError),
     #[error("cannot start the thread of the USB controller")]
     Thread(#[source] std::io::Error),
-    #[error("the saved USB controller has an event ring that cannot be")]
+    #[error("the saved USB controller has an invalid event ring")]
     EventRing,
-    #[error("the saved USB controller has slots that cannot be")]
+    #[error("the saved USB controller has invalid slots")]
     Slots,
     #[error(transparent)]
     Tablet(#[from] crate::devices::usb::Overfull),

@@ -1,5 +1,4 @@
-//! The port that the tablet is connected to, of USB 2 (xHCI 1.1, 5.4.8). Beside it there is one of USB 3 with nothing behind it: not every
-//! driver of old knows a controller without.
+//! The tablet's USB 2 port (xHCI 1.1, 5.4.8). There is also an empty USB 3 port, because some old drivers require one.
 
 use serde::{Deserialize, Serialize};
 
@@ -23,19 +22,19 @@ mod bit {
     pub const WAKES: u32 = 7 << 25;
 }
 
-/// What a link does.
+/// Link states.
 mod link {
     pub const IN_USE: u32 = 0;
     pub const SUSPENDED: u32 = 3;
     pub const LOOKS: u32 = 5;
-    /// Of USB 2: connected, and not reset yet.
+    /// USB 2: connected, but not reset yet.
     pub const POLLS: u32 = 7;
 }
 
 /// The register of a port without a device.
 pub const EMPTY_PORT: u32 = bit::POWERED | link::LOOKS << bit::LINK_SHIFT;
 
-/// The port, which is also how it is saved.
+/// The port. This is also the saved state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Port {
@@ -43,12 +42,12 @@ pub struct Port {
     link: u32,
     changes: u32,
     wakes: u32,
-    /// A change that the driver was not told of.
+    /// A change has not been reported to the driver yet.
     pub has_news: bool,
 }
 
 impl Default for Port {
-    /// As after a reset of the controller: something was connected. Drivers look for that when they begin.
+    /// The state after a controller reset: a connect change, which drivers check for at startup.
     fn default() -> Self {
         let changes = bit::CONNECTION_CHANGED;
         Self { is_enabled: false, link: link::POLLS, changes, wakes: 0, has_news: false }
@@ -67,7 +66,7 @@ impl Port {
         self.changes &= !value;
         self.wakes = value & bit::WAKES;
         if value & bit::RESET != 0 {
-            // It has ended before the driver can look.
+            // The reset completes before the driver can read the port.
             (self.is_enabled, self.link) = (true, link::IN_USE);
             self.changed(bit::RESET_ENDED);
             return true;
@@ -92,7 +91,7 @@ impl Port {
         self.has_news = true;
     }
 
-    /// A saved state, which may be anybody's.
+    /// Sanitizes an untrusted saved state.
     pub fn checked(self) -> Self {
         Self { link: self.link & 0xf, changes: self.changes & bit::CHANGES, wakes: self.wakes & bit::WAKES, ..self }
     }

@@ -1,19 +1,19 @@
-//! Where registers are, and what never changes in them (xHCI 1.1, 5). Drivers learn all places from the first of them.
+//! The register layout and the constant capability registers (xHCI 1.1, 5), from which drivers read all other offsets.
 
 use super::SLOTS;
 use super::port::{PORTS, TABLET_PORT};
 
-/// Where a register is, and what it belongs to. Places count from the first register of their kind.
+/// A decoded register address. Offsets are relative to the first register of their group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Register {
-    /// Says what the controller can do.
+    /// A capability register, with its value.
     Capability(u32),
     Operational(u64),
     /// Ports are counted from 1.
     Port(u8),
     FrameIndex,
     Interrupter(u64),
-    /// Of a slot, or of the commands (0).
+    /// The doorbell of a slot, or of the command ring (0).
     Doorbell(u8),
     Nothing,
 }
@@ -27,7 +27,7 @@ const END_OF_INTERRUPTER: u64 = INTERRUPTER + 0x20;
 const DOORBELLS: u64 = 0x2000;
 const END_OF_PORTS: u64 = FIRST_PORT + PORTS as u64 * PORT_BYTES;
 const END_OF_DOORBELLS: u64 = DOORBELLS + 4 * (SLOTS as u64 + 1);
-/// Of all registers together.
+/// The size of the whole register space.
 pub const BAR_BYTES: u64 = 0x4000;
 
 /// Operational registers.
@@ -63,7 +63,7 @@ const PROTOCOLS: u32 = 0x20;
 const PROTOCOL_ID: u32 = 2;
 const USB: u32 = u32::from_le_bytes(*b"USB ");
 
-/// Contexts of 32 bytes, an event ring in one piece, no pages of the driver's to work in, ports that always have power.
+/// 32-byte contexts, a single event ring segment, no scratchpad buffers, and ports that are always powered.
 fn capability(offset: u64) -> u32 {
     const ADDRESSES_OF_64_BITS: u32 = 1;
     let ports = |first: u8| u32::from(first) | 1 << 8;
@@ -74,7 +74,7 @@ fn capability(offset: u64) -> u32 {
         0x10 => ADDRESSES_OF_64_BITS | (PROTOCOLS / 4) << 16,
         0x14 => DOORBELLS as u32,
         0x18 => RUNTIME as u32,
-        // The port of USB 2, then that of USB 3.
+        // The USB 2 port, then the USB 3 port.
         0x20 => PROTOCOL_ID | 4 << 8 | 2 << 24,
         0x30 => PROTOCOL_ID | 3 << 24,
         0x24 | 0x34 => USB,

@@ -5,16 +5,16 @@ use serde::{Deserialize, Serialize};
 use super::trb::{Fault, TRB_BYTES, Trb, flag, kind};
 use crate::memory::GuestMemory;
 
-/// Blocks that are looked at for one access of the driver: far more than drivers put into a ring of this controller's, and the end for a
-/// ring that leads into itself.
-const MOST_BLOCKS: u32 = 4096;
+/// Maximum TRBs processed per register access. Far more than drivers queue for this controller, and it stops a ring
+/// that loops.
+const MAX_TRBS: u32 = 4096;
 
-/// What is left of the work that one access may cause.
+/// The remaining work budget of one access.
 pub struct Steps(u32);
 
 impl Default for Steps {
     fn default() -> Self {
-        Self(MOST_BLOCKS)
+        Self(MAX_TRBS)
     }
 }
 
@@ -25,20 +25,20 @@ impl Steps {
     }
 }
 
-/// Where the controller is in a ring. Copied to look ahead.
+/// The controller's position in a ring. Copied to peek ahead.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Ring {
     pub next: u64,
-    /// That of blocks that the driver has handed over.
+    /// The cycle bit of the TRBs that the driver has submitted.
     pub cycle: bool,
 }
 
-/// A block with its address.
+/// A TRB with its address.
 pub type Block = (u64, Trb);
 
 impl Ring {
-    /// From an address with the cycle bit in it, as contexts and commands have it.
+    /// Creates a position from an address that includes the cycle bit, as in contexts and commands.
     pub fn at(pointer: u64) -> Self {
         Self { next: pointer & !0xf, cycle: pointer & 1 != 0 }
     }
@@ -47,7 +47,7 @@ impl Ring {
         self.next | u64::from(self.cycle)
     }
 
-    /// The next block; `None` when the driver has handed no more over.
+    /// Returns the next TRB, or `None` if the driver has submitted no more.
     pub fn block(&mut self, memory: &GuestMemory, steps: &mut Steps) -> Result<Option<Block>, Fault> {
         loop {
             steps.take()?;
@@ -64,7 +64,7 @@ impl Ring {
         }
     }
 
-    /// The next blocks that belong together, when all of them are there. At least one.
+    /// Returns the next chain of at least one TRB, if the driver has submitted all of it.
     pub fn chain(&mut self, memory: &GuestMemory, steps: &mut Steps) -> Result<Option<Vec<Block>>, Fault> {
         let mut chain = Vec::new();
         loop {

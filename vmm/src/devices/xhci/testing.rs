@@ -1,4 +1,4 @@
-//! A guest with a tablet, and a driver that a test holds in its hand: rings, contexts, buffers.
+//! Test fixture: a guest with a tablet and a fake driver with rings, contexts and buffers.
 
 use std::sync::Arc;
 
@@ -32,7 +32,7 @@ pub const HALTED: u32 = 1;
 pub const EINT: u32 = 8;
 pub const HCE: u32 = 1 << 12;
 
-/// Where the driver has its structures.
+/// Guest addresses of the driver's structures.
 pub const DEVICES: u64 = 0x1000;
 pub const COMMANDS: u64 = 0x2000;
 pub const TABLE: u64 = 0x3000;
@@ -43,7 +43,7 @@ pub const OUTPUT: u64 = 0x6000;
 pub const CONTROL_RING: u64 = 0x8000;
 pub const REPORT_RING: u64 = 0x9000;
 pub const BUFFER: u64 = 0x1_0000;
-/// Of all rings that the driver fills, the link at their end among them.
+/// The size of every ring that the driver fills, including the link TRB.
 const ENTRIES: u64 = 16;
 
 pub const SUCCESS: u32 = 1;
@@ -71,7 +71,7 @@ impl DriverRing {
         Self { base, next: 0, cycle: true }
     }
 
-    /// Where the next block goes, with the cycle bit.
+    /// The address of the next TRB, with the cycle bit.
     pub fn pointer(&self) -> u64 {
         (self.base + self.next * 16) | u64::from(self.cycle)
     }
@@ -89,7 +89,7 @@ impl DriverRing {
     }
 }
 
-/// As the driver reads it.
+/// An event as the driver decodes it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Event {
     pub kind: u32,
@@ -125,7 +125,7 @@ impl Guest {
         Self { xhci, memory, gate, vectors, commands, control, reports, event: (0, true) }
     }
 
-    /// The guest goes on in another machine, with its memory and its driver.
+    /// Migrates the guest, with its memory and driver, to a new controller.
     pub fn moved(self) -> Self {
         let saved = self.xhci.save().unwrap().to_string();
         let Self { commands, control, reports, event, .. } = self;
@@ -180,7 +180,7 @@ impl Guest {
         assert!(self.vectors.vector(0).unwrap().unmasked);
     }
 
-    /// Resets the controller, gives it memory and lets it run, interrupts and all.
+    /// Resets the controller, sets up its memory, and starts it with interrupts enabled.
     pub fn start(&mut self) {
         self.write(USBCMD, 0);
         self.write(USBCMD, RESET);
@@ -202,7 +202,7 @@ impl Guest {
         self.write(USBCMD, RUN | INTE);
     }
 
-    /// What the driver has not read. It does not say yet that it has.
+    /// Returns the unread events without updating the dequeue pointer.
     pub fn peek(&mut self) -> Vec<Event> {
         let mut events = Vec::new();
         loop {
@@ -221,7 +221,7 @@ impl Guest {
         self.write_64(ERDP, (EVENTS + u64::from(self.event.0) * 16) | 8);
     }
 
-    /// As an interrupt handler does.
+    /// Reads and acknowledges the events, like an interrupt handler.
     pub fn events(&mut self) -> Vec<Event> {
         self.write(USBSTS, EINT);
         let events = self.peek();
@@ -229,16 +229,16 @@ impl Guest {
         events
     }
 
-    /// Sends a command. Returns how it ended, and for which slot.
+    /// Sends a command. Returns its completion code and slot.
     pub fn command(&mut self, kind: u32, parameter: u64, control: u32) -> (u32, u8) {
         let at = self.commands.put(&self.memory, Trb::new(kind, parameter, 0, control));
         self.write(DOORBELLS, 0);
-        let ended = self.events().into_iter().find(|event| event.kind == kind::COMMAND_COMPLETION).unwrap();
-        assert_eq!(ended.parameter, at);
-        (ended.code, ended.slot)
+        let completion = self.events().into_iter().find(|event| event.kind == kind::COMMAND_COMPLETION).unwrap();
+        assert_eq!(completion.parameter, at);
+        (completion.code, completion.slot)
     }
 
-    /// An input context that adds these, with the rings of both endpoints where they begin now.
+    /// Writes an input context with these flags and the current ring positions of both endpoints.
     pub fn prepare_input(&self, drop: u32, add: u32) {
         self.put(INPUT, &[0; 0x400]);
         self.put_words(INPUT, &[drop, add]);
@@ -262,7 +262,7 @@ impl Guest {
         slot
     }
 
-    /// All that a driver does until it hears of the pointer. Returns the slot.
+    /// Performs all setup that a driver needs to receive reports. Returns the slot.
     pub fn listen(&mut self) -> u8 {
         let slot = self.address();
         self.prepare_input(0, 1 | 1 << 3);
@@ -273,7 +273,7 @@ impl Guest {
         slot
     }
 
-    /// A request as Linux makes it. An error is the code of the event.
+    /// Sends a control request as Linux does. The error is the completion code.
     pub fn request(&mut self, slot: u8, setup: [u8; 8]) -> Result<Vec<u8>, u32> {
         const IMMEDIATE: u32 = 1 << 6;
         let len = u32::from(u16::from_le_bytes([setup[6], setup[7]]));
@@ -293,17 +293,17 @@ impl Guest {
                 code => return Err(code),
             }
         }
-        panic!("the request has not ended");
+        panic!("the request did not complete");
     }
 
-    /// Has a place ready for a report, and says so.
+    /// Queues a report transfer and rings the doorbell.
     pub fn ask(&mut self, slot: u8) -> u64 {
         let at = self.reports.put(&self.memory, Trb::new(kind::NORMAL, BUFFER + 0x1000, 8, IOC | ISP));
         self.write(DOORBELLS + u64::from(slot) * 4, 3);
         at
     }
 
-    /// The report that an event tells of: buttons, x, y and wheel.
+    /// Decodes the report of an event: buttons, x, y and wheel.
     pub fn report(&self, event: &Event) -> (u8, u16, u16, i8) {
         assert_eq!((event.kind, event.code, event.endpoint, event.left), (kind::TRANSFER_EVENT, SHORT_PACKET, 3, 2));
         let bytes = self.bytes(BUFFER + 0x1000, 6);
@@ -311,7 +311,7 @@ impl Guest {
         (bytes[0], pixel(1), pixel(3), bytes[5] as i8)
     }
 
-    /// What a viewer's pointer does, and the thread after that. False when the tablet does not take it.
+    /// Sends a pointer event and runs one pass. Returns false if the tablet does not accept it.
     pub fn point(&self, x: u16, y: u16, buttons: u8) -> bool {
         let is_taken = self.xhci.pointer(at(x, y, buttons));
         self.xhci.step_here();
@@ -319,7 +319,7 @@ impl Guest {
     }
 }
 
-/// On a screen of 1024 by 1024 pixels.
+/// A pointer event on a 1024x1024 display.
 pub fn at(x: u16, y: u16, buttons: u8) -> PointerEvent {
     PointerEvent { x, y, width: 1024, height: 1024, buttons: Buttons(buttons) }
 }

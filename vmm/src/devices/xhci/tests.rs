@@ -1,4 +1,4 @@
-//! The controller under drivers that do what those of Linux, edk2, SeaBIOS and Windows do.
+//! Tests the controller with the access sequences of Linux, edk2, SeaBIOS and Windows.
 
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -18,7 +18,7 @@ use crate::virtio::testing::{PATIENCE, guest_memory};
 const GET_DEVICE: [u8; 8] = [0x80, 6, 0, 1, 0, 0, 64, 0];
 
 #[test]
-fn linux_finds_the_tablet_and_hears_where_the_pointer_is() {
+fn linux_finds_the_tablet_and_receives_reports() {
     let mut guest = Guest::new();
     let [length, version] = [guest.read(0) & 0xff, guest.read(0) >> 16];
     assert_eq!((length, version, guest.read(0x48)), (0x40, 0x100, 1));
@@ -27,48 +27,51 @@ fn linux_finds_the_tablet_and_hears_where_the_pointer_is() {
     assert_eq!((usb2, guest.read(0x20), guest.read(0x28) & 0xffff), (0x20, 0x0200_0402, 0x101));
     assert_eq!((guest.read(usb3), guest.read(0x38) & 0xffff), (0x0300_0002, 0x102));
     guest.start();
-    assert_eq!((guest.interrupts(), guest.events().len()), (0, 0), "drivers look themselves when they begin");
-    assert_eq!(guest.read(PORTSC), 0x2_0ee1, "connected, polls, not enabled");
-    assert_eq!(guest.read(PORTSC + 0x10), 0x2a0, "nobody there");
+    assert_eq!((guest.interrupts(), guest.events().len()), (0, 0), "drivers scan the ports at startup");
+    assert_eq!(guest.read(PORTSC), 0x2_0ee1, "connected, polling, not enabled");
+    assert_eq!(guest.read(PORTSC + 0x10), 0x2a0, "the USB 3 port is empty");
 
     guest.write(PORTSC, 0x2_0210);
     assert_eq!(guest.read(PORTSC), 0x20_0e03, "enabled, in use, at high speed");
-    let news = guest.events();
-    assert_eq!((news.len(), news[0].kind, news[0].parameter), (1, kind::PORT_STATUS_CHANGE, 1 << 24));
+    let port_events = guest.events();
+    assert_eq!(
+        (port_events.len(), port_events[0].kind, port_events[0].parameter),
+        (1, kind::PORT_STATUS_CHANGE, 1 << 24)
+    );
     guest.write(PORTSC, 0x20_0200);
     let (_, slot) = guest.command(kind::ENABLE_SLOT, 0, 0);
-    let whose = u32::from(slot) << 24;
+    let target = u32::from(slot) << 24;
     guest.put(DEVICES + u64::from(slot) * 8, &OUTPUT.to_le_bytes());
-    // First it looks at a device without an address.
+    // Linux first queries the device without assigning an address.
     guest.prepare_input(0, 3);
-    assert_eq!(guest.command(kind::ADDRESS_DEVICE, INPUT, whose | 1 << 9), (SUCCESS, slot));
+    assert_eq!(guest.command(kind::ADDRESS_DEVICE, INPUT, target | 1 << 9), (SUCCESS, slot));
     assert_eq!(guest.word(OUTPUT + 12), 1 << 27);
     let device = guest.request(slot, GET_DEVICE).unwrap();
     assert_eq!((device.len(), device[7]), (18, 64));
     guest.write(PORTSC, 0x210);
     guest.events();
     guest.write(PORTSC, 0x20_0200);
-    assert_eq!(guest.command(kind::RESET_DEVICE, 0, whose), (SUCCESS, slot));
+    assert_eq!(guest.command(kind::RESET_DEVICE, 0, target), (SUCCESS, slot));
     guest.prepare_input(0, 3);
-    assert_eq!(guest.command(kind::ADDRESS_DEVICE, INPUT, whose), (SUCCESS, slot));
+    assert_eq!(guest.command(kind::ADDRESS_DEVICE, INPUT, target), (SUCCESS, slot));
     assert_eq!(guest.word(OUTPUT + 12), 2 << 27 | u32::from(slot));
     let configuration = guest.request(slot, [0x80, 6, 0, 2, 0, 0, 9, 0]).unwrap();
     assert_eq!(guest.request(slot, [0x80, 6, 0, 2, 0, 0, configuration[2], 0]).unwrap().len(), 34);
     guest.prepare_input(0, 1 | 1 << 3);
-    assert_eq!(guest.command(kind::CONFIGURE_ENDPOINT, INPUT, whose), (SUCCESS, slot));
+    assert_eq!(guest.command(kind::CONFIGURE_ENDPOINT, INPUT, target), (SUCCESS, slot));
     assert_eq!((guest.word(OUTPUT + 12) >> 27, guest.word(OUTPUT + 3 * 32) & 7), (3, 1));
     guest.request(slot, [0, 9, 1, 0, 0, 0, 0, 0]).unwrap();
     let report = guest.request(slot, [0x81, 6, 0, 0x22, 0, 0, 72, 0]).unwrap();
     assert_eq!(report[..4], [5, 1, 9, 2], "a mouse");
 
-    let asked = guest.ask(slot);
+    let transfer = guest.ask(slot);
     let before = guest.interrupts();
     assert!(guest.point(100, 200, 0));
     assert!(guest.point(300, 400, 1));
     assert_eq!(guest.interrupts() - before, 1);
     let events = guest.events();
-    assert_eq!((events.len(), events[0].parameter, guest.report(&events[0])), (1, asked, (0, 100, 200, 0)));
-    // What came meanwhile is there as soon as there is a place for it.
+    assert_eq!((events.len(), events[0].parameter, guest.report(&events[0])), (1, transfer, (0, 100, 200, 0)));
+    // A queued report is delivered as soon as the driver submits a transfer.
     guest.ask(slot);
     assert_eq!(guest.interrupts() - before, 2);
     let events = guest.events();
@@ -76,7 +79,7 @@ fn linux_finds_the_tablet_and_hears_where_the_pointer_is() {
 }
 
 #[test]
-fn a_driver_hears_of_every_report_as_its_rings_go_round() {
+fn every_report_is_delivered_as_the_rings_wrap() {
     let mut guest = Guest::new();
     guest.start();
     let slot = guest.listen();
@@ -100,7 +103,7 @@ fn an_event_that_comes_while_the_driver_reads_another_interrupts_again() {
     guest.point(1, 1, 0);
     assert_eq!((guest.interrupts() - before, guest.peek().len()), (1, 1));
     guest.point(2, 2, 0);
-    assert_eq!(guest.interrupts() - before, 1, "it is still reading");
+    assert_eq!(guest.interrupts() - before, 1, "the driver is still handling events");
     guest.has_read();
     assert_eq!(guest.interrupts() - before, 2);
     let events = guest.events();
@@ -108,7 +111,7 @@ fn an_event_that_comes_while_the_driver_reads_another_interrupts_again() {
 }
 
 #[test]
-fn edk2_hears_of_the_first_and_the_last_stage_of_a_request() {
+fn edk2_gets_events_for_the_setup_and_status_stages() {
     let mut guest = Guest::new();
     guest.start();
     let slot = guest.address();
@@ -118,19 +121,19 @@ fn edk2_hears_of_the_first_and_the_last_stage_of_a_request() {
     let data = guest.control.put(&memory, Trb::new(kind::DATA_STAGE, BUFFER, 64, ISP | 1 << 16));
     let last = guest.control.put(&memory, Trb::new(kind::STATUS_STAGE, 0, 0, IOC));
     guest.write(DOORBELLS + u64::from(slot) * 4, 1);
-    let told: Vec<_> = guest.events().iter().map(|event| (event.parameter, event.code, event.left)).collect();
-    assert_eq!(told, [(first, SUCCESS, 0), (data, SHORT_PACKET, 46), (last, SUCCESS, 0)]);
+    let received: Vec<_> = guest.events().iter().map(|event| (event.parameter, event.code, event.left)).collect();
+    assert_eq!(received, [(first, SUCCESS, 0), (data, SHORT_PACKET, 46), (last, SUCCESS, 0)]);
     assert_eq!(guest.bytes(BUFFER, 2), [18, 1]);
 }
 
-/// It polls, says where it has read after each event, and waits for the last block of a request.
+/// SeaBIOS polls, updates the dequeue pointer after each event, and waits for a request's last TRB.
 #[test]
 fn seabios_finds_a_device_that_it_has_no_use_for() {
     let mut guest = Guest::new();
     guest.start();
     guest.write(USBCMD, RUN);
     guest.write(IMAN, 0);
-    assert_eq!(guest.read(PORTSC) >> 5 & 0xf, 7, "it resets ports that poll");
+    assert_eq!(guest.read(PORTSC) >> 5 & 0xf, 7, "SeaBIOS resets ports in the polling state");
     let slot = guest.address();
     let memory = guest.memory.clone();
     let mut get = |setup: [u8; 8], len: u32| {
@@ -145,13 +148,13 @@ fn seabios_finds_a_device_that_it_has_no_use_for() {
     };
     assert_eq!(get([0x80, 6, 0, 1, 0, 0, 8, 0], 8)[7], 64);
     let configuration = get([0x80, 6, 0, 2, 0, 0, 34, 0], 34);
-    assert_eq!(configuration[14..17], [3, 0, 0], "no mouse of the kind that a BIOS reads");
-    assert_eq!(guest.interrupts(), 0, "it has turned them off");
+    assert_eq!(configuration[14..17], [3, 0, 0], "not a boot protocol mouse");
+    assert_eq!(guest.interrupts(), 0, "SeaBIOS has disabled interrupts");
 }
 
-/// Its transfers end in a block that has data of its own for the event.
+/// Windows ends its transfers with an Event Data TRB.
 #[test]
-fn windows_is_told_what_it_wrote_behind_its_buffers() {
+fn windows_gets_its_event_data() {
     let mut guest = Guest::new();
     guest.start();
     let slot = guest.listen();
@@ -171,40 +174,40 @@ fn windows_is_told_what_it_wrote_behind_its_buffers() {
 }
 
 #[test]
-fn a_request_that_the_tablet_refuses_halts_the_pipe_until_it_is_reset() {
+fn a_stalled_request_halts_the_pipe_until_it_is_reset() {
     let mut guest = Guest::new();
     guest.start();
     let slot = guest.address();
-    let whose = u32::from(slot) << 24 | 1 << 16;
+    let target = u32::from(slot) << 24 | 1 << 16;
     assert_eq!(guest.request(slot, [0x80, 6, 0, 6, 0, 0, 10, 0]), Err(STALL), "a qualifier");
     assert_eq!(guest.word(OUTPUT + 32) & 7, 2, "halted");
-    assert_eq!(guest.command(kind::STOP_ENDPOINT, 0, whose), (CONTEXT_STATE, slot));
-    assert_eq!(guest.command(kind::RESET_ENDPOINT, 0, whose), (SUCCESS, slot));
+    assert_eq!(guest.command(kind::STOP_ENDPOINT, 0, target), (CONTEXT_STATE, slot));
+    assert_eq!(guest.command(kind::RESET_ENDPOINT, 0, target), (SUCCESS, slot));
     let next = guest.control.pointer();
-    assert_eq!(guest.command(kind::SET_DEQUEUE, next, whose), (SUCCESS, slot));
-    assert_eq!(u64::from(guest.word(OUTPUT + 40)), next, "Linux compares");
+    assert_eq!(guest.command(kind::SET_DEQUEUE, next, target), (SUCCESS, slot));
+    assert_eq!(u64::from(guest.word(OUTPUT + 40)), next, "Linux checks the dequeue pointer");
     assert_eq!(guest.request(slot, GET_DEVICE).unwrap().len(), 18);
 }
 
 #[test]
-fn a_driver_takes_a_place_for_a_report_back() {
+fn a_driver_can_cancel_a_report_transfer() {
     let mut guest = Guest::new();
     guest.start();
     let slot = guest.listen();
-    let whose = u32::from(slot) << 24 | 3 << 16;
-    guest.commands.put(&guest.memory, Trb::new(kind::STOP_ENDPOINT, 0, 0, whose));
+    let target = u32::from(slot) << 24 | 3 << 16;
+    guest.commands.put(&guest.memory, Trb::new(kind::STOP_ENDPOINT, 0, 0, target));
     guest.write(DOORBELLS, 0);
     let events = guest.events();
     assert_eq!((events[0].kind, events[0].code, events[0].left), (kind::TRANSFER_EVENT, STOPPED, 8));
     assert_eq!((events[1].kind, events[1].code), (kind::COMMAND_COMPLETION, SUCCESS));
-    assert_eq!(u64::from(guest.word(OUTPUT + 3 * 32 + 8)), REPORT_RING | 1, "it is where it was");
-    assert!(!guest.point(5, 5, 0), "nobody listens");
+    assert_eq!(u64::from(guest.word(OUTPUT + 3 * 32 + 8)), REPORT_RING | 1, "the dequeue pointer is unchanged");
+    assert!(!guest.point(5, 5, 0), "the tablet is not polled");
     let next = guest.reports.pointer();
-    assert_eq!(guest.command(kind::SET_DEQUEUE, next, whose), (SUCCESS, slot));
-    let asked = guest.ask(slot);
-    assert_eq!(guest.word(OUTPUT + 3 * 32) & 7, 1, "it runs again");
+    assert_eq!(guest.command(kind::SET_DEQUEUE, next, target), (SUCCESS, slot));
+    let transfer = guest.ask(slot);
+    assert_eq!(guest.word(OUTPUT + 3 * 32) & 7, 1, "the endpoint is running again");
     assert!(guest.point(6, 6, 0));
-    assert_eq!(guest.events()[0].parameter, asked);
+    assert_eq!(guest.events()[0].parameter, transfer);
 }
 
 #[test]
@@ -212,24 +215,25 @@ fn a_driver_that_reads_no_events_loses_none() {
     let mut guest = Guest::new();
     guest.start();
     let memory = guest.memory.clone();
-    // More than there is room for: 14 commands at a time.
+    // 14 commands at a time, more than the event ring has space for.
     let mut sent = Vec::new();
     for _ in 0..2 {
         sent.extend((0..14).map(|_| guest.commands.put(&memory, Trb::new(kind::NO_OP_COMMAND, 0, 0, 0))));
         guest.write(DOORBELLS, 0);
-        let told = guest.peek();
-        assert!(told.len() < EVENT_ENTRIES as usize);
-        let mut told: Vec<_> = told.iter().filter(|event| event.kind == kind::COMMAND_COMPLETION).copied().collect();
+        let received = guest.peek();
+        assert!(received.len() < EVENT_ENTRIES as usize);
+        let mut received: Vec<_> =
+            received.iter().filter(|event| event.kind == kind::COMMAND_COMPLETION).copied().collect();
         let interrupts = guest.interrupts();
         guest.has_read();
-        assert_eq!(guest.interrupts(), interrupts + 1, "the rest comes when there is room");
-        told.extend(guest.events());
-        assert_eq!(told.iter().map(|event| event.parameter).collect::<Vec<_>>(), std::mem::take(&mut sent));
+        assert_eq!(guest.interrupts(), interrupts + 1, "the remaining events follow when there is space");
+        received.extend(guest.events());
+        assert_eq!(received.iter().map(|event| event.parameter).collect::<Vec<_>>(), std::mem::take(&mut sent));
     }
 }
 
 #[test]
-fn a_driver_hears_of_each_end_of_its_commands() {
+fn each_command_ring_stop_posts_an_event() {
     let mut guest = Guest::new();
     guest.start();
     let memory = guest.memory.clone();
@@ -239,16 +243,20 @@ fn a_driver_hears_of_each_end_of_its_commands() {
     for stopped in 1..=3 {
         guest.write(DOORBELLS, 0);
         guest.write(CRCR, 2);
-        assert_eq!(guest.read(CRCR) != 0, stopped == 3, "without room to say so, the commands have not ended");
+        assert_eq!(
+            guest.read(CRCR) != 0,
+            stopped == 3,
+            "the command ring stops only when there is space for the event"
+        );
     }
-    let mut told = guest.peek();
+    let mut received = guest.peek();
     guest.has_read();
     assert_eq!(guest.read(CRCR), 0);
-    told.extend(guest.events());
-    assert_eq!(told.iter().filter(|event| event.code == COMMANDS_STOPPED).count(), 3);
+    received.extend(guest.events());
+    assert_eq!(received.iter().filter(|event| event.code == COMMANDS_STOPPED).count(), 3);
 }
 
-/// A mouse that notes what it is told.
+/// A mouse that records its events.
 #[derive(Default)]
 struct Mouse(Mutex<Vec<PointerEvent>>);
 
@@ -297,7 +305,7 @@ fn the_mouse_has_the_pointer_until_a_driver_listens_to_the_tablet_and_after_a_re
 }
 
 #[test]
-fn a_guest_that_stands_still_is_told_when_it_goes_on() {
+fn a_paused_guest_gets_its_reports_on_resume() {
     let mut guest = Guest::new();
     let msi = FakeMsi::new();
     guest.xhci = Xhci::open(guest.memory.clone(), &*msi, guest.gate.clone()).unwrap();
@@ -314,7 +322,7 @@ fn a_guest_that_stands_still_is_told_when_it_goes_on() {
     guest.gate.open(Stop::Requested);
     let until = Instant::now() + PATIENCE;
     let events = loop {
-        assert!(Instant::now() < until, "the guest hears nothing");
+        assert!(Instant::now() < until, "the guest received no event");
         match guest.peek() {
             none if none.is_empty() => std::thread::sleep(Duration::from_millis(1)),
             events => break events,
@@ -337,14 +345,17 @@ fn firmware_places_the_controller_like_any_function() {
     let at = topology.add_fixed(USB_DEVICE, xhci).unwrap();
     assert_eq!(at, PciAddress::on_root_bus(2));
     let bus = topology.build();
-    let word = |register| {
+    let config_u32 = |register| {
         let mut data = [0; 4];
         bus.config_read(at, register, &mut data);
         u32::from_le_bytes(data)
     };
-    assert_eq!((word(0), word(8), word(0x2c), word(0x60)), (0x000d_1b36, 0x0c03_3001, 0x1100_1af4, 0x2030));
+    assert_eq!(
+        (config_u32(0), config_u32(8), config_u32(0x2c), config_u32(0x60)),
+        (0x000d_1b36, 0x0c03_3001, 0x1100_1af4, 0x2030)
+    );
     bus.config_write(at, 0x10, &[0xff; 4]);
-    assert_eq!(word(0x10), 0xffff_c000);
+    assert_eq!(config_u32(0x10), 0xffff_c000);
     bus.config_write(at, 0x10, &0xc010_0000u32.to_le_bytes());
     bus.config_write(at, 4, &[6, 0]);
     let mut first = [0; 4];

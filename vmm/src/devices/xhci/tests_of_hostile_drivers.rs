@@ -1,4 +1,5 @@
-//! Drivers that break the rules: every access ends, the controller says what was wrong, and works again after a reset.
+//! Tests malicious drivers: every access terminates, the controller reports the error, and it works again after a
+//! reset.
 
 use proptest::prelude::*;
 use vm_memory::{Bytes, GuestAddress};
@@ -8,8 +9,8 @@ use super::trb::{Trb, flag, kind};
 use crate::pci::PciFunction;
 use crate::virtio::testing::MEMORY_BYTES;
 
-/// What any driver can do about whatever has happened.
-fn works_again(guest: &mut Guest) {
+/// Resets the controller and asserts that the tablet works.
+fn assert_recovers(guest: &mut Guest) {
     guest.start();
     guest.listen();
     let before = guest.interrupts();
@@ -19,7 +20,7 @@ fn works_again(guest: &mut Guest) {
 }
 
 #[test]
-fn a_ring_that_leads_into_itself_stops_the_controller() {
+fn a_looping_ring_stops_the_controller() {
     for target in [0, 1, 3] {
         let mut guest = Guest::new();
         guest.start();
@@ -32,13 +33,13 @@ fn a_ring_that_leads_into_itself_stops_the_controller() {
         let at = ring.pointer();
         Trb::new(kind::LINK, at & !1, 0, 0).store(&guest.memory, at & !1, at & 1 != 0).unwrap();
         guest.write(doorbell, target);
-        // The place that the driver had ready; the ring is looked at for the next report.
+        // The first report uses the queued transfer; the second makes the controller read the ring.
         guest.point(1, 1, 0);
         guest.point(2, 2, 0);
         assert_eq!(guest.read(USBSTS) & (HCE | HALTED), HCE | HALTED, "{target}");
         guest.write(USBCMD, RUN);
-        assert_eq!(guest.read(USBCMD), 0, "it does not run before a reset");
-        works_again(&mut guest);
+        assert_eq!(guest.read(USBCMD), 0, "the controller does not run before a reset");
+        assert_recovers(&mut guest);
     }
 }
 
@@ -52,7 +53,7 @@ fn a_ring_of_transfers_without_an_end_stops_the_controller() {
     Trb::new(kind::LINK, at, 0, 0).store(&guest.memory, at + 16, true).unwrap();
     guest.write(DOORBELLS + u64::from(slot) * 4, 1);
     assert_eq!(guest.read(USBSTS) & HCE, HCE);
-    works_again(&mut guest);
+    assert_recovers(&mut guest);
 }
 
 #[test]
@@ -72,29 +73,29 @@ fn addresses_outside_of_memory_stop_the_controller() {
             guest.commands.put(&guest.memory.clone(), Trb::new(kind::ADDRESS_DEVICE, INPUT, 0, 1 << 24));
             guest.write(DOORBELLS, 0);
             assert_eq!(guest.read(USBSTS) & HCE, HCE, "{register:x} {address:x}");
-            works_again(&mut guest);
+            assert_recovers(&mut guest);
         }
     }
 }
 
 #[test]
-fn what_is_no_command_and_no_transfer_is_an_error_of_its_own() {
+fn invalid_commands_and_transfers_fail_individually() {
     let mut guest = Guest::new();
     guest.start();
     let slot = guest.listen();
-    let whose = u32::from(slot) << 24;
-    assert_eq!(guest.command(kind::NORMAL, 0, whose), (TRB_ERROR, slot));
-    assert_eq!(guest.command(kind::STOP_ENDPOINT, 0, whose | 5 << 16).0, 12, "no such endpoint");
+    let target = u32::from(slot) << 24;
+    assert_eq!(guest.command(kind::NORMAL, 0, target), (TRB_ERROR, slot));
+    assert_eq!(guest.command(kind::STOP_ENDPOINT, 0, target | 5 << 16).0, 12, "no such endpoint");
     assert_eq!(guest.command(kind::RESET_DEVICE, 0, 7 << 24).0, 11, "no such slot");
     guest.prepare_input(0, 1 | 1 << 4);
-    assert_eq!(guest.command(kind::CONFIGURE_ENDPOINT, INPUT, whose).0, TRB_ERROR);
+    assert_eq!(guest.command(kind::CONFIGURE_ENDPOINT, INPUT, target).0, TRB_ERROR);
     guest.control.put(&guest.memory.clone(), Trb::new(kind::NORMAL, BUFFER, 8, IOC));
     guest.write(DOORBELLS + u64::from(slot) * 4, 1);
     assert_eq!(guest.events()[0].code, TRB_ERROR);
     assert!(guest.point(1, 1, 0), "the other endpoint works");
     let slots = (0..9).map(|_| guest.command(kind::ENABLE_SLOT, 0, 0)).collect::<Vec<_>>();
     assert_eq!((slots[6], slots[7]), ((SUCCESS, 8), (9, 0)));
-    works_again(&mut guest);
+    assert_recovers(&mut guest);
 }
 
 #[derive(Debug, Clone)]
@@ -104,10 +105,10 @@ enum Step {
     Poke(u64, Vec<u8>),
     Command(u32, u64, u32),
     Request([u8; 8], u32),
-    Ask,
+    QueueReport,
     Point(u16, u16, u8),
     Read,
-    Move,
+    Migrate,
 }
 
 fn bytes(len: std::ops::Range<usize>) -> impl Strategy<Value = Vec<u8>> {
@@ -121,27 +122,28 @@ fn step() -> impl Strategy<Value = Step> {
     let address = prop_oneof![8 => 0..0xa000u64, 1 => any::<u64>()];
     let command = prop_oneof![8 => 9..18u32, 1 => 0..64u32];
     let parameter = prop_oneof![4 => Just(INPUT), 1 => any::<u64>(), 1 => 0..0xa000u64];
-    let whose = (prop_oneof![6 => Just(1u32), 1 => 0..12u32], prop_oneof![Just(1u32), Just(3), 0..32u32], any::<u8>());
+    let target = (prop_oneof![6 => Just(1u32), 1 => 0..12u32], prop_oneof![Just(1u32), Just(3), 0..32u32], any::<u8>());
     prop_oneof![
         3 => (prop_oneof![3 => register, 1 => 0..0x4000u64], prop_oneof![bytes(4..5), bytes(0..9)])
             .prop_map(|(register, data)| Step::Register(register, data)),
         1 => (0..0x100u16, bytes(0..9)).prop_map(|(register, data)| Step::Config(register, data)),
         2 => (address, bytes(1..24)).prop_map(|(at, data)| Step::Poke(at, data)),
-        4 => (command, parameter, whose).prop_map(|(kind, parameter, (slot, endpoint, flags))| {
+        4 => (command, parameter, target).prop_map(|(kind, parameter, (slot, endpoint, flags))| {
             Step::Command(kind, parameter, slot << 24 | endpoint << 16 | u32::from(flags & 2) << 8)
         }),
         3 => (any::<[u8; 8]>(), 0..0x2_0000u32).prop_map(|(setup, len)| Step::Request(setup, len)),
-        4 => Just(Step::Ask),
+        4 => Just(Step::QueueReport),
         4 => any::<(u16, u16, u8)>().prop_map(|(x, y, buttons)| Step::Point(x, y, buttons)),
         3 => Just(Step::Read),
-        1 => Just(Step::Move),
+        1 => Just(Step::Migrate),
     ]
 }
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(256))]
 
-    /// Whatever a driver does, at any moment and across moves: every access ends, and after a reset the tablet works.
+    /// For any driver behavior, including across migrations, every access terminates and the tablet works after a
+    /// reset.
     #[test]
     fn a_hostile_driver_harms_only_itself(steps in prop::collection::vec(step(), 0..80)) {
         let mut guest = Guest::new();
@@ -165,22 +167,22 @@ proptest! {
                     guest.control.put(&memory, Trb::new(kind::STATUS_STAGE, 0, 0, IOC));
                     guest.write(DOORBELLS + 4, 1);
                 }
-                Step::Ask => _ = guest.ask(1),
+                Step::QueueReport => _ = guest.ask(1),
                 Step::Point(x, y, buttons) => _ = guest.point(x, y, buttons),
                 Step::Read => {
                     guest.write(USBSTS, guest.read(USBSTS));
                     guest.peek().truncate(0);
                     guest.has_read();
                 }
-                Step::Move => {
+                Step::Migrate => {
                     guest = guest.moved();
-                    // An interrupt that is raised again leaves its traces, once.
+                    // Raising an interrupt again changes the state, but only on the first restore.
                     let saved = guest.xhci.save().unwrap();
                     guest = guest.moved();
                     prop_assert_eq!(guest.xhci.save().unwrap(), saved);
                 }
             }
         }
-        works_again(&mut guest);
+        assert_recovers(&mut guest);
     }
 }

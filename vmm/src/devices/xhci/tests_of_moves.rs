@@ -1,4 +1,4 @@
-//! Guests that are saved, and go on elsewhere: with a controller like theirs, or where they had none.
+//! Tests saving and restoring guests, including one that had no USB controller.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,19 +14,19 @@ use crate::pci::{PciAddress, PciBus, PciError, PciFunction, PciMap, Topology};
 use crate::virtio::testing::guest_memory;
 
 #[test]
-fn a_driver_that_waits_for_a_report_gets_it_where_the_guest_goes_on() {
+fn a_queued_report_transfer_completes_after_migration() {
     let mut guest = Guest::new();
     guest.start();
     guest.listen();
     let mut guest = guest.moved();
-    assert_eq!(guest.interrupts(), 0, "there was nothing to tell");
+    assert_eq!(guest.interrupts(), 0, "no event was pending");
     assert!(guest.point(7, 8, 2));
     let events = guest.events();
     assert_eq!((guest.interrupts(), events.len(), guest.report(&events[0])), (1, 1, (4, 7, 8, 0)));
 }
 
 #[test]
-fn what_a_viewer_did_while_the_guest_was_saved_is_told_there() {
+fn input_during_a_save_is_delivered_after_restore() {
     let mut guest = Guest::new();
     guest.start();
     let slot = guest.listen();
@@ -38,49 +38,49 @@ fn what_a_viewer_did_while_the_guest_was_saved_is_told_there() {
     assert_eq!(guest.peek(), []);
     let mut guest = guest.moved();
     guest.xhci.step_here();
-    let mut told = Vec::new();
+    let mut reports = Vec::new();
     for _ in 0..3 {
         let events = guest.events();
-        told.push(guest.report(&events[0]));
+        reports.push(guest.report(&events[0]));
         guest.ask(slot);
     }
-    assert_eq!(told, [(0, 1, 1, 0), (1, 50, 60, 0), (0, 70, 80, 0)]);
+    assert_eq!(reports, [(0, 1, 1, 0), (1, 50, 60, 0), (0, 70, 80, 0)]);
 }
 
 #[test]
-fn an_interrupt_that_was_under_way_is_raised_again() {
+fn a_pending_interrupt_is_raised_again() {
     let mut guest = Guest::new();
     guest.start();
     guest.listen();
     guest.point(1, 2, 0);
-    // Its handler has not run.
+    // The interrupt handler has not run.
     let mut guest = guest.moved();
     assert_eq!((guest.interrupts(), guest.read(USBSTS) & EINT), (1, EINT));
     let events = guest.events();
     assert_eq!(guest.report(&events[0]), (0, 1, 2, 0));
-    assert_eq!(guest.moved().interrupts(), 0, "once it has read everything there is no reason to");
+    assert_eq!(guest.moved().interrupts(), 0, "no interrupt once all events are read");
 }
 
 #[test]
-fn a_state_that_cannot_be_is_refused() {
+fn an_invalid_saved_state_is_rejected() {
     let mut guest = Guest::new();
     guest.start();
     guest.listen();
     let saved = guest.xhci.save().unwrap();
-    let refused = |change: &dyn Fn(&mut Value)| {
+    let restore_error = |change: &dyn Fn(&mut Value)| {
         let mut saved = saved.clone();
         change(&mut saved);
         Guest::new().xhci.restore(saved).unwrap_err().to_string()
     };
     let report = json!({"x": 1, "y": 1, "buttons": 0, "wheel": 0});
-    let words = refused(&|saved| saved["controller"]["tablet"]["waiting"] = vec![report.clone(); 65].into());
-    assert!(words.contains("65 reports waiting"), "{words}");
-    let words = refused(&|saved| saved["controller"]["interrupter"]["place"]["next"] = 16.into());
-    assert!(words.contains("event ring"), "{words}");
-    let words = refused(&|saved| saved["controller"]["slots"]["9"] = saved["controller"]["slots"]["1"].clone());
-    assert!(words.contains("slots"), "{words}");
-    let newer = refused(&|saved| saved["version"] = 2.into());
-    let strange = refused(&|saved| saved["controller"]["hub"] = 1.into());
+    let message = restore_error(&|saved| saved["controller"]["tablet"]["waiting"] = vec![report.clone(); 65].into());
+    assert!(message.contains("65 reports waiting"), "{message}");
+    let message = restore_error(&|saved| saved["controller"]["interrupter"]["place"]["next"] = 16.into());
+    assert!(message.contains("event ring"), "{message}");
+    let message = restore_error(&|saved| saved["controller"]["slots"]["9"] = saved["controller"]["slots"]["1"].clone());
+    assert!(message.contains("slots"), "{message}");
+    let newer = restore_error(&|saved| saved["version"] = 2.into());
+    let strange = restore_error(&|saved| saved["controller"]["hub"] = 1.into());
     assert_eq!((&newer, newer.contains("cannot read")), (&strange, true));
 }
 
@@ -102,7 +102,7 @@ fn bus(has_tablet: bool) -> Arc<PciBus> {
 }
 
 #[test]
-fn a_guest_that_began_without_a_tablet_finds_none_where_there_is_one() {
+fn the_tablet_is_hidden_from_a_guest_that_started_without_one() {
     let id = |bus: &PciBus| {
         let mut id = [0; 4];
         bus.config_write(PciAddress::on_root_bus(USB_DEVICE), 4, &[6, 0]);
@@ -115,7 +115,7 @@ fn a_guest_that_began_without_a_tablet_finds_none_where_there_is_one() {
     new.restore(old.clone()).unwrap();
     assert_eq!((new.has_device(USB_DEVICE), id(&new)), (false, u32::MAX));
     let saved: BTreeMap<String, Value> = new.save().unwrap();
-    assert_eq!(saved, old, "and goes on from there as it came");
+    assert_eq!(saved, old, "the next save also has no tablet");
     let with_tablet = bus(true).save().unwrap();
     assert!(matches!(bus(false).restore(with_tablet), Err(PciError::SlotDiffers)));
 }

@@ -1,4 +1,4 @@
-//! Transfer request blocks, of which all rings are made (xHCI 1.1, 6.4), and how the controller reaches memory.
+//! Transfer request blocks (TRBs), the entries of all rings (xHCI 1.1, 6.4), and the controller's guest memory access.
 
 use std::sync::atomic::Ordering;
 
@@ -8,18 +8,18 @@ use crate::memory::GuestMemory;
 
 pub const TRB_BYTES: u64 = 16;
 
-/// What ends the controller's work until its driver resets it.
+/// An error that stops the controller until the driver resets it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Fault {
-    #[error("there is no memory at {0:#x}")]
+    #[error("address {0:#x} is outside guest memory")]
     NoMemory(u64),
-    #[error("a ring has no end")]
+    #[error("a ring loops without end")]
     Endless,
-    #[error("an event ring of {0} entries cannot be")]
+    #[error("invalid event ring size of {0} entries")]
     EventRing(u32),
 }
 
-/// Sums of addresses may wrap: what they give is looked up like any other.
+/// Address arithmetic may wrap; the result is validated like any other address.
 pub fn load<const N: usize>(memory: &GuestMemory, address: u64) -> Result<[u8; N], Fault> {
     let mut bytes = [0; N];
     memory.read_slice(&mut bytes, GuestAddress(address)).map_err(|_| Fault::NoMemory(address))?;
@@ -30,7 +30,7 @@ pub fn store(memory: &GuestMemory, address: u64, bytes: &[u8]) -> Result<(), Fau
     memory.write_slice(bytes, GuestAddress(address)).map_err(|_| Fault::NoMemory(address))
 }
 
-/// What a block is (table 6-91).
+/// TRB types (table 6-91).
 pub mod kind {
     pub const NORMAL: u32 = 1;
     pub const SETUP_STAGE: u32 = 2;
@@ -56,24 +56,24 @@ pub mod kind {
     pub const PORT_STATUS_CHANGE: u32 = 34;
 }
 
-/// Bits of the control word. What some of them mean depends on the block.
+/// Bits of the control word. The meaning of some depends on the TRB type.
 pub mod flag {
     pub const CYCLE: u32 = 1 << 0;
-    /// Of a link: the ring's next round begins.
+    /// Link TRB: toggle the cycle state.
     pub const TOGGLE: u32 = 1 << 1;
-    /// An event when less came than there was room for.
+    /// Post an event on a short packet.
     pub const SHORT: u32 = 1 << 2;
-    /// Of an event: it has the driver's own data in place of an address.
+    /// Event TRB: it holds the driver's event data instead of an address.
     pub const EVENT_DATA: u32 = 1 << 2;
     pub const CHAIN: u32 = 1 << 4;
     pub const INTERRUPT: u32 = 1 << 5;
-    /// Of an address command: the device is not told.
+    /// Address Device: do not send SET_ADDRESS to the device.
     pub const NOT_TO_DEVICE: u32 = 1 << 9;
-    /// Of a configure command: all endpoints go.
+    /// Configure Endpoint: drop all endpoints.
     pub const DECONFIGURE: u32 = 1 << 9;
 }
 
-/// How something ended (table 6-90).
+/// Completion codes (table 6-90).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Completion {
@@ -102,7 +102,7 @@ impl Trb {
         Self { parameter, status, control: kind << 10 | control }
     }
 
-    /// The block at `address`, if its cycle bit says that the driver has handed it over.
+    /// Loads the TRB at `address`, if its cycle bit shows that the driver has submitted it.
     pub fn load(memory: &GuestMemory, address: u64, cycle: bool) -> Result<Option<Self>, Fault> {
         // The driver writes that word last.
         let at = GuestAddress(address.wrapping_add(12));
@@ -116,7 +116,7 @@ impl Trb {
         Ok(Some(Self { parameter, status: u32::from_le_bytes(status), control }))
     }
 
-    /// Hands the block over to the driver.
+    /// Writes the TRB and passes it to the driver.
     pub fn store(self, memory: &GuestMemory, address: u64, cycle: bool) -> Result<(), Fault> {
         store(memory, address, &self.parameter.to_le_bytes())?;
         store(memory, address.wrapping_add(8), &self.status.to_le_bytes())?;
@@ -133,17 +133,17 @@ impl Trb {
         self.control & flag != 0
     }
 
-    /// Of a command: whose it is.
+    /// A command's slot.
     pub fn slot(self) -> u8 {
         (self.control >> 24) as u8
     }
 
-    /// Of a command: the endpoint, as contexts are numbered.
+    /// A command's endpoint, as a context index.
     pub fn endpoint(self) -> u8 {
         (self.control >> 16 & 0x1f) as u8
     }
 
-    /// What it has of a transfer's buffer: none but these two kinds do.
+    /// The length of the TRB's data buffer. Only Normal and Data Stage TRBs have one.
     pub fn buffer_bytes(self) -> Option<u32> {
         matches!(self.kind(), kind::NORMAL | kind::DATA_STAGE).then_some(self.status & 0x1_ffff)
     }

@@ -1,4 +1,4 @@
-//! The devices of a guest that is being saved, or that comes from elsewhere.
+//! Device manager operations for saving a guest and for receiving an incoming one.
 
 use std::collections::BTreeMap;
 use std::sync::PoisonError;
@@ -11,29 +11,29 @@ use crate::pci::{PciBus, PciError};
 use crate::saved::header::DeviceShape;
 use crate::sync::locked;
 
-/// Whether a guest that waits is still wanted.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+/// How often a wait for disk files checks for cancellation.
+const CANCEL_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 impl DeviceManager {
-    /// Whether a save can begin: no device is being opened for the guest, and none is being taken away from it. A device that the guest was
-    /// asked for is no hindrance: it is saved with that, and the guest gives it up where it goes.
+    /// Checks that a save can start: no hot plug or forced unplug is in progress. A pending cooperative unplug is
+    /// allowed; it is saved, and the guest completes it on the destination.
     pub fn check_settled(&self) -> Result<(), Refusal> {
         locked(&self.inventory).check_settled()
     }
 
-    /// Presses the buttons of devices that the guest was to be asked for, if that has not come to pass yet: an unplug that was answered before
-    /// a save goes with the guest. Under [`hold`](Self::hold), and while the guest stands.
+    /// Presses the attention button for each accepted unplug that has not been signaled yet, so that it is part of the
+    /// saved state. Call under [`hold`](Self::hold) while the guest is paused.
     pub fn ask_for_leaving(&self, bus: &PciBus) -> Result<(), PciError> {
-        let asked = bus.asked_for();
+        let requested = bus.asked_for();
         let leaving = locked(&self.inventory).leaving();
         leaving.into_iter().try_for_each(|what| match what {
-            Unplug::Ask(slot) if !asked.contains(&slot) => bus.ask_removal(slot),
+            Unplug::Ask(slot) if !requested.contains(&slot) => bus.ask_removal(slot),
             _ => Ok(()),
         })
     }
 
-    /// What the guest has in its slots, as the header of a saved guest names it; a device that it has given up and that is still being
-    /// closed is none of them. Under [`hold`](Self::hold), and while the guest stands.
+    /// The devices in the guest's slots, for the saved state's header. Excludes those that the guest has released and
+    /// that are still closing. Call under [`hold`](Self::hold) while the guest is paused.
     pub fn shapes(&self, bus: &PciBus) -> BTreeMap<u8, DeviceShape> {
         let present = locked(&self.inventory).present();
         let handles = locked(&self.state).handles.clone();
@@ -42,26 +42,29 @@ impl DeviceManager {
         in_slot.filter_map(shape).collect()
     }
 
-    /// Waits until the disks of a guest from elsewhere can be opened. False when it is given up.
-    pub fn wait_for_files(&self, is_given_up: impl Fn() -> bool) -> bool {
+    /// Waits until all disks of an incoming guest have their files. Returns false if canceled.
+    pub fn wait_for_files(&self, is_canceled: impl Fn() -> bool) -> bool {
         loop {
             let waiting: Vec<_> = self.storage().into_iter().filter(|disk| !disk.has_file()).collect();
-            if waiting.is_empty() || is_given_up() {
+            if waiting.is_empty() || is_canceled() {
                 return waiting.is_empty();
             }
             waiting.iter().filter(|disk| !disk.files().is_wanted()).for_each(|disk| disk.want_file());
             let state = locked(&self.state);
             if waiting.iter().all(|disk| !disk.has_file()) {
-                let _ = self.files_came.wait_timeout(state, LOOK_EVERY).unwrap_or_else(PoisonError::into_inner);
+                let _ = self
+                    .files_received
+                    .wait_timeout(state, CANCEL_POLL_INTERVAL)
+                    .unwrap_or_else(PoisonError::into_inner);
             }
         }
     }
 
-    /// Opens the disks of a guest from elsewhere, whose files nobody else writes any more.
+    /// Opens the disks of an incoming guest, once the source has stopped writing to them.
     pub fn open_disks(&self) -> Result<(), QuiesceError> {
         self.storage().iter().try_for_each(|disk| disk.reopen())?;
-        // A lease that has ended meanwhile has them closed again.
-        self.guard();
+        // If the lease has expired meanwhile, this closes them again.
+        self.update_guarded_disks();
         Ok(())
     }
 }

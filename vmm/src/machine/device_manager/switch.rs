@@ -1,13 +1,14 @@
-//! Disks get other files while their guest runs: for a snapshot, a merge, a move, a larger size.
+//! Switches a running guest's disks to other files, for a snapshot, merge, storage migration or resize.
 //!
 //! ```text
 //!         close_disks                       stage_disk for each, then open_disks
 //! (none) ------------> Closing --> Closed ----------------------------------------> Opening --> (none)
-//!                                    ^----------------- one does not open -------------'
+//!                                    ^------------------- an open fails ---------------'
 //! ```
 //!
-//! All disks stop at one moment, and the guest's requests wait in their rings. Nothing here decides anything or gives up: while the files are
-//! closed, hostd changes what it must and has the log say so, so a guest never writes to a file that the log does not name.
+//! All disks stop at the same moment, and the guest's requests wait in their rings. The VMM makes no decisions here and
+//! never aborts the switch. While the files are closed, hostd makes its changes and commits them to the log, so a guest
+//! never writes to a file that the log does not reference.
 
 use std::collections::BTreeMap;
 use std::os::fd::OwnedFd;
@@ -25,8 +26,8 @@ use crate::machine::inventory::Refusal;
 use crate::sandbox::Role;
 use crate::sync::locked;
 
-const DRAIN: Duration = Duration::from_secs(20);
-const PAUSE: Duration = Duration::from_millis(1);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(20);
+const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 type Staged = BTreeMap<String, (DiskConfig, Vec<OwnedFd>)>;
 
@@ -50,7 +51,7 @@ impl DeviceManager {
         }
         disks.iter().try_for_each(|id| locked(&self.inventory).device(id).map(drop))?;
         let named = disks.clone();
-        self.go_on(move |manager| manager.close_all(&named).map(|()| true))?;
+        self.spawn_switch_step(move |manager| manager.close_all(&named).map(|()| true))?;
         let status = SwitchStatus { state: SwitchState::Closing, disks, failure: None };
         *switch = Some(Switch { status, staged: Staged::new() });
         Ok(())
@@ -73,18 +74,19 @@ impl DeviceManager {
         if matches!(self.host.lease.phase(), Phase::Expired | Phase::Quiesced) {
             return Err(Refusal::LeaseOver);
         }
-        self.go_on(move |manager| manager.open_all_staged(staged).map(|()| false))?;
+        self.spawn_switch_step(move |manager| manager.open_all_staged(staged).map(|()| false))?;
         (switch.status.state, switch.status.failure) = (SwitchState::Opening, None);
         Ok(())
     }
 
-    /// On a thread that may wait for storage, with a machine that stays. `work` says whether disks are closed afterwards.
-    fn go_on(
+    /// Runs `work` on a thread that may block on storage, while resets are held off. `work` returns whether the disks
+    /// are closed afterwards.
+    fn spawn_switch_step(
         self: &Arc<Self>,
         work: impl FnOnce(&Self) -> Result<bool, String> + Send + 'static,
     ) -> Result<(), Refusal> {
         let manager = Arc::clone(self);
-        let life = move || {
+        let task = move || {
             let _no_reset = manager.hold();
             manager.wait_for_machine();
             let done = work(&manager);
@@ -93,14 +95,14 @@ impl DeviceManager {
             let status = SwitchStatus { state: SwitchState::Closed, disks, failure: done.clone().err() };
             *locked(&manager.switch) = (done != Ok(false)).then(|| Switch { status, staged: Staged::new() });
         };
-        Role::PlugOpen.spawn("", life).map(drop).map_err(|source| Refusal::Thread { id: "disks".to_owned(), source })
+        Role::PlugOpen.spawn("", task).map(drop).map_err(|source| Refusal::Thread { id: "disks".to_owned(), source })
     }
 
     fn close_all(&self, named: &[String]) -> Result<(), String> {
-        let (gate, until) = (self.host.lease.disk_gate(), Instant::now() + DRAIN);
+        let (gate, until) = (self.host.lease.disk_gate(), Instant::now() + DRAIN_TIMEOUT);
         gate.begin_switch();
         while gate.submitters() > 0 && Instant::now() < until {
-            std::thread::sleep(PAUSE);
+            std::thread::sleep(DRAIN_POLL_INTERVAL);
         }
         let is_named = |disk: &Arc<BlockHandle>| named.iter().any(|id| id == disk.name());
         let disks: Vec<_> = self.disks().into_iter().filter(is_named).collect();
@@ -110,7 +112,7 @@ impl DeviceManager {
             let hangs = disk.files().are_here();
             disk.files().take_back();
             if hangs {
-                return Err(format!("disk {} does not close", disk.name()));
+                return Err(format!("cannot close disk {}", disk.name()));
             }
         }
         Ok(())
@@ -119,15 +121,16 @@ impl DeviceManager {
     fn open_all_staged(&self, mut staged: Staged) -> Result<(), String> {
         for disk in self.disks().iter().filter(|disk| disk.files().is_taken_back()) {
             let (config, files) =
-                staged.remove(disk.name()).ok_or_else(|| format!("no files came for disk {}", disk.name()))?;
+                staged.remove(disk.name()).ok_or_else(|| format!("no files were staged for disk {}", disk.name()))?;
             let opened = disk.files().replace(&config, files).map_err(|error| chain(&error));
             opened
                 .and_then(|()| disk.open_as(&config).map_err(|error| chain(&error)))
                 .inspect_err(|_| disk.files().take_back())?;
             locked(&self.inventory).set_files(&config);
         }
-        // A lease that has ended meanwhile has them closed again, and one that was confirmed has waited for them.
-        self.guard();
+        // If the lease has expired meanwhile, this closes the disks again. If it was renewed, it is waiting for their
+        // files.
+        self.update_guarded_disks();
         self.host.lease.files_came();
         self.host.lease.disk_gate().end_switch();
         self.disks().iter().for_each(|disk| disk.kick());

@@ -1,10 +1,11 @@
-//! The same registers as drivers from before virtio 1.0 know them (virtio 1.2, 4.1.4.8): a range of I/O ports.
+//! The legacy (pre-1.0) view of the registers, as a range of I/O ports (virtio 1.2, 4.1.4.8).
 //!
-//! Such a driver cannot be refused its features, places a queue by one number, and may use its queues before it says that it is ready.
+//! A legacy driver's feature selection cannot be rejected. It locates a queue with one page number, and may use its
+//! queues before it sets DRIVER_OK.
 
 use super::{Effect, QueueRegisters, Registers, status};
 
-/// Ports of all structures together.
+/// Size of the I/O port range.
 pub const PORTS: u64 = 128;
 
 pub mod field {
@@ -16,7 +17,7 @@ pub mod field {
     pub const NOTIFY: u64 = 16;
     pub const STATUS: u64 = 18;
     pub const ISR: u64 = 19;
-    /// Here, or behind the numbers of vectors while there are such.
+    /// Start of the device-specific registers. With MSI-X enabled, they follow the vector registers instead.
     pub const DEVICE: u64 = 20;
     pub const CONFIG_VECTOR: u64 = 20;
     pub const QUEUE_VECTOR: u64 = 22;
@@ -26,11 +27,11 @@ pub mod field {
 const PAGE_SHIFT: u32 = 12;
 const PAGE: u64 = 1 << PAGE_SHIFT;
 const DESCRIPTOR_BYTES: u64 = 16;
-/// Flags, index and the last event of the ring of what is offered, beside its entries of two bytes.
+/// Size of the available ring's flags, index and event fields, excluding its 2-byte entries.
 const AVAIL_BYTES: u64 = 6;
 
 impl QueueRegisters {
-    /// All three parts of a queue, as they follow each other from this page on. Page 0 takes the queue away.
+    /// Lays out the three parts of a queue consecutively from this page. Page 0 disables the queue.
     fn place(&mut self, page: u32) {
         let size = u64::from(self.size);
         self.enabled = page != 0;
@@ -41,7 +42,7 @@ impl QueueRegisters {
 }
 
 impl Registers {
-    /// What a register says that the transport does not answer itself.
+    /// Reads a legacy register that the transport does not handle itself.
     pub fn read_legacy(&self, offset: u64) -> u32 {
         let queue = self.queues.get(usize::from(self.queue_select));
         match offset {
@@ -88,7 +89,7 @@ impl Registers {
         Effect::Nothing
     }
 
-    /// The driver is ready: it says so, or rings its first doorbell.
+    /// Activates the device, on DRIVER_OK or on the first notification.
     pub fn begin_legacy(&mut self) -> Effect {
         if self.is_driver_ok() {
             return Effect::Nothing;
@@ -109,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn a_queue_lies_where_the_drivers_of_then_lay_it() {
+    fn queue_uses_the_legacy_layout() {
         let mut r = registers();
         r.write_legacy(field::QUEUE_SELECT, 1);
         assert_eq!((r.read_legacy(field::QUEUE_SIZE), r.read_legacy(field::QUEUE_PAGE)), (64, 0));
@@ -124,21 +125,25 @@ mod tests {
     }
 
     #[test]
-    fn a_driver_begins_when_it_says_so_or_with_its_first_doorbell() {
+    fn device_activates_on_driver_ok_or_first_doorbell() {
         let mut r = registers();
         assert_eq!(r.write_legacy(field::STATUS, 3), Effect::Nothing);
         r.write_legacy(field::DRIVER_FEATURES, u32::MAX);
-        assert_eq!(r.features(), 1 << 9 | 1 << 5 | (r.device_features & 0xffff_ffff), "it knows the first 32");
+        assert_eq!(
+            r.features(),
+            1 << 9 | 1 << 5 | (r.device_features & 0xffff_ffff),
+            "a legacy driver sees only the first 32 features"
+        );
         assert_eq!(r.begin_legacy(), Effect::Activate);
-        assert_eq!(r.write_legacy(field::STATUS, 7), Effect::Nothing, "it has begun");
+        assert_eq!(r.write_legacy(field::STATUS, 7), Effect::Nothing, "already active");
         assert_eq!(r.read_legacy(field::STATUS), 7);
         assert_eq!(r.write_legacy(field::STATUS, 0), Effect::Reset);
     }
 
     proptest! {
-        /// Whatever both kinds of driver write in turn, a device begins once, with features that it has.
+        /// For any mix of legacy and modern writes, a device activates once, and only with features that it offers.
         #[test]
-        fn a_device_begins_once_under_any_writes(
+        fn device_activates_once_under_any_writes(
             writes in prop::collection::vec((any::<bool>(), 0u64..64, any::<u32>()), 0..300)
         ) {
             let mut r = registers();

@@ -1,4 +1,4 @@
-//! A transitional function under a driver from before virtio 1.0, which has neither its structures nor messages.
+//! Tests of a transitional function with a legacy (pre-1.0) driver that uses I/O ports and INTx.
 
 use vm_memory::{Bytes, GuestAddress};
 
@@ -9,7 +9,7 @@ use crate::memory::GuestMemory;
 use crate::pci::intx::Lines;
 
 const PORTS: u64 = 0x2000;
-/// One queue of 16, as such a driver lays it: descriptors, what is offered, and on the next page what was used.
+/// One queue of size 16 in the legacy layout: descriptors, the available ring, and the used ring on the next page.
 const QUEUE: u64 = 0x10_0000;
 const AVAIL: u64 = QUEUE + 0x100;
 const USED: u64 = QUEUE + 0x1000;
@@ -49,7 +49,7 @@ impl Guest {
         self.function.bar_write(0, offset, &value.to_le_bytes()[..len]);
     }
 
-    /// As Linux 2.6.32 does it, up to what it does at the end.
+    /// Probes like Linux 2.6.32, stopping before DRIVER_OK.
     fn probe(&self) {
         self.write(18, 1, 0);
         self.write(18, 1, 3);
@@ -67,7 +67,7 @@ impl Guest {
         self.memory.write_obj([out, 8 | 1 << 32 | 1 << 48], at(QUEUE)).unwrap();
         self.memory.write_obj([back, 8 | 2 << 32], at(QUEUE + 16)).unwrap();
         self.memory.write_obj(nth + 1, at(AVAIL + 2)).unwrap();
-        // It wants to hear of the next one.
+        // Request an interrupt for the next completion.
         self.memory.write_obj(nth, at(AVAIL + 4 + 2 * 16)).unwrap();
         self.write(16, 2, 0);
         self.device.serve().unwrap();
@@ -77,35 +77,35 @@ impl Guest {
 }
 
 #[test]
-fn an_older_driver_finds_the_device_by_its_old_ids() {
+fn legacy_driver_finds_the_device_by_legacy_ids() {
     let guest = Guest::new();
     let mut header = [0; 0x40];
     guest.function.config_read(0, &mut header);
     assert_eq!((&header[..4], header[8]), (&[0xf4, 0x1a, 0x03, 0x10][..], 0), "a console, revision 0");
     assert_eq!((&header[0x2c..0x30], header[0x3d]), (&[0xf4, 0x1a, 3, 0][..], 1), "and pin A");
     assert_eq!(guest.read(20, 1), 0);
-    assert_eq!(guest.read(23, 1), 3, "the registers of the device begin behind those of the transport");
+    assert_eq!(guest.read(23, 1), 3, "the device's registers follow the transport's");
 }
 
 #[test]
-fn it_uses_its_queue_before_it_is_ready_and_hears_by_the_line() {
+fn queue_works_before_driver_ok_and_interrupts_by_intx() {
     let guest = Guest::new();
     guest.probe();
-    assert!(guest.io_events.doorbells().is_empty(), "the first ring begins the device");
+    assert!(guest.io_events.doorbells().is_empty(), "the first notification activates the device");
     assert_eq!(guest.echo(0, 77), 77);
     assert_eq!(guest.io_events.doorbells()[0].0, Bell::Port(PORTS as u16 + 16, 0));
     assert!(guest.line.asserted());
     assert_eq!((guest.read(19, 1), guest.line.asserted(), guest.read(19, 1)), (1, false, 0));
     guest.write(18, 1, 7);
     assert_eq!((guest.echo(1, 78), guest.device.activations.load(Ordering::SeqCst)), (78, 1));
-    // The driver may turn the line off, and read what happened all the same.
+    // With INTx disabled, the ISR is still readable.
     guest.function.config_write(4, &0x401u16.to_le_bytes());
     assert!(!guest.line.asserted());
     assert_eq!(guest.read(19, 1), 1);
 }
 
 #[test]
-fn its_reset_ends_when_the_device_has_let_go_of_memory() {
+fn reset_blocks_until_the_device_releases_memory() {
     let guest = Guest::new();
     guest.probe();
     guest.write(18, 1, 7);
@@ -123,7 +123,7 @@ fn its_reset_ends_when_the_device_has_let_go_of_memory() {
 }
 
 #[test]
-fn it_goes_on_where_the_guest_moves_to() {
+fn legacy_device_resumes_after_migration() {
     let guest = Guest::new();
     guest.probe();
     assert_eq!(guest.echo(0, 5), 5);
@@ -136,7 +136,7 @@ fn it_goes_on_where_the_guest_moves_to() {
 }
 
 #[test]
-fn a_driver_of_today_has_the_same_device() {
+fn modern_driver_sees_the_same_device() {
     let guest = Guest::new();
     guest.function.bar_write(4, 20, &[1]);
     let mut status = [0];
@@ -144,5 +144,5 @@ fn a_driver_of_today_has_the_same_device() {
     assert_eq!((status, guest.read(18, 1)), ([1], 1));
     let there = Guest::new();
     let plain = VirtioPci::new(there.device, there.memory, &*FakeMsi::new(), there.io_events).unwrap();
-    assert!(plain.restore(guest.function.save().unwrap()).is_err(), "its ids are others");
+    assert!(plain.restore(guest.function.save().unwrap()).is_err(), "the PCI IDs differ");
 }

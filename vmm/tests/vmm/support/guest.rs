@@ -1,17 +1,24 @@
-//! A guest of some dozen instructions: 32-bit flat code in an ELF file with a PVH note, so that it runs on any KVM that opens.
+//! A tiny test guest: 32-bit flat code in an ELF file with a PVH note, so that it runs on any KVM.
 //!
-//! The first letter of its command line says what it does after it has printed `up`:
-//! `o` powers off by S5, `c` prints dots for ever, `r` resets by 0xCF9, `k` by the keyboard controller, `b` waits for the power button,
-//! `p` says that it has panicked and prints dots, `w` starts its watchdog, with two seconds, and prints dots, `x` prints `y` or `n` for
-//! each of the devices 00:1b.0 to 00:1f.0 and powers off.
+//! It prints `up`, then acts on the first letter of its command line:
+//! - `o` powers off through S5.
+//! - `c` prints dots forever.
+//! - `r` resets through port 0xCF9, and `k` through the keyboard controller.
+//! - `b` waits for the power button.
+//! - `p` reports a panic and prints dots.
+//! - `w` starts its watchdog with a two-second timeout and prints dots.
+//! - `x` prints `y` or `n` for each of the devices 00:1b.0 to 00:1f.0 and powers off.
 //!
-//! Guests that can be moved tell whether anything of them was lost: `m` counts in a register, in memory and in a register of COM1, compares
-//! the three, and prints the alphabet for ever; `f` does the same without a rest, so that it is nearly always at a port; `2` does so on
-//! one vCPU and counts in digits on a second, whose APIC id is the digit that follows (1 without one); `t` waits in HLT for its timer and prints a letter at each interrupt; `i` keeps interrupts off
-//! until something is typed, and prints `P` when the power button was pressed meanwhile; `q` writes to one page after the other of two mebibytes,
-//! which must hold what it wrote there a turn before (zero in one turn of 16), and prints a letter at each turn. What does not compare
-//! prints `!`.
-//! `g` prints the first byte of its generation, then dots, and the byte again when it is told that there is another one.
+//! The migration guests detect lost state and print `!` on a mismatch:
+//! - `m` counts in a CPU register, in memory and in a COM1 register, compares the three, and prints the alphabet
+//!   forever.
+//! - `f` does the same without a delay, so it is nearly always in a port access.
+//! - `2` runs `m` on one vCPU and prints digits on a second, whose APIC ID is the next character (default 1).
+//! - `t` waits in HLT and prints a letter on each timer interrupt.
+//! - `i` keeps interrupts disabled until it gets input, then prints `P` if the power button was pressed meanwhile.
+//! - `q` writes to each page of 2 MiB in turn, checks the value from the previous pass (zero in one pass of 16), and
+//!   prints a letter per pass.
+//! - `g` prints the first byte of its generation ID, then dots, and the byte again when notified of a new ID.
 
 use std::arch::global_asm;
 
@@ -76,7 +83,7 @@ global_asm!(
     "mov ax, 0x2000",
     "out dx, ax",
     "11: jmp 11b",
-    // A dot every half million turns.
+    // Print a dot every half million iterations.
     "20: mov ecx, 500000",
     "21: dec ecx",
     "jnz 21b",
@@ -108,7 +115,7 @@ global_asm!(
     "mov al, 1",
     "out dx, al",
     "jmp 20b",
-    // Registers 0x60 and 0x68 of 00:1b.0: the fast clock, on. Both timers are as long as they can be.
+    // Registers 0x60 and 0x68 of 00:1b.0: select the fast clock and enable. Both timers keep their maximum value.
     "70: mov dx, 0xcf8",
     "mov eax, 0x8000d860",
     "out dx, eax",
@@ -141,7 +148,7 @@ global_asm!(
     "cmp ecx, 0x20",
     "jne 81b",
     "jmp .Lquorate_off",
-    // Enables general purpose event 5, and looks for it in the status register.
+    // Enable general purpose event 5 and poll its status bit.
     ".Lquorate_generation:",
     "mov dx, 0x628",
     "mov al, 0x20",
@@ -165,11 +172,11 @@ global_asm!(
     "mov al, 0x20",
     "out dx, al",
     "jmp .Lquorate_generation_told",
-    // The counts: EDI, a word at 2 MiB, the scratch register of COM1.
+    // The counters: EDI, a dword at 2 MiB, and the COM1 scratch register.
     ".Lquorate_mover:",
     "xor edi, edi",
     "mov dword ptr [0x200000], 0",
-    // The rest comes first: a guest is nearly always stopped in it, and then compares.
+    // The delay comes first, so that a guest is nearly always paused in it and compares right after resuming.
     ".Lquorate_mover_turn:",
     "mov ecx, ebp",
     ".Lquorate_mover_wait:",
@@ -196,7 +203,7 @@ global_asm!(
     "mov dx, 0x3f8",
     "out dx, al",
     "jmp .Lquorate_off",
-    // EDI modulo ECX, as a character that counts from EBX.
+    // Print the character EBX + EDI modulo ECX.
     ".Lquorate_print_count:",
     "mov eax, edi",
     "xor edx, edx",
@@ -206,7 +213,7 @@ global_asm!(
     "mov dx, 0x3f8",
     "out dx, al",
     "ret",
-    // The second processor starts at 0x8000.
+    // The second vCPU starts at 0x8000.
     ".Lquorate_two:",
     "xor ebx, ebx",
     "mov bl, [esi + 1]",
@@ -238,7 +245,7 @@ global_asm!(
     "cli",
     "xor ax, ax",
     "mov ds, ax",
-    // lgdt of what is below, at its place in the copy.
+    // lgdt of the descriptor below, at its address in the copy.
     ".byte 0x0f, 0x01, 0x16",
     ".word 0x8000 + (.Lquorate_second_gdt - .Lquorate_second_16)",
     "mov eax, cr0",
@@ -274,7 +281,7 @@ global_asm!(
     "mov ebx, 0x30", // 0
     "call .Lquorate_print_count",
     "jmp .Lquorate_second_turn",
-    // An interrupt gate for vector ESI to the code at EAX; the interrupt controllers of old are silent.
+    // Install an interrupt gate for vector ESI to the code at EAX, and mask the legacy PICs.
     ".Lquorate_gate:",
     "mov dword ptr [esi * 8 + 0x210000], eax",
     "mov word ptr [esi * 8 + 0x210002], 0x10",
@@ -311,7 +318,7 @@ global_asm!(
     "mov ebx, 0x61",
     "call .Lquorate_print_count",
     "mov dword ptr [0xfee000b0], 0",
-    // A KVM without VT-x or AMD-V knows no IRET outside of real mode; there is nothing to return to but the loop.
+    // A KVM without VT-x or AMD-V supports IRET only in real mode, so jump back to the loop.
     "mov esp, 0x180000",
     "jmp .Lquorate_timer_turn",
     ".Lquorate_interrupt:",
@@ -326,7 +333,7 @@ global_asm!(
     "mov dx, 0x602",
     "mov ax, 0x100",
     "out dx, ax",
-    // A mark on the other devices: a byte of the CMOS memory, the reset port, a root port's bridge control.
+    // Modify the state of other devices: a CMOS byte, the reset port, and a root port's bridge control.
     "mov al, 0x40",
     "out 0x70, al",
     "mov al, 0xa5",
@@ -356,13 +363,13 @@ global_asm!(
     "nop",
     "nop",
     "jmp .Lquorate_wrong",
-    // EDI counts turns, ESI is the page.
+    // EDI counts passes; ESI is the page address.
     ".Lquorate_writer:",
     "xor edi, edi",
     ".Lquorate_writer_turn:",
     "mov esi, 0x400000",
     ".Lquorate_writer_page:",
-    // 50 microseconds of the PM timer, so that no machine is too fast to be slowed down.
+    // Wait 50 microseconds on the PM timer, so that throttling works on a host of any speed.
     "mov dx, 0x608",
     "in eax, dx",
     "mov ecx, eax",
@@ -387,7 +394,7 @@ global_asm!(
     "mov ebx, 0x61",
     "call .Lquorate_print_count",
     "jmp .Lquorate_writer_turn",
-    // The button's status is what raised it.
+    // Check that the power button raised the interrupt.
     ".Lquorate_pressed:",
     "mov dx, 0x600",
     "in ax, dx",

@@ -1,4 +1,4 @@
-//! A small guest, and a vmm process that runs it, for the tests of the whole program.
+//! Fixtures for end-to-end tests: a tiny guest, the VMM process that runs it, and a control client.
 
 pub mod esp;
 pub mod guest;
@@ -22,21 +22,21 @@ use vmm_control::descriptor::send_line;
 use vmm_control::open::{Access, open_files};
 use vmm_control::{Call, DiskConfig, ExitReport, Message, Notice, Reply, Request, Status};
 
-/// Ends a test that waits for something that does not come. Nothing is measured with it.
-pub const PATIENCE: Duration = Duration::from_secs(60);
+/// Timeout for every wait. It only ends a hung test and measures nothing.
+pub const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
-pub fn wait_for<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
-    let until = Instant::now() + PATIENCE;
+pub fn wait_for<T>(what: &str, mut probe: impl FnMut() -> Option<T>) -> T {
+    let until = Instant::now() + TEST_TIMEOUT;
     loop {
-        if let Some(found) = look() {
+        if let Some(found) = probe() {
             return found;
         }
-        assert!(Instant::now() < until, "waited in vain for {what}");
+        assert!(Instant::now() < until, "timed out waiting for {what}");
         std::thread::sleep(Duration::from_millis(5));
     }
 }
 
-/// A VM's directory, and the process that runs it now.
+/// A VM's directory and its current VMM process.
 pub struct TestVm {
     dir: TempDir,
     child: Option<Child>,
@@ -45,8 +45,8 @@ pub struct TestVm {
 }
 
 impl TestVm {
-    /// A VM whose guest does what the first letter of its command line says (see [`guest`]).
-    pub fn new(behaviour: &str) -> Self {
+    /// A VM whose guest's behavior is selected by the first letter of its command line (see [`guest`]).
+    pub fn new(behavior: &str) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let path = |name: &str| dir.path().join(name);
         std::fs::write(path("kernel"), guest::elf()).unwrap();
@@ -58,7 +58,7 @@ impl TestVm {
             "vcpus": 1,
             "memory_bytes": 32u64 << 20,
             "kernel": path("kernel"),
-            "cmdline": behaviour,
+            "cmdline": behavior,
             "identity": {"uuid": "6f2d1a34-5b1c-4f0e-9d3a-0a4f5e7b8c9d"},
             "release": "operator",
             "started_marker": path("started-41"),
@@ -72,8 +72,8 @@ impl TestVm {
         self
     }
 
-    /// Adds to the command line.
-    pub fn argue(&mut self, arguments: &[&str]) -> &mut Self {
+    /// Appends command line arguments.
+    pub fn add_args(&mut self, arguments: &[&str]) -> &mut Self {
         self.arguments.extend(arguments.iter().map(|argument| (*argument).to_owned()));
         self
     }
@@ -86,7 +86,7 @@ impl TestVm {
         self.child.as_ref().unwrap().id()
     }
 
-    /// Starts a process with the configuration of now.
+    /// Starts a VMM process with the current configuration.
     pub fn start(&mut self) -> &mut Self {
         std::fs::write(self.path("config.json"), self.config.to_string()).unwrap();
         let log = std::fs::File::create(self.path("log")).unwrap();
@@ -108,9 +108,9 @@ impl TestVm {
     }
 
     pub fn wait_exit(&mut self) -> ExitStatus {
-        // Until it has, it is ours to end, whatever happens here.
+        // Keep the child until it has exited, so that `drop` kills it if the wait fails.
         let child = self.child.as_mut().unwrap();
-        let status = wait_for("the process to end", || child.try_wait().unwrap());
+        let status = wait_for("the process to exit", || child.try_wait().unwrap());
         self.child = None;
         status
     }
@@ -124,7 +124,7 @@ impl TestVm {
         String::from_utf8_lossy(&bytes).into_owned()
     }
 
-    /// What the process of now has said.
+    /// The stderr of the current process.
     pub fn log(&self) -> String {
         std::fs::read_to_string(self.path("log")).unwrap_or_default()
     }
@@ -135,7 +135,7 @@ impl TestVm {
 
     pub fn client(&self) -> TestClient {
         let stream = wait_for("the control socket", || UnixStream::connect(self.path("control")).ok());
-        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        stream.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
         TestClient { reader: BufReader::new(stream), next_id: 1, notices: Vec::new() }
     }
 }
@@ -143,7 +143,7 @@ impl TestVm {
 impl Drop for TestVm {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            eprintln!("what the vmm said:\n{}", self.log());
+            eprintln!("VMM log:\n{}", self.log());
         }
         if let Some(mut child) = self.child.take() {
             let _ = child.kill();
@@ -167,7 +167,7 @@ impl TestClient {
     fn next_message(&mut self) -> Message {
         let mut line = String::new();
         let count = self.reader.read_line(&mut line).unwrap();
-        assert!(count > 0, "the vmm closed the connection");
+        assert!(count > 0, "the VMM closed the connection");
         Message::decode(line.as_bytes()).unwrap()
     }
 
@@ -180,7 +180,7 @@ impl TestClient {
         }
     }
 
-    pub fn ask(&mut self, call: Call) -> Reply {
+    pub fn request(&mut self, call: Call) -> Reply {
         let id = self.next_id;
         self.next_id += 1;
         self.send_line(&Request { id, call }.encode());
@@ -189,19 +189,19 @@ impl TestClient {
         reply
     }
 
-    /// Asks with a descriptor.
-    pub fn ask_with(&mut self, call: Call, descriptor: BorrowedFd<'_>) -> Reply {
-        self.ask_with_all(call, &[descriptor])
+    /// Sends a request with a file descriptor.
+    pub fn request_with_fd(&mut self, call: Call, descriptor: BorrowedFd<'_>) -> Reply {
+        self.request_with_fds(call, &[descriptor])
     }
 
-    /// Gives the process a disk, with its files.
+    /// Hot-plugs a disk, passing its files.
     pub fn plug_disk(&mut self, disk: DiskConfig) -> Reply {
         let files = open_files(&disk, Access::Use).unwrap();
         let files: Vec<_> = files.iter().map(AsFd::as_fd).collect();
-        self.ask_with_all(Call::PlugDisk { config: Box::new(disk) }, &files)
+        self.request_with_fds(Call::PlugDisk { config: Box::new(disk) }, &files)
     }
 
-    /// Brings the files of a disk when it wants them.
+    /// Passes a disk's files once the VMM requests them.
     pub fn hand_files(&mut self, epoch: u64, disk: &DiskConfig) -> Reply {
         self.wait_notice(|notice| *notice == Notice::FilesWanted { disk: disk.id.clone() });
         self.hand_files_now(epoch, disk)
@@ -210,10 +210,10 @@ impl TestClient {
     pub fn hand_files_now(&mut self, epoch: u64, disk: &DiskConfig) -> Reply {
         let files = open_files(disk, Access::Use).unwrap();
         let files: Vec<_> = files.iter().map(AsFd::as_fd).collect();
-        self.ask_with_all(Call::DiskFiles { epoch, disk: disk.id.clone() }, &files)
+        self.request_with_fds(Call::DiskFiles { epoch, disk: disk.id.clone() }, &files)
     }
 
-    fn ask_with_all(&mut self, call: Call, descriptors: &[BorrowedFd<'_>]) -> Reply {
+    fn request_with_fds(&mut self, call: Call, descriptors: &[BorrowedFd<'_>]) -> Reply {
         let id = self.next_id;
         self.next_id += 1;
         send_line(self.reader.get_ref(), &Request { id, call }.encode(), descriptors).unwrap();
@@ -223,23 +223,22 @@ impl TestClient {
     }
 
     pub fn status(&mut self) -> Status {
-        serde_json::from_value(self.ask(Call::Status).result.unwrap()).unwrap()
+        serde_json::from_value(self.request(Call::Status).result.unwrap()).unwrap()
     }
 
-    /// The next notice that fits, of those that came or will come.
-    /// What was told so far, such as that the guest began.
+    /// Discards the notices received so far, such as the initial `Resumed`.
     pub fn forget_notices(&mut self) {
         self.notices.clear();
     }
 
-    pub fn wait_notice(&mut self, fits: impl Fn(&Notice) -> bool) -> Notice {
+    pub fn wait_notice(&mut self, predicate: impl Fn(&Notice) -> bool) -> Notice {
         loop {
-            if let Some(at) = self.notices.iter().position(&fits) {
+            if let Some(at) = self.notices.iter().position(&predicate) {
                 return self.notices.remove(at);
             }
             match self.next_message() {
                 Message::Notice(notice) => self.notices.push(notice),
-                Message::Reply(reply) => panic!("an answer that nobody waits for: {reply:?}"),
+                Message::Reply(reply) => panic!("unexpected reply: {reply:?}"),
             }
         }
     }

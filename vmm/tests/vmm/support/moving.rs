@@ -1,4 +1,4 @@
-//! Guests that are saved by one process and handed over to another.
+//! Helpers that save a guest in one VMM process and restore it in another.
 
 use std::io::{Read, Write};
 
@@ -8,17 +8,17 @@ use vmm_control::{Call, IncomingState, LiveLimits, Notice, PauseReason, RunState
 
 use super::{TestClient, TestVm, wait_for};
 
-/// A guest that can be moved.
-pub fn source(behaviour: &str) -> TestVm {
-    let mut vm = TestVm::new(behaviour);
+/// A migration source.
+pub fn source(behavior: &str) -> TestVm {
+    let mut vm = TestVm::new(behavior);
     vm.set("memory_bytes", json!(16u64 << 20));
     vm
 }
 
-/// The process that the same guest goes to.
-pub fn target(behaviour: &str) -> TestVm {
-    let mut vm = source(behaviour);
-    vm.argue(&["--incoming"]);
+/// The migration destination for the same guest.
+pub fn target(behavior: &str) -> TestVm {
+    let mut vm = source(behavior);
+    vm.add_args(&["--incoming"]);
     vm
 }
 
@@ -26,15 +26,15 @@ pub fn run_call(vm: &TestVm, epoch: u64) -> Call {
     Call::Run { epoch, deadline_ns: None, started_marker: vm.path(&format!("started-{epoch}")) }
 }
 
-/// The whole stream. The guest stands from then on.
+/// Saves the guest and returns the stream. The guest stays paused.
 pub fn save(vm: &TestVm) -> Vec<u8> {
     save_while(vm, None)
 }
 
-/// With limits, the guest runs while it is copied.
+/// Like [`save`], but with `live` limits the guest runs during pre-copy.
 pub fn save_while(vm: &TestVm, live: Option<LiveLimits>) -> Vec<u8> {
     let mut client = vm.client();
-    let reply = client.ask(Call::SaveAttach { migration: None, live });
+    let reply = client.request(Call::SaveAttach { migration: None, live });
     assert!(reply.error.is_none(), "{reply:?}");
     let mut saved = Vec::new();
     client.reader.read_to_end(&mut saved).unwrap();
@@ -46,29 +46,29 @@ pub fn save_while(vm: &TestVm, live: Option<LiveLimits>) -> Vec<u8> {
     saved
 }
 
-/// Hands a guest over, and returns the answers, the last one with its words.
-pub fn hand_over(vm: &TestVm, saved: &[u8]) -> Vec<(FrameKind, String)> {
+/// Sends a saved guest and returns the response frames with their messages.
+pub fn send_saved(vm: &TestVm, saved: &[u8]) -> Vec<(FrameKind, String)> {
     let mut client = vm.client();
-    let reply = client.ask(Call::RestoreAttach);
+    let reply = client.request(Call::RestoreAttach);
     assert!(reply.error.is_none(), "{reply:?}");
-    // A target that refuses does not read the rest.
+    // A destination that rejects the guest stops reading.
     let _ = client.reader.get_mut().write_all(saved);
     let _ = client.reader.get_mut().shutdown(std::net::Shutdown::Write);
     let mut reader = FrameReader::answers(&mut client.reader);
-    let mut answers = Vec::new();
+    let mut responses = Vec::new();
     loop {
         match reader.read() {
-            Ok((kind, body)) => answers.push((kind, String::from_utf8(body.to_vec()).unwrap())),
-            Err(FrameError::Truncated | FrameError::Read(_)) => return answers,
+            Ok((kind, body)) => responses.push((kind, String::from_utf8(body.to_vec()).unwrap())),
+            Err(FrameError::Truncated | FrameError::Read(_)) => return responses,
             Err(error) => panic!("{error}"),
         }
     }
 }
 
 pub fn load(vm: &TestVm, saved: &[u8]) {
-    let answers = hand_over(vm, saved);
-    let kinds: Vec<_> = answers.iter().map(|(kind, _)| *kind).collect();
-    assert_eq!(kinds, [FrameKind::Accepted, FrameKind::Loaded], "{answers:?}");
+    let responses = send_saved(vm, saved);
+    let kinds: Vec<_> = responses.iter().map(|(kind, _)| *kind).collect();
+    assert_eq!(kinds, [FrameKind::Accepted, FrameKind::Loaded], "{responses:?}");
     let status = vm.client().status();
     assert_eq!(status.run, RunState::Paused { reason: PauseReason::Incoming });
     assert_eq!(status.incoming.unwrap().state, IncomingState::Loaded);
@@ -77,20 +77,20 @@ pub fn load(vm: &TestVm, saved: &[u8]) {
 
 pub fn run(vm: &TestVm, epoch: u64) -> TestClient {
     let mut client = vm.client();
-    let reply = client.ask(run_call(vm, epoch));
+    let reply = client.request(run_call(vm, epoch));
     assert!(reply.error.is_none(), "{reply:?}");
     client.wait_notice(|notice| *notice == Notice::Resumed);
     client
 }
 
-/// A guest that this process refuses by its header, in these words. It never runs.
-pub fn refuse(target: &mut TestVm, saved: &[u8], words: &str) {
+/// Asserts that the destination rejects the header with the expected message and never runs the guest.
+pub fn assert_rejected(target: &mut TestVm, saved: &[u8], expected: &str) {
     target.start();
-    let answers = hand_over(target, saved);
-    assert_eq!(answers.len(), 1, "refused before memory moves: {answers:?}");
-    let (kind, said) = &answers[0];
+    let responses = send_saved(target, saved);
+    assert_eq!(responses.len(), 1, "must be rejected before memory is transferred: {responses:?}");
+    let (kind, message) = &responses[0];
     assert_eq!(*kind, FrameKind::Refused);
-    assert!(said.contains(words), "{said} does not say {words}");
+    assert!(message.contains(expected), "{message} does not contain {expected}");
     assert_eq!(target.wait_exit().code(), Some(i32::from(vmm_control::ExitReason::RestoreFailed.exit_code())));
     assert!(!target.report().unwrap().ran);
 }

@@ -1,4 +1,4 @@
-//! A guest's screen as a person sees it: a picture, and the text in it.
+//! Takes a screenshot of a guest and recognizes the text in it.
 
 use std::io::Read;
 
@@ -7,24 +7,24 @@ use vmm_control::Call;
 
 use super::TestVm;
 
-/// Where the pixels of our PNG files begin: behind the signature, the header, and the head of the only other chunk.
+/// Offset of the pixel data in the VMM's PNG files: after the signature, the IHDR chunk, and the IDAT chunk header.
 const PIXELS: usize = 8 + 25 + 8;
 const RGB_BYTES: usize = 3;
-/// A cell of text, and its glyph.
+/// The size of a text cell, and the glyph used to locate the font.
 const CELL: (usize, usize) = (9, 16);
 const A: [u8; 16] = [0, 0, 0x10, 0x38, 0x6c, 0xc6, 0xc6, 0xfe, 0xc6, 0xc6, 0xc6, 0xc6, 0, 0, 0, 0];
 
 #[derive(PartialEq, Eq)]
-pub struct Picture {
+pub struct Screenshot {
     pub png: Vec<u8>,
     pub width: usize,
     pub height: usize,
 }
 
-impl Picture {
+impl Screenshot {
     pub fn of(vm: &TestVm) -> Self {
         let mut client = vm.client();
-        let reply = client.ask(Call::PictureAttach);
+        let reply = client.request(Call::PictureAttach);
         assert!(reply.error.is_none(), "{reply:?}");
         let mut png = Vec::new();
         client.reader.read_to_end(&mut png).unwrap();
@@ -32,7 +32,7 @@ impl Picture {
         Self { width: size(16), height: size(20), png }
     }
 
-    /// The text, read with the font in the BIOS of the screen. What is no letter of it is a question mark.
+    /// Recognizes the text using the font in the VGA BIOS. Unknown glyphs become question marks.
     pub fn text(&self, vga_bios: &[u8]) -> String {
         let font = vga_bios.windows(A.len()).position(|glyph| glyph == A).unwrap() - usize::from(b'A') * A.len();
         let glyphs: Vec<&[u8]> = vga_bios[font..].chunks(A.len()).take(0x7f).collect();
@@ -41,9 +41,9 @@ impl Picture {
         let pixel = |x: usize, y: usize| &lines[y * (1 + self.width * RGB_BYTES) + 1 + x * RGB_BYTES..][..RGB_BYTES];
         let read = |column: usize, row: usize| {
             let (x, y) = (column * CELL.0, row * CELL.1);
-            // The corner of a letter is empty.
-            let paper = pixel(x, y);
-            let line = |y: usize| (0..8).fold(0, |line, dot| line << 1 | u8::from(pixel(x + dot, y) != paper));
+            // The corner of a glyph is always background.
+            let background = pixel(x, y);
+            let line = |y: usize| (0..8).fold(0, |line, dot| line << 1 | u8::from(pixel(x + dot, y) != background));
             let glyph: Vec<u8> = (y..y + CELL.1).map(line).collect();
             let found = glyphs.iter().rposition(|known| *known == glyph);
             found.map_or('?', |character| char::from(character as u8))

@@ -1,8 +1,9 @@
-//! A guest that drives one hot-plug slot and the disk in it: 32-bit flat code, as [`guest`](super::guest).
+//! A test guest that drives one hot plug slot and its disk. It is 32-bit flat code, like [`guest`](super::guest).
 //!
-//! It finds port 00:04.0 (slot 1) and what is behind it in the ECAM window, as firmware left them. Again and again: it waits for presence,
-//! powers the slot on, places BAR 0 at the start of the port's window, starts the virtio disk, reads its first sector and prints eight
-//! bytes of it; then it waits for the attention button, blinks, resets the disk, powers the slot off, and prints `gone`.
+//! It accesses port 00:04.0 (slot 1) and the device behind it through the ECAM window, as configured at boot. In a
+//! loop, it waits for presence, powers the slot on, places BAR 0 at the start of the port's window, starts the virtio
+//! disk, reads the first sector and prints eight bytes of it. It then waits for the attention button, blinks the
+//! indicator, resets the disk, powers the slot off and prints `gone`.
 
 use std::arch::global_asm;
 
@@ -41,7 +42,7 @@ global_asm!(
     "mov dword ptr [ebp + 0x10], edi",
     "mov dword ptr [ebp + 0x14], 0",
     "mov word ptr [ebp + 4], 6",
-    // The rings of the last disk are used up.
+    // Zero the rings used by the previous disk.
     "push edi",
     "mov edi, 0x190000",
     "mov ecx, 0x1400",
@@ -54,7 +55,7 @@ global_asm!(
     "mov dword ptr [edi + 8], 1",
     "mov dword ptr [edi + 12], 1",
     "mov byte ptr [edi + 20], 11",
-    // Queue 0: eight places, descriptors, available and used ring.
+    // Queue 0: size 8, descriptor table, available ring and used ring.
     "mov word ptr [edi + 22], 0",
     "mov word ptr [edi + 24], 8",
     "mov dword ptr [edi + 32], 0x190000",
@@ -75,7 +76,7 @@ global_asm!(
     "mov dword ptr [0x190020], 0x193010",
     "mov dword ptr [0x190028], 1",
     "mov dword ptr [0x19002c], 2",
-    // One chain available, at descriptor 0. The doorbell. Wait until it is used.
+    // Make the chain at descriptor 0 available, ring the doorbell, and wait until it is used.
     "mov word ptr [0x191002], 1",
     "mov word ptr [edi + 0x3000], 0",
     "20: cmp word ptr [0x192002], 1",
@@ -89,7 +90,7 @@ global_asm!(
     "jnz 21b",
     "mov al, 0x0a",
     "out dx, al",
-    // The button. Clear it, blink.
+    // Wait for the attention button, clear it, and blink.
     "30: test word ptr [esi + 0x5a], 1",
     "jz 30b",
     "mov word ptr [esi + 0x5a], 0x11f",

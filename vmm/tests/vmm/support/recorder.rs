@@ -1,5 +1,5 @@
-//! Sees every system call of a process: a filter around the process's own hands each one to the test, which notes it and lets it go on.
-//! Calls that the process's own filters refuse never come here.
+//! Records every system call of a process. An outer seccomp filter forwards each call to the test, which records it and
+//! lets it continue. Calls that the process's filters deny never arrive here.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, IoSlice, IoSliceMut};
@@ -18,27 +18,27 @@ use rustix::net::{
 use vmm::sandbox::Role;
 use vmm::sandbox::tables::{self, Table};
 
-/// The descriptor over which the listener leaves the new process: what is sent over it is not held up.
-const WAY_OUT: i32 = 1000;
+/// The descriptor over which the child sends its seccomp listener. `sendmsg` on it is not intercepted.
+const HANDOFF_FD: i32 = 1000;
 
-/// Enough to see what is missing.
+/// Limit on recorded calls without a rule; enough to show what is missing.
 const MAX_BORROWED: usize = 200;
 
-/// Set by the one test of a process that records.
+/// Set by the one test in a process that records.
 static RECORDER: OnceLock<Recorder> = OnceLock::new();
 
-/// Which rules were used by all the processes that were started under it: the table, and the place in it.
+/// Collects the rules used by all recorded processes, as table and index.
 #[derive(Default)]
 pub struct Recorder {
     used: Mutex<BTreeSet<(Table, usize)>>,
-    /// Calls that go through only because a thread may also do what those need that it starts.
+    /// Calls that pass only because a thread's filter also allows the calls of the threads that it spawns.
     borrowed: Mutex<BTreeSet<String>>,
 }
 
-/// A thread of a process that is recorded.
+/// A thread of a recorded process.
 struct Thread {
     role: Role,
-    /// It has its own filter, and so the name and the role that it keeps.
+    /// Whether the thread has installed its filter, after which its name and role are final.
     settled: bool,
 }
 
@@ -52,7 +52,7 @@ impl Recorder {
         RECORDER.get()
     }
 
-    /// The rules that nobody has used and that give no reason for it.
+    /// The unused rules that have no documented reason.
     pub fn unused(&self) -> Vec<String> {
         let used = self.used.lock().unwrap();
         let mut unused = Vec::new();
@@ -66,12 +66,12 @@ impl Recorder {
         unused
     }
 
-    /// The calls of roles whose own tables do not say that they make them.
+    /// The calls that are missing from the calling role's table.
     pub fn borrowed(&self) -> Vec<String> {
         self.borrowed.lock().unwrap().iter().cloned().collect()
     }
 
-    /// Starts a process whose calls are seen until it and all that it starts have ended.
+    /// Spawns a process and records its calls until it and all its children have exited.
     pub fn spawn(&'static self, command: &mut Command) -> io::Result<Child> {
         let (near, far) = UnixStream::pair()?;
         let number = far.as_raw_fd();
@@ -87,7 +87,7 @@ impl Recorder {
 
     fn listen(&self, listener: &OwnedFd) {
         let mut threads = BTreeMap::new();
-        // Before its first filter a process may do anything.
+        // Calls before the process installs its first filter are not recorded.
         let mut filtered = false;
         loop {
             let mut ready = [PollFd::new(listener.as_fd(), PollFlags::POLLIN)];
@@ -98,7 +98,7 @@ impl Recorder {
             if !found.contains(PollFlags::POLLIN) {
                 return;
             }
-            // SAFETY: all zeros are what the kernel wants to find here.
+            // SAFETY: all zeros are valid, and the kernel requires a zeroed struct.
             let mut call: libc::seccomp_notif = unsafe { mem::zeroed() };
             // SAFETY: the kernel writes one notification.
             if unsafe { libc::ioctl(listener.as_raw_fd(), libc::SECCOMP_IOCTL_NOTIF_RECV, &mut call) } < 0 {
@@ -107,21 +107,21 @@ impl Recorder {
             }
             let number = libc::c_long::from(call.data.nr);
             if filtered {
-                self.note(&mut threads, call.pid, number, &call.data.args);
+                self.record(&mut threads, call.pid, number, &call.data.args);
             }
             filtered |= number == libc::SYS_seccomp;
-            let answer = libc::seccomp_notif_resp {
+            let response = libc::seccomp_notif_resp {
                 id: call.id,
                 val: 0,
                 error: 0,
                 flags: libc::SECCOMP_USER_NOTIF_FLAG_CONTINUE as u32,
             };
-            // SAFETY: the kernel reads one answer; it refuses one that comes too late.
-            unsafe { libc::ioctl(listener.as_raw_fd(), libc::SECCOMP_IOCTL_NOTIF_SEND, &answer) };
+            // SAFETY: the kernel reads one response, and rejects one that arrives too late.
+            unsafe { libc::ioctl(listener.as_raw_fd(), libc::SECCOMP_IOCTL_NOTIF_SEND, &response) };
         }
     }
 
-    fn note(&self, threads: &mut BTreeMap<u32, Thread>, thread: u32, call: libc::c_long, arguments: &[u64; 6]) {
+    fn record(&self, threads: &mut BTreeMap<u32, Thread>, thread: u32, call: libc::c_long, arguments: &[u64; 6]) {
         let known = threads.entry(thread).or_insert_with(|| Thread { role: role_of(thread), settled: false });
         match tables::find(known.role, call, arguments) {
             Some(rule) => drop(self.used.lock().unwrap().insert(rule)),
@@ -133,40 +133,40 @@ impl Recorder {
             }
         }
         if call == libc::SYS_seccomp && !known.settled {
-            // A new thread has had its name by then, and the role of the one that started it until now.
+            // A new thread is named by now. Until here it had the role of its parent.
             *known = Thread { role: role_of(thread), settled: true };
         }
     }
 }
 
-/// By its name, which a new thread has from the one that started it.
+/// Derives the role from the thread name, which a new thread inherits from its parent.
 fn role_of(thread: u32) -> Role {
     let name = std::fs::read_to_string(format!("/proc/{thread}/comm")).unwrap_or_default();
     let fits = Role::ALL.into_iter().filter(|role| name.trim_end().starts_with(role.thread_name()));
     fits.max_by_key(|role| role.thread_name().len()).unwrap_or(Role::Main)
 }
 
-/// In the new process: puts the filter on and sends its other end away.
+/// Runs in the child: installs the filter and sends its listener to the test.
 fn hand_out_listener(socket: i32) -> io::Result<()> {
     let checked = |result: i64| if result < 0 { Err(io::Error::last_os_error()) } else { Ok(result) };
     let step =
         |code: u32, k, jump_if: (u8, u8)| libc::sock_filter { code: code as u16, jt: jump_if.0, jf: jump_if.1, k };
-    let (load, equal, answer) =
+    let (load, equal, ret) =
         (libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, libc::BPF_JMP | libc::BPF_JEQ | libc::BPF_K, libc::BPF_RET);
-    // The number of the call, then the lower half of its first argument.
+    // Load the system call number, then the low half of the first argument.
     let mut steps = [
         step(load, 0, (0, 0)),
         step(equal, libc::SYS_sendmsg as u32, (0, 3)),
         step(load, 16, (0, 0)),
-        step(equal, WAY_OUT as u32, (0, 1)),
-        step(answer, libc::SECCOMP_RET_ALLOW, (0, 0)),
-        step(answer, libc::SECCOMP_RET_USER_NOTIF, (0, 0)),
+        step(equal, HANDOFF_FD as u32, (0, 1)),
+        step(ret, libc::SECCOMP_RET_ALLOW, (0, 0)),
+        step(ret, libc::SECCOMP_RET_USER_NOTIF, (0, 0)),
     ];
     let program = libc::sock_fprog { len: steps.len() as u16, filter: steps.as_mut_ptr() };
     // SAFETY: system calls on a descriptor that the parent keeps open and on a program that lives to the end of this function; the new
     // descriptor has no other owner.
     let listener = unsafe {
-        checked(libc::dup3(socket, WAY_OUT, libc::O_CLOEXEC).into())?;
+        checked(libc::dup3(socket, HANDOFF_FD, libc::O_CLOEXEC).into())?;
         checked(libc::prctl(libc::PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0).into())?;
         let flags = libc::SECCOMP_FILTER_FLAG_NEW_LISTENER;
         let listener = checked(libc::syscall(libc::SYS_seccomp, libc::SECCOMP_SET_MODE_FILTER, flags, &program))?;
@@ -179,8 +179,8 @@ fn hand_out_listener(socket: i32) -> io::Result<()> {
         return Err(io::ErrorKind::OutOfMemory.into());
     }
     // SAFETY: open since the first of the calls above.
-    let way_out = unsafe { BorrowedFd::borrow_raw(WAY_OUT) };
-    sendmsg(way_out, &[IoSlice::new(b"l")], &mut ancillary, SendFlags::NOSIGNAL)?;
+    let handoff = unsafe { BorrowedFd::borrow_raw(HANDOFF_FD) };
+    sendmsg(handoff, &[IoSlice::new(b"l")], &mut ancillary, SendFlags::NOSIGNAL)?;
     Ok(())
 }
 

@@ -1,10 +1,10 @@
-//! A tap of the kernel for a test.
+//! Creates a kernel tap device for a test.
 
 use std::ffi::c_int;
 use std::io;
 use std::os::fd::{AsRawFd, OwnedFd};
 
-/// A tap in a network of this thread's own, which a child inherits.
+/// Creates a tap in a new network namespace of this thread. Child processes inherit the descriptor.
 pub fn tap() -> OwnedFd {
     let made = nix::sched::unshare(nix::sched::CloneFlags::CLONE_NEWNET).map_err(io::Error::from).and_then(|()| {
         let tun = std::fs::File::options().read(true).write(true).open("/dev/net/tun")?;
@@ -15,10 +15,10 @@ pub fn tap() -> OwnedFd {
         check(unsafe { libc::ioctl(tun.as_raw_fd(), libc::TUNSETIFF, &mut request) })?;
         inherited(tun.into())
     });
-    made.expect("a tap in a network namespace of one's own: root, and /dev/net/tun")
+    made.expect("creating a tap in a new network namespace requires root and /dev/net/tun")
 }
 
-/// Stays open in a child.
+/// Clears close-on-exec, so that child processes inherit the descriptor.
 pub fn inherited(fd: OwnedFd) -> io::Result<OwnedFd> {
     // SAFETY: no pointer.
     check(unsafe { libc::fcntl(fd.as_raw_fd(), libc::F_SETFD, 0) })?;

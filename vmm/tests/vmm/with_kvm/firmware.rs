@@ -1,4 +1,4 @@
-//! Stock firmware in the whole program, on whatever KVM this machine has: it finds its machine, and the disk that it is to boot.
+//! End-to-end tests with stock SeaBIOS on any KVM: it detects the machine and boots the right disk.
 
 use std::arch::global_asm;
 use std::fs::File;
@@ -11,8 +11,8 @@ use vmm::saved::payload::PayloadKind;
 use vmm::saved::stream::{GuestReader, Item};
 use vmm_control::{Call, LiveLimits};
 
-use crate::support::moving::{load, refuse, run, save, save_while};
-use crate::support::picture::Picture;
+use crate::support::moving::{assert_rejected, load, run, save, save_while};
+use crate::support::picture::Screenshot;
 use crate::support::{TestVm, wait_for};
 
 const BIOS: &str = "/usr/share/seabios/bios-256k.bin";
@@ -21,7 +21,7 @@ const VGA_BIOS: &str = "/usr/share/seabios/vgabios-stdvga.bin";
 global_asm!(
     ".pushsection .rodata",
     ".code16",
-    // A boot sector that first has the BIOS wait for half a second, which it does by the interrupts of the CMOS clock.
+    // A boot sector that first calls the BIOS to wait half a second, which relies on RTC interrupts.
     ".global quorate_patient_boot_sector",
     "quorate_patient_boot_sector:",
     "sti",
@@ -45,7 +45,7 @@ global_asm!(
     "mov bx, 7",
     "int 0x10",
     "jmp 1b",
-    // The BIOS writes to the serial port at the ticks of its clock.
+    // The BIOS flushes the serial port on timer ticks.
     "2: sti",
     "mov cx, 4",
     "4: hlt",
@@ -54,7 +54,7 @@ global_asm!(
     "mov ax, 0x2000",
     "out dx, ax",
     "hlt",
-    // Another: prints, and stays.
+    // A boot sector that prints and then idles.
     ".global quorate_sign",
     "quorate_sign:",
     "cld",
@@ -73,7 +73,8 @@ global_asm!(
     "2: sti",
     "hlt",
     "jmp 2b",
-    // And another: a letter of the alphabet at each tick, for ever. It is kept at 1 MiB, which is behind the hole in RAM.
+    // A boot sector that prints the next letter on each tick, forever. The letter is stored at 1 MiB, above the hole in
+    // RAM.
     ".global quorate_alphabet",
     "quorate_alphabet:",
     "sti",
@@ -101,7 +102,7 @@ unsafe extern "C" {
     static quorate_alphabet_end: u8;
 }
 
-/// A disk of 1 MiB that begins with this code.
+/// A 1 MiB disk with this code in its boot sector.
 fn disk(code: &[u8]) -> Vec<u8> {
     let mut disk = vec![0; 1 << 20];
     disk[..code.len()].copy_from_slice(code);
@@ -160,7 +161,7 @@ fn a_bios_waits_by_the_interrupts_of_the_clock_with_seabios() {
     assert!(vm.console().contains("the disk boots"), "{}", vm.console());
 }
 
-/// An ISO image that boots this code: El Torito's boot record in sector 17, its catalogue in 18, the code in 19.
+/// An ISO image that boots this code: the El Torito boot record in sector 17, the catalog in 18, the code in 19.
 fn iso(code: &[u8]) -> Vec<u8> {
     const SECTOR: usize = 2048;
     let mut image = vec![0; 64 * SECTOR];
@@ -168,13 +169,13 @@ fn iso(code: &[u8]) -> Vec<u8> {
     record[..7].copy_from_slice(b"\0CD001\x01");
     record[7..30].copy_from_slice(b"EL TORITO SPECIFICATION");
     record[0x47..0x4b].copy_from_slice(&18u32.to_le_bytes());
-    let catalogue = &mut image[18 * SECTOR..];
-    catalogue[0] = 1;
-    catalogue[0x1c..0x20].copy_from_slice(&[0xaa, 0x55, 0x55, 0xaa]);
-    // Booted without a floppy disk to emulate: one sector of 512 bytes, at 19.
-    catalogue[0x20] = 0x88;
-    catalogue[0x26..0x28].copy_from_slice(&1u16.to_le_bytes());
-    catalogue[0x28..0x2c].copy_from_slice(&19u32.to_le_bytes());
+    let catalog = &mut image[18 * SECTOR..];
+    catalog[0] = 1;
+    catalog[0x1c..0x20].copy_from_slice(&[0xaa, 0x55, 0x55, 0xaa]);
+    // No-emulation boot of one 512-byte sector, at sector 19.
+    catalog[0x20] = 0x88;
+    catalog[0x26..0x28].copy_from_slice(&1u16.to_le_bytes());
+    catalog[0x28..0x2c].copy_from_slice(&19u32.to_le_bytes());
     image[19 * SECTOR..][..code.len()].copy_from_slice(code);
     image
 }
@@ -204,21 +205,21 @@ fn a_medium_is_changed_while_the_guest_runs_with_seabios() {
     vm.set("cdroms", json!([{"id": "cd1", "medium": medium}]));
     vm.start().wait_console("abc");
     let mut client = vm.client();
-    // What is in the drive afterwards, and the words of a refusal.
+    // Returns the drive's medium afterwards, and the error message, if any.
     let mut change = |name: Option<&str>| {
         let bytes = name.map_or(0, |name| std::fs::metadata(vm.path(name)).unwrap().len());
         let call = Call::SetMedium { drive: "cd1".to_owned(), name: name.map(str::to_owned), bytes };
         let reply = match name {
-            Some(name) => client.ask_with(call, File::open(vm.path(name)).unwrap().as_fd()),
-            None => client.ask(call),
+            Some(name) => client.request_with_fd(call, File::open(vm.path(name)).unwrap().as_fd()),
+            None => client.request(call),
         };
         (client.status().media["cd1"].clone(), reply.error.map(|fault| fault.message))
     };
     let named = |name: &str| Some(name.to_owned());
     assert_eq!(change(Some("second")), (named("second"), None));
-    let (medium, refusal) = change(Some("text"));
-    assert!(refusal.is_some_and(|words| words.contains("no whole number of sectors")));
-    assert_eq!(medium, named("second"), "what cannot be put in takes nothing out");
+    let (medium, error) = change(Some("text"));
+    assert!(error.is_some_and(|message| message.contains("not a multiple of the sector size")));
+    assert_eq!(medium, named("second"), "a rejected medium does not eject the current one");
     assert_eq!(change(None), (None, None));
 }
 
@@ -236,11 +237,11 @@ fn tablet_controller(saved: &[u8]) -> Value {
     }
 }
 
-/// What the BIOS says of the tablet's controller. It enumerates the tablet, and has no use for it.
+/// The BIOS log line for the tablet's controller. The BIOS enumerates the tablet but does not use it.
 const FOUND: &str = "XHCI at 00:02.0";
 
 #[test]
-fn a_bios_looks_at_the_tablet_and_boots_on_with_seabios() {
+fn bios_enumerates_the_tablet_and_boots_with_seabios() {
     let mut vm = machine(between(&raw const quorate_boot_sector, &raw const quorate_sign));
     let code = vm.set("tablet", json!(true)).start().wait_exit().code();
     let log = vm.log();
@@ -252,71 +253,71 @@ fn a_bios_looks_at_the_tablet_and_boots_on_with_seabios() {
 }
 
 #[test]
-fn a_guest_from_where_there_was_no_tablet_finds_it_after_a_reset_with_seabios() {
+fn guest_migrated_without_a_tablet_gets_it_after_a_reset_with_seabios() {
     let code = || between(&raw const quorate_alphabet, &raw const quorate_alphabet_end);
     let mut first = machine(code());
     first.start().wait_console("abcdefg");
     let saved = save(&first);
     let mut second = machine(code());
-    second.set("tablet", json!(true)).argue(&["--incoming"]).start();
+    second.set("tablet", json!(true)).add_args(&["--incoming"]).start();
     load(&second, &saved);
     let mut client = run(&second, 42);
     second.wait_console("xyzabc");
     assert!(!second.log().contains(FOUND));
-    assert!(client.ask(Call::Reset { id: 1 }).error.is_none());
+    assert!(client.request(Call::Reset { id: 1 }).error.is_none());
     wait_for("the controller", || second.log().contains(FOUND).then_some(()));
     second.wait_console("abcdefg");
     let saved = save(&second);
-    assert_eq!(tablet_controller(&saved)["slots"]["1"]["state"], "addressed", "the BIOS has talked to the tablet");
-    // Back to where there is none it cannot go.
+    assert_eq!(tablet_controller(&saved)["slots"]["1"]["state"], "addressed", "the BIOS has addressed the tablet");
+    // The guest cannot migrate back to a machine without a tablet.
     let mut third = machine(code());
-    refuse(third.argue(&["--incoming"]), &saved, "tablet is true, here it is false");
+    assert_rejected(third.add_args(&["--incoming"]), &saved, "tablet is true, here it is false");
 }
 
 #[test]
-fn a_guest_that_a_bios_has_booted_goes_on_in_another_process_with_seabios() {
+fn bios_guest_survives_live_migration_with_seabios() {
     let code = || between(&raw const quorate_alphabet, &raw const quorate_alphabet_end);
     let mut first = machine(code());
     first.start().wait_console("abcdefg");
-    // Slow enough for it to write on meanwhile.
+    // Slow enough for the guest to keep writing during pre-copy.
     let saved = save_while(&first, Some(LiveLimits { bytes_per_second: Some(1 << 20), ..LiveLimits::default() }));
     let mut second = machine(code());
-    second.argue(&["--incoming"]).start();
+    second.add_args(&["--incoming"]).start();
     load(&second, &saved);
     run(&second, 42);
     wait_for("the next letters", || (second.console().len() > 30).then_some(()));
-    let said = first.console() + &second.console();
-    let letters = said.rsplit('\n').next().unwrap().as_bytes();
+    let output = first.console() + &second.console();
+    let letters = output.rsplit('\n').next().unwrap().as_bytes();
     let follows = |pair: &[u8]| pair[1] == if pair[0] == b'z' { b'a' } else { pair[0] + 1 };
-    assert!(letters.len() > 30 && letters.windows(2).all(follows), "{said}");
+    assert!(letters.len() > 30 && letters.windows(2).all(follows), "{output}");
 }
 
-/// What a person reads on the screen once the disk has booted.
-fn signs(vm: &TestVm) -> Picture {
+/// Waits for the boot messages on the display and returns the screenshot.
+fn wait_for_boot_text(vm: &TestVm) -> Screenshot {
     let font = std::fs::read(VGA_BIOS).unwrap();
-    wait_for("the words of the disk on the screen", || {
-        let picture = Picture::of(vm);
-        let text = picture.text(&font);
+    wait_for("the boot sector's text on the display", || {
+        let screenshot = Screenshot::of(vm);
+        let text = screenshot.text(&font);
         let is_whole = text.starts_with("SeaBIOS (version") && text.contains("Booting from Hard Disk");
-        (is_whole && text.contains("the disk stays")).then_some(picture)
+        (is_whole && text.contains("the disk stays")).then_some(screenshot)
     })
 }
 
 #[test]
-fn a_bios_shows_its_text_on_the_screen_too_and_where_the_guest_moves_to_with_seabios() {
+fn bios_text_is_displayed_and_survives_migration_with_seabios() {
     let code = || between(&raw const quorate_sign, &raw const quorate_alphabet);
     let mut first = machine(code());
     first.start().wait_console("the disk stays");
-    let shown = signs(&first);
+    let shown = wait_for_boot_text(&first);
     assert_eq!((shown.width, shown.height), (720, 400));
     let mut second = machine(code());
-    second.argue(&["--incoming"]).start();
+    second.add_args(&["--incoming"]).start();
     load(&second, &save(&first));
     let mut client = run(&second, 42);
-    assert!(Picture::of(&second) == shown);
-    assert!(client.ask(Call::Reset { id: 1 }).error.is_none());
+    assert!(Screenshot::of(&second) == shown);
+    assert!(client.request(Call::Reset { id: 1 }).error.is_none());
     second.wait_console("the disk stays");
-    signs(&second);
+    wait_for_boot_text(&second);
 }
 
 /// Bit 0 of IA32_MISC_ENABLE of each vCPU in a saved guest.
@@ -345,7 +346,7 @@ fn every_vcpu_has_fast_strings_at_boot_and_after_a_reset_with_seabios() {
         if reset {
             let banners = || vm.console().matches("SeaBIOS").count();
             let before = banners();
-            assert!(vm.client().ask(Call::Reset { id: 1 }).error.is_none());
+            assert!(vm.client().request(Call::Reset { id: 1 }).error.is_none());
             wait_for("the second boot", || (banners() > before).then_some(()));
         }
         assert_eq!(fast_strings(&save(&vm)), [1, 1], "reset: {reset}");

@@ -1,5 +1,4 @@
-//! What every guest has beside its disks and network cards, with the whole program and on whatever KVM this machine has. What the devices
-//! do with a driver is told where they are.
+//! End-to-end tests of the fixed PCI functions on any KVM. Driver interaction is tested in each device's module.
 
 use serde_json::{Value, json};
 use vmm_control::balloon::BalloonCounters;
@@ -21,7 +20,7 @@ fn a_guest_finds_its_fixed_functions_and_a_watchdog_only_if_it_has_one() {
 }
 
 fn balloon(client: &mut TestClient) -> BalloonCounters {
-    let metrics = client.ask(Call::Metrics).result.unwrap();
+    let metrics = client.request(Call::Metrics).result.unwrap();
     assert_eq!(metrics["rng"]["errors"], json!(0));
     serde_json::from_value(metrics["balloon"].clone()).unwrap()
 }
@@ -32,19 +31,19 @@ fn a_balloons_target_is_bounded_and_outlives_a_reset() {
     vm.set("memory_bytes", json!(128 * MIB)).start();
     let mut client = vm.client();
     vm.wait_console("up");
-    assert_eq!(client.ask(Call::Hello).result.unwrap()["protocol"], json!(PROTOCOL_VERSION));
+    assert_eq!(client.request(Call::Hello).result.unwrap()["protocol"], json!(PROTOCOL_VERSION));
     assert_eq!(balloon(&mut client).target_bytes, 128 * MIB);
-    assert!(client.ask(Call::BalloonSet { bytes: 100 * MIB }).error.is_none());
+    assert!(client.request(Call::BalloonSet { bytes: 100 * MIB }).error.is_none());
     for bytes in [0, 64 * MIB - 1, 128 * MIB + 1, u64::MAX] {
-        assert_eq!(client.ask(Call::BalloonSet { bytes }).error.unwrap().code, ErrorCode::BadRequest);
+        assert_eq!(client.request(Call::BalloonSet { bytes }).error.unwrap().code, ErrorCode::BadRequest);
     }
-    client.ask(Call::Reset { id: 1 });
+    client.request(Call::Reset { id: 1 });
     client.wait_notice(|n| *n == Notice::Reset);
     crate::support::wait_for("the next machine", || {
-        let metrics = client.ask(Call::Metrics).result.unwrap();
+        let metrics = client.request(Call::Metrics).result.unwrap();
         (metrics["balloon"]["target_bytes"] == json!(100 * MIB)).then_some(())
     });
     let counters = balloon(&mut client);
-    // Nobody drives it.
+    // The guest has no balloon driver.
     assert_eq!((counters.actual_bytes, counters.guest), (128 * MIB, None));
 }

@@ -1,5 +1,5 @@
-//! The whole program with devices that come and go, on whatever KVM this machine has. What guests, storage and hostd can do wrong is told
-//! in `machine::plug_tests` and `pci::plug_tests`.
+//! End-to-end hot plug tests on any KVM. Failures of guests, storage and hostd are tested in `machine::plug_tests` and
+//! `pci::plug_tests`.
 
 use std::os::fd::AsFd;
 use std::path::Path;
@@ -24,14 +24,14 @@ fn plug_nic(id: &str) -> Call {
     Call::PlugNic { config: Box::new(config) }
 }
 
-/// Whether the vmm has the file open.
+/// Whether the VMM has the file open.
 fn is_open(vm: &TestVm, path: &Path) -> bool {
     let open = std::fs::read_dir(format!("/proc/{}/fd", vm.pid())).unwrap();
     open.flatten().any(|fd| std::fs::read_link(fd.path()).is_ok_and(|to| to == path))
 }
 
 #[test]
-fn a_guest_finds_a_disk_that_is_plugged_reads_it_and_gives_it_back() {
+fn guest_reads_and_releases_a_hotplugged_disk() {
     let mut vm = TestVm::new("plug");
     std::fs::write(vm.path("kernel"), plug_guest::elf()).unwrap();
     let disk = vm.path("data");
@@ -40,24 +40,24 @@ fn a_guest_finds_a_disk_that_is_plugged_reads_it_and_gives_it_back() {
     let mut client = vm.client();
     for content in ["sector-1", "sector-2"] {
         std::fs::write(&disk, format!("{content:<4096}")).unwrap();
-        let reply = client.ask(plug_disk(&disk));
-        let asked: DeviceStatus = serde_json::from_value(reply.result.unwrap()).unwrap();
-        assert_eq!((asked.slot, asked.address.as_str()), (1, "02:00.0"));
+        let reply = client.request(plug_disk(&disk));
+        let device: DeviceStatus = serde_json::from_value(reply.result.unwrap()).unwrap();
+        assert_eq!((device.slot, device.address.as_str()), (1, "02:00.0"));
         client.wait_notice(|n| matches!(n, Notice::Plugged { id, slot: 1, .. } if id == "data"));
         assert_eq!(client.status().devices[0].state, DeviceState::Present);
         vm.wait_console(content);
-        let read = client.ask(Call::Metrics).result.unwrap()["disks"]["data"]["reads"].as_u64();
+        let read = client.request(Call::Metrics).result.unwrap()["disks"]["data"]["reads"].as_u64();
         assert_eq!(read, Some(1));
 
-        client.ask(unplug("data", false));
+        client.request(unplug("data", false));
         client.wait_notice(|n| *n == Notice::Unplugged { id: "data".into() });
         assert!(client.status().devices.is_empty() && !is_open(&vm, &disk));
-        wait_for("the guest to see it go", || {
+        wait_for("the guest to see the removal", || {
             let console = vm.console();
             console.rsplit_once(content).is_some_and(|(_, after)| after.contains("gone")).then_some(())
         });
     }
-    assert_eq!(client.ask(unplug("data", false)).error.unwrap().code, ErrorCode::NotFound);
+    assert_eq!(client.request(unplug("data", false)).error.unwrap().code, ErrorCode::NotFound);
 }
 
 #[test]
@@ -69,43 +69,43 @@ fn a_guest_without_a_driver_loses_its_disk_by_force_or_by_a_reset() {
     vm.start();
     vm.wait_console("up\n.");
     let mut client = vm.client();
-    client.ask(plug_disk(&disk));
+    client.request(plug_disk(&disk));
     client.wait_notice(|n| matches!(n, Notice::Plugged { slot: 2, .. }));
-    // The guest has not even powered its slot on: there is nobody to ask.
-    client.ask(unplug("data", false));
+    // The guest never powered the slot on, so the unplug completes without it.
+    client.request(unplug("data", false));
     client.wait_notice(|n| *n == Notice::Unplugged { id: "data".into() });
-    // This one had power from the start.
-    client.ask(unplug("boot", false));
-    assert_eq!(client.status().devices[0].state, DeviceState::Unplugging, "and the guest goes on");
-    client.ask(unplug("boot", true));
+    // This slot was powered from boot.
+    client.request(unplug("boot", false));
+    assert_eq!(client.status().devices[0].state, DeviceState::Unplugging, "the guest ignores the request");
+    client.request(unplug("boot", true));
     client.wait_notice(|n| *n == Notice::Unplugged { id: "boot".into() });
 
     let slot_2 = DiskConfig { id: "data".into(), path: disk.clone(), slot: Some(2), ..DiskConfig::default() };
-    client.ask(Call::PlugDisk { config: Box::new(slot_2) });
+    client.request(Call::PlugDisk { config: Box::new(slot_2) });
     client.wait_notice(|n| matches!(n, Notice::Plugged { slot: 2, .. }));
-    client.ask(Call::Reset { id: 1 });
+    client.request(Call::Reset { id: 1 });
     client.wait_notice(|n| *n == Notice::Reset);
     let devices = client.status().devices;
     assert_eq!((devices.len(), devices[0].id.as_str(), devices[0].slot), (1, "data", 2));
     wait_for("the guest to start again", || (vm.console().matches("up").count() == 2).then_some(()));
-    client.ask(unplug("data", false));
+    client.request(unplug("data", false));
     assert_eq!(client.status().devices[0].state, DeviceState::Unplugging);
-    client.ask(Call::Reset { id: 2 });
+    client.request(Call::Reset { id: 2 });
     client.wait_notice(|n| *n == Notice::Unplugged { id: "data".into() });
-    client.ask(Call::PowerOff);
+    client.request(Call::PowerOff);
     assert_eq!(vm.wait_exit().code(), Some(0));
 }
 
 #[test]
-fn a_card_is_plugged_with_its_tap_with_tun() {
+fn nic_is_hotplugged_with_its_tap_with_tun() {
     let (tap, second) = (tap(), std::fs::File::open("/dev/null").unwrap());
     let mut vm = TestVm::new("counter");
     vm.start();
     vm.wait_console("up\n.");
     let mut client = vm.client();
-    let without = client.ask(plug_nic("lan")).error.unwrap();
+    let without = client.request(plug_nic("lan")).error.unwrap();
     assert_eq!(without.code, ErrorCode::BadRequest, "{without}");
-    client.ask_with(plug_nic("lan"), second.as_fd());
+    client.request_with_fd(plug_nic("lan"), second.as_fd());
     client
         .wait_notice(|n| matches!(n, Notice::PlugFailed { message, .. } if message.contains("not attached to a tap")));
 
@@ -113,34 +113,34 @@ fn a_card_is_plugged_with_its_tap_with_tun() {
         let open = std::fs::read_dir(format!("/proc/{}/fd", vm.pid())).unwrap();
         open.flatten().filter(|fd| std::fs::read_link(fd.path()).is_ok_and(|to| to.ends_with("net/tun"))).count()
     };
-    // The test's own is inherited.
+    // The VMM has also inherited the test's tap descriptor.
     let before = taps();
-    let reply = client.ask_with(plug_nic("lan"), tap.as_fd());
-    let asked: DeviceStatus = serde_json::from_value(reply.result.unwrap()).unwrap();
-    assert_eq!(asked.slot, vmm_control::slots::LAST_SLOT);
+    let reply = client.request_with_fd(plug_nic("lan"), tap.as_fd());
+    let device: DeviceStatus = serde_json::from_value(reply.result.unwrap()).unwrap();
+    assert_eq!(device.slot, vmm_control::slots::LAST_SLOT);
     client.wait_notice(|n| matches!(n, Notice::Plugged { id, .. } if id == "lan"));
     let held = taps();
-    let again = client.ask_with(plug_nic("lan"), tap.as_fd());
+    let again = client.request_with_fd(plug_nic("lan"), tap.as_fd());
     assert_eq!(again.result.unwrap()["state"], json!("present"));
-    // A descriptor that nobody asked for.
-    client.ask_with(Call::Hello, tap.as_fd());
+    // An unexpected descriptor is closed.
+    client.request_with_fd(Call::Hello, tap.as_fd());
     assert_eq!(taps(), held, "closed");
 
     let link = |client: &mut crate::support::TestClient| client.status().devices[0].link_up;
     assert_eq!(link(&mut client), Some(true));
-    client.ask(Call::SetLink { nic: "lan".into(), up: false });
+    client.request(Call::SetLink { nic: "lan".into(), up: false });
     assert_eq!(link(&mut client), Some(false));
-    // The next machine has the card, on the same tap and with the cable out.
-    client.ask(Call::Reset { id: 1 });
+    // After a reset the NIC has the same tap, and its link is still down.
+    client.request(Call::Reset { id: 1 });
     client.wait_notice(|n| *n == Notice::Reset);
     wait_for("the next machine", || {
-        let metrics = client.ask(Call::Metrics).result.unwrap();
+        let metrics = client.request(Call::Metrics).result.unwrap();
         metrics["nics"]["lan"].is_object().then_some(())
     });
     assert_eq!(link(&mut client), Some(false));
-    client.ask(unplug("lan", true));
+    client.request(unplug("lan", true));
     client.wait_notice(|n| *n == Notice::Unplugged { id: "lan".into() });
-    assert_eq!(taps(), before, "the tap is given back");
-    let unknown = client.ask(Call::SetLink { nic: "lan".into(), up: true }).error.unwrap();
+    assert_eq!(taps(), before, "the tap is closed");
+    let unknown = client.request(Call::SetLink { nic: "lan".into(), up: true }).error.unwrap();
     assert_eq!(unknown.code, ErrorCode::NotFound);
 }

@@ -1,4 +1,4 @@
-//! Guests that panic or hang, with the whole program and on whatever KVM this machine has.
+//! End-to-end tests of guest panics and watchdog expiry on any KVM.
 
 use std::time::{Duration, Instant};
 
@@ -14,19 +14,19 @@ use crate::support::{TestVm, wait_for};
 const PANICKED: Notice = Notice::GuestPanicked { kind: PanicKind::Panicked };
 
 #[test]
-fn a_panic_is_reported_and_the_guest_goes_on() {
+fn panic_is_reported_and_the_guest_keeps_running() {
     let mut vm = TestVm::new("panic");
     vm.start();
     let mut client = vm.client();
     vm.wait_console("up\n...");
     let status = client.status();
     assert_eq!((status.run, status.panic, status.panics), (RunState::Running, Some(PanicKind::Panicked), 1));
-    // The reset button ends it, and the next life panics on its own account.
-    client.ask(Call::Reset { id: 1 });
+    // After a reset, the guest panics again.
+    client.request(Call::Reset { id: 1 });
     client.wait_notice(|n| *n == PANICKED);
     client.wait_notice(|n| *n == Notice::Reset);
     client.wait_notice(|n| *n == PANICKED);
-    client.ask(Call::PowerOff);
+    client.request(Call::PowerOff);
     assert_eq!(vm.wait_exit().code(), Some(0));
     let report = vm.report().unwrap();
     assert_eq!((report.reason, report.panics), (ExitReason::PoweredOff, 2));
@@ -43,7 +43,7 @@ fn a_panic_ends_resets_or_pauses_a_guest_as_configured() {
     let mut vm = TestVm::new("panic");
     vm.set("on_panic", json!("reset")).start();
     let mut client = vm.client();
-    wait_for("two lives", || (client.status().panics >= 2).then_some(()));
+    wait_for("two panics", || (client.status().panics >= 2).then_some(()));
     assert!(client.status().resets >= 1);
 
     let mut vm = TestVm::new("panic");
@@ -51,7 +51,7 @@ fn a_panic_ends_resets_or_pauses_a_guest_as_configured() {
     let mut client = vm.client();
     let paused = RunState::Paused { reason: PauseReason::GuestPanicked };
     wait_for("the pause", || (client.status().run == paused).then_some(()));
-    client.ask(Call::Resume);
+    client.request(Call::Resume);
     assert_eq!(client.status().run, RunState::Running);
     vm.wait_console("up\n...");
 }
@@ -74,7 +74,7 @@ fn a_guest_that_hangs_is_reset_and_one_without_a_watchdog_is_not() {
     vm.wait_console("up\n");
     client.wait_notice(|n| *n == Notice::WatchdogExpired);
     assert!(client.status().watchdog_expired >= 2);
-    // It has printed dots for as long.
+    // The guest without a watchdog has run for just as long.
     let status = unwatched.client().status();
     assert_eq!((status.resets, status.watchdog_expired), (0, 0));
 }
@@ -86,13 +86,13 @@ fn a_guest_that_hangs_is_ended_as_configured() {
     assert_eq!(vm.report().unwrap().reason, ExitReason::WatchdogExpired);
 }
 
-/// What a guest does with one differs between processors and the KVM of this machine; that it comes does not.
+/// How a guest reacts to an NMI depends on the CPU and the KVM, so test only its delivery.
 #[test]
 fn the_watchdogs_interrupt_reaches_every_vcpu() {
     let mut vm = watched("inject_nmi");
     vm.start();
     vm.client().wait_notice(|n| *n == Notice::WatchdogExpired);
-    assert!(!vm.log().contains("does not reach"), "{}", vm.log());
+    assert!(!vm.log().contains("cannot inject the watchdog NMI"), "{}", vm.log());
 
     let kvm = kvm::open().unwrap();
     let memory = memory::allocate(&Layout::new(16 << 20, 16 << 20), None).unwrap();
@@ -105,20 +105,20 @@ fn the_watchdogs_interrupt_reaches_every_vcpu() {
 }
 
 #[test]
-fn a_watchdog_waits_with_its_guest() {
+fn watchdog_stops_while_the_guest_is_paused() {
     let mut vm = watched("pause");
     vm.start();
     let mut client = vm.client();
-    // It starts its watchdog right after it has said so.
+    // The guest starts its watchdog right after printing this.
     vm.wait_console("up\n");
-    client.ask(Call::Pause);
-    // Longer than the watchdog.
+    client.request(Call::Pause);
+    // Longer than the watchdog timeout.
     let until = Instant::now() + Duration::from_secs(3);
     while Instant::now() < until {
         assert_eq!(client.status().watchdog_expired, 0);
         std::thread::sleep(Duration::from_millis(50));
     }
-    client.ask(Call::Resume);
+    client.request(Call::Resume);
     client.wait_notice(|n| *n == Notice::WatchdogExpired);
     client.wait_notice(|n| matches!(n, Notice::Paused { reason: PauseReason::Watchdog, .. }));
     assert_eq!(client.status().run, RunState::Paused { reason: PauseReason::Watchdog });

@@ -1,5 +1,5 @@
-//! Guests that are saved with their devices and go on with them elsewhere: what was plugged, asked for, counted, told and reported. On
-//! whatever KVM this machine has.
+//! End-to-end tests that device state survives migration: hot plug, pending unplugs, link state, the watchdog, panics,
+//! the generation ID and the balloon. They run on any KVM.
 
 use std::os::fd::{AsFd, AsRawFd};
 use std::path::{Path, PathBuf};
@@ -10,13 +10,13 @@ use vmm_control::balloon::BalloonCounters;
 use vmm_control::slots::LAST_SLOT;
 use vmm_control::{Call, DeviceState, DiskConfig, ErrorCode, Notice, PanicKind};
 
-use crate::support::moving::{load, refuse, run, save, source, target};
+use crate::support::moving::{assert_rejected, load, run, save, source, target};
 use crate::support::tap::tap;
 use crate::support::{TestClient, TestVm, plug_guest, wait_for};
 
 const MIB: u64 = 1 << 20;
 
-/// A disk that both ends have open.
+/// A disk image that source and destination share.
 fn image(vm: &TestVm, content: &str) -> PathBuf {
     let path = vm.path("data");
     std::fs::write(&path, format!("{content:<4096}")).unwrap();
@@ -25,7 +25,7 @@ fn image(vm: &TestVm, content: &str) -> PathBuf {
 
 fn plug(client: &mut TestClient, path: &Path) {
     let config = DiskConfig { id: "data".into(), path: path.to_owned(), read_only: true, ..DiskConfig::default() };
-    let reply = client.ask(Call::PlugDisk { config: Box::new(config) });
+    let reply = client.request(Call::PlugDisk { config: Box::new(config) });
     assert!(reply.error.is_none(), "{reply:?}");
     client.wait_notice(|notice| matches!(notice, Notice::Plugged { id, slot: 1, .. } if id == "data"));
 }
@@ -39,21 +39,21 @@ fn with_disk(vm: &mut TestVm, path: &Path, slot: u8) {
 }
 
 #[test]
-fn a_disk_that_was_plugged_goes_along_and_its_slot_has_to_be_there() {
+fn hotplugged_disk_migrates_and_needs_the_same_slot() {
     let mut first = source("m");
     let disk = image(&first, "");
     first.start();
     first.wait_console("xyz");
     plug(&mut first.client(), &disk);
     let saved = save(&first);
-    let words = "device in slot 1 is a read-only disk of 4096 bytes with the serial \"\", here it is none";
-    refuse(&mut target("m"), &saved, words);
-    let mut elsewhere = target("m");
-    with_disk(&mut elsewhere, &disk, 2);
-    refuse(&mut elsewhere, &saved, words);
+    let expected = "device in slot 1 is a read-only disk of 4096 bytes with the serial \"\", here it is none";
+    assert_rejected(&mut target("m"), &saved, expected);
+    let mut wrong_slot = target("m");
+    with_disk(&mut wrong_slot, &disk, 2);
+    assert_rejected(&mut wrong_slot, &saved, expected);
     let mut watched = target("m");
     with_disk(&mut watched, &disk, 1);
-    refuse(watched.set("watchdog", json!({})), &saved, "watchdog is false, here it is true");
+    assert_rejected(watched.set("watchdog", json!({})), &saved, "watchdog is false, here it is true");
 
     let mut second = target("m");
     with_disk(&mut second, &disk, 1);
@@ -62,23 +62,23 @@ fn a_disk_that_was_plugged_goes_along_and_its_slot_has_to_be_there() {
     let mut client = run(&second, 42);
     let devices = client.status().devices;
     assert_eq!((devices.len(), devices[0].slot, devices[0].state), (1, 1, DeviceState::Present));
-    // It goes as one that was there from the start.
-    client.ask(unplug(true));
+    // The disk can be unplugged like one that was present at boot.
+    client.request(unplug(true));
     client.wait_notice(|notice| *notice == Notice::Unplugged { id: "data".into() });
     let saved = save(&second);
-    let mut has_it_still = target("m");
-    with_disk(&mut has_it_still, &disk, 1);
-    refuse(&mut has_it_still, &saved, "device in slot 1 is none, here it is a read-only disk");
+    let mut with_stale_disk = target("m");
+    with_disk(&mut with_stale_disk, &disk, 1);
+    assert_rejected(&mut with_stale_disk, &saved, "device in slot 1 is none, here it is a read-only disk");
     let mut third = target("m");
     third.start();
     load(&third, &saved);
     run(&third, 43);
-    wait_for("the guest to go on", || (third.console().len() > 30).then_some(()));
+    wait_for("the guest to resume", || (third.console().len() > 30).then_some(()));
     assert!(!third.console().contains('!'));
 }
 
 #[test]
-fn a_guest_that_was_asked_for_a_disk_gives_it_up_where_it_goes() {
+fn pending_unplug_completes_on_the_destination() {
     let mut first = source("plug");
     std::fs::write(first.path("kernel"), plug_guest::elf()).unwrap();
     let disk = image(&first, "sector-1");
@@ -87,9 +87,9 @@ fn a_guest_that_was_asked_for_a_disk_gives_it_up_where_it_goes() {
     let mut client = first.client();
     plug(&mut client, &disk);
     first.wait_console("sector-1\n");
-    // So that it cannot answer here.
-    client.ask(Call::Pause);
-    client.ask(unplug(false));
+    // Pause, so that the guest cannot respond on the source.
+    client.request(Call::Pause);
+    client.request(unplug(false));
     let saved = save(&first);
     assert_eq!(client.status().devices[0].state, DeviceState::Unplugging);
     assert!(!first.console().contains("gone"));
@@ -103,7 +103,7 @@ fn a_guest_that_was_asked_for_a_disk_gives_it_up_where_it_goes() {
     client.wait_notice(|notice| *notice == Notice::Unplugged { id: "data".into() });
     second.wait_console("gone");
     assert!(client.status().devices.is_empty());
-    // And what it has given up is not saved.
+    // The released disk is not part of the next saved state.
     let saved = save(&second);
     let mut third = target("plug");
     std::fs::write(third.path("kernel"), plug_guest::elf()).unwrap();
@@ -116,7 +116,7 @@ fn a_guest_that_was_asked_for_a_disk_gives_it_up_where_it_goes() {
 }
 
 #[test]
-fn a_disk_that_works_goes_on_working() {
+fn active_disk_works_after_migration() {
     let mut first = source("plug");
     std::fs::write(first.path("kernel"), plug_guest::elf()).unwrap();
     let disk = image(&first, "sector-1");
@@ -131,37 +131,37 @@ fn a_disk_that_works_goes_on_working() {
     second.start();
     load(&second, &saved);
     let mut client = run(&second, 42);
-    client.ask(unplug(false));
+    client.request(unplug(false));
     client.wait_notice(|notice| *notice == Notice::Unplugged { id: "data".into() });
     second.wait_console("gone");
 }
 
 #[test]
-fn a_card_goes_along_with_its_cable_with_tun() {
+fn nic_link_state_survives_migration_with_tun() {
     let mut first = source("m");
     first.start();
     first.wait_console("xyz");
     let mut client = first.client();
     let nic = json!({"id": "lan", "mac": "52:54:00:00:00:01"});
     let config = serde_json::from_value(nic.clone()).unwrap();
-    client.ask_with(Call::PlugNic { config: Box::new(config) }, tap().as_fd());
+    client.request_with_fd(Call::PlugNic { config: Box::new(config) }, tap().as_fd());
     client.wait_notice(|notice| matches!(notice, Notice::Plugged { id, .. } if id == "lan"));
-    client.ask(Call::SetLink { nic: "lan".into(), up: false });
+    client.request(Call::SetLink { nic: "lan".into(), up: false });
     let saved = save(&first);
-    refuse(&mut target("m"), &saved, &format!("device in slot {LAST_SLOT} is a network card 52:54:00:00:00:01"));
+    assert_rejected(&mut target("m"), &saved, &format!("device in slot {LAST_SLOT} is a NIC 52:54:00:00:00:01"));
 
-    let there = tap();
+    let target_tap = tap();
     let mut second = target("m");
-    second.set("nics", json!([nic])).argue(&["--tap-fd", &format!("lan={}", there.as_raw_fd())]).start();
+    second.set("nics", json!([nic])).add_args(&["--tap-fd", &format!("lan={}", target_tap.as_raw_fd())]).start();
     load(&second, &saved);
     let mut client = run(&second, 42);
     assert_eq!(client.status().devices[0].link_up, Some(false));
-    client.ask(Call::SetLink { nic: "lan".into(), up: true });
+    client.request(Call::SetLink { nic: "lan".into(), up: true });
     assert_eq!(client.status().devices[0].link_up, Some(true));
 }
 
 #[test]
-fn a_watchdog_waits_for_a_guest_that_is_saved_and_goes_on_with_it() {
+fn watchdog_pauses_and_resumes_with_a_saved_guest() {
     let watched = |vm: &mut TestVm| {
         vm.set("watchdog", json!({"action": "none"})).start();
     };
@@ -174,7 +174,7 @@ fn a_watchdog_waits_for_a_guest_that_is_saved_and_goes_on_with_it() {
     let mut second = target("watchdog");
     watched(&mut second);
     load(&second, &saved);
-    // Longer than the watchdog, which stands here and there.
+    // Wait longer than the watchdog timeout; it is stopped on both sides.
     let until = Instant::now() + Duration::from_secs(3);
     while Instant::now() < until {
         assert_eq!((client.status().watchdog_expired, second.client().status().watchdog_expired), (0, 0));
@@ -182,35 +182,35 @@ fn a_watchdog_waits_for_a_guest_that_is_saved_and_goes_on_with_it() {
     }
     run(&second, 42).wait_notice(|notice| *notice == Notice::WatchdogExpired);
     assert_eq!(client.status().watchdog_expired, 0);
-    client.ask(Call::Resume);
+    client.request(Call::Resume);
     client.wait_notice(|notice| *notice == Notice::WatchdogExpired);
 }
 
 #[test]
-fn a_panic_is_known_where_the_guest_goes_and_not_told_again() {
+fn panic_state_migrates_without_a_new_notice() {
     let mut first = source("panic");
     first.start();
     first.wait_console("up\n...");
     let saved = save(&first);
     let mut second = target("panic");
-    // What was done about it was done.
+    // The panic action is not applied again.
     second.set("on_panic", json!("power_off")).start();
     load(&second, &saved);
     let mut client = run(&second, 42);
     second.wait_console("...");
     let status = client.status();
     assert_eq!((status.panic, status.panics), (Some(PanicKind::Panicked), 0));
-    client.ask(Call::Reset { id: 1 });
+    client.request(Call::Reset { id: 1 });
     client.wait_notice(|notice| *notice == Notice::GuestPanicked { kind: PanicKind::Panicked });
 }
 
-/// One whose first byte in memory is this letter: a GUID's first field is little endian there.
+/// A generation ID whose first byte in memory is this letter; a GUID's first field is little-endian.
 fn generation(letter: u8) -> serde_json::Value {
     json!(format!("000000{letter:02x}-0000-4000-8000-000000000001"))
 }
 
 #[test]
-fn a_guest_that_was_taken_back_is_told_and_one_that_was_migrated_is_not() {
+fn generation_change_is_signaled_on_revert_but_not_on_migration() {
     let mut first = source("generation");
     first.set("generation", generation(b'A')).start();
     first.wait_console("up\nA...");
@@ -221,54 +221,54 @@ fn a_guest_that_was_taken_back_is_told_and_one_that_was_migrated_is_not() {
     migrated.set("generation", generation(b'A')).start();
     load(&migrated, &saved);
     run(&migrated, 42);
-    let mut taken_back = target("generation");
-    taken_back.set("generation", generation(b'B')).start();
-    load(&taken_back, &saved);
-    let mut client = run(&taken_back, 43);
-    taken_back.wait_console("B...");
+    let mut reverted = target("generation");
+    reverted.set("generation", generation(b'B')).start();
+    load(&reverted, &saved);
+    let mut client = run(&reverted, 43);
+    reverted.wait_console("B...");
     migrated.wait_console("...............");
-    assert_eq!((letters(&migrated), letters(&taken_back)), (String::new(), "B".to_owned()));
+    assert_eq!((letters(&migrated), letters(&reverted)), (String::new(), "B".to_owned()));
 
-    // It has it from then on: where it goes next it is told of none, and a reset begins with it.
-    let saved = save(&taken_back);
+    // The guest keeps the new ID: the next migration sends no notification, and it boots with the ID after a reset.
+    let saved = save(&reverted);
     let mut next = target("generation");
     next.set("generation", generation(b'B')).start();
     load(&next, &saved);
     run(&next, 44);
     next.wait_console("...............");
     assert_eq!(letters(&next), "");
-    client.ask(Call::Resume);
-    client.ask(Call::Reset { id: 1 });
-    taken_back.wait_console("up\nB");
+    client.request(Call::Resume);
+    client.request(Call::Reset { id: 1 });
+    reverted.wait_console("up\nB");
 }
 
 #[test]
-fn a_balloons_target_goes_along() {
+fn balloon_target_survives_migration() {
     let target_bytes = |client: &mut TestClient| {
-        let metrics = client.ask(Call::Metrics).result.unwrap();
+        let metrics = client.request(Call::Metrics).result.unwrap();
         serde_json::from_value(metrics["balloon"].clone()).ok().map(|balloon: BalloonCounters| balloon.target_bytes)
     };
     let mut first = source("m");
     first.set("memory_bytes", json!(128 * MIB)).start();
     first.wait_console("xyz");
     let mut client = first.client();
-    assert!(client.ask(Call::BalloonSet { bytes: 80 * MIB }).error.is_none());
+    assert!(client.request(Call::BalloonSet { bytes: 80 * MIB }).error.is_none());
     let saved = save(&first);
-    assert_eq!(client.ask(Call::BalloonSet { bytes: 90 * MIB }).error.unwrap().code, ErrorCode::NotNow);
+    assert_eq!(client.request(Call::BalloonSet { bytes: 90 * MIB }).error.unwrap().code, ErrorCode::NotNow);
     let mut second = target("m");
     second.set("memory_bytes", json!(128 * MIB)).start();
-    assert_eq!(second.client().ask(Call::BalloonSet { bytes: 90 * MIB }).error.unwrap().code, ErrorCode::NotNow);
+    assert_eq!(second.client().request(Call::BalloonSet { bytes: 90 * MIB }).error.unwrap().code, ErrorCode::NotNow);
     load(&second, &saved);
     let mut client = run(&second, 42);
     assert_eq!(target_bytes(&mut client), Some(80 * MIB));
-    client.ask(Call::Reset { id: 1 });
+    client.request(Call::Reset { id: 1 });
     client.wait_notice(|notice| *notice == Notice::Reset);
     let after = wait_for("the next machine", || target_bytes(&mut client));
-    assert_eq!(after, 80 * MIB, "it stays through a reset");
+    assert_eq!(after, 80 * MIB, "the target persists across a reset");
 }
 
 #[test]
-fn nothing_is_plugged_into_a_guest_that_is_saved_or_not_here_yet() {
+fn hotplug_is_rejected_while_saved_or_incoming() {
     let mut first = source("m");
     let disk = image(&first, "");
     first.start();
@@ -279,13 +279,13 @@ fn nothing_is_plugged_into_a_guest_that_is_saved_or_not_here_yet() {
     for vm in [&first, &second] {
         let mut client = vm.client();
         let config = DiskConfig { id: "data".into(), path: disk.clone(), read_only: true, ..DiskConfig::default() };
-        let refused = client.ask(Call::PlugDisk { config: Box::new(config) }).error.unwrap();
-        assert_eq!(refused.code, ErrorCode::NotNow, "{refused}");
-        assert_eq!(client.ask(unplug(false)).error.unwrap().code, ErrorCode::NotNow);
+        let error = client.request(Call::PlugDisk { config: Box::new(config) }).error.unwrap();
+        assert_eq!(error.code, ErrorCode::NotNow, "{error}");
+        assert_eq!(client.request(unplug(false)).error.unwrap().code, ErrorCode::NotNow);
     }
     load(&second, &saved);
     plug(&mut run(&second, 42), &disk);
     let mut client = first.client();
-    client.ask(Call::Resume);
+    client.request(Call::Resume);
     plug(&mut client, &disk);
 }

@@ -1,4 +1,4 @@
-//! Guests that are saved by one process and go on in another, on whatever KVM this machine has.
+//! End-to-end tests that save a guest in one process and restore it in another, on any KVM.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -11,12 +11,12 @@ use vmm::saved::stream::{GuestReader, Item};
 use vmm::sys::boottime_ns;
 use vmm_control::{Call, ErrorCode, ExitReason, IncomingState, Notice, PauseReason, RunState, SaveState};
 
-use crate::support::moving::{hand_over, load, run, run_call, save, source, target};
+use crate::support::moving::{load, run, run_call, save, send_saved, source, target};
 use crate::support::{TestVm, wait_for};
 
 const SECOND_NS: u64 = 1_000_000_000;
 
-/// Whether these characters count round and round, one by one.
+/// Whether the characters in `first..=last` form an unbroken cyclic sequence.
 fn counts(text: &str, first: char, last: char) -> bool {
     let next = |c: char| if c == last { first } else { (c as u8 + 1) as char };
     let chars: Vec<char> = text.chars().filter(|c| (first..=last).contains(c)).collect();
@@ -27,13 +27,13 @@ fn printed(vm: &TestVm) -> String {
     vm.console().replace("up\n", "")
 }
 
-/// What the guest printed here and there.
+/// The concatenated guest output of all processes.
 fn all_printed(vms: &[&TestVm]) -> String {
     vms.iter().map(|vm| printed(vm)).collect()
 }
 
 #[test]
-fn a_guest_goes_on_in_another_process_where_it_stopped() {
+fn restored_guest_resumes_where_it_stopped() {
     let mut first = source("m");
     first.start();
     first.wait_console("xyz");
@@ -50,9 +50,9 @@ fn a_guest_goes_on_in_another_process_where_it_stopped() {
     let mut client = second.client();
     let waiting = client.status();
     assert_eq!(waiting.incoming.unwrap().state, IncomingState::Waiting);
-    let early = client.ask(run_call(&second, 42)).error.unwrap();
+    let early = client.request(run_call(&second, 42)).error.unwrap();
     assert_eq!(early.code, ErrorCode::NotNow, "{early}");
-    assert_eq!(client.ask(Call::SaveAttach { migration: None, live: None }).error.unwrap().code, ErrorCode::NotNow);
+    assert_eq!(client.request(Call::SaveAttach { migration: None, live: None }).error.unwrap().code, ErrorCode::NotNow);
     load(&second, &saved);
     assert!(!second.path("started-42").exists(), "nothing is marked started");
     assert_eq!(second.console(), "", "nothing runs");
@@ -61,10 +61,10 @@ fn a_guest_goes_on_in_another_process_where_it_stopped() {
     wait_for("the alphabet", || (printed(&second).len() > 60).then_some(()));
     let status = client.status();
     assert_eq!((status.run, status.incoming), (RunState::Running, None));
-    assert_eq!(client.ask(Call::Hello).result.unwrap()["epoch"], json!(42));
-    assert!(client.ask(run_call(&second, 43)).error.is_some());
+    assert_eq!(client.request(Call::Hello).result.unwrap()["epoch"], json!(42));
+    assert!(client.request(run_call(&second, 43)).error.is_some());
 
-    client.ask(Call::PowerOff);
+    client.request(Call::PowerOff);
     assert_eq!(second.wait_exit().code(), Some(0));
     let report = second.report().unwrap();
     assert_eq!((report.reason, report.epoch, report.ran), (ExitReason::PoweredOff, 42, true));
@@ -73,7 +73,7 @@ fn a_guest_goes_on_in_another_process_where_it_stopped() {
 }
 
 #[test]
-fn a_guest_that_was_only_saved_goes_on_itself() {
+fn saved_guest_can_resume_on_the_source() {
     let mut vm = source("m");
     vm.start();
     vm.wait_console("xyz");
@@ -81,10 +81,10 @@ fn a_guest_that_was_only_saved_goes_on_itself() {
         let saved = save(&vm);
         let len = vm.console().len();
         let mut client = vm.client();
-        assert!(client.ask(Call::Resume).error.is_none());
-        wait_for("the guest to go on", || (vm.console().len() > len + 30).then_some(()));
+        assert!(client.request(Call::Resume).error.is_none());
+        wait_for("the guest to resume", || (vm.console().len() > len + 30).then_some(()));
         assert_eq!(client.status().saving, None);
-        // And what was saved goes on as well, from the earlier moment.
+        // The saved copy also resumes, from the time of the save.
         let mut copy = target("m");
         copy.start();
         load(&copy, &saved);
@@ -96,9 +96,9 @@ fn a_guest_that_was_only_saved_goes_on_itself() {
 }
 
 #[test]
-fn a_guest_moves_again_and_again() {
+fn guest_survives_repeated_migrations() {
     let mut all = vec![source("m")];
-    // The second processor is one that nobody has started.
+    // The guest never starts the second vCPU.
     all[0].set("vcpus", json!(2)).start();
     all[0].wait_console("xyz");
     for epoch in 42..48 {
@@ -133,7 +133,7 @@ fn a_guest_that_is_stopped_in_an_access_neither_repeats_nor_loses_it() {
 }
 
 #[test]
-fn both_processors_go_on() {
+fn both_vcpus_resume() {
     let mut first = source("2");
     first.set("vcpus", json!(2)).start();
     wait_for("both to count", || {
@@ -173,16 +173,16 @@ fn an_interrupt_that_waits_is_delivered_in_the_other_process() {
     let mut first = source("i");
     first.start();
     first.wait_console("....");
-    first.client().ask(Call::PowerButton);
+    first.client().request(Call::PowerButton);
     let saved = save(&first);
     assert!(!first.console().contains('P'));
     let mut second = target("i");
     second.start();
     load(&second, &saved);
     run(&second, 42);
-    wait_for("the guest to go on", || second.console().contains("..").then_some(()));
+    wait_for("the guest to resume", || second.console().contains("..").then_some(()));
     let mut console = second.client();
-    assert!(console.ask(Call::ConsoleAttach).error.is_none());
+    assert!(console.request(Call::ConsoleAttach).error.is_none());
     console.reader.get_mut().write_all(b"x").unwrap();
     assert_eq!(second.wait_exit().code(), Some(0));
     assert!(second.console().ends_with('P'), "{}", second.console());
@@ -205,7 +205,7 @@ fn contents(saved: &[u8]) -> (Vec<u8>, BTreeMap<(PayloadKind, u32), Value>) {
     }
 }
 
-/// Takes away what goes on by itself while a guest stands: its clocks.
+/// Removes the state that changes while a guest is paused: its clocks.
 fn without_clocks(states: &mut BTreeMap<(PayloadKind, u32), Value>) {
     states.remove(&(PayloadKind::Clock, 0));
     states.remove(&(PayloadKind::Pit, 0));
@@ -214,29 +214,29 @@ fn without_clocks(states: &mut BTreeMap<(PayloadKind, u32), Value>) {
 }
 
 #[test]
-fn a_guest_that_is_saved_where_it_went_before_it_ran_is_the_same() {
+fn restore_then_save_yields_the_same_state() {
     let mut first = source("i");
     first.start();
     first.wait_console("....");
-    first.client().ask(Call::PowerButton);
+    first.client().request(Call::PowerButton);
     let saved = save(&first);
     let mut second = target("i");
     second.start();
     let mut client = second.client();
-    client.ask(Call::Pause);
+    client.request(Call::Pause);
     load(&second, &saved);
-    assert!(client.ask(run_call(&second, 42)).error.is_none());
+    assert!(client.request(run_call(&second, 42)).error.is_none());
     client.wait_notice(|notice| *notice == Notice::Resumed);
     assert_eq!(client.status().run, RunState::Paused { reason: PauseReason::Requested });
     let again = save(&second);
     assert_eq!(second.console(), "");
 
     let ((memory, mut states), (memory_again, mut states_again)) = (contents(&saved), contents(&again));
-    // The guest has left its mark on each device, so that one that was not restored is another.
+    // The guest has modified each device, so one that was not restored would differ.
     assert_eq!(states[&(PayloadKind::ResetPort, 0)]["value"], json!(2));
     assert_eq!(states[&(PayloadKind::RealTimeClock, 0)]["memory"][0x40], json!(0xa5));
     assert_eq!(states[&(PayloadKind::PowerManagement, 0)]["status"], json!(0x100));
-    assert!(memory == memory_again, "the guest's memory is another");
+    assert!(memory == memory_again, "the guest memory differs");
     without_clocks(&mut states);
     without_clocks(&mut states_again);
     assert_eq!(states.keys().collect::<Vec<_>>(), states_again.keys().collect::<Vec<_>>());
@@ -265,17 +265,17 @@ fn disks_are_opened_when_the_guest_may_run_and_not_before() {
     let mut second = target("m");
     with_disk(&mut second);
     load(&second, &saved);
-    assert!(!has_open(&second), "the source still has it");
+    assert!(!has_open(&second), "the source still owns the disk");
     run(&second, 42);
     assert!(has_open(&second));
-    wait_for("the guest to go on", || (printed(&second).len() > 30).then_some(()));
+    wait_for("the guest to resume", || (printed(&second).len() > 30).then_some(()));
 
-    // A disk that is another one by then: the guest does not run, and its permit is not used up.
+    // If the disk has changed meanwhile, the guest does not run and its permit is not consumed.
     let mut third = target("m");
     with_disk(&mut third);
     load(&third, &saved);
     std::fs::write(third.path("disk"), [7; 4096]).unwrap();
-    third.client().ask(run_call(&third, 43));
+    third.client().request(run_call(&third, 43));
     assert_eq!(third.wait_exit().code(), Some(i32::from(ExitReason::StartFailed.exit_code())));
     let report = third.report().unwrap();
     assert!(!report.ran && report.detail.contains("is not the disk that was closed"), "{}", report.detail);
@@ -283,7 +283,7 @@ fn disks_are_opened_when_the_guest_may_run_and_not_before() {
 }
 
 #[test]
-fn a_guest_resets_where_it_went() {
+fn guest_resets_after_migration() {
     let mut first = source("m");
     first.start();
     first.wait_console("xyz");
@@ -292,7 +292,7 @@ fn a_guest_resets_where_it_went() {
     second.start();
     load(&second, &saved);
     let mut client = run(&second, 42);
-    client.ask(Call::Reset { id: 1 });
+    client.request(Call::Reset { id: 1 });
     second.wait_console("up\nbcd");
     assert_eq!(client.status().resets, 1);
 }
@@ -304,10 +304,10 @@ fn a_client_that_disappears_leaves_the_guest_stopped_until_it_is_resumed() {
     vm.wait_console("xyz");
     let mut client = vm.client();
     let mut lost = vm.client();
-    assert!(lost.ask(Call::SaveAttach { migration: None, live: None }).error.is_none());
-    let second = vm.client().ask(Call::SaveAttach { migration: None, live: None });
-    if let Some(refused) = second.error {
-        assert_eq!(refused.code, ErrorCode::Taken);
+    assert!(lost.request(Call::SaveAttach { migration: None, live: None }).error.is_none());
+    let second = vm.client().request(Call::SaveAttach { migration: None, live: None });
+    if let Some(rejected) = second.error {
+        assert_eq!(rejected.code, ErrorCode::Taken);
     }
     drop(lost);
     let ended = wait_for("the save to end", || {
@@ -317,64 +317,64 @@ fn a_client_that_disappears_leaves_the_guest_stopped_until_it_is_resumed() {
     let status = client.status();
     assert_eq!(status.run, RunState::Paused { reason: PauseReason::Saved }, "{ended:?}");
     let len = vm.console().len();
-    assert!(client.ask(Call::Resume).error.is_none());
-    wait_for("the guest to go on", || (vm.console().len() > len).then_some(()));
-    client.ask(Call::PowerOff);
+    assert!(client.request(Call::Resume).error.is_none());
+    wait_for("the guest to resume", || (vm.console().len() > len).then_some(()));
+    client.request(Call::PowerOff);
     assert_eq!(vm.wait_exit().code(), Some(0));
 }
 
 #[test]
-fn what_does_not_fit_is_refused_in_words_and_never_runs() {
+fn incompatible_state_is_rejected_and_never_runs() {
     let mut first = source("m");
     first.start();
     first.wait_console("xyz");
     let saved = save(&first);
 
-    let refused = |target: &mut TestVm, saved: &[u8], accepted: bool, words: &str| {
+    let rejected = |target: &mut TestVm, saved: &[u8], accepted: bool, message: &str| {
         target.start();
-        let answers = hand_over(target, saved);
+        let responses = send_saved(target, saved);
         assert_eq!(target.wait_exit().code(), Some(i32::from(ExitReason::RestoreFailed.exit_code())));
         let report = target.report().unwrap();
         assert_eq!((report.reason, report.ran), (ExitReason::RestoreFailed, false));
-        assert!(report.detail.contains(words), "{} does not say {words}", report.detail);
+        assert!(report.detail.contains(message), "{} does not contain {message}", report.detail);
         assert_eq!(target.console(), "");
         assert!(!target.path("started-42").exists());
-        assert_eq!(answers.first().map(|(kind, _)| *kind == FrameKind::Accepted), Some(accepted), "{answers:?}");
+        assert_eq!(responses.first().map(|(kind, _)| *kind == FrameKind::Accepted), Some(accepted), "{responses:?}");
         assert_eq!(
-            answers.last().map(|(kind, words)| (*kind, words.clone())),
+            responses.last().map(|(kind, message)| (*kind, message.clone())),
             Some((FrameKind::Refused, report.detail))
         );
     };
-    refused(target("m").set("memory_bytes", json!(32u64 << 20)), &saved, false, "memory in bytes is 16777216");
-    refused(target("m").set("vcpus", json!(2)), &saved, false, "number of vCPUs is 1, here it is 2");
+    rejected(target("m").set("memory_bytes", json!(32u64 << 20)), &saved, false, "memory in bytes is 16777216");
+    rejected(target("m").set("vcpus", json!(2)), &saved, false, "number of vCPUs is 1, here it is 2");
     let other = "00000000-0000-4000-8000-000000000001";
-    refused(target("m").set("vm", json!(other)), &saved, false, other);
+    rejected(target("m").set("vm", json!(other)), &saved, false, other);
     let disk = target("m");
     std::fs::write(disk.path("disk"), [0; 4096]).unwrap();
     let mut with_disk = disk;
     let path = with_disk.path("disk");
     with_disk.set("disks", json!([{"id": "root", "path": path}]));
-    refused(&mut with_disk, &saved, false, "device in slot 1 is none, here it is a disk of 4096 bytes");
+    rejected(&mut with_disk, &saved, false, "device in slot 1 is none, here it is a disk of 4096 bytes");
 
     let cut = &saved[..saved.len() - 100];
-    refused(&mut target("m"), cut, true, "ends in the middle");
+    rejected(&mut target("m"), cut, true, "is truncated");
     let mut flipped = saved.clone();
     let middle = flipped.len() / 2;
     flipped[middle] ^= 1;
-    refused(&mut target("m"), &flipped, true, "is damaged");
+    rejected(&mut target("m"), &flipped, true, "is corrupt");
     let mut longer = saved.clone();
     longer.push(0);
-    refused(&mut target("m"), &longer, true, "something follows the end");
-    refused(&mut target("m"), b"no saved guest at all", false, "this is not a saved guest");
+    rejected(&mut target("m"), &longer, true, "unexpected data after the end");
+    rejected(&mut target("m"), b"no saved guest at all", false, "this is not a saved guest");
 
-    // The source still has its guest.
+    // The guest can still resume on the source.
     let mut client = first.client();
-    client.ask(Call::Resume);
+    client.request(Call::Resume);
     assert_eq!(client.status().run, RunState::Running);
 }
 
 #[test]
-fn a_used_permit_and_a_missing_deadline_are_refused() {
+fn used_permit_and_missing_deadline_are_rejected() {
     let mut first = source("m");
     first.start();
     first.wait_console("xyz");
@@ -384,7 +384,7 @@ fn a_used_permit_and_a_missing_deadline_are_refused() {
     std::fs::write(used.path("started-42"), b"").unwrap();
     used.start();
     load(&used, &saved);
-    used.client().ask(run_call(&used, 42));
+    used.client().request(run_call(&used, 42));
     assert_eq!(used.wait_exit().code(), Some(i32::from(ExitReason::AlreadyStarted.exit_code())));
     assert_eq!((used.report().unwrap().ran, used.console()), (false, String::new()));
 
@@ -392,35 +392,35 @@ fn a_used_permit_and_a_missing_deadline_are_refused() {
     leased.set("release", json!("lease")).start();
     load(&leased, &saved);
     let mut client = leased.client();
-    assert_eq!(client.ask(run_call(&leased, 42)).error.unwrap().code, ErrorCode::BadDeadline);
+    assert_eq!(client.request(run_call(&leased, 42)).error.unwrap().code, ErrorCode::BadDeadline);
     let run = |deadline_ns| Call::Run {
         epoch: 42,
         deadline_ns: Some(deadline_ns),
         started_marker: leased.path("started-42"),
     };
-    assert_eq!(client.ask(run(1)).error.unwrap().code, ErrorCode::BadDeadline);
-    assert!(client.ask(run(boottime_ns() + 2 * SECOND_NS)).error.is_none());
+    assert_eq!(client.request(run(1)).error.unwrap().code, ErrorCode::BadDeadline);
+    assert!(client.request(run(boottime_ns() + 2 * SECOND_NS)).error.is_none());
     let expired = Notice::Paused { reason: PauseReason::LeaseExpired, quiesced: true };
     client.wait_notice(|notice| *notice == expired);
     let confirm = |epoch| Call::Confirm { epoch, deadline_ns: boottime_ns() + 10 * SECOND_NS };
-    assert_eq!(client.ask(confirm(41)).error.unwrap().code, ErrorCode::WrongEpoch);
+    assert_eq!(client.request(confirm(41)).error.unwrap().code, ErrorCode::WrongEpoch);
     let len = leased.console().len();
-    assert!(client.ask(confirm(42)).error.is_none());
-    wait_for("the guest to go on", || (leased.console().len() > len).then_some(()));
+    assert!(client.request(confirm(42)).error.is_none());
+    wait_for("the guest to resume", || (leased.console().len() > len).then_some(()));
 }
 
 #[test]
-fn a_guest_that_is_not_wanted_ends_the_process_that_waits() {
+fn power_off_ends_an_incoming_process() {
     let mut waiting = target("m");
     waiting.start();
     let mut client = waiting.client();
-    // One that has begun to come, too.
+    // Power-off also works after the transfer has started.
     let mut half = waiting.client();
-    assert!(half.ask(Call::RestoreAttach).error.is_none());
+    assert!(half.request(Call::RestoreAttach).error.is_none());
     half.reader.get_mut().write_all(b"QUORSA").unwrap();
-    wait_for("it to come", || (client.status().incoming?.state == IncomingState::Loading).then_some(()));
-    assert_eq!(client.ask(Call::RestoreAttach).error.unwrap().code, ErrorCode::Taken);
-    client.ask(Call::PowerOff);
+    wait_for("loading to start", || (client.status().incoming?.state == IncomingState::Loading).then_some(()));
+    assert_eq!(client.request(Call::RestoreAttach).error.unwrap().code, ErrorCode::Taken);
+    client.request(Call::PowerOff);
     assert_eq!(waiting.wait_exit().code(), Some(0));
     let report = waiting.report().unwrap();
     assert_eq!((report.reason, report.ran), (ExitReason::PoweredOff, false));

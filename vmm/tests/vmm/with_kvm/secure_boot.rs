@@ -1,5 +1,6 @@
-//! System management mode in the whole program: firmware of some dozen instructions, which does what UEFI does for Secure Boot, and UEFI itself. KVM that is
-//! emulated in software (kvm_pvm) has no such mode: there the tests are skipped, and `tests/emulated_host.sh` runs them in a host that has it.
+//! End-to-end tests of system management mode (SMM), with a tiny firmware that mimics UEFI's Secure Boot setup, and
+//! with OVMF. A software KVM (kvm_pvm) has no SMM, so the tests are skipped there; `tests/emulated_host.sh` runs them
+//! on a host that has it.
 
 use std::arch::global_asm;
 use std::path::Path;
@@ -18,7 +19,7 @@ global_asm!(
     "quorate_smm_start:",
     ".code16",
     "cli",
-    // With a base of 32 bits.
+    // Operand size prefix for a 32-bit base.
     ".byte 0x66",
     "lgdt cs:[0x3000]",
     "mov eax, cr0",
@@ -29,7 +30,7 @@ global_asm!(
     ".word 8",
     ".global quorate_smm_start_end",
     "quorate_smm_start_end:",
-    // Firmware. What it prints is what the test reads.
+    // The firmware. The test checks its output.
     ".global quorate_smm_firmware",
     "quorate_smm_firmware:",
     ".code32",
@@ -39,7 +40,7 @@ global_asm!(
     "mov ss, ax",
     "mov esp, 0x7000",
     "cld",
-    // Where a processor first enters the mode there is a handler that gives it another place.
+    // Install a handler at the default SMI entry point, which relocates SMBASE.
     "mov esi, 0xffff1000",
     "mov edi, 0x38000",
     "mov ecx, 0x100",
@@ -49,13 +50,13 @@ global_asm!(
     "out dx, eax",
     "mov al, 1",
     "out 0xb2, al",
-    // The handler there, and the first letter that it prints.
+    // Install the relocated handler, and the first letter that it prints.
     "mov esi, 0xffff2000",
     "mov edi, 0x2f08000",
     "mov ecx, 0x100",
     "rep movsb",
     "mov byte ptr [0x2f00000], 0x61",
-    // Closed: G_SMRAME, then T_EN.
+    // Close SMRAM: G_SMRAME, then T_EN.
     "mov ecx, 0x9d",
     "mov bl, 8",
     "call 8f",
@@ -63,7 +64,7 @@ global_asm!(
     "mov bl, 1",
     "call 8f",
     "call 7f",
-    // Locked, and opened in vain; the same with SMI_EN.
+    // Lock SMRAM and try to reopen it; then do the same with SMI_EN.
     "mov ecx, 0x9d",
     "mov bl, 0x18",
     "call 8f",
@@ -78,7 +79,7 @@ global_asm!(
     "mov dx, 0x630",
     "mov eax, 0x20",
     "out dx, eax",
-    // A byte of the variables, as everybody and as the handler.
+    // Write a byte of the variable store, first outside SMM and then from the handler.
     "mov byte ptr [0xffc05000], 0x10",
     "mov byte ptr [0xffc05000], 0x3f",
     "mov byte ptr [0xffc05000], 0xff",
@@ -90,14 +91,14 @@ global_asm!(
     "mov al, byte ptr [0xffc05000]",
     "mov dx, 0x3f8",
     "out dx, al",
-    // The alphabet by the handler, for ever.
+    // Print the alphabet from the handler, forever.
     "1: mov al, 1",
     "out 0xb2, al",
     "mov ecx, 100000",
     "2: dec ecx",
     "jnz 2b",
     "jmp 1b",
-    // Prints what everybody sees of the handler's memory: - for nothing.
+    // Print the handler's memory as seen outside SMM, or - if it is hidden.
     "7: mov al, byte ptr [0x2f00000]",
     "cmp al, 0xff",
     "jne 3f",
@@ -119,7 +120,7 @@ global_asm!(
     "ret",
     ".global quorate_smm_firmware_end",
     "quorate_smm_firmware_end:",
-    // SMBASE in the saved state of a processor with 64 bits.
+    // SMBASE in the 64-bit SMM save state area.
     ".global quorate_smm_first_handler",
     "quorate_smm_first_handler:",
     ".code16",
@@ -171,7 +172,7 @@ fn between(start: *const u8, end: *const u8) -> &'static [u8] {
     unsafe { std::slice::from_raw_parts(start, end as usize - start as usize) }
 }
 
-/// An image whose last 64 KiB have the code above, at the places that it names.
+/// A firmware image with the code above at its expected offsets in the last 64 KiB.
 fn firmware() -> Vec<u8> {
     let segments: [u64; 4] = [0xffff_3008 << 16 | 23, 0, 0x00cf_9b00_0000_ffff, 0x00cf_9300_0000_ffff];
     let segments: Vec<u8> = segments.iter().flat_map(|segment| segment.to_le_bytes()).collect();
@@ -209,37 +210,37 @@ fn flat_machine(dir: &Path) -> TestVm {
     machine(&code, &variables)
 }
 
-/// In their order: the first handler; nothing to see when closed, and when locked; a byte of the variables that everybody fails to write, and the handler
-/// does not; then its own letters.
-const SAID: &str = ">--.$abcdef";
+/// Expected output, in order: the first handler; SMRAM hidden when closed and when locked; a variable byte that only
+/// the handler can write; then the handler's letters.
+const EXPECTED_OUTPUT: &str = ">--.$abcdef";
 
 #[test]
 fn only_the_firmwares_handler_sees_its_memory_and_writes_variables_with_smm() {
     smm::check(&kvm::open().unwrap()).unwrap();
     let dir = tempfile::tempdir().unwrap();
     let mut vm = flat_machine(dir.path());
-    vm.start().wait_console(SAID);
-    assert!(vm.console().starts_with(SAID), "{}", vm.console());
+    vm.start().wait_console(EXPECTED_OUTPUT);
+    assert!(vm.console().starts_with(EXPECTED_OUTPUT), "{}", vm.console());
 }
 
 #[test]
-fn the_handler_goes_on_where_the_guest_moves_to_and_a_reset_begins_anew_with_smm() {
+fn handler_survives_migration_and_restarts_on_reset_with_smm() {
     smm::check(&kvm::open().unwrap()).unwrap();
     let dir = tempfile::tempdir().unwrap();
     let mut first = flat_machine(dir.path());
-    first.start().wait_console(SAID);
+    first.start().wait_console(EXPECTED_OUTPUT);
     let saved = save_while(&first, Some(LiveLimits { bytes_per_second: Some(1 << 20), ..LiveLimits::default() }));
     let mut second = flat_machine(dir.path());
-    second.argue(&["--incoming"]).start();
+    second.add_args(&["--incoming"]).start();
     load(&second, &saved);
     let mut client = run(&second, 42);
     wait_for("the next letters", || (second.console().len() > 30).then_some(()));
-    let said = first.console()[SAID.len() - 1..].to_owned() + &second.console();
+    let output = first.console()[EXPECTED_OUTPUT.len() - 1..].to_owned() + &second.console();
     let follows = |pair: &[u8]| pair[1] == if pair[0] == b'z' { b'a' } else { pair[0] + 1 };
-    assert!(said.as_bytes().windows(2).all(follows), "{said}");
-    assert!(client.ask(vmm_control::Call::Reset { id: 1 }).error.is_none());
-    // All of it is open again, but for the variable, which has its new value.
-    second.wait_console(&SAID.replace('.', "$"));
+    assert!(output.as_bytes().windows(2).all(follows), "{output}");
+    assert!(client.request(vmm_control::Call::Reset { id: 1 }).error.is_none());
+    // A reset reopens SMRAM, but the variable keeps its new value.
+    second.wait_console(&EXPECTED_OUTPUT.replace('.', "$"));
 }
 
 #[test]
@@ -259,23 +260,23 @@ const UNSIGNED: &str = "/boot/memtest86+x64.efi";
 const SHIM: &str = "/usr/lib/shim/shimx64.efi.signed";
 const GRUB: &str = "/usr/lib/grub/x86_64-efi-signed/grubx64.efi.signed";
 
-/// A guest with UEFI and a disk that has these files to boot.
-fn uefi(programs: &[(&[u8; 11], &str)]) -> TestVm {
+/// A UEFI guest whose boot disk has these files.
+fn uefi(binaries: &[(&[u8; 11], &str)]) -> TestVm {
     smm::check(&kvm::open().unwrap()).unwrap();
-    let files = programs.iter().map(|(_, path)| *path);
+    let files = binaries.iter().map(|(_, path)| *path);
     for path in [CODE, VARIABLES].into_iter().chain(files) {
         assert!(Path::new(path).exists(), "{path} is missing");
     }
-    let programs: Vec<_> = programs.iter().map(|(name, path)| (*name, std::fs::read(path).unwrap())).collect();
+    let binaries: Vec<_> = binaries.iter().map(|(name, path)| (*name, std::fs::read(path).unwrap())).collect();
     let mut vm = machine(Path::new(CODE), Path::new(VARIABLES));
-    std::fs::write(vm.path("root"), esp::disk(&programs)).unwrap();
+    std::fs::write(vm.path("root"), esp::disk(&binaries)).unwrap();
     let disks = json!([{"id": "root", "path": vm.path("root")}]);
-    vm.set("disks", disks).set("memory_bytes", json!(256u64 << 20)).argue(&["--sandbox"]);
+    vm.set("disks", disks).set("memory_bytes", json!(256u64 << 20)).add_args(&["--sandbox"]);
     vm
 }
 
 #[test]
-fn uefi_refuses_a_program_that_nobody_has_signed_and_keeps_its_variables_with_smm_with_ovmf_with_memtest() {
+fn uefi_rejects_an_unsigned_binary_and_keeps_its_variables_with_smm_with_ovmf_with_memtest() {
     let mut vm = uefi(&[(b"BOOTX64 EFI", UNSIGNED)]);
     vm.start().wait_console("Access Denied");
     let variables = std::fs::File::open(vm.path("variables")).unwrap();

@@ -1,4 +1,4 @@
-//! The end of a request: its result for the driver, or what the policy makes of an error.
+//! Completes requests to the driver, and applies the error policy to failed ones.
 
 use vmm_control::DiskFault;
 
@@ -9,7 +9,7 @@ use crate::virtio::QueueError;
 use crate::virtio::chain::ChainError;
 
 impl Engine {
-    /// Storage failed a request.
+    /// Applies the error policy to a failed request.
     pub(super) fn failed(&mut self, slot: usize, errno: i32) -> Result<(), QueueError> {
         let Some(pending) = self.slots[slot].as_mut() else {
             return Ok(());
@@ -36,12 +36,12 @@ impl Engine {
         }
     }
 
-    /// The error that stops the guest, once.
+    /// Takes the fault that must pause the guest, if any.
     pub fn take_fault(&mut self) -> Option<DiskFault> {
         self.fault.take()
     }
 
-    /// Requests that failed are tried again, before all others.
+    /// Retries the failed requests before all others.
     pub fn retry(&mut self) {
         while let Some(slot) = self.held.pop_back() {
             self.parked.push_front(slot);
@@ -66,27 +66,27 @@ impl Engine {
         let Some(pending) = self.release(slot) else {
             return Ok(());
         };
-        self.answer(&pending.request.answer(status, written))
+        self.response(&pending.request.answer(status, written))
     }
 
-    pub(super) fn answer(&mut self, answer: &Answer) -> Result<(), QueueError> {
+    pub(super) fn response(&mut self, response: &Answer) -> Result<(), QueueError> {
         let Some(queue) = self.queue.as_mut() else {
             return Ok(());
         };
-        if !answer.at.write(queue.memory(), &answer.words) {
-            return Err(QueueError::Chain { index: queue.index(), source: ChainError::Copy { head: answer.head } });
+        if !response.at.write(queue.memory(), &response.words) {
+            return Err(QueueError::Chain { index: queue.index(), source: ChainError::Copy { head: response.head } });
         }
-        if answer.status == Status::IoError {
+        if response.status == Status::IoError {
             self.metrics.errors.add(1);
         }
-        self.answered = true;
-        queue.complete(answer.head, answer.written.saturating_add(answer.words.len() as u32))
+        self.needs_notification = true;
+        queue.complete(response.head, response.written.saturating_add(response.words.len() as u32))
     }
 
-    /// Interrupts the driver, if there is something for it.
-    pub(super) fn tell_driver(&mut self) -> Result<(), QueueError> {
+    /// Interrupts the driver if there are new completions.
+    pub(super) fn notify_driver(&mut self) -> Result<(), QueueError> {
         match self.queue.as_mut() {
-            Some(queue) if std::mem::take(&mut self.answered) => queue.notify(),
+            Some(queue) if std::mem::take(&mut self.needs_notification) => queue.notify(),
             _ => Ok(()),
         }
     }
@@ -99,7 +99,7 @@ impl Engine {
             return;
         }
         let metrics = &self.metrics;
-        let waited = pending.taken.map_or(0, |taken| self.now.saturating_sub(taken).as_micros() as u64);
+        let waited = pending.received_at.map_or(0, |taken| self.now.saturating_sub(taken).as_micros() as u64);
         match pending.request.operation {
             Operation::Read { .. } => {
                 metrics.reads.add(1);
@@ -121,7 +121,7 @@ impl Engine {
 
     pub(super) fn publish(&self) {
         let metrics = &self.metrics;
-        // A drain whose sync failed leaves data that may still go out: it counts as one request that does not end.
+        // After a failed sync, data may still reach the disk. That counts as one request that never completes.
         let unsynced = self.draining.is_some_and(|drain| drain.flush_failed);
         metrics.in_flight.set(self.in_flight as u64 + u64::from(unsynced));
         metrics.parked.set(self.parked.len() as u64);

@@ -1,11 +1,11 @@
-//! Taking requests back from the kernel, and making what was written last.
+//! Drains a disk: cancels the requests in flight and makes completed writes durable.
 
 use super::{Engine, Io, Token};
 
-/// The drain's own flush.
+/// The token of the drain's flush.
 pub(super) const DRAIN_FLUSH: Token = 1 << 32;
 
-/// Counts of a drain that is under way.
+/// The progress of a drain.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 pub struct Drain {
     pub completed: u64,
@@ -14,7 +14,7 @@ pub struct Drain {
     pub(super) flush_failed: bool,
 }
 
-/// What the end of the guest's lease has done to the disk.
+/// The disk's state after the guest's lease has expired.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Expiry {
     None,
@@ -51,7 +51,7 @@ impl Engine {
         self.open.is_some()
     }
 
-    /// Asks the kernel for everything back.
+    /// Cancels all requests in flight.
     pub(super) fn cancel(&mut self) {
         let tokens: Vec<Token> = self
             .slots
@@ -66,21 +66,21 @@ impl Engine {
         if let Some(open) = self.open.as_mut()
             && let Err(error) = open.backend.cancel(&tokens)
         {
-            tracing::warn!(%error, "the kernel was not asked to cancel");
+            tracing::warn!(%error, "cannot cancel the disk requests in flight");
         }
     }
 
-    /// Begins to take everything back from the kernel. The gate is closed.
+    /// Starts a drain. The gate must be closed.
     pub fn begin_drain(&mut self) {
         self.draining = Some(Drain::default());
         self.cancel();
-        self.go_on_draining();
+        self.advance_drain();
         self.publish();
     }
 
-    /// When requests are back and dirty pages remain, syncs them: the kernel would write them out later, onto a disk
-    /// that may have another writer by then.
-    pub(super) fn go_on_draining(&mut self) {
+    /// Syncs the remaining dirty pages once no request is in flight. Otherwise the kernel would write them later, when
+    /// the disk may have another writer.
+    pub(super) fn advance_drain(&mut self) {
         let Some(drain) = self.draining.as_mut() else {
             return;
         };
@@ -99,13 +99,14 @@ impl Engine {
                 self.in_flight += 1;
             }
             Err(error) => {
-                tracing::warn!(%error, "the drain's flush was not taken");
+                tracing::warn!(%error, "cannot submit the flush that drains the disk");
                 drain.flush_failed = true;
             }
         }
     }
 
-    /// The end of the drain: its counts, or `None` while it goes on (or cannot end, because the sync failed).
+    /// Returns the counts of a completed drain. `None` while it is in progress, or if it cannot complete because the
+    /// sync failed.
     pub fn drained(&self) -> Option<Drain> {
         let drain = self.draining?;
         (self.in_flight == 0 && !self.dirty).then_some(drain)

@@ -1,11 +1,12 @@
-//! The state machine of a disk: rings on one side, a backend on the other, requests between them.
+//! A disk's state machine, which passes requests between the virtqueues and the backend.
 //!
-//! A request is in one of three places: *in flight* (the kernel has it), *parked* (the kernel gave it back, or never got it; it is
-//! submitted when gate and rate limit let it) or *held* (it failed, and waits for the guest to be resumed). It leaves with one
-//! answer to the driver, or silently after a reset. The engine has no thread and no clock: [`thread`](super::thread) drives it.
+//! A request is in one of three states: *in flight* (submitted to the kernel), *parked* (canceled or not yet submitted;
+//! it is submitted when the gate and the rate limit allow) or *held* (failed, and waiting for the guest to resume). It
+//! ends with exactly one response to the driver, or with none after a reset. The engine has no thread and no clock:
+//! [`thread`](super::thread) drives it.
 //!
-//! [`answer`] is the end of a request, [`drain`] the end of all, [`saved`] how they go to another host. [`control`] is for what a driver of
-//! virtio-scsi asks about its requests.
+//! [`answer`] completes requests, [`drain`] quiesces the disk, [`saved`] migrates pending requests, and [`control`]
+//! handles virtio-scsi task management.
 
 mod answer;
 mod control;
@@ -25,15 +26,15 @@ use super::backend::{Backend, Completion, Io, Token};
 use super::config::{BlockConfig, Geometry, MAX_REQUEST_BYTES, QUEUE_SIZE};
 use super::limit::Limiter;
 use super::metrics::BlockMetrics;
-use super::pending::{Fare, Pending, Prepared, Step};
+use super::pending::{Charge, Pending, Prepared, Step};
 use super::request::{self, Operation, Parsed, Request, Status};
 use super::virtio_scsi;
 use crate::lease::quiesce::DiskGate;
 use crate::virtio::{DeviceQueue, QueueError};
 
-/// Memory that copies of unaligned requests may take at one time.
+/// The limit on the total size of the bounce buffers for unaligned requests.
 const BOUNCE_BYTES: u64 = MAX_REQUEST_BYTES;
-/// What is open now.
+/// The currently open backend.
 struct Open {
     backend: Box<dyn Backend>,
     /// Alignment of O_DIRECT, if it is in use.
@@ -50,19 +51,19 @@ pub struct Engine {
     metrics: Arc<BlockMetrics>,
     open: Option<Open>,
     queue: Option<DeviceQueue>,
-    /// Of virtio-scsi.
+    /// The virtio-scsi control queue.
     control: Option<DeviceQueue>,
-    /// The driver does not flush: each write is durable when it ends.
+    /// The driver does not flush, so each write must be durable at completion.
     write_through: bool,
     slots: Vec<Option<Box<Pending>>>,
     free: Vec<usize>,
     parked: VecDeque<usize>,
     held: VecDeque<usize>,
-    /// Why the guest has to stop, until the thread takes it.
+    /// The fault that must pause the guest, until the thread collects it.
     fault: Option<DiskFault>,
     in_flight: usize,
-    /// The driver has answers that it was not told of.
-    answered: bool,
+    /// There are completions of which the driver has not been notified.
+    needs_notification: bool,
     bounce_bytes: u64,
     /// Written through the page cache since the last flush.
     dirty: bool,
@@ -70,18 +71,18 @@ pub struct Engine {
     written_since_flush: bool,
     draining: Option<Drain>,
     expiry: Expiry,
-    /// When it was driven last.
+    /// The time of the last call to `serve` or `reap`.
     now: Duration,
 }
 
-/// What [`Engine::serve`] left.
+/// The state in which [`Engine::serve`] returned.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Served {
     /// Nothing to do before the next doorbell or completion.
     Idle,
     /// Requests wait for the gate.
     Stalled,
-    /// Requests wait for the rate limit, this long.
+    /// Requests must wait this long for the rate limit.
     Throttled(Duration),
 }
 
@@ -105,7 +106,7 @@ impl Engine {
             held: VecDeque::new(),
             fault: None,
             in_flight: 0,
-            answered: false,
+            needs_notification: false,
             bounce_bytes: 0,
             dirty: false,
             written_since_flush: false,
@@ -115,18 +116,18 @@ impl Engine {
         }
     }
 
-    /// Work goes to `backend` from now on.
+    /// Sends all further I/O to `backend`.
     pub fn open(&mut self, backend: Box<dyn Backend>, direct: Option<usize>) {
         self.draining = None;
         self.expiry = Expiry::None;
         self.open = Some(Open { backend, direct });
-        // Requests that wait were laid out for the old file's alignment.
+        // Waiting requests were prepared for the old file's alignment.
         for slot in self.waiting() {
             self.drop_bounce(slot);
         }
     }
 
-    /// False: it had that size before.
+    /// Returns whether the size changed.
     pub fn resize(&mut self, sectors: u64) -> bool {
         std::mem::replace(&mut self.disk.capacity_sectors, sectors) != sectors
     }
@@ -149,7 +150,7 @@ impl Engine {
         self.write_through = write_through;
     }
 
-    /// Forgets the driver's queue. Requests in the kernel go on until [`in_flight`](Self::in_flight) is zero.
+    /// Drops the driver's queue. Submitted requests continue until [`in_flight`](Self::in_flight) is zero.
     pub fn reset(&mut self) {
         self.stop_serving();
         for pending in self.slots.iter_mut().flatten() {
@@ -159,7 +160,7 @@ impl Engine {
         self.publish();
     }
 
-    /// The driver broke the protocol: what it asked for before goes on, without answers.
+    /// Stops serving after a protocol violation. Requests in flight continue, but get no response.
     pub fn stop_serving(&mut self) {
         self.queue = None;
         self.control = None;
@@ -175,25 +176,26 @@ impl Engine {
         self.in_flight
     }
 
-    /// Requests that the kernel does not have: parked or held.
+    /// The slots of parked and held requests.
     fn waiting(&self) -> Vec<usize> {
         self.parked.iter().chain(&self.held).copied().collect()
     }
 
-    /// Submits what waits and what the ring holds, as far as gate, rate limit and memory allow. `now` counts from any fixed moment.
+    /// Submits parked requests and those in the ring, as far as the gate, the rate limit and memory allow. `now` is
+    /// measured from any fixed origin.
     pub fn serve(&mut self, now: Duration) -> Result<Served, QueueError> {
         self.now = now;
         let has_work = self.queue.is_some() || !self.parked.is_empty();
-        // Storage that fails is left alone until somebody says that it is well again.
+        // After a storage error, submit nothing until a retry is requested.
         if !has_work || !self.held.is_empty() {
             return Ok(Served::Idle);
         }
         let gate = Arc::clone(&self.gate);
-        // Held over the whole batch: whoever closes the gate waits until the kernel has all of it.
+        // Held for the whole batch, so that closing the gate waits until the batch is submitted.
         let Some(_pass) = gate.try_enter().filter(|_| self.open.is_some()) else {
             return Ok(Served::Stalled);
         };
-        // Whoever closed the gate to drain has opened it again.
+        // The gate is open again, so any drain is over.
         self.draining = None;
         let mut outcome = Ok(None);
         while let Some(slot) = self.parked.pop_front() {
@@ -210,14 +212,14 @@ impl Engine {
                 Err(error) => Err(error),
             };
         }
-        self.hand_over();
+        self.submit_queued();
         self.publish();
-        let told = self.tell_driver();
-        let outcome = outcome.and_then(|why| told.map(|()| why));
+        let notified = self.notify_driver();
+        let outcome = outcome.and_then(|why| notified.map(|()| why));
         outcome.map(|why| why.unwrap_or(Served::Idle))
     }
 
-    /// What stopped it is returned: requests go in the order of the ring, so one that has to wait holds up those behind it.
+    /// Returns the reason for stopping, if any. Requests start in ring order, so a waiting request blocks later ones.
     fn take_from_ring(&mut self, now: Duration) -> Result<Option<Served>, QueueError> {
         let mut stopped = None;
         loop {
@@ -239,9 +241,9 @@ impl Engine {
             };
             let (index, memory) = (queue.index(), queue.memory());
             match parse(chain, memory, &self.disk).map_err(|source| QueueError::Chain { index, source })? {
-                Parsed::Now(answer) => {
-                    debug_assert_eq!(answer.head, head);
-                    self.answer(&answer)?;
+                Parsed::Now(response) => {
+                    debug_assert_eq!(response.head, head);
+                    self.response(&response)?;
                 }
                 Parsed::Disk(request) => stopped = self.accept(request, now),
             }
@@ -249,13 +251,13 @@ impl Engine {
         Ok(stopped)
     }
 
-    /// Gives a request a place, and starts it or parks it.
+    /// Assigns a slot to a request, and starts or parks it.
     fn accept(&mut self, request: Request, now: Duration) -> Option<Served> {
         let (Some(slot), Some(queue)) = (self.free.pop(), self.queue.as_ref()) else {
             return None;
         };
         let pending = Pending::new(request, queue.memory().clone(), self.write_through);
-        self.slots[slot] = Some(Box::new(Pending { taken: Some(now), ..pending }));
+        self.slots[slot] = Some(Box::new(Pending { received_at: Some(now), ..pending }));
         let waits = self.start(slot, now);
         if waits.is_some() {
             self.parked.push_back(slot);
@@ -263,38 +265,38 @@ impl Engine {
         waits
     }
 
-    /// Pays for a request, unless that was done before. Says how long it has to wait.
-    fn pay(&mut self, slot: usize, now: Duration) -> Option<Served> {
+    /// Charges a request to the rate limit, unless it was already charged. Returns the delay if it must wait.
+    fn charge_rate_limit(&mut self, slot: usize, now: Duration) -> Option<Served> {
         let limiter = self.limiter.as_mut()?;
         let pending = self.slots[slot].as_mut()?;
-        let bytes = match (pending.fare, pending.request.operation) {
-            // A flush is no work of the guest's choice of size, and what it waits for has been paid for.
-            (Fare::Paid, _) | (_, Operation::Flush) => return None,
+        let bytes = match (pending.charge, pending.request.operation) {
+            // A flush is free: the guest does not choose its size, and the writes that it waits for were charged.
+            (Charge::Charged, _) | (_, Operation::Flush) => return None,
             (_, Operation::Discard { .. } | Operation::Zero { .. }) => 0,
             (_, Operation::Read { .. } | Operation::Write { .. }) => pending.request.data.len(),
         };
-        match (limiter.pay(now, bytes), pending.fare) {
-            (Ok(()), fare) => {
-                if let Fare::WaitsSince(since) = fare {
+        match (limiter.pay(now, bytes), pending.charge) {
+            (Ok(()), charge) => {
+                if let Charge::ThrottledSince(since) = charge {
                     let waited = now.saturating_sub(since).as_micros();
                     self.metrics.throttled_us.add(u64::try_from(waited).unwrap_or(u64::MAX));
                 }
-                pending.fare = Fare::Paid;
+                pending.charge = Charge::Charged;
                 None
             }
-            (Err(wait), fare) => {
-                if fare == Fare::Unpaid {
+            (Err(wait), charge) => {
+                if charge == Charge::Uncharged {
                     self.metrics.throttled.add(1);
-                    pending.fare = Fare::WaitsSince(now);
+                    pending.charge = Charge::ThrottledSince(now);
                 }
                 Some(Served::Throttled(wait))
             }
         }
     }
 
-    /// Queues a request for the kernel. Says why, when it has to wait.
+    /// Queues a request for the kernel. Returns the reason if it must wait.
     fn start(&mut self, slot: usize, now: Duration) -> Option<Served> {
-        let waits = self.pay(slot, now);
+        let waits = self.charge_rate_limit(slot, now);
         if waits.is_some() {
             return waits;
         }
@@ -302,19 +304,19 @@ impl Engine {
             return Some(Served::Stalled);
         };
         let pending = self.slots[slot].as_mut()?;
-        let room = BOUNCE_BYTES.saturating_sub(self.bounce_bytes);
-        match pending.prepare(open.direct, room) {
+        let bounce_budget = BOUNCE_BYTES.saturating_sub(self.bounce_bytes);
+        match pending.prepare(open.direct, bounce_budget) {
             Prepared::Ready { bounced } => {
                 self.bounce_bytes += bounced;
                 if bounced > 0 {
                     self.metrics.bounced.add(1);
                 }
             }
-            Prepared::NoRoom => return Some(Served::Stalled),
+            Prepared::BounceLimitReached => return Some(Served::Stalled),
             Prepared::Unusable => {
-                // Of the guest's own making, or ours: storage has not failed, and no policy applies.
+                // The guest or the VMM caused this, not the storage, so the error policy does not apply.
                 let result = self.finish(slot, Status::IoError);
-                self.log_lost_answer(result);
+                self.log_lost_response(result);
                 return None;
             }
         }
@@ -331,30 +333,30 @@ impl Engine {
             }
             Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => return Some(Served::Stalled),
             Err(error) => {
-                tracing::warn!(%error, "a request could not be given to the kernel");
+                tracing::warn!(%error, "cannot queue a disk request for the kernel");
                 let result = self.failed(slot, libc::EIO);
-                self.log_lost_answer(result);
+                self.log_lost_response(result);
             }
         }
         None
     }
 
-    fn log_lost_answer(&self, result: Result<(), QueueError>) {
+    fn log_lost_response(&self, result: Result<(), QueueError>) {
         if let Err(error) = result {
-            tracing::warn!(disk = %self.name, %error, "a failed request could not be answered");
+            tracing::warn!(disk = %self.name, %error, "cannot return a failed request to the driver");
         }
     }
 
-    fn hand_over(&mut self) {
+    fn submit_queued(&mut self) {
         if let Some(open) = self.open.as_mut()
             && let Err(error) = open.backend.submit()
         {
-            // Nothing is lost: the requests stay queued in the ring and are tried again with the next submit.
-            tracing::warn!(%error, "the kernel does not take requests");
+            // Nothing is lost: the requests stay queued in the ring and are retried with the next submit.
+            tracing::warn!(%error, "cannot submit disk requests to the kernel");
         }
     }
 
-    /// Collects what has ended, answers the driver, and serves again. The error is the driver's.
+    /// Processes completions and notifies the driver. An error is a protocol violation by the driver.
     pub fn reap(&mut self, now: Duration) -> Result<(), QueueError> {
         self.now = now;
         let mut ended = Vec::new();
@@ -368,9 +370,9 @@ impl Engine {
                 first_error = result;
             }
         }
-        let told = self.tell_driver();
-        first_error = first_error.and(told);
-        self.go_on_draining();
+        let notified = self.notify_driver();
+        first_error = first_error.and(notified);
+        self.advance_drain();
         self.publish();
         first_error
     }
@@ -397,8 +399,8 @@ impl Engine {
             return Ok(());
         }
         self.in_flight -= 1;
-        // Before anything else, and whatever the result: a read that failed, was cancelled, or belongs to a driver that is gone may
-        // have written a part, and a migration copies no page that is not marked.
+        // Mark the pages first, regardless of the result: a failed, canceled or orphaned read may have written some
+        // data, and migration copies only marked pages.
         let is_mapped = pending.mark_written();
         if pending.orphan {
             self.release(slot);
@@ -414,8 +416,8 @@ impl Engine {
                 }
                 Ok(())
             }
-            Step::Again => {
-                // Through the gate like any other; a closed gate keeps it parked.
+            Step::Resubmit => {
+                // The resubmission passes through the gate like any other; a closed gate keeps the request parked.
                 self.parked.push_back(slot);
                 Ok(())
             }
@@ -433,7 +435,7 @@ impl Engine {
             && let Some(bounce) = std::mem::take(&mut pending.buffers).bounce
         {
             self.bounce_bytes -= bounce.len() as u64;
-            // What the old copy held of a read that was cut short is lost with it.
+            // The data of a partial read is lost with the old bounce buffer.
             pending.done = 0;
         }
     }
@@ -445,7 +447,7 @@ impl Engine {
         Some(pending)
     }
 
-    /// At the end of the thread: what the kernel still writes to must stay mapped until the process ends.
+    /// Called when the thread exits. Memory that the kernel may still write must stay mapped until the process exits.
     pub fn abandon(self) {
         if self.in_flight > 0 {
             std::mem::forget(self);

@@ -1,4 +1,4 @@
-//! Requests of a guest that is saved: those that were taken from the ring and not answered go with it.
+//! Saves and restores the requests that were popped from the ring but not completed.
 
 use super::{Engine, Pending};
 use crate::devices::block::request::Request;
@@ -6,20 +6,20 @@ use crate::memory::GuestMemory;
 use crate::virtio::DeviceQueue;
 use crate::virtio::device::QueuePosition;
 
-/// Where a disk stands.
+/// A disk's queue positions and pending requests.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Standing {
     /// `None` without a driver.
     pub position: Option<QueuePosition>,
-    /// Of the control queue, where there is one.
+    /// The position of the control queue, if any.
     pub control: Option<QueuePosition>,
-    /// In the order in which they are to be started.
+    /// In submission order.
     pub pending: Vec<Request>,
 }
 
 impl Engine {
-    /// Where the disk stands, once the kernel has nothing of it. Requests that failed and wait for the guest to be resumed are tried
-    /// again wherever it goes on. What one of them has done before is done again: its result was not told.
+    /// Returns the queue state, or `None` while requests are in flight. Held requests are retried wherever the guest
+    /// resumes. Any part that was already executed is repeated, because the driver has not seen its result.
     pub fn standing(&self) -> Option<Standing> {
         if self.in_flight > 0 {
             return None;
@@ -30,7 +30,7 @@ impl Engine {
         Some(Standing { position: position(&self.queue), control: position(&self.control), pending })
     }
 
-    /// Takes over the requests of a saved guest, whose driver was activated. The caller has checked them.
+    /// Restores the requests of a saved guest after activation. The caller has validated them.
     pub fn adopt(&mut self, requests: Vec<Request>) {
         let Some(queue) = self.queue.as_mut() else {
             return;

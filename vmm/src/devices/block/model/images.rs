@@ -1,4 +1,4 @@
-//! The files of a disk: created and judged by QEMU's tools, merged by the code that hostd uses.
+//! The files of a disk: created and verified by QEMU's tools, merged by the code that hostd uses.
 
 use std::fs;
 use std::path::PathBuf;
@@ -107,7 +107,7 @@ impl Chain {
         }
     }
 
-    /// The second judge: QEMU reads `expected` from the chain, and finds no error in any layer.
+    /// An independent check: QEMU reads `expected` from the chain, and finds no error in any layer.
     pub(super) fn assert_content(&self, expected: &[u8]) {
         fs::write(self.dir.path().join("expected"), expected).unwrap();
         self.qemu_img(&format!("compare -f raw -F {} expected {}", self.layers[0].driver(), self.layers[0].name));

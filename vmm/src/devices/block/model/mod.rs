@@ -29,17 +29,17 @@ fn random_requests_match_a_byte_array() {
     let seeds = variable("QUORATE_MODEL_SEEDS").unwrap_or_else(|| "0..7".to_owned());
     let (first, end) = seeds.split_once("..").expect("QUORATE_MODEL_SEEDS=FIRST..END");
     let minutes = variable("QUORATE_MODEL_MINUTES").map(|it| it.parse::<u64>().expect("QUORATE_MODEL_MINUTES=NUMBER"));
-    let began = Instant::now();
+    let started = Instant::now();
     for seed in first.parse().unwrap()..end.parse().unwrap() {
-        if minutes.is_some_and(|minutes| began.elapsed().as_secs() >= minutes * 60) {
+        if minutes.is_some_and(|minutes| started.elapsed().as_secs() >= minutes * 60) {
             break;
         }
-        println!("seed {seed}, after {:.1?}", began.elapsed());
+        println!("seed {seed}, after {:.1?}", started.elapsed());
         Scenario::new(seed).run();
     }
 }
 
-/// The vmm implements neither feature. Reading such an image as an ordinary one would return wrong data.
+/// The VMM implements neither feature. Reading such an image as an ordinary one would return wrong data.
 #[test]
 fn zstd_and_extended_l2_images_are_rejected_unchanged_in_any_layer() {
     let content = pattern(0, 0..1 << 20);

@@ -27,7 +27,7 @@ use crate::pci::PciFunction;
 use crate::virtio::VirtioPci;
 use crate::virtio::testing::attach;
 
-/// The vmm probes its host for the cache mode and the I/O engine. The test imitates the hosts that it does not run on.
+/// The VMM probes its host for the cache mode and the I/O engine. The test imitates the hosts that it does not run on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Host {
     Probed,
@@ -106,7 +106,7 @@ impl Vm {
         let (backend, direct): (Box<dyn Backend>, _) = if config.format == DiskFormat::Raw {
             let direct = direct.filter(|alignment| *alignment <= self.hardware.block_bytes);
             let file = open_file(&config.path, direct);
-            // A kernel may lack io_uring, and then the vmm uses threads too.
+            // A kernel may lack io_uring, and then the VMM uses threads too.
             match if io_uring { Uring::new(file).map_err(|(file, _)| file) } else { Err(file) } {
                 Ok(uring) => (Box::new(uring), direct),
                 Err(file) => (Box::new(Workers::new(file).unwrap()), direct),

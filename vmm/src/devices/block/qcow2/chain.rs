@@ -1,4 +1,4 @@
-//! Opens an image and what lies under it: the files that the configuration lists, each in its place, and no other.
+//! Opens an image and its backing chain: exactly the files that the configuration lists, in that order.
 
 use std::os::unix::fs::MetadataExt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -18,12 +18,12 @@ use super::storage::{ImageFile, ImageStorage};
 use super::tables::{self, ReadAt, Tables};
 use super::{Image, ImageError};
 
-/// One file of a chain, open.
+/// One open file of a chain.
 pub struct Layer {
     pub path: PathBuf,
     pub format: DiskFormat,
     pub file: Arc<ImageFile>,
-    /// Device and inode: the file by another name is the same file.
+    /// Device and inode, to detect one file under two names.
     pub identity: Option<(u64, u64)>,
 }
 
@@ -58,7 +58,7 @@ pub fn open(layers: Vec<Layer>, read_only: bool) -> Result<Image, ImageError> {
         return Err(ImageError::NotQcow2 { path });
     };
     let below: Vec<_> = pairs.collect();
-    // From the far end, for each image takes the one below it along.
+    // Start at the base, because each image takes ownership of its backing image.
     let mut backing = None;
     for (layer, header) in below.into_iter().rev() {
         backing = Some(open_layer(layer, header.is_some(), false, backing)?);
@@ -101,7 +101,7 @@ fn open_layer(
     }
 }
 
-/// Checks each image by itself and against its neighbour below. A raw layer has no header.
+/// Validates each image and its link to its backing image. A raw layer has no header.
 fn check(layers: &[Layer]) -> Result<Vec<Option<(Header, Tables)>>, ImageError> {
     let mut identities = std::collections::BTreeSet::new();
     let mut headers = Vec::with_capacity(layers.len());

@@ -1,11 +1,11 @@
-//! The reference counts of an image on the disk: read, and put right where a cluster that is in use counts as free.
+//! Reads an image's on-disk refcounts, and repairs those of used clusters that are marked free.
 
 use std::io;
 
 use super::order::Order;
 use super::tables::ReadAt;
 
-/// Where they are.
+/// The layout of the refcount blocks.
 #[derive(Debug, Clone, Copy)]
 pub struct Counts<'a> {
     pub cluster_bits: u32,
@@ -14,9 +14,9 @@ pub struct Counts<'a> {
     pub blocks: &'a [u64],
 }
 
-/// What writes them.
+/// A file to which refcounts can be written.
 pub trait WriteAt: ReadAt {
-    /// On stable storage when it returns.
+    /// The data is on stable storage when this returns.
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()>;
 }
 
@@ -29,20 +29,20 @@ impl<'a> Counts<'a> {
         (8 << self.cluster_bits) >> self.refcount_order
     }
 
-    /// The block that counts a cluster, and the cluster's place there.
+    /// Returns the offset of a cluster's refcount block and its index in that block.
     pub fn place(&self, cluster: u64) -> Option<(u64, u64)> {
         let block = *self.blocks.get(usize::try_from(cluster / self.counts_in_block()).ok()?)?;
         (block != 0).then_some((block, cluster % self.counts_in_block()))
     }
 
-    /// Lets a cluster count as used by one, if it counts as free. False when no block counts it.
+    /// Sets a cluster's refcount to 1 if it is 0. Returns false if no refcount block covers the cluster.
     pub fn ensure(&self, file: &impl WriteAt, cluster: u64) -> io::Result<bool> {
         let Some((block, index)) = self.place(cluster) else {
             return Ok(false);
         };
         let bits = 1u64 << self.refcount_order;
         let (at, len) = (index * bits / 8, (bits / 8).max(1));
-        // A hostile image has any number here; no file reaches the largest.
+        // A malicious image can have any value here. Saturating is safe, because no file is that large.
         let at = block.saturating_add(at);
         let mut bytes = file.read_at(at, len as usize)?;
         let within = index * bits % 8 / bits;
@@ -68,11 +68,11 @@ pub fn is_set(block: &[u8], index: u64, order: u32) -> bool {
     block.get(at..at + (bits / 8) as usize).is_some_and(|bytes| bytes.iter().any(|byte| *byte != 0))
 }
 
-/// Of a count that is zero.
+/// Sets a refcount that is currently zero to 1.
 fn set_to_one(block: &mut [u8], index: u64, order: u32) {
     let bits = 1u64 << order;
     let first_bit = index * bits;
-    // Small counts begin with the lowest bit of their byte, large ones are big-endian.
+    // Sub-byte refcounts start at the lowest bit of their byte; wider ones are big-endian.
     let (at, value) = match bits {
         ..8 => (first_bit / 8, 1 << (first_bit % 8)),
         _ => (first_bit / 8 + bits / 8 - 1, 1),

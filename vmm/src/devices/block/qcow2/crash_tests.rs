@@ -1,8 +1,9 @@
-//! A host that loses power at any moment leaves an image that opens, and everything that was flushed is in it.
+//! Tests that a power loss at any moment leaves an image that opens and contains all flushed data.
 //!
-//! [`Journal`] records what reaches the file while a guest works. From it come the files that a loss of power could leave: at every step,
-//! what was synced is there, and of what was not any sectors are, or none. `qemu-img check` judges some of them before they are opened here.
-//! `CRASH_ROUNDS=20 cargo nextest run -p vmm crash --no-capture` looks at more, and prints how many.
+//! [`Journal`] records the writes to the file during a guest workload, from which the test derives the files that a
+//! power loss could leave: at each step, all synced data plus any subset of the unsynced sectors. `qemu-img check`
+//! verifies some of them before they are opened here. `CRASH_ROUNDS=20 cargo nextest run -p vmm crash --no-capture`
+//! checks more cases and prints their number.
 
 use std::fs;
 use std::process::Command;
@@ -23,7 +24,7 @@ enum Step {
     Sync,
 }
 
-/// What reached the file, in its order. Nothing is kept before [`start`](Self::start).
+/// The operations on the file, in order. Nothing is recorded before [`start`](Self::start).
 #[derive(Debug, Default)]
 pub struct Journal(Mutex<Option<Vec<Step>>>);
 
@@ -62,9 +63,9 @@ impl Journal {
 }
 
 /// Xorshift.
-pub(super) struct Dice(pub(super) u64);
+pub(super) struct Xorshift(pub(super) u64);
 
-impl Dice {
+impl Xorshift {
     pub(super) fn below(&mut self, end: u64) -> u64 {
         self.0 ^= self.0 << 13;
         self.0 ^= self.0 >> 7;
@@ -73,21 +74,21 @@ impl Dice {
     }
 }
 
-/// Something that the guest did, and the step before which it began.
-struct Deed {
-    began: usize,
-    what: What,
+/// A guest operation, and the journal step at which it started.
+struct GuestOp {
+    start_step: usize,
+    kind: OpKind,
     first: u64,
     sectors: u64,
 }
 
 #[derive(Clone, Copy, PartialEq)]
-enum What {
-    /// Each sector holds this number and its own.
+enum OpKind {
+    /// Each sector holds this number and its sector number.
     Write(u32),
     Zero,
     Discard,
-    /// Ended, and everything before is to last.
+    /// A completed flush: all earlier operations must be durable.
     Flushed,
 }
 
@@ -96,44 +97,44 @@ fn content(number: u32, sector: u64) -> Vec<u8> {
     if number == 0 { vec![0; SECTOR] } else { word.to_le_bytes().repeat(SECTOR / 8) }
 }
 
-/// A guest that writes, frees and flushes.
-fn work(image: &Image, dice: &mut Dice, first_number: u32) -> Vec<Deed> {
+/// Runs a guest workload of writes, discards and flushes.
+fn work(image: &Image, rng: &mut Xorshift, first_number: u32) -> Vec<GuestOp> {
     let journal = &image.file().journal;
-    let mut deeds = Vec::new();
+    let mut ops = Vec::new();
     let all = DISK_BYTES / SECTOR as u64;
     for number in first_number..first_number + 40 {
-        let sectors = 1 + dice.below(24);
-        let first = dice.below(all - sectors);
+        let sectors = 1 + rng.below(24);
+        let first = rng.below(all - sectors);
         let (offset, len) = (first * SECTOR as u64, sectors * SECTOR as u64);
-        let began = journal.len();
-        let what = match dice.below(10) {
-            0 => What::Discard,
-            1 => What::Zero,
-            2 | 3 => What::Flushed,
-            _ => What::Write(number),
+        let start_step = journal.len();
+        let kind = match rng.below(10) {
+            0 => OpKind::Discard,
+            1 => OpKind::Zero,
+            2 | 3 => OpKind::Flushed,
+            _ => OpKind::Write(number),
         };
-        let done = match what {
-            What::Write(_) => {
+        let done = match kind {
+            OpKind::Write(_) => {
                 let bytes: Vec<u8> = (first..first + sectors).flat_map(|sector| content(number, sector)).collect();
                 image.write(offset, &bytes)
             }
-            What::Zero => image.unmap_to_zeros(offset, len),
-            What::Discard => image.discard(offset, len),
-            What::Flushed => image.flush(),
+            OpKind::Zero => image.unmap_to_zeros(offset, len),
+            OpKind::Discard => image.discard(offset, len),
+            OpKind::Flushed => image.flush(),
         };
         match done {
-            // Version 2 has no zeros.
+            // Version 2 has no zero clusters.
             Err(error) if error.kind() == std::io::ErrorKind::Unsupported => continue,
             done => done.unwrap(),
         }
-        let began = if what == What::Flushed { journal.len() } else { began };
-        deeds.push(Deed { began, what, first, sectors });
+        let start_step = if kind == OpKind::Flushed { journal.len() } else { start_step };
+        ops.push(GuestOp { start_step, kind, first, sectors });
     }
-    deeds
+    ops
 }
 
-/// What the file may hold when the power goes while step `cut` is under way.
-fn after_crash(before: &[u8], steps: &[Step], cut: usize, kept: u64, dice: &mut Dice) -> Vec<u8> {
+/// Returns a possible file content after a power loss during step `cut`.
+fn after_crash(before: &[u8], steps: &[Step], cut: usize, persist_percent: u64, rng: &mut Xorshift) -> Vec<u8> {
     let mut file = before.to_vec();
     let synced = steps[..cut].iter().rposition(|step| matches!(step, Step::Sync)).unwrap_or(0);
     for (at, step) in steps.iter().enumerate().take(cut + 1) {
@@ -142,12 +143,12 @@ fn after_crash(before: &[u8], steps: &[Step], cut: usize, kept: u64, dice: &mut 
             Step::Zero { offset, len } => (*offset as usize, vec![0; *len as usize], false),
             Step::Sync => continue,
         };
-        let is_there = at < synced || durable && at < cut;
+        let is_persisted = at < synced || durable && at < cut;
         let mut from = 0;
         while from < bytes.len() {
             let end = ((offset + from) / SECTOR + 1) * SECTOR - offset;
             let end = end.min(bytes.len());
-            if is_there || dice.below(100) < kept {
+            if is_persisted || rng.below(100) < persist_percent {
                 if file.len() < offset + end {
                     file.resize(offset + end, 0);
                 }
@@ -159,22 +160,22 @@ fn after_crash(before: &[u8], steps: &[Step], cut: usize, kept: u64, dice: &mut 
     file
 }
 
-/// What a sector may hold: since the last flush it may have been written or not.
-fn allowed(deeds: &[Deed], start: &[u8], cut: usize, sector: u64) -> Vec<Vec<u8>> {
+/// Returns the allowed contents of a sector. Each write since the last flush may or may not have persisted.
+fn allowed(ops: &[GuestOp], start: &[u8], cut: usize, sector: u64) -> Vec<Vec<u8>> {
     let at = sector as usize * SECTOR;
     let mut values = vec![start[at..at + SECTOR].to_vec()];
-    let flushed = deeds.iter().rposition(|deed| deed.what == What::Flushed && deed.began <= cut).unwrap_or(0);
-    for (index, deed) in deeds.iter().enumerate().filter(|(_, deed)| deed.began <= cut) {
-        if !(deed.first..deed.first + deed.sectors).contains(&sector) {
+    let flushed = ops.iter().rposition(|op| op.kind == OpKind::Flushed && op.start_step <= cut).unwrap_or(0);
+    for (index, op) in ops.iter().enumerate().filter(|(_, op)| op.start_step <= cut) {
+        if !(op.first..op.first + op.sectors).contains(&sector) {
             continue;
         }
-        let value = match deed.what {
-            What::Write(number) => content(number, sector),
-            What::Zero | What::Discard => content(0, sector),
-            What::Flushed => continue,
+        let value = match op.kind {
+            OpKind::Write(number) => content(number, sector),
+            OpKind::Zero | OpKind::Discard => content(0, sector),
+            OpKind::Flushed => continue,
         };
-        // What is discarded may be there or not, for as long as nobody writes it.
-        if index < flushed && deed.what != What::Discard {
+        // A discarded sector may keep its old data until it is written.
+        if index < flushed && op.kind != OpKind::Discard {
             values.clear();
         }
         values.push(value);
@@ -186,18 +187,18 @@ fn allowed(deeds: &[Deed], start: &[u8], cut: usize, sector: u64) -> Vec<Vec<u8>
 struct Score {
     cases: usize,
     opened: usize,
-    refused: usize,
+    rejected: usize,
     wrong: usize,
 }
 
 impl Score {
-    fn judge(&mut self, images: &Images, chain: &[(&str, DiskFormat)], deeds: &[Deed], start: &[u8], cut: usize) {
+    fn check(&mut self, images: &Images, chain: &[(&str, DiskFormat)], ops: &[GuestOp], start: &[u8], cut: usize) {
         self.cases += 1;
         let image = match images.open(chain) {
             Ok(image) => image,
             Err(error) => {
-                eprintln!("refused at step {cut}: {error}");
-                self.refused += 1;
+                eprintln!("rejected at step {cut}: {error}");
+                self.rejected += 1;
                 return;
             }
         };
@@ -206,7 +207,7 @@ impl Score {
         let read = image.read(0, &mut found);
         let is_right = |sector: u64| {
             let at = sector as usize * SECTOR;
-            allowed(deeds, start, cut, sector).iter().any(|value| *value == found[at..at + SECTOR])
+            allowed(ops, start, cut, sector).iter().any(|value| *value == found[at..at + SECTOR])
         };
         let wrong = (0..DISK_BYTES / SECTOR as u64).find(|sector| !is_right(*sector));
         if read.is_err() || wrong.is_some() {
@@ -226,7 +227,7 @@ fn has_no_errors(images: &Images, name: &str) -> bool {
     is_sound
 }
 
-/// Makes the image `disk.qcow2`, and says what is under it.
+/// Creates the image `disk.qcow2` and returns its backing chain.
 type Make = fn(&Images) -> Vec<(&'static str, DiskFormat)>;
 
 fn fresh(options: &'static str) -> impl Fn(&Images) -> Vec<(&'static str, DiskFormat)> {
@@ -268,7 +269,7 @@ fn crashes(name: &str, make: impl Fn(&Images) -> Vec<(&'static str, DiskFormat)>
     let (mut score, mut errors) = (Score::default(), 0);
     let images = Images::new();
     for round in 0..rounds {
-        let mut dice = Dice(0x9e37_79b9_7f4a_7c15 ^ (round + 1));
+        let mut rng = Xorshift(0x9e37_79b9_7f4a_7c15 ^ (round + 1));
         let mut chain = vec![("disk.qcow2", DiskFormat::Qcow2)];
         chain.extend(make(&images));
         let before = fs::read(images.path("disk.qcow2")).unwrap();
@@ -276,23 +277,23 @@ fn crashes(name: &str, make: impl Fn(&Images) -> Vec<(&'static str, DiskFormat)>
         let mut start = vec![0; DISK_BYTES as usize];
         image.read(0, &mut start).unwrap();
         image.file().journal.start();
-        let deeds = work(&image, &mut dice, 100);
+        let ops = work(&image, &mut rng, 100);
         let steps = image.file().journal.take();
         drop(image);
-        // An odd number, so that it does not go in step with what the guest does.
+        // An odd stride, to avoid aliasing with the workload's write pattern.
         let stride = if rounds > 1 { 1 } else { (steps.len() / 60) | 1 };
         for (at, cut) in (0..steps.len()).step_by(stride).enumerate() {
-            let kept = [0, 50, 100][at % 3];
-            fs::write(images.path("disk.qcow2"), after_crash(&before, &steps, cut, kept, &mut dice)).unwrap();
+            let persist_percent = [0, 50, 100][at % 3];
+            fs::write(images.path("disk.qcow2"), after_crash(&before, &steps, cut, persist_percent, &mut rng)).unwrap();
             if rounds > 1 || at % 4 == 0 {
                 errors += usize::from(!has_no_errors(&images, "disk.qcow2"));
             }
-            score.judge(&images, &chain, &deeds, &start, cut);
+            score.check(&images, &chain, &ops, &start, cut);
         }
         fs::remove_file(images.path("disk.qcow2")).unwrap();
     }
     println!("{name}: {score:?}, errors for qemu-img: {errors}");
-    assert_eq!((score.refused, score.wrong, errors), (0, 0, 0), "{name}: {score:?}");
+    assert_eq!((score.rejected, score.wrong, errors), (0, 0, 0), "{name}: {score:?}");
 }
 
 #[test]
@@ -308,7 +309,7 @@ fn an_image_of_usual_clusters_survives_a_crash_at_every_step() {
 }
 
 #[test]
-fn images_with_a_past_survive_a_crash_at_every_step() {
+fn prefilled_images_survive_a_crash_at_every_step() {
     for (name, make) in
         [("compressed", compressed as Make), ("over a base", over_a_base), ("with a snapshot", with_a_snapshot)]
     {

@@ -1,4 +1,5 @@
-//! Opens bytes as an image and works on it: what a fuzzer calls, and the tests of hostile images. It must return, whatever it is given.
+//! Opens arbitrary bytes as an image and runs requests on it, for fuzzing and the malicious-image tests. Must return
+//! for any input.
 
 use std::fs::File;
 use std::io::Write;
@@ -9,10 +10,10 @@ use vmm_control::DiskFormat;
 use super::chain::{self, Layer};
 use super::{Image, ImageError};
 
-/// The most that one step moves.
+/// The maximum transfer size of one step.
 const MAX_STEP_BYTES: u64 = 1 << 20;
 
-/// One request. Places are taken modulo the size of the disk.
+/// One request. Offsets are taken modulo the disk size.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Step {
     Read { offset: u64, len: u32 },
@@ -32,13 +33,13 @@ pub fn open_bytes(bytes: &[u8]) -> Result<Image, ImageError> {
     chain::open(vec![Layer::new("/memory".into(), DiskFormat::Qcow2, file, None)], false)
 }
 
-/// Carries out `steps`. The number of those that succeeded.
+/// Executes `steps` and returns how many succeeded.
 pub fn exercise(bytes: &[u8], steps: &[Step]) -> Result<usize, ImageError> {
     let image = open_bytes(bytes)?;
-    Ok(steps.iter().filter(|step| carry_out(&image, **step).is_ok()).count())
+    Ok(steps.iter().filter(|step| execute(&image, **step).is_ok()).count())
 }
 
-fn carry_out(image: &Image, step: Step) -> std::io::Result<()> {
+fn execute(image: &Image, step: Step) -> std::io::Result<()> {
     let range = |offset: u64, len: u32| {
         let sectors = (image.bytes() / 512).max(1);
         let offset = offset / 512 % sectors * 512;

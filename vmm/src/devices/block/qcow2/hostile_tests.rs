@@ -1,4 +1,5 @@
-//! Images that lie: each is refused in words before anything is done with it, or fails its requests; nothing panics, nothing hangs.
+//! Tests malicious images. Each is rejected with an error before use, or fails its requests; none causes a panic or a
+//! hang.
 
 use proptest::prelude::*;
 
@@ -12,8 +13,8 @@ const L2: u64 = 4;
 const DATA: u64 = 5;
 pub(super) const DISK_BYTES: u64 = 16 << 10;
 
-/// A small image by hand, so that each field can be wrong: header, refcount table, one refcount block, an L1 table, one L2 table
-/// and one cluster of data.
+/// Builds a small image by hand, so that tests can corrupt each field: header, refcount table, one refcount block, an
+/// L1 table, one L2 table and one data cluster.
 pub(in crate::devices::block) fn image() -> Vec<u8> {
     let mut bytes = vec![0; CLUSTER * 6];
     let offset = |cluster: u64| cluster * CLUSTER as u64;
@@ -64,7 +65,7 @@ fn every_kind_of_step() -> Vec<Step> {
 }
 
 #[test]
-fn the_honest_image_works() {
+fn the_valid_image_works() {
     let image = open_bytes(&image()).unwrap();
     assert_eq!(image.bytes(), DISK_BYTES);
     let mut buffer = vec![0; 1024];
@@ -75,7 +76,7 @@ fn the_honest_image_works() {
 }
 
 #[test]
-fn what_is_no_qcow2_image_is_not_opened() {
+fn non_qcow2_data_is_rejected() {
     for bytes in [&b""[..], b"QFI", b"short", &[0; 4096]] {
         assert!(matches!(open_bytes(bytes).err(), Some(ImageError::NotQcow2 { .. })));
     }
@@ -83,7 +84,7 @@ fn what_is_no_qcow2_image_is_not_opened() {
 }
 
 #[test]
-fn every_cut_is_an_error_or_an_image() {
+fn every_truncation_fails_or_opens() {
     let whole = image();
     for len in 0..whole.len() {
         if let Ok(done) = exercise(&whole[..len], &every_kind_of_step()) {
@@ -94,7 +95,7 @@ fn every_cut_is_an_error_or_an_image() {
 }
 
 #[test]
-fn headers_that_lie_are_refused() {
+fn malformed_headers_are_rejected() {
     let long_name = [&0u64.to_be_bytes()[..], &600u32.to_be_bytes()].concat();
     for (what, at, value) in [
         ("clusters of 4 GiB", 20, &32u32.to_be_bytes()[..]),
@@ -102,15 +103,15 @@ fn headers_that_lie_are_refused() {
         ("a shift by 200", 20, &200u32.to_be_bytes()),
         ("no size", 24, &0u64.to_be_bytes()),
         ("half a sector", 24, &100u64.to_be_bytes()),
-        ("a size without end", 24, &(u64::MAX - 511).to_be_bytes()),
+        ("a size near u64::MAX", 24, &(u64::MAX - 511).to_be_bytes()),
         ("a size that the L1 table does not cover", 24, &(1u64 << 30).to_be_bytes()),
         ("an L1 table of 32 GiB", 36, &u32::MAX.to_be_bytes()),
         ("an L1 table beyond the file", 36, &1024u32.to_be_bytes()),
         ("an L1 table at zero", 40, &0u64.to_be_bytes()),
         ("an L1 table between clusters", 40, &100u64.to_be_bytes()),
-        ("an L1 table at the end of the world", 40, &(u64::MAX - 511).to_be_bytes()),
+        ("an L1 table offset near u64::MAX", 40, &(u64::MAX - 511).to_be_bytes()),
         ("a refcount table at zero", 48, &0u64.to_be_bytes()),
-        ("a refcount table at the end of the world", 48, &(u64::MAX - 511).to_be_bytes()),
+        ("a refcount table offset near u64::MAX", 48, &(u64::MAX - 511).to_be_bytes()),
         ("a refcount table of 2 TiB", 56, &u32::MAX.to_be_bytes()),
         ("no refcount table", 56, &0u32.to_be_bytes()),
         ("refcounts of 128 bits", 96, &7u32.to_be_bytes()),
@@ -119,7 +120,7 @@ fn headers_that_lie_are_refused() {
         ("a header of 4 GiB", 100, &u32::MAX.to_be_bytes()),
         ("a header of odd length", 100, &105u32.to_be_bytes()),
         ("a backing file's name outside", 8, &(1u64 << 40).to_be_bytes()),
-        ("a backing file's name at the end of the world", 8, &u64::MAX.to_be_bytes()),
+        ("a backing file name at offset u64::MAX", 8, &u64::MAX.to_be_bytes()),
         ("a backing file's name across the end", 8, &[&500u64.to_be_bytes()[..], &100u32.to_be_bytes()].concat()),
         ("an extension of 4 GiB", 104, &[&1u32.to_be_bytes()[..], &u32::MAX.to_be_bytes()].concat()),
         ("extensions without an end", 104, &[&1u32.to_be_bytes()[..], &400u32.to_be_bytes()].concat()),
@@ -129,11 +130,11 @@ fn headers_that_lie_are_refused() {
         let error = with(at, value).err().unwrap_or_else(|| panic!("{what} is opened"));
         assert!(matches!(error, ImageError::Malformed { .. }), "{what}: {error}");
     }
-    assert!(with(8, &long_name).is_ok(), "no offset is no name, whatever its length");
+    assert!(with(8, &long_name).is_ok(), "an offset of zero means no name, regardless of the length");
 }
 
 #[test]
-fn what_we_cannot_do_is_said() {
+fn unsupported_features_are_reported() {
     for (what, at, value) in [
         ("version 4", 4, &4u32.to_be_bytes()[..]),
         ("AES", 32, &1u32.to_be_bytes()),
@@ -141,7 +142,7 @@ fn what_we_cannot_do_is_said() {
         ("an external data file", 72, &4u64.to_be_bytes()),
         ("zstd", 72, &8u64.to_be_bytes()),
         ("extended L2 entries", 72, &16u64.to_be_bytes()),
-        ("something new", 72, &(1u64 << 40).to_be_bytes()),
+        ("an unknown feature bit", 72, &(1u64 << 40).to_be_bytes()),
     ] {
         let error = with(at, value).err().unwrap_or_else(|| panic!("{what} is opened"));
         assert!(matches!(error, ImageError::Unsupported { .. }), "{what}: {error}");
@@ -149,7 +150,7 @@ fn what_we_cannot_do_is_said() {
 }
 
 #[test]
-fn damage_is_told_from_nonsense() {
+fn damaged_images_are_reported_as_damaged() {
     let l1 = 3 * CLUSTER;
     let reftable = CLUSTER;
     for (what, at, value) in [
@@ -159,9 +160,9 @@ fn damage_is_told_from_nonsense() {
         ("an L1 entry with reserved bits", l1, &(1u64 << 60).to_be_bytes()),
         ("an L2 table in the L1 table", l1, &((1u64 << 63) | (3 * 512)).to_be_bytes()),
         ("a refcount block beyond the file", reftable, &(1u64 << 40).to_be_bytes()),
-        ("a refcount block at the end of the world", reftable, &(u64::MAX - 511).to_be_bytes()),
+        ("a refcount block offset near u64::MAX", reftable, &(u64::MAX - 511).to_be_bytes()),
         ("a refcount block with reserved bits", reftable, &(2u64 * 512 + 1).to_be_bytes()),
-        ("one refcount block for two places", reftable + 8, &(2u64 * 512).to_be_bytes()),
+        ("one refcount block for two table entries", reftable + 8, &(2u64 * 512).to_be_bytes()),
         ("no refcount block", reftable, &0u64.to_be_bytes()),
     ] {
         let error = with(at, value).err().unwrap_or_else(|| panic!("{what} is opened"));
@@ -171,17 +172,17 @@ fn damage_is_told_from_nonsense() {
 }
 
 #[test]
-fn tables_that_count_as_free_are_counted_before_anything_is_written() {
+fn table_refcounts_are_repaired_before_any_write() {
     for cluster in 0..5 {
         let count_at = 2 * CLUSTER + cluster * 2;
         let image = with(count_at, &[0, 0]).unwrap();
         assert_eq!(image.file().read_at(count_at as u64, 2).unwrap(), [0, 1], "cluster {cluster}");
-        // Data in the place of a table that counted as free: somebody wrote the image as it was.
+        // Guest data in a table cluster that was marked free, as if the image had been written without repair.
         let mut bytes = self::image();
         put(&mut bytes, count_at, &[0, 0]);
         put(&mut bytes, 4 * CLUSTER, &((1 << 63) | (cluster as u64 * CLUSTER as u64)).to_be_bytes());
-        let is_refused = matches!(open_bytes(&bytes).err(), Some(ImageError::Damaged { .. }));
-        assert_eq!(is_refused, cluster > 0, "an entry of zero points nowhere; cluster {cluster}");
+        let is_rejected = matches!(open_bytes(&bytes).err(), Some(ImageError::Damaged { .. }));
+        assert_eq!(is_rejected, cluster > 0, "an entry of zero points nowhere; cluster {cluster}");
     }
 }
 
@@ -194,7 +195,7 @@ fn two_l1_entries_cannot_share_a_table() {
 }
 
 #[test]
-fn a_backing_file_that_nobody_listed_is_not_opened() {
+fn an_unlisted_backing_file_is_not_opened() {
     let mut bytes = image();
     let name = b"/etc/hostname";
     put(&mut bytes, 8, &[&256u64.to_be_bytes()[..], &(name.len() as u32).to_be_bytes()].concat());
@@ -204,7 +205,7 @@ fn a_backing_file_that_nobody_listed_is_not_opened() {
 }
 
 #[test]
-fn l2_entries_that_lie_fail_their_requests_and_nothing_else() {
+fn invalid_l2_entries_fail_only_their_requests() {
     for entry in [
         u64::MAX,
         1 << 63 | 1 << 55,
@@ -236,7 +237,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     prop::collection::vec(step, 0..24)
 }
 
-/// More by `PROPTEST_CASES`.
+/// Set `PROPTEST_CASES` to run more cases.
 fn cases() -> ProptestConfig {
     let default = ProptestConfig::default();
     ProptestConfig { cases: default.cases.max(512), ..default }
@@ -245,9 +246,9 @@ fn cases() -> ProptestConfig {
 proptest! {
     #![proptest_config(cases())]
 
-    /// Whatever is wrong in an image, working on it returns.
+    /// Requests return for any corruption of the image.
     #[test]
-    fn a_damaged_image_is_refused_or_served(
+    fn a_damaged_image_is_rejected_or_served(
         damage in prop::collection::vec((0usize..6 * CLUSTER, any::<u8>()), 1..6),
         words in prop::collection::vec((0usize..6 * CLUSTER / 8, any::<u64>(), 0u32..64), 0..3),
         steps in steps(),
@@ -262,7 +263,7 @@ proptest! {
         let _ = exercise(&bytes, &steps);
     }
 
-    /// An image that opens, with entries for its clusters that mean anything: near and far, compressed, zero, on top of its tables.
+    /// An image that opens, with arbitrary L2 entries: near, far, compressed, zero, or overlapping its tables.
     #[test]
     fn any_l2_table_is_served(
         entries in prop::collection::vec((0usize..64, 0u64..16, 0u64..(1 << 12), any::<bool>()), 1..32),

@@ -1,7 +1,7 @@
-//! An open image, and its requests. Called by several worker threads at once.
+//! Executes requests on an open qcow2 image. Several worker threads call it concurrently.
 //!
-//! The library never sees guest memory: data goes through a buffer of ours. A guest that changes a buffer while it is decompressed
-//! into, or written from, changes its own data and nothing else.
+//! `imago` never accesses guest memory: data is copied through a private buffer. A guest that modifies a buffer during
+//! a read or write therefore affects only its own data.
 
 use std::io;
 use std::mem::ManuallyDrop;
@@ -17,7 +17,7 @@ use super::super::worker::{Medium, Work};
 use super::header::Header;
 use super::storage::{ImageFile, ImageStorage};
 
-/// What one worker moves at a time.
+/// The most that one worker transfers at a time.
 const CHUNK_BYTES: usize = 1 << 20;
 
 /// What happens to the host clusters of a range that is zeroed.
@@ -28,15 +28,15 @@ enum Allocation {
 }
 
 pub struct Image {
-    /// Written by those who free clusters: the library hands out their places again, and a request that looked one up before would
-    /// meet another's data there. Read by everybody else.
+    /// Operations that free clusters take the write lock: `imago` reuses freed clusters, so a request that had already
+    /// resolved one would find other data there. Other operations take the read lock.
     access: RwLock<ManuallyDrop<FormatAccess<ImageStorage>>>,
     file: Arc<ImageFile>,
     bytes: u64,
     cluster_bytes: u64,
-    /// Version 2 has no clusters that are zero.
+    /// Version 2 has no zero clusters.
     can_discard: bool,
-    /// The library failed in a way after which its state cannot be trusted. Nothing is written any more.
+    /// `imago` failed, and its state can no longer be trusted. All further writes are blocked.
     broken: AtomicBool,
 }
 
@@ -65,20 +65,20 @@ impl Image {
         self.broken.load(Ordering::SeqCst)
     }
 
-    fn break_down(&self, why: &str) {
+    fn mark_broken(&self, why: &str) {
         self.file.fence();
         if !self.broken.swap(true, Ordering::SeqCst) {
-            tracing::error!(file = ?self.file, why, "the image is not used any more; check it with qemu-img");
+            tracing::error!(file = ?self.file, why, "disabled the qcow2 image after an error; check it with `qemu-img check`");
         }
     }
 
-    /// Runs the library. Its panics end here.
+    /// Runs `imago` code and catches its panics.
     fn guarded<T>(&self, work: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
         if self.is_broken() {
             return Err(io::Error::from_raw_os_error(libc::EIO));
         }
         catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|_| {
-            self.break_down("the qcow2 library panicked");
+            self.mark_broken("the qcow2 library panicked");
             Err(io::Error::from_raw_os_error(libc::EIO))
         })
     }
@@ -104,10 +104,10 @@ impl Image {
         })
     }
 
-    /// Does `work` for each part of the range that has an L2 table of its own.
+    /// Calls `work` for each part of the range that is covered by one L2 table.
     ///
-    /// A part that has none gets one. The library takes the first free cluster for it, which may be one that was freed a moment ago, and that a
-    /// table on the disk still points to. So what was freed is written down before.
+    /// A missing L2 table is allocated in the first free cluster. That cluster may have just been freed while an
+    /// on-disk table still points to it, so the metadata is flushed first.
     fn change(
         &self,
         offset: u64,
@@ -127,7 +127,7 @@ impl Image {
         Ok(())
     }
 
-    /// What one L2 table describes.
+    /// The guest bytes that one L2 table covers.
     fn part_bytes(&self) -> u64 {
         self.cluster_bytes / 8 * self.cluster_bytes
     }
@@ -142,24 +142,25 @@ impl Image {
         self.file.ask(|order| order.has_l2_table(at / self.part_bytes())).unwrap_or(false)
     }
 
-    /// Data and tables of all writes that have ended are on stable storage.
+    /// Puts the data and metadata of all completed writes on stable storage.
     pub fn flush(&self) -> io::Result<()> {
-        // Most of it is there before anybody has to wait.
+        // Sync most of the data before taking the lock that blocks other requests.
         self.file.settle()?;
-        // Alone: a table must not be written with what it got after the counts were.
+        // Exclusive, because a table must not be written with entries that were added after the refcounts were written.
         self.exclusive(|access| access.flush())?;
         self.file.settle()
     }
 
-    /// A flush after which nothing of this process reaches the file, whatever the image is like. Tables that an image cannot take
-    /// are given up with the image: waiting for them would never end, and the host would be reset for one bad file.
+    /// A flush after which no write of this process can still reach the file, in any state of the image. If the image
+    /// itself prevents writing its tables, it is disabled and they are dropped: waiting would never end, and one bad
+    /// file would reset the host.
     pub fn settle(&self) -> io::Result<()> {
         if !self.is_broken() {
             let failures = self.file.failures();
             match self.flush() {
                 Ok(()) => return Ok(()),
                 Err(error) if self.file.failures() != failures && !self.is_broken() => return Err(error),
-                Err(error) => self.break_down(&error.to_string()),
+                Err(error) => self.mark_broken(&error.to_string()),
             }
         }
         self.file.sync()
@@ -229,7 +230,7 @@ impl Image {
                 match allocation {
                     Allocation::Keep => access.write_zeroes(at, len)?,
                     Allocation::Free => {
-                        let freed = self.places(access, at, len)?;
+                        let freed = self.file_ranges(access, at, len)?;
                         access.discard_to_zero(at, len)?;
                         self.punch(&freed)?;
                     }
@@ -239,9 +240,9 @@ impl Image {
         })
     }
 
-    /// Where in the file the whole clusters of a range are, those that belong to this range alone. The library frees clusters for
-    /// its own use; the file system learns of it from us.
-    fn places(&self, access: &FormatAccess<ImageStorage>, offset: u64, len: u64) -> io::Result<Vec<(u64, u64)>> {
+    /// Returns the file ranges of the whole clusters that belong only to this guest range. `imago` frees clusters only
+    /// internally, so the caller must punch the holes.
+    fn file_ranges(&self, access: &FormatAccess<ImageStorage>, offset: u64, len: u64) -> io::Result<Vec<(u64, u64)>> {
         let end = (offset + len) / self.cluster_bytes * self.cluster_bytes;
         let mut at = offset.next_multiple_of(self.cluster_bytes);
         let mut found = Vec::new();
@@ -258,8 +259,8 @@ impl Image {
         Ok(found)
     }
 
-    fn punch(&self, places: &[(u64, u64)]) -> io::Result<()> {
-        places.iter().try_for_each(|(offset, len)| self.file.punch(*offset, *len))
+    fn punch(&self, file_ranges: &[(u64, u64)]) -> io::Result<()> {
+        file_ranges.iter().try_for_each(|(offset, len)| self.file.punch(*offset, *len))
     }
 
     #[cfg(test)]
@@ -277,10 +278,10 @@ fn is_mapped_to_zeros(access: &FormatAccess<ImageStorage>, offset: u64, len: u64
 impl Drop for Image {
     fn drop(&mut self) {
         let access = self.access.get_mut().unwrap_or_else(PoisonError::into_inner);
-        // SAFETY: the image is being dropped: nobody uses the access after this.
+        // SAFETY: the image is being dropped, so `access` is not used again.
         let access = unsafe { ManuallyDrop::take(access) };
-        // The library flushes when it is dropped. What was to be kept is on the disk already, by a flush or a drain; a file that
-        // another host may own by now must not be touched.
+        // `imago` flushes on drop. A flush or drain has already written everything that must persist, and another host
+        // may own the file by now, so block all writes first.
         self.file.fence();
         let _ = catch_unwind(AssertUnwindSafe(|| drop(access)));
     }
@@ -340,10 +341,10 @@ impl Image {
     }
 }
 
-/// Goes along the buffers of a request. They are valid until its end: the contract of `Backend::start`.
+/// Iterates over a request's buffers, which are valid until it completes (contract of `Backend::start`).
 struct Cursor<'a> {
     buffers: &'a [libc::iovec],
-    /// Bytes of the first buffer that are done.
+    /// Bytes of the first buffer that are already transferred.
     skip: usize,
     left: usize,
 }
@@ -353,7 +354,7 @@ impl<'a> Cursor<'a> {
         Self { buffers, skip: 0, left: buffers.iter().map(|b| b.iov_len).sum() }
     }
 
-    /// A buffer for what is moved at a time.
+    /// Allocates a buffer for one chunk.
     fn chunk(&self) -> io::Result<AlignedBuffer> {
         AlignedBuffer::new(self.left.clamp(1, CHUNK_BYTES)).ok_or_else(|| io::ErrorKind::OutOfMemory.into())
     }
@@ -398,7 +399,7 @@ impl<'a> Cursor<'a> {
     }
 }
 
-/// The library keeps the system's error number in most cases, and the kind of the error in all.
+/// `imago` usually preserves the errno, and always the error kind.
 fn errno_of(error: &io::Error) -> i32 {
     match (error.raw_os_error(), error.kind()) {
         (Some(errno), _) if errno > 0 => errno,
@@ -424,12 +425,12 @@ mod tests {
         assert!(image.is_broken());
         let mut buffer = [0; 512];
         assert!(image.read(0, &mut buffer).is_err() && image.write(0, &buffer).is_err() && image.flush().is_err());
-        // And the guest's lease can still end: nothing can reach the file.
+        // The drain at lease expiry still succeeds, because no write can reach the file.
         image.settle().unwrap();
     }
 
     #[test]
-    fn tables_that_storage_refuses_are_not_given_up() {
+    fn tables_are_kept_after_a_storage_error() {
         let image = open_bytes(&image()).unwrap();
         image.write(4096, &[1; 512]).unwrap();
         image.file.fence();

@@ -1,4 +1,4 @@
-//! Images that `qemu-img` made, and its judgement of what we left.
+//! Tests with images that `qemu-img` creates and, after our writes, verifies.
 
 use std::fs::{self, File};
 use std::os::unix::fs::OpenOptionsExt;
@@ -22,7 +22,7 @@ pub(super) struct Images {
 impl Images {
     pub(super) fn new() -> Self {
         Command::new("qemu-img").arg("--version").output().expect("qemu-img, of Debian's qemu-utils: `make setup`");
-        // Not in memory: O_DIRECT and holes are part of the matter.
+        // Not on tmpfs, because the tests depend on O_DIRECT and holes.
         Self { dir: tempfile::tempdir_in("/var/tmp").unwrap() }
     }
 
@@ -41,8 +41,8 @@ impl Images {
         fs::write(self.path(name), bytes).unwrap();
     }
 
-    /// The image has no errors and no leaks, and holds `expected`.
-    pub(super) fn is_sound(&self, name: &str, expected: &[u8]) {
+    /// Asserts that the image has no errors or leaks and contains `expected`.
+    pub(super) fn assert_consistent(&self, name: &str, expected: &[u8]) {
         let report = self.qemu_img(&["check", "-f", "qcow2", name]);
         assert!(report.contains("No errors were found"), "{report}");
         self.raw("expected.raw", expected);
@@ -53,7 +53,7 @@ impl Images {
         self.open_with(chain, None)
     }
 
-    /// `align` asks for O_DIRECT, with requests of so many bytes at the least.
+    /// `align` enables O_DIRECT with this alignment.
     pub(super) fn open_with(&self, chain: &[(&str, DiskFormat)], align: Option<usize>) -> Result<Image, ImageError> {
         let flags = if align.is_some() { libc::O_DIRECT } else { 0 };
         let layers = chain.iter().enumerate().map(|(at, (name, format))| {
@@ -65,7 +65,7 @@ impl Images {
     }
 }
 
-/// Bytes that differ from place to place.
+/// Pseudo-random bytes.
 pub(super) fn noise(len: u64, seed: u64) -> Vec<u8> {
     let mut state = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
     let mut next = || {
@@ -77,8 +77,8 @@ pub(super) fn noise(len: u64, seed: u64) -> Vec<u8> {
     (0..len / 8).flat_map(|_| next().to_le_bytes()).collect()
 }
 
-/// Writes of many sizes and places, to the image and to what it should be.
-fn scribble(image: &Image, model: &mut [u8], seed: u64) {
+/// Applies writes of various sizes and offsets to the image and to the model.
+fn write_mixed(image: &Image, model: &mut [u8], seed: u64) {
     for (i, (offset, len)) in [
         (0, 512),
         (512, 4096),
@@ -109,10 +109,10 @@ fn scribble(image: &Image, model: &mut [u8], seed: u64) {
     image.flush().unwrap();
 }
 
-fn reads(image: &Image, expected: &[u8]) {
+fn assert_content(image: &Image, expected: &[u8]) {
     let mut bytes = vec![0; expected.len()];
     image.read(0, &mut bytes).unwrap();
-    assert!(bytes == expected, "the image reads as something else");
+    assert!(bytes == expected, "the image differs from the expected content");
 }
 
 #[test]
@@ -129,22 +129,22 @@ fn images_of_every_geometry_stay_sound() {
     ] {
         images.qemu_img(&["create", "-f", "qcow2", "-o", options, "disk.qcow2", "8M"]);
         let mut model = vec![0; 8 << 20];
-        // Storage with large blocks, too: clusters smaller than a block share it with tables.
+        // Also on storage with large blocks, where small data clusters share a block with tables.
         for (round, align) in (0..).zip([None, Some(4096), None]) {
             let image = images.open_with(&[("disk.qcow2", DiskFormat::Qcow2)], align).unwrap();
             assert_eq!(image.bytes(), 8 * MIB);
-            reads(&image, &model);
-            scribble(&image, &mut model, round * 100);
-            reads(&image, &model);
+            assert_content(&image, &model);
+            write_mixed(&image, &mut model, round * 100);
+            assert_content(&image, &model);
             drop(image);
-            images.is_sound("disk.qcow2", &model);
+            images.assert_consistent("disk.qcow2", &model);
         }
         fs::remove_file(images.path("disk.qcow2")).unwrap();
     }
 }
 
 #[test]
-fn an_image_of_version_2_is_written_and_says_that_it_cannot_zero() {
+fn a_version_2_image_supports_writes_but_not_zeroing() {
     let images = Images::new();
     images.qemu_img(&["create", "-f", "qcow2", "-o", "compat=0.10", "disk.qcow2", "8M"]);
     let image = images.open(&[("disk.qcow2", DiskFormat::Qcow2)]).unwrap();
@@ -156,7 +156,7 @@ fn an_image_of_version_2_is_written_and_says_that_it_cannot_zero() {
     drop(image);
     let mut model = vec![0; 8 << 20];
     model[1 << 20..][..65_536].copy_from_slice(&bytes);
-    images.is_sound("disk.qcow2", &model);
+    images.assert_consistent("disk.qcow2", &model);
 }
 
 #[test]
@@ -168,42 +168,42 @@ fn a_chain_is_read_through_and_only_its_top_is_written() {
     model.resize(8 << 20, 0);
     let middle_chain = [("middle.qcow2", DiskFormat::Qcow2), ("base.raw", DiskFormat::Raw)];
     let middle = images.open(&middle_chain).unwrap();
-    reads(&middle, &model);
-    scribble(&middle, &mut model, 1);
+    assert_content(&middle, &model);
+    write_mixed(&middle, &mut model, 1);
     drop(middle);
-    images.is_sound("middle.qcow2", &model);
+    images.assert_consistent("middle.qcow2", &model);
 
     images.qemu_img(&["create", "-f", "qcow2", "-b", "middle.qcow2", "-F", "qcow2", "top.qcow2"]);
     let below = [fs::read(images.path("base.raw")).unwrap(), fs::read(images.path("middle.qcow2")).unwrap()];
     let chain = [("top.qcow2", DiskFormat::Qcow2), middle_chain[0], middle_chain[1]];
     let top = images.open(&chain).unwrap();
-    reads(&top, &model);
-    scribble(&top, &mut model, 500);
-    reads(&top, &model);
+    assert_content(&top, &model);
+    write_mixed(&top, &mut model, 500);
+    assert_content(&top, &model);
     drop(top);
-    images.is_sound("top.qcow2", &model);
+    images.assert_consistent("top.qcow2", &model);
     assert!(fs::read(images.path("base.raw")).unwrap() == below[0], "the base was written");
     assert!(fs::read(images.path("middle.qcow2")).unwrap() == below[1], "the middle was written");
 }
 
 #[test]
-fn the_chain_of_the_configuration_is_that_of_the_headers() {
+fn the_configured_chain_must_match_the_headers() {
     let images = Images::new();
     images.raw("base.raw", &noise(MIB, 7));
     images.raw("other.raw", &noise(MIB, 8));
     images.qemu_img(&["create", "-f", "qcow2", "-b", "base.raw", "-F", "raw", "top.qcow2", "1M"]);
     images.qemu_img(&["create", "-f", "qcow2", "alone.qcow2", "1M"]);
-    let refusal = |chain: &[(&str, DiskFormat)]| images.open(chain).err();
+    let open_error = |chain: &[(&str, DiskFormat)]| images.open(chain).err();
     let top = ("top.qcow2", DiskFormat::Qcow2);
-    assert!(matches!(refusal(&[top]), Some(ImageError::BackingName { .. })));
-    assert!(matches!(refusal(&[top, ("other.raw", DiskFormat::Raw)]), Some(ImageError::BackingName { .. })));
+    assert!(matches!(open_error(&[top]), Some(ImageError::BackingName { .. })));
+    assert!(matches!(open_error(&[top, ("other.raw", DiskFormat::Raw)]), Some(ImageError::BackingName { .. })));
     assert!(matches!(
-        refusal(&[("alone.qcow2", DiskFormat::Qcow2), ("base.raw", DiskFormat::Raw)]),
+        open_error(&[("alone.qcow2", DiskFormat::Qcow2), ("base.raw", DiskFormat::Raw)]),
         Some(ImageError::NoBacking { .. })
     ));
-    // A guest wrote the header of an image into its raw base: that is data, and not an image.
+    // A guest wrote a qcow2 header into its raw base. The header must be treated as data.
     fs::copy(images.path("alone.qcow2"), images.path("base.raw")).unwrap();
-    assert!(matches!(refusal(&[top, ("base.raw", DiskFormat::Qcow2)]), Some(ImageError::BackingFormat { .. })));
+    assert!(matches!(open_error(&[top, ("base.raw", DiskFormat::Qcow2)]), Some(ImageError::BackingFormat { .. })));
     let image = images.open(&[top, ("base.raw", DiskFormat::Raw)]).unwrap();
     let mut start = [0; 512];
     image.read(0, &mut start).unwrap();
@@ -227,11 +227,11 @@ fn compressed_clusters_are_read_and_overwritten() {
     images.raw("source.raw", &model);
     images.qemu_img(&["convert", "-c", "-f", "raw", "-O", "qcow2", "source.raw", "disk.qcow2"]);
     let image = images.open(&[("disk.qcow2", DiskFormat::Qcow2)]).unwrap();
-    reads(&image, &model);
-    scribble(&image, &mut model, 9);
-    reads(&image, &model);
+    assert_content(&image, &model);
+    write_mixed(&image, &mut model, 9);
+    assert_content(&image, &model);
     drop(image);
-    images.is_sound("disk.qcow2", &model);
+    images.assert_consistent("disk.qcow2", &model);
 }
 
 #[test]
@@ -240,11 +240,11 @@ fn a_snapshot_inside_of_the_image_keeps_its_data() {
     images.qemu_img(&["create", "-f", "qcow2", "disk.qcow2", "8M"]);
     let mut model = vec![0; 8 << 20];
     let open = || images.open(&[("disk.qcow2", DiskFormat::Qcow2)]).unwrap();
-    scribble(&open(), &mut model, 1);
+    write_mixed(&open(), &mut model, 1);
     images.qemu_img(&["snapshot", "-c", "before", "disk.qcow2"]);
     let before = model.clone();
-    scribble(&open(), &mut model, 1000);
-    images.is_sound("disk.qcow2", &model);
+    write_mixed(&open(), &mut model, 1000);
+    images.assert_consistent("disk.qcow2", &model);
     images.qemu_img(&["convert", "-f", "qcow2", "-l", "before", "-O", "raw", "disk.qcow2", "before.raw"]);
     assert!(fs::read(images.path("before.raw")).unwrap() == before, "the snapshot has changed");
 }
@@ -255,7 +255,7 @@ fn a_full_file_system_leaves_a_sound_image_and_the_write_succeeds_later() {
     images.qemu_img(&["create", "-f", "qcow2", "disk.qcow2", "8M"]);
     let mut model = vec![0; 8 << 20];
     let image = images.open(&[("disk.qcow2", DiskFormat::Qcow2)]).unwrap();
-    scribble(&image, &mut model, 1);
+    write_mixed(&image, &mut model, 1);
     image.file().full.store(true, Ordering::SeqCst);
     let bytes = noise(512 << 10, 3);
     let error = image.write(7 * MIB, &bytes).unwrap_err();
@@ -265,7 +265,7 @@ fn a_full_file_system_leaves_a_sound_image_and_the_write_succeeds_later() {
     model[7 << 20..][..512 << 10].copy_from_slice(&bytes);
     image.flush().unwrap();
     drop(image);
-    images.is_sound("disk.qcow2", &model);
+    images.assert_consistent("disk.qcow2", &model);
 }
 
 #[test]
@@ -274,8 +274,8 @@ fn a_process_that_is_killed_leaves_an_image_without_errors() {
     images.qemu_img(&["create", "-f", "qcow2", "disk.qcow2", "8M"]);
     let mut model = vec![0; 8 << 20];
     let image = images.open(&[("disk.qcow2", DiskFormat::Qcow2)]).unwrap();
-    scribble(&image, &mut model, 1);
-    // Not flushed: what is in memory is lost with the process, which a fence does as well.
+    write_mixed(&image, &mut model, 1);
+    // Not flushed: the fence discards cached metadata, as killing the process would.
     for at in 0..8 {
         image.write(at * MIB, &noise(100 << 10, at)).unwrap();
     }
@@ -289,7 +289,7 @@ fn a_process_that_is_killed_leaves_an_image_without_errors() {
     images.open(&[("disk.qcow2", DiskFormat::Qcow2)]).unwrap();
 }
 
-/// Blocks of the file system that a file takes.
+/// The number of blocks allocated to a file.
 fn blocks(path: &Path) -> u64 {
     use std::os::unix::fs::MetadataExt;
     fs::metadata(path).unwrap().blocks()
@@ -316,14 +316,14 @@ fn discarded_clusters_go_back_to_the_file_system() {
 }
 
 #[test]
-fn threads_that_share_clusters_do_not_meet() {
+fn threads_that_share_clusters_do_not_interfere() {
     const STRIPE: u64 = 4096;
     const THREADS: u64 = 4;
     let images = Images::new();
     for options in ["cluster_size=64k", "cluster_size=512"] {
         images.qemu_img(&["create", "-f", "qcow2", "-o", options, "disk.qcow2", "8M"]);
         let image = images.open(&[("disk.qcow2", DiskFormat::Qcow2)]).unwrap();
-        // Each thread has every fourth stripe of the first half to itself, and all free clusters of the second.
+        // Each thread owns every fourth stripe of the first half, and all threads free clusters in the second half.
         let work = |thread: u64| {
             let mut mine = Vec::new();
             for round in 0..200 {
@@ -361,8 +361,8 @@ fn threads_that_share_clusters_do_not_meet() {
             }
         });
         image.flush().unwrap();
-        reads(&image, &model);
+        assert_content(&image, &model);
         drop(image);
-        images.is_sound("disk.qcow2", &model);
+        images.assert_consistent("disk.qcow2", &model);
     }
 }

@@ -1,15 +1,16 @@
-//! qcow2 images, through the crate `imago`. An image is hostile input: it may come from anybody, and its header names other files.
+//! qcow2 images, using the `imago` crate. An image is untrusted input: it may come from any source, and its header
+//! names other files.
 //!
-//! Opening goes in this order, and nothing of the guest runs before all of it has succeeded:
-//! 1. [`chain`] opens the files that the configuration lists, and no other; a header that names something else is an error.
-//! 2. [`header`] and [`tables`] read each image's header and tables and refuse what is malformed, larger than its file, or
-//!    inconsistent in a way that would let data of the guest overwrite the image's own tables. `imago` trusts these.
-//! 3. `imago` opens what is left, on [`storage`]: our own file, with a fence that ends all writing.
-//!    It writes tables in an [`order`] in which a host may stop at any moment; counts that are behind all the same are put right
-//!    by [`repair`] when the image is opened.
-//! 4. [`image`] carries out requests. A panic inside of `imago` breaks the image, not the process: every later request fails.
+//! An image is opened in this order, and the guest runs only after every step has succeeded:
+//! 1. [`chain`] opens only the files that the configuration lists. A header that names another file is an error.
+//! 2. [`header`] and [`tables`] validate each image's header and tables, which `imago` trusts. They reject metadata
+//!    that is malformed, exceeds the file, or would let guest data overwrite the image's tables.
+//! 3. `imago` opens the image on [`storage`], our file wrapper, which has a fence that blocks all writes. Tables are
+//!    written in a crash-safe [`order`]; [`repair`] fixes any refcounts that are still too low when the image is
+//!    opened.
+//! 4. [`image`] executes requests. A panic in `imago` disables the image, not the process: every later request fails.
 //!
-//! `imago` waits for its file, so an image is served by the [`worker`](super::worker) threads.
+//! `imago` uses blocking I/O, so the [`worker`](super::worker) threads serve an image.
 
 pub mod chain;
 pub mod counts;

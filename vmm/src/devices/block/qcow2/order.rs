@@ -1,13 +1,14 @@
-//! Which writes to an image have to be on the disk before which, so that a host that loses power at any moment leaves an image that opens.
+//! Orders the writes to an image, so that a power loss at any moment leaves an image that opens.
 //!
 //! ```text
-//! data, new tables  ->  counts of what they take  ->  tables that point to them (L2, L1, refcount table, header)
+//! data, new tables  ->  their refcounts  ->  tables that point to them (L2, L1, refcount table, header)
 //! ```
 //!
-//! `imago` writes its tables in this order, but for one case: a new table is pointed to while its own count is still in memory. And it leaves
-//! the order at that: it holds in the page cache, and not on the medium. So the storage knows where the tables are ([`Order`]). What is
-//! written to one waits until everything before is on the disk, and goes there by itself; a table that is new is counted before anything points
-//! to it. All other writes go as they come.
+//! `imago` writes in this order, with one exception: it writes the pointer to a new table while that table's refcount
+//! is still in memory. It also issues no barriers, so the order holds in the page cache but not on the medium. The
+//! storage layer therefore tracks the table locations ([`Order`]). A table write waits until all earlier writes are
+//! durable and is itself synchronous, and a new table's refcount is written before any pointer to it. Other writes are
+//! not ordered.
 
 use std::collections::HashSet;
 use std::ops::Range;
@@ -15,14 +16,14 @@ use std::ops::Range;
 use super::header::Header;
 use super::tables::Tables;
 
-/// Of an entry in the L1 table: where the L2 table is, and that nobody else uses it.
+/// Fields of an L1 entry: the L2 table's offset, and the flag that the table is not shared.
 const L2_OFFSET: u64 = 0x00ff_ffff_ffff_fe00;
 const COPIED: u64 = 1 << 63;
 const BLOCK_OFFSET: u64 = !0x1ff;
-/// In the header: the offset of the refcount table, in 8 bytes, and its length in clusters, in 4.
+/// Header offset of two fields: the refcount table's offset (8 bytes) and its length in clusters (4 bytes).
 const REFTABLE_FIELDS: u64 = 48;
 
-/// The tables of an image as they are on the disk.
+/// The on-disk state of an image's tables.
 #[derive(Debug)]
 pub struct Order {
     pub cluster_bits: u32,
@@ -30,18 +31,18 @@ pub struct Order {
     l1_offset: u64,
     l1: Vec<u64>,
     reftable_offset: u64,
-    /// Offsets of the refcount blocks, by their place in the refcount table; zero for none.
+    /// Offsets of the refcount blocks, by refcount table index; zero for none.
     pub blocks: Vec<u64>,
     /// Clusters that hold an L2 table or a refcount block, or held one.
     tables: HashSet<u64>,
 }
 
-/// What a write to a table changes.
+/// The pointers that a table write changes.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Pointers {
     l1: Vec<(usize, u64)>,
     blocks: Vec<(usize, u64)>,
-    /// The refcount table is at another place, and has so many clusters.
+    /// The new offset and cluster count of a relocated refcount table.
     pub reftable: Option<(u64, u64)>,
 }
 
@@ -72,10 +73,10 @@ impl Order {
     pub fn concerns(&self, write: &Range<u64>) -> bool {
         let first = write.start >> self.cluster_bits;
         let end = write.end.div_ceil(1 << self.cluster_bits);
-        let meets = |table: Range<u64>| write.start < table.end && table.start < write.end;
+        let overlaps = |table: Range<u64>| write.start < table.end && table.start < write.end;
         first == 0
-            || meets(self.l1_range())
-            || meets(self.reftable_range())
+            || overlaps(self.l1_range())
+            || overlaps(self.reftable_range())
             || (first..end).any(|cluster| self.tables.contains(&cluster))
     }
 
@@ -87,7 +88,7 @@ impl Order {
         self.reftable_offset..self.reftable_offset + self.blocks.len() as u64 * 8
     }
 
-    /// What `bytes`, written at `offset`, point to that was not pointed to before.
+    /// Returns the pointers that writing `bytes` at `offset` changes.
     pub fn pointers(&self, offset: u64, bytes: &[u8]) -> Pointers {
         let reftable = REFTABLE_FIELDS.checked_sub(offset).and_then(|skip| {
             let fields = bytes.get(usize::try_from(skip).ok()?..)?;
@@ -102,7 +103,7 @@ impl Order {
         }
     }
 
-    /// The clusters of tables that `pointers` bring in.
+    /// The clusters of the new tables to which `pointers` refer.
     pub fn new_tables(&self, pointers: &Pointers) -> Vec<u64> {
         let l2 = pointers.l1.iter().map(|(_, entry)| entry & L2_OFFSET);
         let offsets = l2.chain(pointers.blocks.iter().map(|(_, entry)| entry & BLOCK_OFFSET));
@@ -110,7 +111,7 @@ impl Order {
         clusters.filter(|cluster| !self.tables.contains(cluster)).collect()
     }
 
-    /// They are on the disk. `blocks` is a refcount table at a new place.
+    /// Records that `pointers` were written. `blocks` is the content of a relocated refcount table.
     pub fn follow(&mut self, pointers: &Pointers, blocks: Option<Vec<u64>>) {
         self.tables.extend(self.new_tables(pointers));
         for (at, entry) in &pointers.l1 {
@@ -126,7 +127,7 @@ impl Order {
         }
     }
 
-    /// Whether the part of the disk behind this L1 entry has an L2 table that can be written.
+    /// Whether this L1 entry has a writable L2 table.
     pub fn has_l2_table(&self, index: u64) -> bool {
         let entry = usize::try_from(index).ok().and_then(|index| self.l1.get(index)).copied().unwrap_or(0);
         entry & L2_OFFSET != 0 && entry & COPIED != 0
@@ -152,7 +153,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn entries_that_a_write_changes_are_found_wherever_it_begins() {
+    fn changed_entries_are_found_at_any_write_offset() {
         let table = [1u64, 2, 3, 4];
         let words = |words: &[u64]| words.iter().flat_map(|word| word.to_be_bytes()).collect::<Vec<u8>>();
         assert_eq!(changed(512, &table, 512, &words(&[1, 7, 3, 4])), [(1, 7)]);

@@ -1,7 +1,7 @@
-//! Counts that a host without power has left too low, put right before the image is written.
+//! Repairs refcounts that a power loss left too low, before the image is written.
 //!
-//! What points to a cluster is right, for it is written last ([`order`](super::order)). So a cluster that is pointed to is in use, whatever its
-//! count says. Clusters that count as used and are not cost space and do no harm: they are left to `qemu-img check -r leaks`.
+//! Pointers are written last ([`order`](super::order)), so they are correct: a referenced cluster is in use regardless
+//! of its refcount. Leaked clusters only waste space, and are left to `qemu-img check -r leaks`.
 
 use std::path::Path;
 
@@ -14,7 +14,7 @@ const OFFSET: u64 = 0x00ff_ffff_ffff_fe00;
 const COMPRESSED: u64 = 1 << 62;
 const SECTOR: u64 = 512;
 
-/// Goes through all L2 tables, for where a table was not counted, data may not be either.
+/// Scans all L2 tables, because if a table's refcount is missing, data refcounts may be missing too.
 pub fn repair(path: &Path, header: &Header, tables: &Tables, file: &impl WriteAt) -> Result<(), ImageError> {
     let failed = |source| ImageError::Read { path: path.to_owned(), source };
     let damaged = |what: String| ImageError::Damaged { path: path.to_owned(), what };
@@ -22,7 +22,7 @@ pub fn repair(path: &Path, header: &Header, tables: &Tables, file: &impl WriteAt
     let counts = Counts { cluster_bits: header.cluster_bits, refcount_order: header.refcount_order, blocks: &blocks };
     let count = |cluster: u64| match counts.ensure(file, cluster) {
         Ok(true) => Ok(()),
-        Ok(false) => Err(damaged(format!("the cluster {cluster} is in use and is not counted"))),
+        Ok(false) => Err(damaged(format!("cluster {cluster} is in use but has no refcount block"))),
         Err(source) => Err(failed(source)),
     };
     for cluster in &tables.uncounted {
@@ -37,10 +37,10 @@ pub fn repair(path: &Path, header: &Header, tables: &Tables, file: &impl WriteAt
         data.dedup();
         for cluster in data {
             if tables.l2_tables.contains(&cluster) || tables.uncounted.binary_search(&cluster).is_ok() {
-                return Err(damaged(format!("the cluster {cluster} holds a table, and data of the guest")));
+                return Err(damaged(format!("cluster {cluster} holds both a table and guest data")));
             }
             let Some((block, index)) = counts.place(cluster) else {
-                return Err(damaged(format!("the cluster {cluster} is in use and is not counted")));
+                return Err(damaged(format!("cluster {cluster} is in use but has no refcount block")));
             };
             if loaded.as_ref().is_none_or(|(at, _)| *at != block) {
                 loaded = Some((block, file.read_at(block, header.cluster_bytes() as usize).map_err(failed)?));
@@ -53,7 +53,7 @@ pub fn repair(path: &Path, header: &Header, tables: &Tables, file: &impl WriteAt
     tracing::warn!(
         path = %path.display(),
         tables = tables.uncounted.len(),
-        "the image was left behind by a host that stopped at once; its reference counts are put right"
+        "repaired the refcounts of a qcow2 image after an unclean host shutdown"
     );
     Ok(())
 }
@@ -64,7 +64,7 @@ fn clusters(entry: u64, header: &Header) -> std::ops::Range<u64> {
         let cluster = (entry & OFFSET) >> header.cluster_bits;
         return if cluster == 0 { 0..0 } else { cluster..cluster + 1 };
     }
-    // The lower bits are an offset, those above them a number of sectors more.
+    // The low bits are the offset; the bits above them are the number of additional sectors.
     let offset_bits = 62 - (header.cluster_bits - 8);
     let offset = entry & ((1 << offset_bits) - 1);
     let sectors = (entry & (COMPRESSED - 1)) >> offset_bits;

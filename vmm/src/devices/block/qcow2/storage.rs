@@ -1,5 +1,5 @@
-//! The file under an image, as `imago` sees it: positioned I/O, with O_DIRECT where that works, tables in their [`order`](super::order), and
-//! a fence.
+//! The `imago` storage driver for an image file: positioned I/O, O_DIRECT where it works, table writes in a crash-safe
+//! [`order`](super::order), and a fence that blocks all writes.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -26,27 +26,27 @@ use crate::sync::locked;
 /// memory and never writes it again, so everything that the entry maps would be lost when the image is closed.
 type FailedWrites = VecDeque<(u64, Vec<u8>)>;
 
-/// An open file of a chain, shared by the image on it and by those who fence it.
+/// An open file of a chain, shared by the image and the code that fences it.
 #[derive(Debug)]
 pub struct ImageFile {
     file: File,
     path: PathBuf,
-    /// What O_DIRECT asks for; 1 without it.
+    /// The O_DIRECT alignment, or 1 without O_DIRECT.
     align: usize,
     fenced: AtomicBool,
     failures: AtomicU64,
-    /// Of an image that is written.
+    /// Set only for a writable image.
     order: OnceLock<RwLock<Order>>,
-    /// Held by whoever writes to a table, or waits until what was written is on the disk.
-    one_by_one: Mutex<FailedWrites>,
-    /// Something was written that is not known to be on the disk.
+    /// Serializes table writes and syncs.
+    table_lock: Mutex<FailedWrites>,
+    /// There are writes that may not be durable yet.
     unsynced: AtomicBool,
-    /// Gets the end of the furthest write, before that is tried.
+    /// The highest end offset of any write, updated before the write is attempted.
     written: OnceLock<Arc<AtomicU64>>,
     dirty: OnceLock<Arc<DirtyLog>>,
     #[cfg(test)]
     pub(super) journal: super::crash_tests::Journal,
-    /// Stands for a file system that is full.
+    /// Simulates a full file system.
     #[cfg(test)]
     pub(super) full: AtomicBool,
     /// Makes writes to the L1 table and the refcount table fail.
@@ -63,7 +63,7 @@ impl ImageFile {
             fenced: AtomicBool::new(false),
             failures: AtomicU64::new(0),
             order: OnceLock::new(),
-            one_by_one: Mutex::default(),
+            table_lock: Mutex::default(),
             unsynced: AtomicBool::new(false),
             written: OnceLock::new(),
             dirty: OnceLock::new(),
@@ -80,7 +80,7 @@ impl ImageFile {
         self.align > 1
     }
 
-    /// No write of this process reaches the file any more, whatever is still in memory.
+    /// Blocks all further writes to the file, including those of cached metadata.
     pub fn fence(&self) {
         self.fenced.store(true, Ordering::SeqCst);
     }
@@ -106,7 +106,7 @@ impl ImageFile {
         self.has_space(end)
     }
 
-    /// I/O that the system refused. An error of `imago` without one is the image's own fault.
+    /// The number of failed I/O calls. An `imago` error without one is caused by the image's content.
     pub fn failures(&self) -> u64 {
         self.failures.load(Ordering::SeqCst)
     }
@@ -117,16 +117,16 @@ impl ImageFile {
     }
 
     pub fn sync(&self) -> io::Result<()> {
-        // SAFETY: the descriptor is ours.
+        // SAFETY: `self` owns the descriptor.
         self.checked(unsafe { libc::fdatasync(self.file.as_raw_fd()) } as i64)?;
         #[cfg(test)]
         self.journal.synced();
         Ok(())
     }
 
-    /// Everything that was written is on the disk.
+    /// Makes all earlier writes durable.
     pub fn settle(&self) -> io::Result<()> {
-        let mut failed = locked(&self.one_by_one);
+        let mut failed = locked(&self.table_lock);
         self.retry_writes(&mut failed)?;
         self.sync_written()
     }
@@ -152,24 +152,24 @@ impl ImageFile {
         self.sync().inspect_err(|_| self.unsynced.store(true, Ordering::SeqCst))
     }
 
-    /// From now on tables are written in their order.
+    /// Enforces the order of table writes from now on.
     pub fn keep_order(&self, order: Order) {
         let _ = self.order.set(RwLock::new(order));
     }
 
-    /// Asks what is known of the tables. `None` for an image that is only read.
-    pub fn ask<T>(&self, question: impl FnOnce(&Order) -> T) -> Option<T> {
+    /// Calls `query` with the table state. `None` for a read-only image.
+    pub fn ask<T>(&self, query: impl FnOnce(&Order) -> T) -> Option<T> {
         let order = self.order.get()?;
-        Some(question(&order.read().unwrap_or_else(PoisonError::into_inner)))
+        Some(query(&order.read().unwrap_or_else(PoisonError::into_inner)))
     }
 
-    /// Writes to header or tables, when all that was written before is on the disk.
+    /// Writes to the header or a table, after all earlier writes are durable.
     fn write_table(&self, list: Vec<libc::iovec>, offset: u64) -> io::Result<u64> {
-        // SAFETY: the caller's buffers are valid as long as `list` is in use, and initialised.
+        // SAFETY: the caller's buffers are valid as long as `list` is in use, and initialized.
         let parts =
             list.iter().map(|part| unsafe { std::slice::from_raw_parts(part.iov_base.cast::<u8>(), part.iov_len) });
         let bytes: Vec<u8> = parts.flatten().copied().collect();
-        let mut failed = locked(&self.one_by_one);
+        let mut failed = locked(&self.table_lock);
         let done = self.retry_writes(&mut failed).and_then(|()| self.put_table(list, &bytes, offset));
         if done.is_err() && self.ask(|order| order.pointers(offset, &bytes).has_entries()).unwrap_or(false) {
             failed.push_back((offset, bytes));
@@ -177,7 +177,7 @@ impl ImageFile {
         done
     }
 
-    /// `bytes` is the content of `list`. The caller holds `one_by_one`.
+    /// `bytes` is the content of `list`. The caller holds `table_lock`.
     fn put_table(&self, list: Vec<libc::iovec>, bytes: &[u8], offset: u64) -> io::Result<u64> {
         self.sync_written()?;
         let pointers = self.ask(|order| order.pointers(offset, bytes)).unwrap_or_default();
@@ -187,7 +187,7 @@ impl ImageFile {
         }
         let new = self.ask(|order| order.new_tables(&pointers)).unwrap_or_default();
         for cluster in new {
-            // The library has counted it in memory. A block that counts itself is counted already.
+            // `imago` has the new table's refcount only in memory. A refcount block that covers itself already has it.
             self.ask(|order| Counts::of(order).ensure(self, cluster)).transpose()?;
         }
         let blocks = pointers.reftable.map(|(at, clusters)| self.blocks(at, clusters)).transpose()?;
@@ -218,7 +218,7 @@ impl ImageFile {
         done
     }
 
-    /// Gives a range back to the file system. It is a favour: not every one can.
+    /// Punches a hole. Best effort, because not every file system supports it.
     pub fn punch(&self, offset: u64, len: u64) -> io::Result<()> {
         match self.allocate(DISCARD_MODE, offset, len) {
             Err(error) if error.kind() == io::ErrorKind::Unsupported => Ok(()),
@@ -234,7 +234,7 @@ impl ImageFile {
     }
 
     fn failed(&self, error: io::Error) -> io::Error {
-        // A file system without an operation is no failure: it is done in another way then.
+        // An unsupported operation is not a failure, because the caller has a fallback.
         if error.kind() != io::ErrorKind::Unsupported {
             self.failures.fetch_add(1, Ordering::SeqCst);
         }
@@ -257,7 +257,7 @@ impl ImageFile {
     }
 
     #[cfg(not(test))]
-    #[expect(clippy::unused_self, clippy::unnecessary_wraps, reason = "tests have a file system that is full")]
+    #[expect(clippy::unused_self, clippy::unnecessary_wraps, reason = "the test variant simulates a full file system")]
     fn has_space(&self, _end: u64) -> io::Result<()> {
         Ok(())
     }
@@ -267,7 +267,7 @@ impl ImageFile {
         let end = offset.checked_add(len).ok_or(io::ErrorKind::InvalidInput)?;
         self.will_write(end)?;
         let (offset, len) = (file_offset(offset)?, file_offset(len)?);
-        // SAFETY: the descriptor is ours.
+        // SAFETY: `self` owns the descriptor.
         let done = self.checked(i64::from(unsafe { libc::fallocate(self.file.as_raw_fd(), mode, offset, len) }));
         self.mark_dirty(offset as u64, len as u64);
         done?;
@@ -277,7 +277,8 @@ impl ImageFile {
         Ok(())
     }
 
-    /// Moves all of `list`, which lies at `offset`. Stops early only where a read meets the end of the file; returns the bytes moved.
+    /// Transfers all of `list` at `offset` and returns the byte count. Stops early only if a read reaches the end of
+    /// the file.
     fn transfer(
         &self,
         mut list: Vec<libc::iovec>,
@@ -292,15 +293,15 @@ impl ImageFile {
             }
             let at = file_offset(offset.checked_add(done).ok_or(io::ErrorKind::InvalidInput)?)?;
             let batch = &list[..list.len().min(libc::UIO_MAXIOV as usize)];
-            let moved = match self.checked(step(batch, at) as i64) {
+            let transferred = match self.checked(step(batch, at) as i64) {
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
-                moved => moved?,
+                transferred => transferred?,
             };
-            done += moved as u64;
-            if moved == 0 || !moved.is_multiple_of(self.align) {
+            done += transferred as u64;
+            if transferred == 0 || !transferred.is_multiple_of(self.align) {
                 return Ok(done);
             }
-            advance(&mut list, moved);
+            advance(&mut list, transferred);
         }
     }
 }
@@ -309,7 +310,7 @@ fn file_offset(value: u64) -> io::Result<i64> {
     i64::try_from(value).map_err(|_| io::ErrorKind::InvalidInput.into())
 }
 
-/// Takes the first `bytes` off the buffers.
+/// Advances the buffers by `bytes`.
 fn advance(list: &mut [libc::iovec], mut bytes: usize) {
     for buffer in list {
         let taken = bytes.min(buffer.iov_len);
@@ -353,7 +354,7 @@ impl WriteAt for ImageFile {
     }
 }
 
-/// What `imago` is given.
+/// The `Storage` implementation passed to `imago`.
 #[derive(Debug)]
 pub struct ImageStorage {
     file: Arc<ImageFile>,
@@ -414,7 +415,7 @@ impl Storage for ImageStorage {
             file.write_table(list, offset)?
         } else {
             let done = file.put(list, offset, 0);
-            // Also where it failed: a part may have been written.
+            // Also after a failure, which may have written some data.
             file.unsynced.store(true, Ordering::SeqCst);
             done?
         };

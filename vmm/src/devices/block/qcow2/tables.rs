@@ -1,10 +1,11 @@
-//! The tables of a qcow2 image, checked before the image is used: the L1 table and the refcounts of everything that is not data.
+//! Validates the L1 table and the refcounts of all metadata before a qcow2 image is used.
 //!
-//! A cluster that holds a table and counts as free would be handed out for data of the guest, which then writes the image's
-//! tables. QEMU looks for that at each write; `imago` 0.2.6 does not, so it is looked for once, here. A host that lost power can have left such
-//! counts: they are put right ([`repair`](super::repair)) before the image is written. One case is worse: without a
-//! block for the first clusters `imago` places one at offset 0, which its table cannot name, looks for one without end, and overflows
-//! the stack; that ends the process, and no panic handler sees it.
+//! A table cluster with a refcount of zero would be allocated for guest data, which lets the guest overwrite the
+//! image's tables. QEMU checks for this on each write; `imago` 0.2.6 does not, so it is checked once, here. A power
+//! loss can leave such refcounts, and [`repair`](super::repair) fixes them before the image is written. One case is
+//! worse: if the first clusters have no refcount block, `imago` allocates one at offset 0, which the refcount table
+//! cannot represent, and recurses until the stack overflows. That aborts the process, and no panic handler can catch
+//! it.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -14,25 +15,25 @@ use super::ImageError;
 use super::counts::{Counts, is_set};
 use super::header::Header;
 
-/// Reads the file, and zeros behind its end.
+/// Positioned reads that return zeros beyond the end of the file.
 pub trait ReadAt {
     fn read_at(&self, offset: u64, len: usize) -> io::Result<Vec<u8>>;
 }
 
-/// What the header leads to.
+/// The tables that the header references.
 #[derive(Debug)]
 pub struct Tables {
     /// The L1 table.
     pub l1: Vec<u64>,
     /// The clusters of all L2 tables.
     pub l2_tables: BTreeSet<u64>,
-    /// The clusters of the refcount blocks, by their place in the table; zero for none.
+    /// The clusters of the refcount blocks, by table index; zero for none.
     pub refblocks: Vec<u64>,
-    /// Clusters that hold header or tables and count as free, in rising order.
+    /// Header and table clusters whose refcount is zero, in ascending order.
     pub uncounted: Vec<u64>,
 }
 
-/// Checks what the header leads to. `file_bytes` is the length of the file.
+/// Validates the tables that the header references. `file_bytes` is the length of the file.
 pub fn check(path: &Path, header: &Header, file: &dyn ReadAt, file_bytes: u64) -> Result<Tables, ImageError> {
     let reader = Reader { path, header, file, file_bytes };
     let l1 = reader.entries(header.l1_offset, header.l1_entries)?;
@@ -66,14 +67,14 @@ impl Reader<'_> {
         Ok(words.iter().map(|word| u64::from_be_bytes(*word)).collect())
     }
 
-    /// A cluster that something points to, by its number.
+    /// Validates a table offset and returns its cluster number.
     fn cluster(&self, what: &str, offset: u64) -> Result<u64, ImageError> {
         if !offset.is_multiple_of(self.header.cluster_bytes()) {
-            return Err(self.damaged(format!("{what} at {offset}, which is not the start of a cluster")));
+            return Err(self.damaged(format!("{what} at {offset} is not cluster-aligned")));
         }
         // A table is written whole, so the file does not end within one.
         if offset.checked_add(self.header.cluster_bytes()).is_none_or(|end| end > self.file_bytes) {
-            return Err(self.damaged(format!("{what} at {offset}, which lies beyond the end of the file")));
+            return Err(self.damaged(format!("{what} at {offset} extends beyond the end of the file")));
         }
         Ok(offset >> self.header.cluster_bits)
     }
@@ -85,7 +86,7 @@ impl Reader<'_> {
         let mut found = BTreeSet::new();
         for entry in l1 {
             if entry & RESERVED != 0 {
-                return Err(self.damaged(format!("an L1 entry {entry:#x} has reserved bits")));
+                return Err(self.damaged(format!("L1 entry {entry:#x} has reserved bits set")));
             }
             if entry & OFFSET != 0 && !found.insert(self.cluster("an L2 table", entry & OFFSET)?) {
                 return Err(self.damaged(format!("two L1 entries share the L2 table at {:#x}", entry & OFFSET)));
@@ -94,25 +95,26 @@ impl Reader<'_> {
         Ok(found)
     }
 
-    /// The clusters of the refcount blocks, by their place in the table; zero for none.
+    /// The clusters of the refcount blocks, by table index; zero for none.
     fn refblocks(&self) -> Result<Vec<u64>, ImageError> {
         let count = self.header.reftable_clusters * self.header.cluster_bytes() / 8;
         let mut found = BTreeSet::new();
         let mut blocks = Vec::new();
         for entry in self.entries(self.header.reftable_offset, count)? {
             if entry & 0x1ff != 0 {
-                return Err(self.damaged(format!("a refcount table entry {entry:#x} has reserved bits")));
+                return Err(self.damaged(format!("refcount table entry {entry:#x} has reserved bits set")));
             }
             let cluster = if entry == 0 { 0 } else { self.cluster("a refcount block", entry)? };
             if cluster != 0 && !found.insert(cluster) {
-                return Err(self.damaged(format!("two places of the refcount table share the block at {entry:#x}")));
+                return Err(self.damaged(format!("two refcount table entries share the block at {entry:#x}")));
             }
             blocks.push(cluster);
         }
         Ok(blocks)
     }
 
-    /// The clusters that hold header or tables and count as free. Each has to hold one thing only, and a place for its count.
+    /// Returns the header and table clusters whose refcount is zero. Fails if tables overlap or a cluster has no
+    /// refcount block.
     fn uncounted(&self, l2_tables: &BTreeSet<u64>, refblocks: &[u64]) -> Result<Vec<u64>, ImageError> {
         let header = self.header;
         let span = |offset: u64, bytes: u64| {
@@ -126,7 +128,7 @@ impl Reader<'_> {
             .chain(refblocks.iter().copied().filter(|cluster| *cluster != 0));
         for cluster in tables {
             if !used.insert(cluster) {
-                return Err(self.damaged(format!("two tables share the cluster {cluster}")));
+                return Err(self.damaged(format!("two tables share cluster {cluster}")));
             }
         }
         let blocks: Vec<u64> = refblocks.iter().map(|cluster| cluster << header.cluster_bits).collect();
@@ -134,10 +136,10 @@ impl Reader<'_> {
             Counts { cluster_bits: header.cluster_bits, refcount_order: header.refcount_order, blocks: &blocks };
         let mut loaded: Option<(u64, Vec<u8>)> = None;
         let mut uncounted = Vec::new();
-        // In rising order, so that each block is read once.
+        // In ascending order, so that each block is read once.
         for cluster in used {
             let Some((block, index)) = counts.place(cluster) else {
-                return Err(self.damaged(format!("the cluster {cluster} holds a table and is not counted")));
+                return Err(self.damaged(format!("cluster {cluster} holds a table but has no refcount block")));
             };
             if loaded.as_ref().is_none_or(|(at, _)| *at != block) {
                 loaded = Some((block, self.read(block, header.cluster_bytes())?));

@@ -6,7 +6,7 @@ use std::sync::Barrier;
 use vmm_control::DiskFormat;
 
 use super::Image;
-use super::crash_tests::Dice;
+use super::crash_tests::Xorshift;
 use super::interop_tests::{Images, noise};
 
 const KIB: u64 = 1024;
@@ -69,7 +69,7 @@ fn close_and_verify(images: &Images, image: Image, model: &[u8]) {
     assert_eq!(difference(&image, model), None, "first and last wrong byte");
     image.flush().unwrap();
     drop(image);
-    images.is_sound(TOP.0, model);
+    images.assert_consistent(TOP.0, model);
 }
 
 /// The partial cluster was copied into the cluster that the same request had freed, and that cluster was then punched.
@@ -140,15 +140,15 @@ fn random_requests(create: Create, cluster: u64, seed: u64) {
     let images = Images::new();
     images.raw("base.raw", &model);
     let image = images.open(&create(&images, &format!("cluster_size={cluster}"))).unwrap();
-    let mut dice = Dice(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1);
+    let mut rng = Xorshift(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1);
     let mut offset = 0;
     for step in 0..60 {
         // Half of the requests start near the previous one, where allocated and unallocated clusters meet.
-        let (from, span) = if dice.below(2) == 0 { (0, bytes) } else { (offset.max(cluster) - cluster, 2 * cluster) };
-        offset = (from + dice.below(span / SECTOR) * SECTOR).min(bytes - SECTOR);
-        let len = ((1 + dice.below(3 * cluster / SECTOR)) * SECTOR).min(bytes - offset);
+        let (from, span) = if rng.below(2) == 0 { (0, bytes) } else { (offset.max(cluster) - cluster, 2 * cluster) };
+        offset = (from + rng.below(span / SECTOR) * SECTOR).min(bytes - SECTOR);
+        let len = ((1 + rng.below(3 * cluster / SECTOR)) * SECTOR).min(bytes - offset);
         let expected = range(&mut model, offset, len);
-        let request = match dice.below(8) {
+        let request = match rng.below(8) {
             0..=2 => {
                 expected.copy_from_slice(&noise(len, step));
                 image.write(offset, expected).unwrap();

@@ -1,15 +1,15 @@
-//! A SCSI command of the driver, read from its chain: what the [disk](crate::devices::scsi::disk) makes of it, as a request to the storage or as
-//! an answer.
+//! Parses a chain as a SCSI command, which the [disk](crate::devices::scsi::disk) turns into a storage request or an
+//! immediate response.
 //!
 //! ```text
-//! from the driver   unit (8 bytes), identifier (8), attributes (3), command (32), then what it sends along
-//! to the driver     response (108 bytes), then what it gets
+//! from the driver   LUN (8 bytes), id (8), attributes (3), CDB (32), then data-out
+//! to the driver     response (108 bytes), then data-in
 //! ```
 
 use virtio_bindings::virtio_scsi::VIRTIO_SCSI_CDB_DEFAULT_SIZE;
 
 use super::response::{Outcome, RESPONSE_BYTES, Response};
-use super::{is_the_disk, scsi_disk};
+use super::{addresses_disk, scsi_disk};
 use crate::devices::block::config::Geometry;
 use crate::devices::block::request::{Answer, Operation, Parsed, Reply, Request, Status, discard};
 use crate::devices::scsi::disk::Task;
@@ -21,7 +21,7 @@ use crate::virtio::{Chain, Segments};
 const COMMAND: usize = 19;
 const HEADER_BYTES: usize = COMMAND + VIRTIO_SCSI_CDB_DEFAULT_SIZE as usize;
 
-/// Reads one chain of virtio-scsi.
+/// Parses one virtio-scsi chain.
 pub fn parse(mut chain: Chain, memory: &GuestMemory, disk: &Geometry) -> Result<Parsed, ChainError> {
     let head = chain.head;
     let too_short = |what| ChainError::TooShort { head, what };
@@ -32,55 +32,55 @@ pub fn parse(mut chain: Chain, memory: &GuestMemory, disk: &Geometry) -> Result<
         return Err(ChainError::Copy { head });
     }
     let mut buffers = Buffers { to_device: chain.readable, to_driver: chain.writable };
-    let room = buffers.to_driver.len();
+    let data_in_bytes = buffers.to_driver.len();
     let (unit, command) = (&header[..8], Command(&header[COMMAND..]));
-    let outcome = match is_the_disk(unit) {
+    let outcome = match addresses_disk(unit) {
         true => execute(command, &mut buffers, memory, disk),
         false => Err(Outcome::BadTarget),
     };
-    let residual = buffers.left();
+    let residual = buffers.unused_bytes();
     Ok(match outcome {
         Ok((operation, data)) => {
             Parsed::Disk(Request { head, operation, data, reply: Reply::Response { at, residual } })
         }
         Err(outcome) => {
             let status = if outcome == Outcome::Good { Status::Ok } else { Status::Unsupported };
-            let written = (room - buffers.to_driver.len()) as u32;
+            let written = (data_in_bytes - buffers.to_driver.len()) as u32;
             Parsed::Now(Answer { head, status, at, words: Response { outcome, residual }.bytes(), written })
         }
     })
 }
 
-/// Answers a chain that is not carried out.
+/// Builds the response for a chain that is returned unexecuted.
 pub fn send_back(mut chain: Chain) -> Result<Answer, ChainError> {
     let head = chain.head;
     let at = chain.writable.take_front(RESPONSE_BYTES as u64);
     let at = at.ok_or(ChainError::TooShort { head, what: "no response" })?;
-    let words = Response { outcome: Outcome::Reset, residual: 0 }.bytes();
-    Ok(Answer { head, status: Status::Unsupported, at, words, written: 0 })
+    let response = Response { outcome: Outcome::Reset, residual: 0 }.bytes();
+    Ok(Answer { head, status: Status::Unsupported, at, words: response, written: 0 })
 }
 
-/// What the driver sends along, and where it waits for what it gets. What a command uses is taken out.
+/// The data-out and data-in buffers. A command removes the part that it uses.
 struct Buffers {
     to_device: Segments,
     to_driver: Segments,
 }
 
 impl Buffers {
-    /// As much of `wanted` bytes as the driver has sent. `None` when guest memory does not give it.
+    /// Reads up to `wanted` bytes of data-out. `None` if guest memory cannot be read.
     fn take_parameters(&mut self, wanted: usize, memory: &GuestMemory) -> Option<Vec<u8>> {
         let len = self.to_device.len().min(wanted as u64);
         let mut parameters = vec![0; len as usize];
         self.to_device.take_front(len)?.read(memory, &mut parameters).then_some(parameters)
     }
 
-    /// Bytes that nobody has a use for.
-    fn left(&self) -> u32 {
+    /// The number of unused bytes.
+    fn unused_bytes(&self) -> u32 {
         u32::try_from(self.to_device.len() + self.to_driver.len()).unwrap_or(u32::MAX)
     }
 }
 
-/// What the storage has to do, and with which data. Otherwise says how the command ends.
+/// Returns the storage operation and its data buffers, or the outcome of a command that needs no I/O.
 fn execute(
     command: Command,
     buffers: &mut Buffers,
@@ -88,16 +88,16 @@ fn execute(
     disk: &Geometry,
 ) -> Result<(Operation, Segments), Outcome> {
     if !buffers.to_device.is_empty() && !buffers.to_driver.is_empty() {
-        // We did not offer to take both.
+        // Bidirectional requests are not offered.
         return Err(Outcome::Failure);
     }
     let place = |blocks: Blocks| {
         let block_bytes = u64::from(disk.block_bytes);
         (blocks.first * block_bytes, u64::from(blocks.count) * block_bytes)
     };
-    let disk_of_scsi = scsi_disk(disk);
-    let parameters = buffers.take_parameters(disk_of_scsi.parameter_bytes(command), memory).ok_or(Outcome::Failure)?;
-    match disk_of_scsi.execute(command, &parameters) {
+    let target = scsi_disk(disk);
+    let parameters = buffers.take_parameters(target.parameter_bytes(command), memory).ok_or(Outcome::Failure)?;
+    match target.execute(command, &parameters) {
         Task::Answer(scsi::Answer::Data(data)) => {
             let place = buffers.to_driver.take_front(data.len() as u64).ok_or(Outcome::Overrun)?;
             Err(if place.write(memory, &data) { Outcome::Good } else { Outcome::Failure })

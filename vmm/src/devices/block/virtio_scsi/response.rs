@@ -1,4 +1,4 @@
-//! What the driver of a virtio-scsi controller is told of a request (virtio 1.2, 5.6.6.1).
+//! Encodes the response to a virtio-scsi request (virtio 1.2, 5.6.6.1).
 
 use virtio_bindings::virtio_scsi::{
     VIRTIO_SCSI_S_BAD_TARGET, VIRTIO_SCSI_S_FAILURE, VIRTIO_SCSI_S_OK, VIRTIO_SCSI_S_OVERRUN, VIRTIO_SCSI_S_RESET,
@@ -9,27 +9,27 @@ use crate::devices::block::request::{Operation, Status};
 use crate::devices::scsi::Sense;
 use crate::devices::scsi::sense::SENSE_BYTES;
 
-/// Of the fields before the sense data.
+/// The size of the fields before the sense data.
 const FIELDS_BYTES: usize = 12;
 pub const RESPONSE_BYTES: usize = FIELDS_BYTES + VIRTIO_SCSI_SENSE_DEFAULT_SIZE as usize;
 
 /// Status of a command that has sense data.
 const CHECK_CONDITION: u8 = 2;
 
-/// How far a request came.
+/// The result of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Outcome {
-    /// The disk has carried it out.
+    /// The command succeeded.
     Good,
-    /// The disk has not.
+    /// The command failed, with this sense data.
     Check(Sense),
-    /// The command asks for more than the driver's buffers hold.
+    /// The command transfers more data than the driver's buffers hold.
     Overrun,
-    /// It was not begun before a reset. The driver sends it again.
+    /// The command was not started before a reset. The driver resubmits it.
     Reset,
     /// There is no such disk.
     BadTarget,
-    /// The driver did not keep to what was negotiated.
+    /// The driver used a feature that was not negotiated.
     Failure,
 }
 
@@ -41,13 +41,13 @@ pub struct Response {
 }
 
 impl Response {
-    /// Of a request that the storage has had.
+    /// The response to a request that reached the storage.
     pub fn ended(operation: Operation, status: Status, residual: u32) -> Self {
         let outcome = match (status, operation) {
             (Status::Ok, _) => Outcome::Good,
             (Status::IoError, Operation::Read { .. }) => Outcome::Check(Sense::UNREADABLE),
             (Status::IoError, _) => Outcome::Check(Sense::UNWRITABLE),
-            // The driver does without this command from now on.
+            // The driver stops using this command.
             (Status::Unsupported, _) => Outcome::Check(Sense::UNKNOWN_COMMAND),
         };
         Self { outcome, residual }

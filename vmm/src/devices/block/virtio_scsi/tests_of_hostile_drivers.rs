@@ -1,4 +1,4 @@
-//! Drivers that break the rules: the disk waits for their reset, or refuses, and works again.
+//! Tests malicious drivers: the disk rejects the request or waits for a reset, and then works again.
 
 use proptest::prelude::*;
 use vm_memory::{Bytes, GuestAddress};
@@ -26,7 +26,7 @@ fn segments(parts: &[(u64, u32)]) -> Segments {
 }
 
 #[test]
-fn a_chain_without_a_header_or_room_for_a_response_breaks_the_protocol() {
+fn a_chain_too_short_for_header_or_response_breaks_the_protocol() {
     for (readable, writable) in [(HEADER_BYTES - 1, 108), (HEADER_BYTES, 107), (0, 4096)] {
         let chain = Chain { head: 3, readable: segments(&[(0, readable)]), writable: segments(&[(0x1000, writable)]) };
         let error = parse(chain, &guest_memory(), &disk(false)).unwrap_err();
@@ -35,18 +35,18 @@ fn a_chain_without_a_header_or_room_for_a_response_breaks_the_protocol() {
 }
 
 #[test]
-fn a_control_request_that_is_none_stops_the_disk_until_the_reset() {
+fn an_invalid_control_request_stops_the_disk_until_the_reset() {
     let mut guest = Guest::started(|config| config.bus = DiskBus::Scsi);
-    for (request, room) in [(vec![0; 23], 1), (vec![9; 24], 1), (vec![0; 24], 0), (vec![1, 0, 0, 0], 5)] {
+    for (request, buffer_len) in [(vec![0; 23], 1), (vec![9; 24], 1), (vec![0; 24], 0), (vec![1, 0, 0, 0], 5)] {
         let (out, back) = (guest.driver.buffer(&request), guest.driver.buffer(&[0; 8]));
-        guest.driver.submit(0, &[Buffer::Out(out, request.len() as u32), Buffer::In(back, room)]);
+        guest.driver.submit(0, &[Buffer::Out(out, request.len() as u32), Buffer::In(back, buffer_len)]);
         guest.driver.wait("NEEDS_RESET", FakeDriver::needs_reset);
         guest.driver.reset();
         guest.driver.start();
     }
 }
 
-/// A command that mostly is one, for blocks that mostly are there.
+/// A command that is usually valid, for blocks that usually exist.
 fn command() -> impl Strategy<Value = Vec<u8>> {
     let known = vec![0x00u8, 0x08, 0x0a, 0x12, 0x1a, 0x25, 0x28, 0x2a, 0x35, 0x41, 0x42, 0x88, 0x8a, 0x93, 0x9e, 0xa0];
     let opcode = prop_oneof![8 => prop::sample::select(known), 1 => any::<u8>()];
@@ -61,10 +61,10 @@ fn command() -> impl Strategy<Value = Vec<u8>> {
 }
 
 proptest! {
-    /// Whatever a driver sends: what reaches the storage lies inside of the disk and of the driver's buffers, and could be taken over by
-    /// another process.
+    /// For any input, a request that reaches the storage is within the disk and the driver's buffers, and could be
+    /// restored by another process.
     #[test]
-    fn nothing_outside_of_the_disk_is_ever_asked_for(
+    fn no_request_exceeds_the_disk_bounds(
         unit in prop_oneof![8 => Just([1u8, 0, 0x40, 0, 0, 0, 0, 0]), 1 => any::<[u8; 8]>()],
         command in command(),
         sent in prop::collection::vec(prop_oneof![3 => Just(0u8), 1 => any::<u8>()], 24),
@@ -77,19 +77,19 @@ proptest! {
         memory.write_slice(&header, GuestAddress(0)).unwrap();
         let chain = Chain {
             head: 0,
-            // In pieces that have nothing to do with what is in them.
+            // The buffer boundaries do not match the fields.
             readable: segments(&[(0, 5), (5, HEADER_BYTES - 5 + out)]),
             writable: segments(&[(0x10_0000, 60), (0x10_003c, RESPONSE_BYTES as u32 - 60 + back)]),
         };
         match parse(chain, &memory, &disk).unwrap() {
-            Parsed::Now(answer) => {
-                prop_assert_eq!((answer.at.len(), answer.words.len()), (RESPONSE_BYTES as u64, RESPONSE_BYTES));
-                prop_assert!(answer.written <= back);
+            Parsed::Now(response) => {
+                prop_assert_eq!((response.at.len(), response.words.len()), (RESPONSE_BYTES as u64, RESPONSE_BYTES));
+                prop_assert!(response.written <= back);
             }
             Parsed::Disk(request) => {
                 prop_assert!(request.fits(&disk, &memory), "{request:?}");
-                let room = if matches!(request.operation, Operation::Read { .. }) { back } else { out };
-                prop_assert!(request.data.len() <= u64::from(room));
+                let buffer_len = if matches!(request.operation, Operation::Read { .. }) { back } else { out };
+                prop_assert!(request.data.len() <= u64::from(buffer_len));
             }
         }
     }
@@ -98,7 +98,7 @@ proptest! {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(32))]
 
-    /// Whatever is offered on whichever queue: the disk serves or waits for a reset, and works after it.
+    /// For any input on any queue, the disk serves it or waits for a reset, and works after the reset.
     #[test]
     fn a_disk_works_again_after_any_driver(offers in prop::collection::vec(hostile::offer(3), 1..20)) {
         let mut guest = Guest::started(|config| config.bus = DiskBus::Scsi);

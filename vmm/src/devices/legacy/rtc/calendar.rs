@@ -16,7 +16,8 @@ pub(super) struct DateTime {
 
 pub(super) const SECONDS_A_DAY: i64 = 86_400;
 
-/// Days since 1970-01-01 of a date in the proleptic Gregorian calendar. Years begin in March, so that leap days come last.
+/// Days since 1970-01-01 of a date in the proleptic Gregorian calendar. Years start in March, so that leap days come
+/// last.
 fn days_from_date(year: i64, month: u8, day: u8) -> i64 {
     let month = i64::from(month);
     let year = if month <= 2 { year - 1 } else { year };
@@ -79,7 +80,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn dates_come_back(seconds in -10_000_000_000i64..100_000_000_000) {
+        fn unix_time_round_trips(seconds in -10_000_000_000i64..100_000_000_000) {
             prop_assert_eq!(DateTime::from_unix(seconds).to_unix(), seconds);
         }
     }

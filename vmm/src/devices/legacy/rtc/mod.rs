@@ -1,10 +1,10 @@
 //! The CMOS clock (MC146818 at 0x70/0x71) and its 114 bytes of memory.
 //!
-//! It shows the host's time, and what it is ahead of that: by the VM's definition at first, then by what the guest has set it to. That outlives
-//! a reset of the machine and moves with the guest, and is forgotten when the VM is shut down.
+//! The clock shows the host's time plus an offset, which comes from the VM definition until the guest sets the clock.
+//! The offset survives a machine reset and migration, and is lost when the VM shuts down.
 //!
-//! On machines with firmware it interrupts by IRQ 8: [`events`] knows when, and [`timer`] waits for it. A kernel that is loaded directly is told
-//! of no interrupt, and of no events.
+//! On machines with firmware the clock raises IRQ 8: [`events`] computes when, and [`timer`] waits for it. A directly
+//! booted kernel gets no interrupts and no events.
 
 mod calendar;
 mod events;
@@ -43,43 +43,43 @@ const STATUS_A: u8 = 0x0a;
 const STATUS_B: u8 = 0x0b;
 const STATUS_C: u8 = 0x0c;
 const STATUS_D: u8 = 0x0d;
-/// 32.768 kHz divider, 1024 Hz rate: what a BIOS leaves.
+/// 32.768 kHz divider, 1024 Hz rate, as a BIOS sets it.
 const A_DEFAULT: u8 = 0x26;
-/// The time is about to change: so many beats of the crystal before it does, 244 µs.
+/// Update in progress: set `UPDATE_CYCLES` crystal cycles (244 µs) before the time changes.
 const A_UPDATING: u8 = 1 << 7;
-const UPDATE_BEATS: i64 = 8;
+const UPDATE_CYCLES: i64 = 8;
 const B_24_HOURS: u8 = 1 << 1;
 const B_BINARY: u8 = 1 << 2;
-/// While set, the time stands and may be written.
+/// While set, the clock is stopped and may be written.
 const B_SET: u8 = 1 << 7;
 /// The battery is good.
 const D_VALID: u8 = 1 << 7;
 const PM: u8 = 1 << 7;
 const INDEX_MASK: u8 = 0x7f;
-/// Alarms from this value on are for every hour, minute or second.
+/// Alarm values from this one up match any hour, minute or second.
 const ANY_TIME: u8 = 0xc0;
 
-/// How far a guest's clock can be from its host's: the calendar has four digits for the year.
+/// The maximum offset from the host's clock. The calendar has four digits for the year.
 const MAX_OFFSET_SECONDS: u64 = 10_000 * 366 * SECONDS_A_DAY as u64;
 
 const MEMORY_BYTES: usize = 128;
-/// In units of 64 KiB, two bytes.
+/// The CMOS offset of the RAM size above 16 MiB: two bytes, in units of 64 KiB.
 const RAM_ABOVE_16_MIB: usize = 0x34;
 
-/// All that is saved of [`RealTimeClock`]: what it shows is the next host's time, with the same offset.
+/// The saved state of [`RealTimeClock`]. After a restore, the clock shows the new host's time with the same offset.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SavedRealTimeClock {
-    /// What the guest's clock is ahead of the host's.
+    /// How far the guest's clock is ahead of the host's.
     offset_seconds: i64,
-    /// The time while it stands (status B, SET).
+    /// The time while the clock is stopped (status B, SET).
     held: Option<DateTime>,
     index: u8,
     status_a: u8,
     status_b: u8,
     /// [`MEMORY_BYTES`].
     memory: Vec<u8>,
-    /// What the guest has not read yet in register C. Left out where there is nothing, so that a vmm of before can read it.
+    /// The unread events of register C. Omitted if zero, so that an older VMM can read the state.
     #[serde(default, skip_serializing_if = "is_zero")]
     happened: u8,
 }
@@ -88,26 +88,26 @@ fn is_zero(value: &u8) -> bool {
     *value == 0
 }
 
-/// A saved clock that no guest can have set.
+/// A saved clock state that no guest could have produced.
 #[derive(Debug, thiserror::Error)]
-#[error("the saved CMOS clock is none: {0}")]
+#[error("invalid saved CMOS clock state: {0}")]
 pub struct NoClock(&'static str);
 
-/// Where the clock takes the host's time from, in nanoseconds since 1970.
+/// The source of the host's time, in nanoseconds since 1970.
 type HostTime = Box<dyn Fn() -> i64 + Send>;
 
 pub struct RealTimeClock {
     host_time: HostTime,
     state: SavedRealTimeClock,
-    /// Of a machine whose clock interrupts.
+    /// `None` if this machine's clock raises no interrupts.
     interrupts: Option<Interrupts>,
-    /// Wakes the thread that waits for the next of them.
+    /// Wakes the thread that waits for the next interrupt.
     timer: Option<Arc<EventNotifier>>,
 }
 
 struct Interrupts {
     line: Arc<dyn IrqLine>,
-    /// From an interrupt on until the guest has read register C.
+    /// Set from an interrupt until the guest reads register C.
     line_is_up: bool,
     events: Events,
 }
@@ -119,7 +119,7 @@ impl Default for RealTimeClock {
 }
 
 impl RealTimeClock {
-    /// One that nobody has set yet, and that is so many seconds ahead of UTC.
+    /// Creates a clock that is `offset_seconds` ahead of UTC.
     pub fn ahead_by(offset_seconds: i64) -> Self {
         let host_time = || {
             let nanos = |time: Duration| i64::try_from(time.as_nanos()).unwrap_or(i64::MAX);
@@ -144,7 +144,7 @@ impl RealTimeClock {
         Self { host_time, state, interrupts: None, timer: None }
     }
 
-    /// As after the reset button: its time and its memory stay. `line` is that of the machine which begins.
+    /// Resets the clock, keeping its time and memory. `line` is the new machine's interrupt line.
     pub fn reset(&mut self, line: Option<Arc<dyn IrqLine>>) {
         let SavedRealTimeClock { offset_seconds, memory, .. } = self.state.clone();
         let (held, index, status_a, status_b, happened) = (None, 0, A_DEFAULT, B_24_HOURS, 0);
@@ -153,7 +153,7 @@ impl RealTimeClock {
         self.interrupts = line.map(|line| Interrupts { line, line_is_up: false, events });
     }
 
-    /// Tells firmware where RAM ends below 4 GiB as a BIOS did. UEFI's driver of system management RAM asks nowhere else.
+    /// Stores the end of RAM below 4 GiB for firmware, as a BIOS did. UEFI's SMRAM driver reads it only from here.
     pub fn tell_ram_end(&mut self, end: u64) {
         let above_16_mib = end.saturating_sub(16 << 20) >> 16;
         self.state.memory[RAM_ABOVE_16_MIB..][..2].copy_from_slice(&(above_16_mib as u16).to_le_bytes());
@@ -166,13 +166,13 @@ impl RealTimeClock {
 
     pub fn restore(&mut self, saved: SavedRealTimeClock) -> Result<(), NoClock> {
         if saved.offset_seconds.unsigned_abs() > MAX_OFFSET_SECONDS {
-            return Err(NoClock("its time is millennia from the host's"));
+            return Err(NoClock("the offset from the host's time exceeds 10,000 years"));
         }
         if saved.held.is_some_and(|time| !time.is_in_calendar()) {
-            return Err(NoClock("it shows no date"));
+            return Err(NoClock("the date is invalid"));
         }
         if saved.memory.len() != MEMORY_BYTES {
-            return Err(NoClock("its memory has another size"));
+            return Err(NoClock("the CMOS memory has the wrong size"));
         }
         let happened = saved.happened & EVENTS;
         self.state = SavedRealTimeClock { index: saved.index & INDEX_MASK, happened, ..saved };
@@ -180,29 +180,29 @@ impl RealTimeClock {
         if let Some(interrupts) = &mut self.interrupts {
             (interrupts.events, interrupts.line_is_up) = (events, false);
         }
-        // An interrupt that was on its way is raised again.
+        // A pending interrupt is raised again.
         self.interrupt();
         Ok(())
     }
 
-    /// Interrupts the guest if something has happened that it waits for. Returns in how long there may be more; `None`: not before the guest
-    /// touches the clock.
+    /// Raises the interrupt if an enabled event has occurred. Returns the time until the next possible one, or `None`
+    /// if there can be none before the guest accesses the clock.
     fn interrupt(&mut self) -> Option<Duration> {
-        let (now, wishes) = (self.moment(), self.wishes());
+        let (now, settings) = (self.moment(), self.settings());
         let Interrupts { line, line_is_up, events } = self.interrupts.as_mut()?;
-        events.advance(now, &wishes);
-        let was_up = std::mem::replace(line_is_up, events.interrupt(&wishes));
+        events.advance(now, &settings);
+        let was_up = std::mem::replace(line_is_up, events.interrupt(&settings));
         if *line_is_up
             && !was_up
             && let Err(error) = line.trigger()
         {
-            tracing::error!(%error, "an interrupt of the CMOS clock is lost");
+            tracing::error!(%error, "cannot raise the CMOS clock interrupt");
         }
-        events.next(now, &wishes)
+        events.next(now, &settings)
     }
 
-    /// Interrupts the guest if it has to be, and has the next interrupt waited for.
-    fn go_on(&mut self) {
+    /// Raises the interrupt if it is due, and wakes the timer thread for the next one.
+    fn rearm(&mut self) {
         if self.interrupt().is_some()
             && let Some(timer) = &self.timer
         {
@@ -211,16 +211,16 @@ impl RealTimeClock {
     }
 
     fn moment(&self) -> Moment {
-        let beat = i128::from((self.host_time)()) * i128::from(CRYSTAL_HZ) / 1_000_000_000;
-        let beat = i64::try_from(beat).unwrap_or(i64::MAX);
+        let cycle = i128::from((self.host_time)()) * i128::from(CRYSTAL_HZ) / 1_000_000_000;
+        let cycle = i64::try_from(cycle).unwrap_or(i64::MAX);
         let second = match self.state.held {
             Some(time) => time.to_unix(),
-            None => beat.div_euclid(CRYSTAL_HZ) + self.state.offset_seconds,
+            None => cycle.div_euclid(CRYSTAL_HZ) + self.state.offset_seconds,
         };
-        Moment { beat, second }
+        Moment { beat: cycle, second }
     }
 
-    fn wishes(&self) -> Wishes {
+    fn settings(&self) -> Wishes {
         let alarm = |index: u8| Some(self.state.memory[usize::from(index)]).filter(|value| *value < ANY_TIME);
         Wishes {
             status_a: self.state.status_a,
@@ -233,10 +233,10 @@ impl RealTimeClock {
         }
     }
 
-    /// As if it stood still in the last moment of each second, where the guest is told when to look.
+    /// Whether to report an update in progress, at the end of each second. Only a clock with interrupts does.
     fn is_updating(&self) -> bool {
         let left = CRYSTAL_HZ - self.moment().beat.rem_euclid(CRYSTAL_HZ);
-        self.interrupts.is_some() && self.state.held.is_none() && left <= UPDATE_BEATS
+        self.interrupts.is_some() && self.state.held.is_none() && left <= UPDATE_CYCLES
     }
 
     fn host_seconds(&self) -> i64 {
@@ -247,7 +247,7 @@ impl RealTimeClock {
         self.state.held.unwrap_or_else(|| DateTime::from_unix(self.host_seconds() + self.state.offset_seconds))
     }
 
-    /// A number as the guest wants it: BCD unless it chose binary.
+    /// Encodes a number as BCD, unless the guest selected binary.
     fn encode(&self, value: u8) -> u8 {
         if self.state.status_b & B_BINARY != 0 { value } else { ((value / 10) << 4) | (value % 10) }
     }
@@ -296,26 +296,26 @@ impl RealTimeClock {
         }
     }
 
-    /// What has happened since this was read last. The next interrupt can come.
+    /// Reads and clears register C, which allows the next interrupt.
     fn take_events(&mut self) -> u8 {
         self.interrupt();
-        let wishes = self.wishes();
+        let settings = self.settings();
         let Some(interrupts) = &mut self.interrupts else { return 0 };
         interrupts.line_is_up = false;
-        let happened = interrupts.events.take(&wishes);
-        self.go_on();
+        let happened = interrupts.events.take(&settings);
+        self.rearm();
         happened
     }
 
     fn write_register(&mut self, index: u8, value: u8) {
-        // What has happened by now did so under the old settings.
+        // Process the events so far with the old settings.
         self.interrupt();
         self.change_register(index, value);
         let now = self.moment();
         if let Some(interrupts) = &mut self.interrupts {
             interrupts.events.go_on_from(now);
         }
-        self.go_on();
+        self.rearm();
     }
 
     fn change_register(&mut self, index: u8, value: u8) {

@@ -64,7 +64,7 @@ fn a_clock_that_was_set_runs_on_from_there() {
         write(&mut clock, register, value);
     }
     time.fetch_add(100 * SECOND, Ordering::Relaxed);
-    assert_eq!(read(&mut clock, SECONDS), 0x59, "it stands while it is set");
+    assert_eq!(read(&mut clock, SECONDS), 0x59, "the clock is stopped while it is being set");
     write(&mut clock, STATUS_B, B_24_HOURS);
     time.fetch_add(SECOND, Ordering::Relaxed);
     let seen = [CENTURY, YEAR, MONTH, DAY, HOURS].map(|r| read(&mut clock, r));
@@ -88,7 +88,7 @@ fn a_reset_keeps_what_the_battery_keeps() {
 }
 
 #[test]
-fn a_saved_clock_goes_on_with_the_next_hosts_time() {
+fn a_restored_clock_uses_the_new_hosts_time() {
     let (mut old, _) = clock();
     write(&mut old, YEAR, 0x30);
     write(&mut old, 0x40, 0xa5);
@@ -96,7 +96,7 @@ fn a_saved_clock_goes_on_with_the_next_hosts_time() {
     time.fetch_add(60 * SECOND, Ordering::Relaxed);
     new.restore(old.save()).unwrap();
     assert_eq!([YEAR, MINUTES, 0x40].map(|r| read(&mut new, r)), [0x30, 0x47, 0xa5]);
-    // While it is being set, it stands.
+    // The clock is stopped while it is being set.
     write(&mut old, STATUS_B, B_24_HOURS | B_SET);
     new.restore(old.save()).unwrap();
     time.fetch_add(3600 * SECOND, Ordering::Relaxed);
@@ -106,7 +106,7 @@ fn a_saved_clock_goes_on_with_the_next_hosts_time() {
 }
 
 #[test]
-fn a_clock_that_cannot_be_is_refused() {
+fn an_invalid_saved_clock_is_rejected() {
     let (mut clock, _) = clock();
     let good = clock.save();
     let midnight = DateTime { year: 2026, month: 1, day: 1, hour: 0, minute: 0, second: 0 };
@@ -131,7 +131,7 @@ fn a_clock_in_local_time_is_ahead_of_utc_until_it_is_set() {
     assert_eq!(read(&mut clock, HOURS), 0x17);
 }
 
-/// A machine whose clock interrupts.
+/// Returns a clock with an interrupt line.
 fn interrupting() -> (RealTimeClock, Arc<AtomicI64>, Arc<FakeLine>) {
     let ((mut clock, time), line) = (clock(), Arc::new(FakeLine::default()));
     clock.reset(Some(line.clone()));
@@ -139,7 +139,7 @@ fn interrupting() -> (RealTimeClock, Arc<AtomicI64>, Arc<FakeLine>) {
 }
 
 #[test]
-fn the_line_goes_up_once_until_the_guest_has_read_why() {
+fn one_interrupt_is_raised_until_register_c_is_read() {
     let (mut clock, time, line) = interrupting();
     write(&mut clock, STATUS_B, B_24_HOURS | events::SECOND);
     for _ in 0..3 {
@@ -185,7 +185,7 @@ fn setting_the_clock_past_an_alarm_does_not_ring_it() {
 }
 
 #[test]
-fn the_guest_is_told_when_the_time_is_about_to_change() {
+fn update_in_progress_is_set_before_the_time_changes() {
     let (mut clock, time, _) = interrupting();
     assert_eq!(read(&mut clock, STATUS_A) & A_UPDATING, 0);
     time.fetch_add(SECOND - 200_000, Ordering::Relaxed);
@@ -195,9 +195,9 @@ fn the_guest_is_told_when_the_time_is_about_to_change() {
 }
 
 #[test]
-fn an_interrupt_that_the_guest_has_not_seen_moves_with_it() {
+fn a_pending_interrupt_migrates_with_the_guest() {
     let (mut old, time, line) = interrupting();
-    assert!(!serde_json::to_string(&old.save()).unwrap().contains("happened"), "a vmm of before can read it");
+    assert!(!serde_json::to_string(&old.save()).unwrap().contains("happened"), "an older VMM can read the state");
     write(&mut old, STATUS_B, B_24_HOURS | events::SECOND);
     time.fetch_add(SECOND, Ordering::Relaxed);
     old.interrupt();
@@ -209,7 +209,7 @@ fn an_interrupt_that_the_guest_has_not_seen_moves_with_it() {
 }
 
 #[test]
-fn a_kernel_that_is_loaded_directly_is_told_of_no_events() {
+fn a_directly_booted_kernel_gets_no_events() {
     let (mut clock, time) = clock();
     write(&mut clock, STATUS_B, B_24_HOURS | EVENTS);
     time.fetch_add(100 * SECOND - 1, Ordering::Relaxed);
@@ -228,7 +228,7 @@ proptest! {
                 read(&mut clock, register);
             }
             clock.interrupt();
-            // What was due, and what followed when register C was read.
+            // At most one interrupt that was due, and one after register C was read.
             prop_assert!(line.pulses() - before <= 2);
         }
     }

@@ -1,4 +1,4 @@
-//! The thread that waits for the clock's next interrupt. It sleeps while the guest wants none, and while it stands still.
+//! The thread that waits for the clock's next interrupt. It sleeps while none is enabled or the guest is paused.
 
 use std::io;
 use std::sync::{Arc, Mutex};
@@ -9,7 +9,7 @@ use crate::event_notifier::EventNotifier;
 use crate::sandbox::Role;
 use crate::sync::locked;
 
-/// Starts it. It serves all machines of this process, one after the other, and ends with it.
+/// Starts the thread, which serves each successive machine of this process and exits with the process.
 pub fn start(clock: &Arc<Mutex<RealTimeClock>>, gate: &Arc<RunGate>) -> io::Result<()> {
     let wake = Arc::new(EventNotifier::new()?);
     gate.notify_when_open(&wake);
@@ -20,7 +20,7 @@ pub fn start(clock: &Arc<Mutex<RealTimeClock>>, gate: &Arc<RunGate>) -> io::Resu
 
 fn run(clock: &Mutex<RealTimeClock>, gate: &RunGate, wake: &EventNotifier) {
     loop {
-        // Whoever stops the guest waits for who is inside.
+        // Pausing the guest waits until this thread has left the gate.
         let next = gate.try_enter().and_then(|_inside| locked(clock).interrupt());
         wake.wait(next);
     }

@@ -1,17 +1,17 @@
-//! What a drive tells about itself: mode pages, features, its mechanism.
+//! Responses that describe the drive: mode pages, features and mechanism status.
 
 use super::super::{Answer, Command, mode};
 use super::SECTOR_BYTES;
 use super::disc::is_dvd;
 
-/// Kilobytes in a second. No drive of ours is that slow; drivers only print it.
+/// In kilobytes per second. The real speed is higher; drivers only display the value.
 const SPEED: [u8; 2] = 8467u16.to_be_bytes();
 
 const ERROR_RECOVERY: u8 = 0x01;
 const CAPABILITIES: u8 = 0x2a;
 
 pub fn mode_sense(command: Command, has_medium: bool, is_locked: bool) -> Answer {
-    // A disc of 12 cm with data, or none.
+    // A 120 mm data disc, or no disc.
     let medium = if has_medium { 0x01 } else { 0x70 };
     mode::sense(command, [medium, 0], [error_recovery(), capabilities(is_locked)])
 }
@@ -27,7 +27,7 @@ fn capabilities(is_locked: bool) -> Vec<u8> {
     (page[0], page[1]) = (CAPABILITIES, 20);
     // Reads CD-R, CD-RW and DVD-ROM, and writes nothing.
     page[2] = 0x0b;
-    // Both forms of mode 2, several sessions; no sound.
+    // Both forms of mode 2, multisession; no audio.
     page[4] = 0x70;
     // A tray that can be locked and ejects.
     page[6] = 0x29 | u8::from(is_locked) << 1;
@@ -36,7 +36,7 @@ fn capabilities(is_locked: bool) -> Vec<u8> {
     page
 }
 
-/// Features (MMC-6, 5.3): number, version, whether it is always there, whether it is there now, and its data.
+/// A feature (MMC-6, 5.3): number, version, persistent flag, current flag and data.
 type Feature = (u16, u8, bool, bool, Vec<u8>);
 
 fn features(is_cd: bool, is_dvd: bool) -> [Feature; 7] {
@@ -48,7 +48,7 @@ fn features(is_cd: bool, is_dvd: bool) -> [Feature; 7] {
         (0x0000, 0, true, true, profiles),
         // Core: on serial ATA.
         (0x0001, 2, true, true, vec![0, 0, 0, 7, 0, 0, 0, 0]),
-        // Morphing: events are there for who asks.
+        // Morphing: events are available by polling.
         (0x0002, 1, true, true, vec![0; 4]),
         // Removable medium: a tray that can be locked and ejects.
         (0x0003, 0, true, true, vec![0x29, 0, 0, 0]),

@@ -1,11 +1,11 @@
-//! What a drive tells about its medium: one session with one track of data, whose sectors an image has.
+//! Responses that describe the medium: one session with one data track, which holds the image's sectors.
 
 use super::super::{Answer, Command, Sense};
 use super::SECTOR_BYTES;
 
-/// What does not fit on a CD of 80 minutes is a DVD.
+/// A medium larger than an 80-minute CD is a DVD.
 const CD_SECTORS: u32 = 80 * 60 * 75;
-/// Sectors of the lead-in, which addresses in minutes count and others do not.
+/// The lead-in sectors, which MSF addresses count and logical addresses do not.
 const PREGAP: u32 = 150;
 /// A track of data, uninterrupted.
 const DATA_TRACK: u8 = 0x14;
@@ -21,15 +21,15 @@ pub fn capacity(sectors: u32) -> Answer {
     Answer::Data(data)
 }
 
-/// Minutes, seconds, frames. A DVD has more than the field can tell.
+/// Converts a sector to minutes, seconds and frames (MSF). The minutes saturate for a DVD.
 fn time(sector: u32) -> [u8; 3] {
     let frames = sector.saturating_add(PREGAP);
     [(frames / 75 / 60).min(0xff) as u8, (frames / 75 % 60) as u8, (frames % 75) as u8]
 }
 
 pub fn table_of_contents(command: Command, sectors: u32) -> Answer {
-    let in_minutes = command.u8(1) & 2 != 0;
-    let address = |sector: u32| match in_minutes {
+    let is_msf = command.u8(1) & 2 != 0;
+    let address = |sector: u32| match is_msf {
         true => {
             let [minute, second, frame] = time(sector);
             [0, minute, second, frame]
@@ -41,7 +41,7 @@ pub fn table_of_contents(command: Command, sectors: u32) -> Answer {
         descriptor.extend(address(sector));
         descriptor
     };
-    // Drivers from before MMC have the format at the end.
+    // Pre-MMC drivers put the format in the last byte.
     let format = match command.u8(2) & 0xf {
         0 => command.u8(9) >> 6,
         format => format,
@@ -50,7 +50,7 @@ pub fn table_of_contents(command: Command, sectors: u32) -> Answer {
     let body = match (format, from_track) {
         (0, 0 | 1) => [track(1, 0), track(LEAD_OUT, sectors)].concat(),
         (0, LEAD_OUT) => track(LEAD_OUT, sectors),
-        // Of the last session, its first track.
+        // The first track of the last session.
         (1, _) => track(1, 0),
         (2, _) => raw_entries(sectors),
         _ => return Answer::Sense(Sense::INVALID_FIELD),
@@ -61,7 +61,7 @@ pub fn table_of_contents(command: Command, sectors: u32) -> Answer {
     Answer::data(data, command.u16(7).into())
 }
 
-/// As they are in the lead-in: the first track, the last one, where the lead-out begins, and where the track does.
+/// The raw lead-in entries: first track, last track, start of the lead-out, and start of the track.
 fn raw_entries(sectors: u32) -> Vec<u8> {
     [(0xa0, [1, 0, 0]), (0xa1, [1, 0, 0]), (0xa2, time(sectors)), (1, time(0))]
         .into_iter()
@@ -79,7 +79,7 @@ pub fn disc_information(command: Command) -> Answer {
     data[2] = 0x0e;
     // First track, sessions, first and last track of the last session.
     data[3..7].fill(1);
-    // Of use for anybody.
+    // Unrestricted use.
     data[7] = 0x20;
     Answer::data(data, command.u16(7).into())
 }
@@ -89,12 +89,12 @@ pub fn track_information(command: Command, sectors: u32) -> Answer {
     const BY_TRACK: u8 = 1;
     const BY_SESSION: u8 = 2;
     let number = command.u32(2);
-    let is_there = match command.u8(1) & 3 {
+    let exists = match command.u8(1) & 3 {
         BY_SECTOR => number < sectors,
         BY_TRACK | BY_SESSION => number == 1,
         _ => false,
     };
-    if !is_there {
+    if !exists {
         return Answer::Sense(Sense::INVALID_FIELD);
     }
     let mut data = vec![0; 36];
@@ -111,7 +111,7 @@ pub fn dvd_structure(command: Command, sectors: u32) -> Answer {
     const PHYSICAL: u8 = 0;
     const COPYRIGHT: u8 = 1;
     const MANUFACTURER: u8 = 4;
-    /// Where the data of a DVD begins, as the medium itself counts.
+    /// The physical sector number at which a DVD's data starts.
     const FIRST_SECTOR: u32 = 0x3_0000;
     if !is_dvd(sectors) {
         return Answer::Sense(Sense::WRONG_FORMAT);
@@ -123,7 +123,7 @@ pub fn dvd_structure(command: Command, sectors: u32) -> Answer {
         _ => return Answer::Sense(Sense::INVALID_FIELD),
     };
     if command.u8(7) == PHYSICAL {
-        // A DVD-ROM of 12 cm, at any speed, with one layer that is read.
+        // A 120 mm DVD-ROM, unspecified speed, one read-only layer.
         body[..3].copy_from_slice(&[0x01, 0x0f, 0x01]);
         body[4..8].copy_from_slice(&FIRST_SECTOR.to_be_bytes());
         body[8..12].copy_from_slice(&FIRST_SECTOR.saturating_add(sectors - 1).to_be_bytes());

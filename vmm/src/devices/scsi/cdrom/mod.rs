@@ -1,18 +1,18 @@
-//! A CD-ROM drive (MMC-6): what it does with each command, and how a guest learns that somebody changed the medium.
+//! CD-ROM drive emulation (MMC-6): command handling and media change notification.
 //!
-//! - [`disc`]: what it tells about the medium.
-//! - [`abilities`]: what it tells about itself.
+//! - [`disc`]: responses that describe the medium.
+//! - [`abilities`]: responses that describe the drive.
 //!
-//! Somebody outside asks for the medium, or takes it, or puts another one in:
+//! The host can request an eject, remove the medium or insert one:
 //!
 //! ```text
-//! ask_for_medium       the guest's next GET EVENT STATUS says "eject requested"; a guest that can unlocks the door and ejects
-//! remove_medium        commands end with "no medium"
-//! insert_medium        one command ends with "no medium", if none has since the last medium left; one with "may have changed"
+//! request_eject   the next GET EVENT STATUS reports "eject requested"; a guest that supports it unlocks and ejects
+//! remove_medium   commands fail with "no medium"
+//! insert_medium   one command fails with "no medium", unless one has since the removal; then one with "may have changed"
 //! ```
 //!
-//! The last line is for guests that never saw the drive empty: they look every few seconds, and drop what they remember of a medium only
-//! when it was gone.
+//! The last case is for guests that never saw the drive empty: they poll every few seconds, and drop their cached view
+//! of a medium only after it was absent.
 
 pub mod abilities;
 pub mod disc;
@@ -31,10 +31,10 @@ pub const SECTOR_BYTES: u64 = 2048;
 const DEVICE_TYPE: u8 = 5;
 pub const PRODUCT: &str = "CD-ROM";
 
-/// Commands that are answered whatever has happened to the medium (MMC-6, 4.1.6.1).
-const ALWAYS_ANSWERED: [u8; 5] =
+/// Commands that succeed regardless of the media state (MMC-6, 4.1.6.1).
+const ALWAYS_ALLOWED: [u8; 5] =
     [opcode::REQUEST_SENSE, opcode::INQUIRY, opcode::GET_CONFIGURATION, opcode::GET_EVENT_STATUS, opcode::REPORT_LUNS];
-/// Commands that make no sense without a medium.
+/// Commands that require a medium.
 const NEED_MEDIUM: [u8; 10] = [
     opcode::TEST_UNIT_READY,
     opcode::READ_CAPACITY,
@@ -48,19 +48,19 @@ const NEED_MEDIUM: [u8; 10] = [
     opcode::READ_CD,
 ];
 
-/// What the guest knows of the last change.
+/// How much of the last media change the guest has seen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum Change {
-    /// All of it.
+    /// The guest has seen the whole change.
     Known,
-    /// It still believes in the medium before.
+    /// The guest still assumes the previous medium.
     Missed,
-    /// It has found the drive empty.
+    /// The guest has seen the drive empty.
     SawEmpty,
 }
 
-/// What it is told when it asks for events, once. The newest is the one that counts.
+/// The pending media event, reported once. A newer event replaces an older one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum Event {
@@ -70,27 +70,27 @@ enum Event {
     MediumRemoved,
 }
 
-/// All that is saved of [`Cdrom`].
+/// The saved state of a [`Cdrom`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SavedCdrom {
     version: Version<1>,
-    /// Of the medium.
+    /// The size of the medium, if any.
     sectors: Option<u32>,
     is_locked: bool,
     change: Change,
     event: Event,
-    /// Of the last command.
+    /// The sense data of the last command.
     sense: Sense,
 }
 
 impl SavedCdrom {
-    /// Of the medium, if there was one.
+    /// The size of the medium, if there was one.
     pub fn sectors(&self) -> Option<u32> {
         self.sectors
     }
 
-    /// Whether the guest wants to be asked before the medium leaves.
+    /// Whether the guest prevents removal of the medium.
     pub fn is_locked(&self) -> bool {
         self.is_locked
     }
@@ -103,19 +103,25 @@ pub struct Cdrom {
 }
 
 impl Cdrom {
-    /// An empty one.
+    /// Creates an empty drive.
     pub fn new(serial: String) -> Self {
-        let (is_removable, takes_many) = (true, false);
-        let identity = Identity { device_type: DEVICE_TYPE, is_removable, takes_many, product: PRODUCT, serial };
+        let (is_removable, has_command_queue) = (true, false);
+        let identity = Identity {
+            device_type: DEVICE_TYPE,
+            is_removable,
+            takes_many: has_command_queue,
+            product: PRODUCT,
+            serial,
+        };
         Self { identity, state: after_power_on(None) }
     }
 
-    /// A guest that begins knows of nothing and has locked nothing.
+    /// Resets the drive for a booting guest: unlocked, with no pending events.
     pub fn power_on(&mut self) {
         self.state = after_power_on(self.state.sectors);
     }
 
-    // -- from outside
+    // -- host operations
 
     pub fn has_medium(&self) -> bool {
         self.state.sectors.is_some()
@@ -134,7 +140,7 @@ impl Cdrom {
         (self.state.change, self.state.event) = (Change::Missed, Event::MediumRemoved);
     }
 
-    /// Into an empty drive. There is at least one sector.
+    /// The drive must be empty, and the medium must have at least one sector.
     pub fn insert_medium(&mut self, sectors: u32) {
         self.state.sectors = Some(sectors);
         self.state.event = Event::NewMedium;
@@ -143,7 +149,7 @@ impl Cdrom {
         }
     }
 
-    /// Keeps what a read met, for the driver that asks.
+    /// Stores the sense data of a failed read for REQUEST SENSE.
     pub fn note(&mut self, sense: Sense) {
         self.state.sense = sense;
     }
@@ -152,27 +158,28 @@ impl Cdrom {
         self.state.clone()
     }
 
-    /// The guest goes on with the medium that it had. If another one is in the drive, that is a change like any other from here on.
+    /// Restores the state with the saved medium. If the drive now has a different one, the caller reports an ordinary
+    /// media change.
     pub fn restore(&mut self, saved: &SavedCdrom) {
         self.state.clone_from(saved);
     }
 
-    // -- from the guest
+    // -- guest commands
 
     pub fn execute(&mut self, command: Command) -> Answer {
-        let answer = match self.unmet_condition(command.opcode()) {
+        let response = match self.unmet_condition(command.opcode()) {
             Some(sense) => Answer::Sense(sense),
-            None => self.carry_out(command),
+            None => self.dispatch(command),
         };
-        self.state.sense = match &answer {
+        self.state.sense = match &response {
             Answer::Sense(sense) => *sense,
             _ => Sense::NONE,
         };
-        answer
+        response
     }
 
     fn unmet_condition(&mut self, opcode: u8) -> Option<Sense> {
-        if ALWAYS_ANSWERED.contains(&opcode) {
+        if ALWAYS_ALLOWED.contains(&opcode) {
             return None;
         }
         let (sense, change) = match (self.state.sectors, self.state.change) {
@@ -185,8 +192,8 @@ impl Cdrom {
         Some(sense)
     }
 
-    fn carry_out(&mut self, command: Command) -> Answer {
-        // Those that need a medium get here with one.
+    fn dispatch(&mut self, command: Command) -> Answer {
+        // Commands that need a medium get here only if there is one.
         let sectors = self.state.sectors.unwrap_or_default();
         match command.opcode() {
             opcode::TEST_UNIT_READY | opcode::SET_CD_SPEED => Answer::DONE,
@@ -221,7 +228,7 @@ impl Cdrom {
         const START: u8 = 1;
         const LOAD_OR_EJECT: u8 = 2;
         const POWER_CONDITION: u8 = 0xf0;
-        // It neither spins nor sleeps, and what left the drive is not there to be loaded again.
+        // There is no spindle or power management, and an ejected medium cannot be loaded again.
         if command.u8(4) & (POWER_CONDITION | LOAD_OR_EJECT | START) != LOAD_OR_EJECT {
             return Answer::DONE;
         }
@@ -251,7 +258,7 @@ impl Cdrom {
             Event::NewMedium => 2,
             Event::MediumRemoved => 3,
         };
-        // A driver that asks only for the header has not been told.
+        // Keep the event if the driver requested only the header.
         if allocation > 4 {
             self.state.event = Event::None;
         }
@@ -282,7 +289,7 @@ fn read(sectors: u32, first: u32, count: u32) -> Answer {
     }
 }
 
-/// The one read that could also ask for what is around the data of a sector, which an image does not have.
+/// READ CD can also request the raw sector fields around the user data, which an image does not have.
 fn read_cd(command: Command, sectors: u32) -> Answer {
     const PARTS: u8 = 0xf8;
     const USER_DATA: u8 = 0x10;

@@ -1,5 +1,4 @@
-//! What a disk tells about itself: how large it is, what it takes at once, what it does with space that its guest frees, and that it has a
-//! write cache.
+//! Responses that describe the disk: capacity, block limits, thin provisioning and write cache.
 
 use super::super::identity::Identity;
 use super::super::{Answer, Command, mode};
@@ -28,14 +27,14 @@ impl Disk<'_> {
     }
 
     fn block_limits(&self) -> Vec<u8> {
-        /// A WRITE SAME has to say how many blocks it means.
+        /// WRITE SAME must specify a nonzero block count.
         const COUNT_IS_NEEDED: u8 = 1;
         let mut page = vec![0; 60];
         let mut put = |at: usize, value: u32| page[at..at + 4].copy_from_slice(&value.to_be_bytes());
         put(4, self.most.transfer);
         if let Some(granularity) = self.unmap_granularity {
             put(16, self.most.unmap);
-            // Ranges of an UNMAP.
+            // The maximum number of ranges per UNMAP.
             put(20, 1);
             put(24, granularity);
         }
@@ -47,7 +46,7 @@ impl Disk<'_> {
     }
 
     fn provisioning(&self) -> Vec<u8> {
-        /// UNMAP, and WRITE SAME of both lengths with its bit for it.
+        /// UNMAP, and WRITE SAME(10) and (16) with the unmap bit.
         const UNMAPS: u8 = 0xe0;
         const FULL: u8 = 1;
         const THIN: u8 = 2;
@@ -58,7 +57,7 @@ impl Disk<'_> {
     }
 
     pub(super) fn capacity_10(&self) -> Answer {
-        // All ones: ask with 16 bytes.
+        // All ones makes the driver use READ CAPACITY(16).
         let last = u32::try_from(self.last_block()).unwrap_or(u32::MAX);
         Answer::Data([last.to_be_bytes(), self.block_bytes.to_be_bytes()].concat())
     }
@@ -78,14 +77,14 @@ impl Disk<'_> {
 
     pub(super) fn mode_sense(&self, command: Command) -> Answer {
         const WRITE_PROTECTED: u8 = 1 << 7;
-        /// A write can say that it wants to be durable.
+        /// Writes can request force unit access (FUA).
         const FORCE_UNIT_ACCESS: u8 = 1 << 4;
         let special = if self.read_only { WRITE_PROTECTED } else { FORCE_UNIT_ACCESS };
         mode::sense(command, [0, special], [caching()])
     }
 }
 
-/// Like an SSD: what lies beside each other is not faster to reach.
+/// Reports a non-rotating medium, like an SSD: adjacent blocks are not faster to access.
 fn block_characteristics() -> Vec<u8> {
     const DOES_NOT_ROTATE: u8 = 1;
     let mut page = vec![0; 60];
@@ -93,7 +92,7 @@ fn block_characteristics() -> Vec<u8> {
     page
 }
 
-/// What is written is safe once it was flushed.
+/// Reports a write cache, so writes are durable only after a flush.
 fn caching() -> Vec<u8> {
     const WRITE_CACHE: u8 = 1 << 2;
     let mut page = vec![0; 20];

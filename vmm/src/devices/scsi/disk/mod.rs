@@ -1,10 +1,10 @@
-//! A disk (SBC-3): what it does with each command. It has no state, for sense data goes with each answer and nothing happens to a disk that its
-//! guest would have to be told of.
+//! SCSI disk emulation (SBC-3). It is stateless, because sense data accompanies each response and a disk has no events
+//! to report.
 //!
-//! - [`abilities`]: what it tells about itself.
+//! - [`abilities`]: responses that describe the disk.
 //!
-//! Who carries commands asks [`Disk::parameter_bytes`] first, brings so much of what the driver sends along, and gives it to
-//! [`Disk::execute`]. What is written does not pass here: a [`Task`] says where it goes.
+//! The transport first calls [`Disk::parameter_bytes`], reads that much of the driver's data, and passes it to
+//! [`Disk::execute`]. Write data does not pass through here: a [`Task`] specifies its destination.
 
 pub mod abilities;
 
@@ -15,7 +15,7 @@ use super::command::{Range, opcode};
 use super::identity::report_one_lun;
 use super::{Answer, Blocks, Command, Sense};
 
-/// The disk as its guest knows it.
+/// The disk's guest-visible properties.
 #[derive(Debug, Clone, Copy)]
 pub struct Disk<'a> {
     /// At most 20 bytes of ASCII.
@@ -23,34 +23,34 @@ pub struct Disk<'a> {
     pub blocks: u64,
     pub block_bytes: u32,
     pub read_only: bool,
-    /// So many blocks at a time go back to the storage. `None`: it keeps what the guest frees.
+    /// The unmap granularity in blocks. `None` if unmap is not supported.
     pub unmap_granularity: Option<u32>,
     pub most: Most,
 }
 
-/// How many blocks one command may name at most.
+/// The maximum number of blocks per command.
 #[derive(Debug, Clone, Copy)]
 pub struct Most {
-    /// To be read or written.
+    /// For reads and writes.
     pub transfer: u32,
     pub unmap: u32,
     pub zero: u32,
 }
 
-/// What becomes of a command.
+/// The action that a command requires.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Task {
-    /// The guest gets something, blocks of the disk among others, or is refused.
+    /// The command returns data or disk blocks, or fails.
     Answer(Answer),
-    /// The guest sends these blocks. Those that are `durable` are on stable storage when the command ends.
+    /// The guest writes these blocks. If `durable`, they are on stable storage at completion.
     Write {
         blocks: Blocks,
         durable: bool,
     },
-    /// All that was written before is on stable storage when the command ends.
+    /// All earlier writes are on stable storage at completion.
     Flush,
     Unmap(Blocks),
-    /// These blocks read as zeros from now on. They may be unmapped for it.
+    /// Zeroes these blocks, by unmapping them if `unmap` allows it.
     Zero {
         blocks: Blocks,
         unmap: bool,
@@ -63,25 +63,25 @@ impl Task {
 
 /// Bits of a command's second byte.
 mod flag {
-    /// SYNCHRONIZE CACHE and VERIFY have other things there.
+    /// SYNCHRONIZE CACHE and VERIFY use this bit differently.
     pub const FORCE_UNIT_ACCESS: u8 = 1 << 3;
     pub const UNMAP: u8 = 1 << 3;
     pub const ANCHOR: u8 = 1 << 4;
-    /// WRITE SAME(16) comes without the block.
+    /// WRITE SAME(16) without a data block.
     pub const NO_DATA: u8 = 1 << 0;
     /// VERIFY compares with what the driver sends.
     pub const BYTE_CHECK: u8 = 3 << 1;
-    /// Blocks with information that protects them.
+    /// Blocks with protection information.
     pub const PROTECTION: u8 = 7 << 5;
 }
 
 const READ_CAPACITY_16: u8 = 0x10;
 
-/// An UNMAP's header and its one range.
+/// The size of an UNMAP parameter list with one range.
 const UNMAP_BYTES: usize = 24;
 
 impl Disk<'_> {
-    /// How much of what the driver sends with a command belongs to the command, and is not written.
+    /// Returns how many bytes of the driver's data are command parameters rather than write data.
     pub fn parameter_bytes(&self, command: Command) -> usize {
         match command.opcode() {
             opcode::UNMAP => usize::from(command.u16(7)).min(UNMAP_BYTES),
@@ -92,12 +92,12 @@ impl Disk<'_> {
     }
 
     pub fn execute(&self, command: Command, parameters: &[u8]) -> Task {
-        self.carry_out(command, parameters).unwrap_or_else(|sense| Task::Answer(Answer::Sense(sense)))
+        self.dispatch(command, parameters).unwrap_or_else(|sense| Task::Answer(Answer::Sense(sense)))
     }
 
-    fn carry_out(&self, command: Command, parameters: &[u8]) -> Result<Task, Sense> {
-        let answer = match command.opcode() {
-            // It neither spins nor sleeps.
+    fn dispatch(&self, command: Command, parameters: &[u8]) -> Result<Task, Sense> {
+        let response = match command.opcode() {
+            // There is no spindle or power management.
             opcode::TEST_UNIT_READY | opcode::START_STOP_UNIT => Answer::DONE,
             opcode::REQUEST_SENSE => Answer::data(Sense::NONE.bytes().to_vec(), command.u8(4).into()),
             opcode::INQUIRY => self.inquiry(command),
@@ -111,18 +111,18 @@ impl Disk<'_> {
             opcode::VERIFY_10 | opcode::VERIFY_12 | opcode::VERIFY_16 => self.verify(command)?,
             opcode::WRITE_6 | opcode::WRITE_10 | opcode::WRITE_12 | opcode::WRITE_16 => return self.write(command),
             opcode::SYNCHRONIZE_CACHE_10 | opcode::SYNCHRONIZE_CACHE_16 => {
-                self.inside(command.range())?;
+                self.check_range(command.range())?;
                 return Ok(Task::Flush);
             }
             opcode::WRITE_SAME_10 | opcode::WRITE_SAME_16 => return self.write_same(command, parameters),
             opcode::UNMAP => return self.unmap(command, parameters),
             _ => return Err(Sense::UNKNOWN_COMMAND),
         };
-        Ok(Task::Answer(answer))
+        Ok(Task::Answer(response))
     }
 
-    /// The blocks of a range that the disk has. `None` when the range is empty.
-    fn inside(&self, Range { first, count }: Range) -> Result<Option<Blocks>, Sense> {
+    /// Checks that a range is within the disk. `None` if it is empty.
+    fn check_range(&self, Range { first, count }: Range) -> Result<Option<Blocks>, Sense> {
         match first.checked_add(count.into()) {
             Some(end) if end <= self.blocks => Ok((count > 0).then_some(Blocks { first, count })),
             _ => Err(Sense::OUT_OF_RANGE),
@@ -136,7 +136,7 @@ impl Disk<'_> {
         if range.count > self.most.transfer || (!is_short && command.u8(1) & flag::PROTECTION != 0) {
             return Err(Sense::INVALID_FIELD);
         }
-        self.inside(range)
+        self.check_range(range)
     }
 
     fn writable(&self) -> Result<(), Sense> {
@@ -149,21 +149,21 @@ impl Disk<'_> {
         Ok(self.transfer(command)?.map_or(Task::DONE, |blocks| Task::Write { blocks, durable }))
     }
 
-    /// What was written can be read, or a read says that it cannot.
+    /// VERIFY only checks the range; an unreadable block is reported when it is read.
     fn verify(&self, command: Command) -> Result<Answer, Sense> {
         if command.u8(1) & (flag::PROTECTION | flag::BYTE_CHECK) != 0 {
             return Err(Sense::INVALID_FIELD);
         }
-        self.inside(command.range()).map(|_| Answer::DONE)
+        self.check_range(command.range()).map(|_| Answer::DONE)
     }
 
-    /// Only zeros can be written so.
+    /// Only a block of zeros is supported.
     fn write_same(&self, command: Command, block: &[u8]) -> Result<Task, Sense> {
         self.writable()?;
         let (range, flags) = (command.range(), command.u8(1));
-        let comes_whole = block.len() == self.parameter_bytes(command);
-        let is_zero = comes_whole && block.iter().all(|byte| *byte == 0);
-        // The block limits say that no count means all the rest.
+        let is_complete = block.len() == self.parameter_bytes(command);
+        let is_zero = is_complete && block.iter().all(|byte| *byte == 0);
+        // A count of zero, which would mean all remaining blocks, is excluded by the block limits page.
         if !is_zero
             || flags & (flag::PROTECTION | flag::ANCHOR) != 0
             || range.count == 0
@@ -172,7 +172,7 @@ impl Disk<'_> {
             return Err(Sense::INVALID_FIELD);
         }
         let unmap = flags & flag::UNMAP != 0 && self.unmap_granularity.is_some();
-        Ok(self.inside(range)?.map_or(Task::DONE, |blocks| Task::Zero { blocks, unmap }))
+        Ok(self.check_range(range)?.map_or(Task::DONE, |blocks| Task::Zero { blocks, unmap }))
     }
 
     fn unmap(&self, command: Command, parameters: &[u8]) -> Result<Task, Sense> {
@@ -180,12 +180,12 @@ impl Disk<'_> {
         if self.unmap_granularity.is_none() {
             return Err(Sense::UNKNOWN_COMMAND);
         }
-        // Its fields are read as those of a command.
+        // The list's fields are decoded like those of a CDB.
         let list = Command(parameters);
         let ranges_bytes = usize::from(list.u16(2));
         match (usize::from(command.u16(7)), ranges_bytes) {
             (0, _) | (8.., 0) => return Ok(Task::DONE),
-            // The block limits say that one range is the most.
+            // The block limits page allows only one range.
             (UNMAP_BYTES.., 16) if parameters.len() == UNMAP_BYTES => {}
             _ => return Err(Sense::INVALID_PARAMETER),
         }
@@ -193,6 +193,6 @@ impl Disk<'_> {
         if range.count > self.most.unmap {
             return Err(Sense::INVALID_PARAMETER);
         }
-        Ok(self.inside(range)?.map_or(Task::DONE, Task::Unmap))
+        Ok(self.check_range(range)?.map_or(Task::DONE, Task::Unmap))
     }
 }

@@ -1,4 +1,4 @@
-//! A disk under drivers that ask as Linux, Windows and the firmwares do, and under ones that ask anything.
+//! Tests the disk with the commands of Linux, Windows and firmware, and with random commands.
 
 use proptest::prelude::*;
 
@@ -7,25 +7,32 @@ use super::*;
 const BLOCKS: u64 = 10_000;
 
 fn disk() -> Disk<'static> {
-    let most = Most { transfer: 1000, unmap: 4000, zero: 2000 };
-    Disk { serial: b"root", blocks: BLOCKS, block_bytes: 512, read_only: false, unmap_granularity: Some(8), most }
+    let limits = Most { transfer: 1000, unmap: 4000, zero: 2000 };
+    Disk {
+        serial: b"root",
+        blocks: BLOCKS,
+        block_bytes: 512,
+        read_only: false,
+        unmap_granularity: Some(8),
+        most: limits,
+    }
 }
 
 impl Disk<'_> {
-    fn ask(&self, command: &[u8]) -> Task {
+    fn run(&self, command: &[u8]) -> Task {
         self.execute(Command(command), &[])
     }
 
     #[track_caller]
     fn data(&self, command: &[u8]) -> Vec<u8> {
-        match self.ask(command) {
+        match self.run(command) {
             Task::Answer(Answer::Data(data)) => data,
             other => panic!("{command:x?} gives {other:?}"),
         }
     }
 }
 
-fn refused(sense: Sense) -> Task {
+fn failed(sense: Sense) -> Task {
     Task::Answer(Answer::Sense(sense))
 }
 
@@ -34,10 +41,10 @@ fn blocks(first: u64, count: u32) -> Blocks {
 }
 
 #[test]
-fn a_disk_is_ready_and_says_who_it_is() {
+fn a_disk_is_ready_and_reports_its_identity() {
     let disk = disk();
     for command in [[0; 6], [0x1b, 0, 0, 0, 1, 0]] {
-        assert_eq!(disk.ask(&command), Task::DONE);
+        assert_eq!(disk.run(&command), Task::DONE);
     }
     let inquiry = disk.data(&[0x12, 0, 0, 0, 36, 0]);
     assert_eq!((inquiry[0], inquiry[1], inquiry[7], &inquiry[8..20]), (0, 0, 2, &b"Quorate DISK"[..]));
@@ -45,17 +52,17 @@ fn a_disk_is_ready_and_says_who_it_is() {
     assert_eq!(disk.data(&[0x12, 1, 0x80, 0, 255, 0]), *b"\x00\x80\x00\x04root");
     assert_eq!(disk.data(&[0x12, 1, 0xb1, 0, 255, 0])[4..6], [0, 1]);
     assert_eq!(disk.data(&[0xa0, 0, 0, 0, 0, 0, 0, 0, 0, 16, 0, 0]), [0, 0, 0, 8, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0]);
-    assert_eq!(disk.data(&[3, 0, 0, 0, 18, 0])[2], 0, "sense data came with the answer");
+    assert_eq!(disk.data(&[3, 0, 0, 0, 18, 0])[2], 0, "sense data is delivered with each response");
 }
 
 #[test]
-fn a_disk_says_how_large_it_is() {
+fn a_disk_reports_its_capacity() {
     assert_eq!(disk().data(&[0x25, 0, 0, 0, 0, 0, 0, 0, 0, 0]), [0, 0, 0x27, 0x0f, 0, 0, 2, 0]);
     let long = [0x9e, 0x10, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 32, 0, 0];
     let capacity = disk().data(&long);
     assert_eq!((&capacity[..12], capacity[14]), (&[0, 0, 0, 0, 0, 0, 0x27, 0x0f, 0, 0, 2, 0][..], 0x80));
     let large = Disk { blocks: 1 << 33, unmap_granularity: None, ..disk() };
-    assert_eq!(large.data(&[0x25, 0, 0, 0, 0, 0, 0, 0, 0, 0])[..4], [0xff; 4], "ask with 16 bytes");
+    assert_eq!(large.data(&[0x25, 0, 0, 0, 0, 0, 0, 0, 0, 0])[..4], [0xff; 4], "READ CAPACITY(16) is required");
     let capacity = large.data(&long);
     assert_eq!((&capacity[..8], capacity[14]), (&[0, 0, 0, 1, 0xff, 0xff, 0xff, 0xff][..], 0));
 }
@@ -65,29 +72,29 @@ fn reads_and_writes_of_all_lengths_reach_their_blocks() {
     let disk = disk();
     let read = |first, count| Task::Answer(Answer::Read(blocks(first, count)));
     let write = |first, count, durable| Task::Write { blocks: blocks(first, count), durable };
-    assert_eq!(disk.ask(&[0x08, 0, 0, 7, 0, 0]), read(7, 256));
-    assert_eq!(disk.ask(&[0x28, 0, 0, 0, 0, 7, 0, 0, 9, 0]), read(7, 9));
-    assert_eq!(disk.ask(&[0xa8, 0, 0, 0, 0, 7, 0, 0, 0, 9, 0, 0]), read(7, 9));
-    assert_eq!(disk.ask(&[0x88, 0, 0, 0, 0, 0, 0, 0, 0, 7, 0, 0, 0, 9, 0, 0]), read(7, 9));
+    assert_eq!(disk.run(&[0x08, 0, 0, 7, 0, 0]), read(7, 256));
+    assert_eq!(disk.run(&[0x28, 0, 0, 0, 0, 7, 0, 0, 9, 0]), read(7, 9));
+    assert_eq!(disk.run(&[0xa8, 0, 0, 0, 0, 7, 0, 0, 0, 9, 0, 0]), read(7, 9));
+    assert_eq!(disk.run(&[0x88, 0, 0, 0, 0, 0, 0, 0, 0, 7, 0, 0, 0, 9, 0, 0]), read(7, 9));
     assert_eq!(
-        disk.ask(&[0x0a, 8, 0, 7, 9, 0]),
-        refused(Sense::OUT_OF_RANGE),
-        "where longer ones have flags it has digits"
+        disk.run(&[0x0a, 8, 0, 7, 9, 0]),
+        failed(Sense::OUT_OF_RANGE),
+        "WRITE(6) has address bits where longer commands have flags"
     );
-    assert_eq!(disk.ask(&[0x0a, 0, 0, 7, 9, 0]), write(7, 9, false));
-    assert_eq!(disk.ask(&[0x2a, 0, 0, 0, 0, 7, 0, 0, 9, 0]), write(7, 9, false));
-    assert_eq!(disk.ask(&[0x2a, 8, 0, 0, 0, 7, 0, 0, 9, 0]), write(7, 9, true));
-    assert_eq!(disk.ask(&[0xaa, 0, 0, 0, 0, 7, 0, 0, 0, 9, 0, 0]), write(7, 9, false));
-    assert_eq!(disk.ask(&[0x8a, 8, 0, 0, 0, 0, 0, 0, 0, 7, 0, 0, 0, 9, 0, 0]), write(7, 9, true));
-    assert_eq!(disk.ask(&[0x28, 0, 0, 0, 0, 7, 0, 0, 0, 0]), Task::DONE);
+    assert_eq!(disk.run(&[0x0a, 0, 0, 7, 9, 0]), write(7, 9, false));
+    assert_eq!(disk.run(&[0x2a, 0, 0, 0, 0, 7, 0, 0, 9, 0]), write(7, 9, false));
+    assert_eq!(disk.run(&[0x2a, 8, 0, 0, 0, 7, 0, 0, 9, 0]), write(7, 9, true));
+    assert_eq!(disk.run(&[0xaa, 0, 0, 0, 0, 7, 0, 0, 0, 9, 0, 0]), write(7, 9, false));
+    assert_eq!(disk.run(&[0x8a, 8, 0, 0, 0, 0, 0, 0, 0, 7, 0, 0, 0, 9, 0, 0]), write(7, 9, true));
+    assert_eq!(disk.run(&[0x28, 0, 0, 0, 0, 7, 0, 0, 0, 0]), Task::DONE);
     for flush in [&[0x35, 0, 0, 0, 0, 0, 0, 0, 0, 0][..], &[0x91, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0]] {
-        assert_eq!(disk.ask(flush), Task::Flush);
+        assert_eq!(disk.run(flush), Task::Flush);
     }
-    assert_eq!(disk.ask(&[0x2f, 0, 0, 0, 0, 7, 0, 0, 9, 0]), Task::DONE);
+    assert_eq!(disk.run(&[0x2f, 0, 0, 0, 0, 7, 0, 0, 9, 0]), Task::DONE);
 }
 
 #[test]
-fn what_the_disk_does_not_have_or_cannot_do_is_refused() {
+fn invalid_and_unsupported_commands_are_rejected() {
     let disk = disk();
     for (sense, command) in [
         (Sense::OUT_OF_RANGE, &[0x28, 0, 0, 0, 0x27, 0x0f, 0, 0, 2, 0][..]),
@@ -101,51 +108,51 @@ fn what_the_disk_does_not_have_or_cannot_do_is_refused() {
         (Sense::UNKNOWN_COMMAND, &[0x5e, 0, 0, 0, 0, 0, 0, 0, 8, 0]),
         (Sense::UNKNOWN_COMMAND, &[0xff]),
     ] {
-        assert_eq!(disk.ask(command), refused(sense), "{command:x?}");
+        assert_eq!(disk.run(command), failed(sense), "{command:x?}");
     }
 }
 
 #[test]
-fn a_read_only_disk_says_so_and_stays_as_it_is() {
+fn a_read_only_disk_reports_write_protection_and_rejects_writes() {
     let disk = Disk { read_only: true, unmap_granularity: None, ..disk() };
     for opcode in [0x0a, 0x2a, 0xaa, 0x8a, 0x41, 0x93, 0x42] {
-        assert_eq!(disk.ask(&[opcode]), refused(Sense::WRITE_PROTECTED), "{opcode:#x}");
+        assert_eq!(disk.run(&[opcode]), failed(Sense::WRITE_PROTECTED), "{opcode:#x}");
     }
     assert_eq!(disk.data(&[0x1a, 0, 0x3f, 0, 192, 0])[2], 0x80);
 }
 
 #[test]
-fn a_disk_has_a_write_cache_and_takes_writes_that_go_past_it() {
+fn a_disk_reports_a_write_cache_and_fua() {
     let short = disk().data(&[0x1a, 0, 8, 0, 192, 0]);
     assert_eq!((short.len(), &short[..7]), (24, &[23, 0, 0x10, 0, 8, 18, 4][..]));
     let long = disk().data(&[0x5a, 0, 8, 0, 0, 0, 0, 0, 192, 0]);
     assert_eq!((&long[..4], &long[8..]), (&[0, 26, 0, 0x10][..], &short[4..]));
-    assert_eq!(disk().data(&[0x1a, 0, 0x48, 0, 192, 0])[6], 0, "which cannot be changed");
+    assert_eq!(disk().data(&[0x1a, 0, 0x48, 0, 192, 0])[6], 0, "the write cache setting is not changeable");
 }
 
 #[test]
-fn freed_space_is_unmapped_as_the_definition_has_it() {
+fn unmap_follows_the_configuration() {
     let unmap = [0x42, 0, 0, 0, 0, 0, 0, 0, 24, 0];
     let list = |first: u64, count: u32| {
         [&[0, 22, 0, 16, 0, 0, 0, 0][..], &first.to_be_bytes(), &count.to_be_bytes(), &[0; 4]].concat()
     };
-    let ask = |disk: &Disk<'_>, list: &[u8]| {
+    let run = |disk: &Disk<'_>, list: &[u8]| {
         assert_eq!(disk.parameter_bytes(Command(&unmap)), 24);
         disk.execute(Command(&unmap), list)
     };
-    assert_eq!(ask(&disk(), &list(16, 64)), Task::Unmap(blocks(16, 64)));
-    assert_eq!(ask(&disk(), &list(16, 0)), Task::DONE);
-    assert_eq!(ask(&disk(), &list(BLOCKS, 1)), refused(Sense::OUT_OF_RANGE));
-    assert_eq!(ask(&disk(), &list(0, 4001)), refused(Sense::INVALID_PARAMETER));
-    assert_eq!(ask(&disk(), &list(0, 1)[..20]), refused(Sense::INVALID_PARAMETER));
+    assert_eq!(run(&disk(), &list(16, 64)), Task::Unmap(blocks(16, 64)));
+    assert_eq!(run(&disk(), &list(16, 0)), Task::DONE);
+    assert_eq!(run(&disk(), &list(BLOCKS, 1)), failed(Sense::OUT_OF_RANGE));
+    assert_eq!(run(&disk(), &list(0, 4001)), failed(Sense::INVALID_PARAMETER));
+    assert_eq!(run(&disk(), &list(0, 1)[..20]), failed(Sense::INVALID_PARAMETER));
     assert_eq!(disk().data(&[0x12, 1, 0xb2, 0, 255, 0])[4..], [0, 0xe0, 2, 0]);
     let limits = disk().data(&[0x12, 1, 0xb0, 0, 255, 0]);
     assert_eq!(limits[20..32], [0, 0, 0x0f, 0xa0, 0, 0, 0, 1, 0, 0, 0, 8]);
 
-    let keeps = Disk { unmap_granularity: None, ..disk() };
-    assert_eq!(ask(&keeps, &list(16, 64)), refused(Sense::UNKNOWN_COMMAND));
-    assert_eq!(keeps.data(&[0x12, 1, 0xb2, 0, 255, 0])[4..], [0, 0, 1, 0]);
-    assert_eq!(keeps.data(&[0x12, 1, 0xb0, 0, 255, 0])[20..32], [0; 12]);
+    let no_unmap = Disk { unmap_granularity: None, ..disk() };
+    assert_eq!(run(&no_unmap, &list(16, 64)), failed(Sense::UNKNOWN_COMMAND));
+    assert_eq!(no_unmap.data(&[0x12, 1, 0xb2, 0, 255, 0])[4..], [0, 0, 1, 0]);
+    assert_eq!(no_unmap.data(&[0x12, 1, 0xb0, 0, 255, 0])[20..32], [0; 12]);
 }
 
 #[test]
@@ -156,20 +163,20 @@ fn zeros_are_written_without_being_sent() {
     assert_eq!(disk.parameter_bytes(Command(&same(0, 9))), 512);
     assert_eq!(disk.execute(Command(&same(0, 9)), &[0; 512]), zero(7, 9, false));
     assert_eq!(disk.execute(Command(&same(8, 9)), &[0; 512]), zero(7, 9, true));
-    let keeps = Disk { unmap_granularity: None, ..disk };
-    assert_eq!(keeps.execute(Command(&same(8, 9)), &[0; 512]), zero(7, 9, false));
+    let no_unmap = Disk { unmap_granularity: None, ..disk };
+    assert_eq!(no_unmap.execute(Command(&same(8, 9)), &[0; 512]), zero(7, 9, false));
     let long = |flags| [0x93, flags, 0, 0, 0, 0, 0, 0, 0, 7, 0, 0, 0, 9, 0, 0];
-    assert_eq!((disk.parameter_bytes(Command(&long(1))), disk.ask(&long(1))), (0, zero(7, 9, false)));
+    assert_eq!((disk.parameter_bytes(Command(&long(1))), disk.run(&long(1))), (0, zero(7, 9, false)));
 
     let mut pattern = [0; 512];
     pattern[511] = 1;
     for (command, block) in [(same(0, 9), &pattern[..]), (same(0, 9), &[0; 511]), (same(0, 0), &[0; 512])] {
-        assert_eq!(disk.execute(Command(&command), block), refused(Sense::INVALID_FIELD));
+        assert_eq!(disk.execute(Command(&command), block), failed(Sense::INVALID_FIELD));
     }
 }
 
 proptest! {
-    /// Whatever is asked: nothing beyond the end or the limits reaches the medium, and a disk that is only read stays as it is.
+    /// For any command, no access exceeds the disk or the limits, and a read-only disk is never written.
     #[test]
     fn a_hostile_driver_reaches_only_what_the_disk_has(
         opcode in prop_oneof![
@@ -183,7 +190,7 @@ proptest! {
         read_only: bool,
     ) {
         if is_near {
-            // Most of the digits of an address, wherever it is.
+            // Clears most address bytes, for any CDB length.
             rest.iter_mut().take(7).for_each(|byte| *byte = 0);
             if let (0x88..=0x93, Some(place)) = (opcode, rest.get_mut(9..13)) {
                 place.copy_from_slice(&count.to_be_bytes());
@@ -199,7 +206,7 @@ proptest! {
         let wanted = disk.parameter_bytes(Command(&command));
         prop_assert!(wanted <= 512);
         parameters.resize(wanted, 0);
-        let (touched, most, writes) = match disk.execute(Command(&command), &parameters) {
+        let (touched, limit, writes) = match disk.execute(Command(&command), &parameters) {
             Task::Answer(Answer::Read(blocks)) => (blocks, disk.most.transfer, false),
             Task::Write { blocks, .. } => (blocks, disk.most.transfer, true),
             Task::Unmap(blocks) => (blocks, disk.most.unmap, true),
@@ -214,7 +221,7 @@ proptest! {
             }
             Task::Flush => return Ok(()),
         };
-        prop_assert!(touched.count > 0 && touched.count <= most && touched.first + u64::from(touched.count) <= BLOCKS);
+        prop_assert!(touched.count > 0 && touched.count <= limit && touched.first + u64::from(touched.count) <= BLOCKS);
         prop_assert!(!(writes && read_only));
     }
 }
