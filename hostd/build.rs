@@ -1,11 +1,12 @@
-//! Has cargo look at the portal's files, which `make build` puts there and `src/portal.rs` takes in.
+//! Makes cargo rebuild hostd when the portal's files change. `make build` creates them, and `src/portal.rs` embeds
+//! them.
 
 use std::fs;
 
 const PORTAL: &str = "../target/portal";
 
 fn main() {
-    // A folder that is missing would count as changed at each build. Without one hostd is built all the same.
+    // A missing directory would count as changed at every build. hostd still builds if it cannot be created.
     let _ = fs::create_dir_all(PORTAL);
     println!("cargo:rerun-if-changed={PORTAL}");
 }

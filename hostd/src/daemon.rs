@@ -1,8 +1,8 @@
-//! The process: from a configuration to a host that serves, and from a bare machine to a member of a site.
+//! The hostd process: startup, shutdown, and the transitions into and out of a site.
 //!
-//! A hostd is in one of two phases. *Uninitialised*, it serves root's Unix socket alone, and waits for `init` or `join`.
-//! As a *member* it runs the node, the agent and the leader's duties, and serves the API over TLS besides. The phase is
-//! what the identity directory says, so it survives every restart. Start at [`run`].
+//! hostd is in one of two phases. *Uninitialized*, it serves only root's Unix socket and waits for `init` or `join`. As
+//! a *member* it runs the node, the agent and the leader tasks, and also serves the API over TLS. The identity
+//! directory determines the phase, so the phase survives restarts. Start at [`run`].
 
 use std::borrow::Cow;
 use std::fs::File;
@@ -37,20 +37,20 @@ use crate::member::Member;
 use crate::metrics::Metrics;
 use crate::{facts, notify, portal, power, serve, standing};
 
-/// Stopping ends here, whatever hangs: the guests' leases run on, and hostd has to be back before they end.
-const STOP_WITHIN: Duration = Duration::from_millis(1500);
-/// A new host hears of its own join from the leader within this.
-const HEARD_WITHIN: Duration = Duration::from_secs(20);
+/// Upper bound for the shutdown. The guests' leases keep running, and hostd must be back before they expire.
+const STOP_TIMEOUT: Duration = Duration::from_millis(1500);
+/// How long a new host waits to receive its own join from the leader.
+const JOIN_APPLY_TIMEOUT: Duration = Duration::from_secs(20);
 
-const PORT_WITHIN: Duration = Duration::from_secs(3);
+const PORT_RELEASE_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub struct Daemon {
     config: Arc<Config>,
     platform: Platform,
     host: watch::Sender<Option<Arc<Host>>>,
-    /// One change of phase at a time.
+    /// Serializes phase changes.
     changing: Mutex<()>,
-    /// Why this machine is no host although it has an identity.
+    /// Why this machine cannot run as a host although it has an identity.
     barred: OnceLock<Problem>,
     cancel: CancellationToken,
     own_uid: u32,
@@ -67,7 +67,7 @@ pub async fn run(config: Config) -> anyhow::Result<()> {
     let mut terminate = signal(SignalKind::terminate()).context("cannot wait for SIGTERM")?;
     let mut interrupt = signal(SignalKind::interrupt()).context("cannot wait for SIGINT")?;
 
-    // The socket answers while the node starts: `status` is never silent.
+    // Serve the socket while the node starts, so that `status` always responds.
     let router = daemon.router();
     tasks::spawn_graceful("unix-listener", &cancel, serve::unix(socket, router, cancel.clone()));
     let started = tokio::select! {
@@ -76,27 +76,27 @@ pub async fn run(config: Config) -> anyhow::Result<()> {
         _ = interrupt.recv() => return Ok(()),
     };
     match started {
-        // It stays, so that whoever asks is told.
+        // Keep running, so that requests get this error.
         Err(BootstrapError::Machine(error @ MachineError::Another { .. })) => {
             tracing::error!("{error}");
             let _ = daemon.barred.set(Problem::new(Code::Forbidden, error.to_string()));
         }
-        started => started.context("this host cannot go on as a member of its site")?,
+        started => started.context("cannot start this host as a member of its site")?,
     }
     notify::ready("starting");
-    let (hosts, told) = (daemon.host.subscribe(), daemon.clone());
-    let status = standing::tell(hosts, move || told.no_host().sentence(), cancel.clone());
+    let (hosts, reporter) = (daemon.host.subscribe(), daemon.clone());
+    let status = standing::tell(hosts, move || reporter.no_host().sentence(), cancel.clone());
     tasks::spawn_graceful("service-status", &cancel, status);
     tokio::select! {
-        _ = terminate.recv() => tracing::info!("SIGTERM: stopping; guests go on"),
-        _ = interrupt.recv() => tracing::info!("SIGINT: stopping; guests go on"),
+        _ = terminate.recv() => tracing::info!("SIGTERM: stopping; guests keep running"),
+        _ = interrupt.recv() => tracing::info!("SIGINT: stopping; guests keep running"),
     }
     drop(supervision);
     notify::stopping();
     cancel.cancel();
     let Some(host) = daemon.host() else { return Ok(()) };
     power::service::announce_stop(host.member.node()).await;
-    if tokio::time::timeout(STOP_WITHIN, host.stop()).await.is_err() {
+    if tokio::time::timeout(STOP_TIMEOUT, host.stop()).await.is_err() {
         tracing::warn!("the node did not stop in time; its log is durable anyway");
     }
     Ok(())
@@ -107,7 +107,7 @@ impl Daemon {
         Daemon::on(Platform::real(), config, cancel)
     }
 
-    /// On a platform whose clock may be another than the machine's.
+    /// Creates a daemon on a given platform, whose clock may differ from the machine's.
     pub fn on(platform: Platform, config: Config, cancel: CancellationToken) -> Arc<Daemon> {
         let own_uid = rustix::process::geteuid().as_raw();
         let host = watch::Sender::new(None);
@@ -133,10 +133,10 @@ impl Daemon {
         api::router(api::Api::new(self.clone()))
     }
 
-    /// Goes on as what the identity directory says.
+    /// Starts as a member if the identity directory has a complete identity.
     pub async fn resume(self: &Arc<Self>) -> Result<(), BootstrapError> {
-        let _turn = self.changing.lock().await;
-        // The socket answers first, so `quorate init` may have been quicker than this.
+        let _guard = self.changing.lock().await;
+        // The socket is served first, so `quorate init` may have finished already.
         if self.host().is_some() {
             return Ok(());
         }
@@ -145,7 +145,7 @@ impl Daemon {
         if half.exists() {
             return Err(BootstrapError::HalfRecovered { path: half });
         }
-        // Written last, so its presence says that the identity is whole.
+        // The certificate is written last, so its presence means that the identity is complete.
         if !directory.join(CERTIFICATE_FILE).exists() {
             return Ok(());
         }
@@ -156,14 +156,14 @@ impl Daemon {
 
     /// `quorate init`.
     pub async fn init(self: &Arc<Self>, name: &str) -> Result<Arc<Host>, BootstrapError> {
-        let _turn = self.changing.lock().await;
-        self.refuse_member()?;
-        // A port that is taken must not leave half a site behind.
+        let _guard = self.changing.lock().await;
+        self.require_uninitialized()?;
+        // Check the port first, so that a conflict does not leave a partly created site.
         drop(serve::bind_tcp(self.config.listen()).await?);
         join::set_witness(&self.config, false)?;
         let site = init::prepare(&self.config, name, self.platform.clock.wall_ms())?;
         let host = self.become_host(site.identity, Some(site.genesis)).await?;
-        tracing::info!(site = %host.member.site(), name, "a site begins");
+        tracing::info!(site = %host.member.site(), name, "created a new site");
         Ok(host)
     }
 
@@ -173,8 +173,8 @@ impl Daemon {
     }
 
     async fn join_as(self: &Arc<Self>, token: &SecretText, is_witness: bool) -> Result<Arc<Host>, BootstrapError> {
-        let _turn = self.changing.lock().await;
-        self.refuse_member()?;
+        let _guard = self.changing.lock().await;
+        self.require_uninitialized()?;
         drop(serve::bind_tcp(self.config.listen()).await?);
         join::set_witness(&self.config, is_witness)?;
         let identity = join::ask_site(&self.config, &self.platform.clock, token).await?;
@@ -182,35 +182,35 @@ impl Daemon {
         let member = &host.member;
         tracing::info!(site = %member.site(), host = %member.own(), "this host joined");
         let mut fold = member.node().watch_fold();
-        let heard = fold.wait_for(|fold| fold.state.hosts.contains(&member.own()));
-        match tokio::time::timeout(HEARD_WITHIN, heard).await {
+        let applied = fold.wait_for(|fold| fold.state.hosts.contains(&member.own()));
+        match tokio::time::timeout(JOIN_APPLY_TIMEOUT, applied).await {
             Ok(Ok(_)) => Ok(host.clone()),
-            // A large site over a slow link: the leader is heard, and its snapshot is on the way.
+            // A large site over a slow link: the leader is known, and its snapshot is still in transfer.
             _ if member.raft().leader.is_some() => {
-                tracing::info!("this host catches up with the site still");
+                tracing::info!("this host is still catching up with the site");
                 Ok(host.clone())
             }
             _ => Err(BootstrapError::NotHeard {
                 host: member.own().0,
-                after_s: HEARD_WITHIN.as_secs(),
+                after_s: JOIN_APPLY_TIMEOUT.as_secs(),
                 port: self.config.address.port(),
             }),
         }
     }
 
-    /// `quorate leave`: out of the site; the state is set aside, not deleted.
+    /// `quorate leave`: leaves the site. The local state is moved aside, not deleted.
     pub async fn leave(&self) -> Result<Answer, Problem> {
-        let _turn = self.changing.lock().await;
+        let _guard = self.changing.lock().await;
         let host = self.host().ok_or_else(|| Problem::new(Code::Uninitialised, "this host belongs to no site"))?;
         let member = &host.member;
         let own = member.own();
         let removed_at = member.fold().state.removed_hosts.get(&own).copied();
-        let answer = match removed_at {
-            // After `host remove` on another host, only the local state is left.
+        let result = match removed_at {
+            // After `host delete` on another host, only the local state is left.
             Some(seq) => Answer { seq, created: None },
             None => {
                 let command = Command::HostRemove { host: own };
-                // The rules first: a leader that may not leave must not give up its lead for nothing.
+                // Validate first, so that a leader that may not leave does not transfer its leadership needlessly.
                 let request =
                     Request { actor: Actor::Root(own), origin: own, idempotency: None, command: command.clone() };
                 if let Decision::Rejected(rejection) = member.fold().decide(&request, member.now_ms()) {
@@ -228,8 +228,8 @@ impl Daemon {
                 member.propose(Actor::Root(own), None, command).await?
             }
         };
-        tracing::info!(seq = %answer.seq, "this host left its site");
-        let name = format!("left-{}-{}", member.site(), answer.seq);
+        tracing::info!(seq = %result.seq, "this host left its site");
+        let name = format!("left-{}-{}", member.site(), result.seq);
         host.stop().await;
         self.host.send_replace(None);
         drop(host);
@@ -241,14 +241,15 @@ impl Daemon {
             problem.action(format!("stop hostd and move {} away", self.config.data_dir.display()))
         })?;
         self.wait_for_port().await;
-        Ok(answer)
+        Ok(result)
     }
 
-    /// Sockets close when the last answer on its way has let go of them; whoever joins next needs the port.
+    /// Waits until the port is free for the next join. Sockets close only when the last in-flight response releases
+    /// them.
     async fn wait_for_port(&self) {
         let address = self.config.listen();
         let free = || std::net::UdpSocket::bind(address).is_ok() && std::net::TcpListener::bind(address).is_ok();
-        let deadline = tokio::time::Instant::now() + PORT_WITHIN;
+        let deadline = tokio::time::Instant::now() + PORT_RELEASE_TIMEOUT;
         while !free() {
             if tokio::time::Instant::now() >= deadline {
                 tracing::warn!(%address, "the port of the site that was left is still open; restart hostd before the next join");
@@ -261,7 +262,7 @@ impl Daemon {
     fn set_aside(&self, name: &str) -> std::io::Result<()> {
         let aside = self.config.data_dir.join(name);
         std::fs::create_dir_all(&aside)?;
-        // The identity first: without it the rest is nothing.
+        // Move the identity first, because the other directories are ignored without it.
         for directory in [self.config.identity_dir(), self.config.raft_dir(), self.config.marks_dir()] {
             let Some(name) = directory.file_name() else { continue };
             match std::fs::rename(&directory, aside.join(name)) {
@@ -272,7 +273,7 @@ impl Daemon {
         Ok(())
     }
 
-    fn refuse_member(&self) -> Result<(), BootstrapError> {
+    fn require_uninitialized(&self) -> Result<(), BootstrapError> {
         match self.member() {
             None => self.barred.get().map_or(Ok(()), |problem| Err(problem.clone().into())),
             Some(member) => {
@@ -292,14 +293,14 @@ impl Daemon {
         identity: Identity,
         genesis: Option<Request>,
     ) -> Result<Arc<Host>, BootstrapError> {
-        // From its first day: a clone may be made before hostd starts again.
+        // Record the machine at the first start, because it may be cloned before hostd restarts.
         let Config { data_dir, name, .. } = self.config.as_ref();
         machine::check(data_dir, name, facts::boot_id()?, &Hardware::look(Path::new("/sys")))?;
         let cancel = self.cancel.child_token();
         let listener = serve::bind_tcp(self.config.listen()).await?;
         let tls = Arc::new(identity.server_config(Clients::Optional, serve::ALPN)?);
         let metrics = Metrics::new().map_err(|error| Problem::new(Code::Internal, format!("metrics: {error}")))?;
-        let begins = genesis.is_some();
+        let is_new_site = genesis.is_some();
         let recovered = recover::begun(&self.config.identity_dir())?;
         let (config, platform) = (&self.config, self.platform.clone());
         let member = Member::start(config, identity, genesis, platform, Arc::new(metrics), cancel.clone()).await?;
@@ -322,15 +323,15 @@ impl Daemon {
         self.host.send_replace(Some(host.clone()));
         let server = serve::tls(listener, tls, member.site(), self.router(), cancel.clone());
         tasks::spawn_graceful("tls-listener", &cancel, server);
-        if begins {
-            // The first host certified itself before there was a log to say so.
+        if is_new_site {
+            // The first host issued its own certificate before there was a log to record it.
             let command = init::first_certificate(member.identity())?;
             member.propose(Actor::Duty(member.own()), None, command).await?;
             init::finish(&self.config)?;
         }
         if let Some(begun) = recovered {
             let command = Command::SiteRecover { generation: begun.generation, ca: begun.ca };
-            // One batch takes out as many of the others as it carries.
+            // One batch removes only a limited number of the former hosts.
             let left = |member: &Member| {
                 let state = &member.fold().state;
                 let before = state.site.as_ref().map_or(Seq::ZERO, |site| site.recovered_at);
@@ -348,8 +349,8 @@ impl Daemon {
     }
 }
 
-/// Runs a membership change in a task of its own. A client that disconnects drops its request handler, which would
-/// leave the host half started or half stopped.
+/// Runs a membership change in a separate task. A client that disconnects drops its request handler, which would leave
+/// the host half started or half stopped.
 fn run_to_completion<T: Send + 'static>(
     change: impl Future<Output = Result<T, Problem>> + Send + 'static,
 ) -> BoxFuture<'static, Result<T, Problem>> {
@@ -368,8 +369,8 @@ impl api::Process for Daemon {
     fn no_host(&self) -> Problem {
         self.barred.get().cloned().unwrap_or_else(|| {
             if self.config.identity_dir().join(CERTIFICATE_FILE).exists() {
-                return Problem::new(Code::Retry, "this host is starting, and reads its log")
-                    .action("ask again in a moment");
+                return Problem::new(Code::Retry, "this host is starting and is still reading its log")
+                    .action("try again in a moment");
             }
             let problem = Problem::new(Code::Uninitialised, "this host belongs to no site");
             problem.action("run `quorate init` on the first host, `quorate join TOKEN` on the others")

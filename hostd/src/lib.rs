@@ -1,4 +1,4 @@
-//! The daemon of a Quorate host: agent, leader duties, API, metrics.
+//! The daemon of a Quorate host: agent, leader tasks, API, metrics.
 //!
 //! The path of data, from a user to a guest and back:
 //!

@@ -7,7 +7,8 @@ use clap::{CommandFactory, Parser};
 use hostd::config::{Config, DEFAULT_PATH};
 use hostd::journal;
 
-/// A commit allocates a few hundred times over HTTP, TLS, QUIC and the log: with glibc a third of the processor went there.
+/// A commit makes a few hundred allocations across HTTP, TLS, QUIC and the log. With glibc's allocator they took a
+/// third of the CPU time.
 #[cfg(feature = "jemalloc")]
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
@@ -24,17 +25,17 @@ One port number, 7443: QUIC on udp between hosts, HTTPS on tcp for hosts and API
 State is under /var/lib/quorate, sockets under /run/quorate. Root's API is /run/quorate/hostd.sock.
 Stopping or restarting hostd leaves its guests running; it finds them again at its next start.";
 
-/// The daemon of a Quorate host: runs its guests, and its part of the cluster.
+/// The daemon of a Quorate host: runs its guests and takes part in the cluster.
 #[derive(Parser)]
 #[command(name = "hostd", version, after_help = HOW_TO)]
 struct Arguments {
     /// Configuration of this host.
     #[arg(long, value_name = "FILE", default_value = DEFAULT_PATH, env = "QUORATE_HOSTD_CONFIG")]
     config: PathBuf,
-    /// Read the configuration, say whether it is valid, and end.
+    /// Validate the configuration and exit.
     #[arg(long)]
     check: bool,
-    /// Print the manual page, and end.
+    /// Print the manual page and exit.
     #[arg(long, hide = true)]
     manual: bool,
 }
@@ -56,7 +57,7 @@ fn main() -> ExitCode {
         return check(&arguments.config, &config);
     }
     if let Err(error) = journal::start(&config.log) {
-        eprintln!("hostd: {}: log.level is not acceptable: {error}", arguments.config.display());
+        eprintln!("hostd: {}: log.level is invalid: {error}", arguments.config.display());
         return ExitCode::from(2);
     }
     let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
@@ -67,31 +68,31 @@ fn main() -> ExitCode {
         }
     };
     let ended = runtime.block_on(hostd::daemon::run(config));
-    // Blocking work that hangs on a disk must not hold up the end.
+    // Blocking work that hangs on a disk must not delay the exit.
     runtime.shutdown_background();
     match ended {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            tracing::error!("hostd ends: {error:#}");
+            tracing::error!("hostd failed: {error:#}");
             ExitCode::FAILURE
         }
     }
 }
 
-/// Whatever is refused later is refused here.
+/// Runs every check that could reject the configuration later.
 fn check(path: &Path, config: &Config) -> ExitCode {
-    let refused = match (config.check_for_site(path), journal::filter(&config.log)) {
+    let invalid = match (config.check_for_site(path), journal::filter(&config.log)) {
         (Err(error), _) => Some(error.to_string()),
-        (_, Err(error)) => Some(format!("{}: log.level is not acceptable: {error}", path.display())),
+        (_, Err(error)) => Some(format!("{}: log.level is invalid: {error}", path.display())),
         _ => None,
     };
-    if let Some(why) = refused {
+    if let Some(why) = invalid {
         eprintln!("hostd: {why}");
         return ExitCode::from(2);
     }
     println!("{} is valid", path.display());
     if config.address.ip().is_loopback() {
-        eprintln!("hostd: {} is reached from this machine alone: no other host can join its site", config.address);
+        eprintln!("hostd: {} is reachable only from this machine: no other host can join its site", config.address);
     }
     ExitCode::SUCCESS
 }

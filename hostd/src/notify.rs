@@ -1,5 +1,5 @@
-//! The service manager's ear: `READY=1`, `STOPPING=1`, `STATUS=...` over the datagram socket that systemd names in
-//! `NOTIFY_SOCKET`. Without one, words go nowhere and that is fine.
+//! systemd notifications: `READY=1`, `STOPPING=1` and `STATUS=...` over the datagram socket in `NOTIFY_SOCKET`. Without
+//! that variable they are discarded.
 
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::ffi::OsStrExt;
@@ -25,6 +25,6 @@ fn send(message: &str) {
     };
     let sent = address.and_then(|address| UnixDatagram::unbound()?.send_to_addr(message.as_bytes(), &address));
     if let Err(error) = sent {
-        tracing::warn!(%error, "the service manager does not listen");
+        tracing::warn!(%error, "cannot notify the service manager");
     }
 }

@@ -1,5 +1,5 @@
-//! How this host stands, for people who look at its service: `systemctl status` shows one line that is so now, and the journal has each
-//! alarm once when it comes up, and once when it is over.
+//! Reports this host's status to systemd. `systemctl status` shows one current line, and the journal records each alarm
+//! once when it is raised and once when it clears.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,51 +13,51 @@ use crate::host::Host;
 use crate::member::Member;
 use crate::{alarms, notify};
 
-const LOOK_EVERY: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Tells until hostd stops. `no_host`: the words for a machine that belongs to no site.
+/// Reports until hostd stops. `no_host` returns the status of a machine that belongs to no site.
 pub async fn tell(
     mut host: watch::Receiver<Option<Arc<Host>>>,
     no_host: impl Fn() -> String,
     cancel: CancellationToken,
 ) {
-    let (mut said, mut known) = (String::new(), BTreeMap::new());
+    let (mut reported, mut known) = (String::new(), BTreeMap::new());
     loop {
         let now = host.borrow_and_update().clone();
         let alarms: BTreeMap<_, _> =
-            now.iter().flat_map(|host| alarms::of(host)).map(|alarm| (without_figures(&alarm), alarm)).collect();
+            now.iter().flat_map(|host| alarms::of(host)).map(|alarm| (without_numbers(&alarm), alarm)).collect();
         for (_, alarm) in alarms.iter().filter(|(kind, _)| !known.contains_key(*kind)) {
             tracing::warn!("alarm: {alarm}");
         }
         for (_, alarm) in known.iter().filter(|(kind, _)| !alarms.contains_key(*kind)) {
-            tracing::info!("over: {alarm}");
+            tracing::info!("alarm cleared: {alarm}");
         }
         let line = match &now {
             Some(host) => line(&host.member, &alarms),
             None => no_host(),
         };
         known = alarms;
-        if line != said {
+        if line != reported {
             if now.is_none() {
                 tracing::info!("{line}");
             }
             notify::status(&line);
-            said = line;
+            reported = line;
         }
         tokio::select! {
             () = cancel.cancelled() => return,
             changed = host.changed() => if changed.is_err() { return },
-            () = tokio::time::sleep(LOOK_EVERY) => {}
+            () = tokio::time::sleep(POLL_INTERVAL) => {}
         }
     }
 }
 
-/// What is the same alarm when its figures change: a time, MiB that are left, milliseconds. A VM may have a figure for a name.
-fn without_figures(alarm: &str) -> String {
+/// The identity of an alarm: its text without numbers that change, such as times and sizes. A numeric VM name is kept.
+fn without_numbers(alarm: &str) -> String {
     let mut before = "";
-    let kept = alarm.split(' ').filter(|word| {
-        let names = std::mem::replace(&mut before, word) == "vm";
-        names || !word.starts_with(|sign: char| sign.is_ascii_digit())
+    let kept = alarm.split(' ').filter(|token| {
+        let names = std::mem::replace(&mut before, token).eq_ignore_ascii_case("vm");
+        names || !token.starts_with(|sign: char| sign.is_ascii_digit())
     });
     kept.collect::<Vec<_>>().join(" ")
 }
@@ -65,7 +65,7 @@ fn without_figures(alarm: &str) -> String {
 fn line(member: &Member, alarms: &BTreeMap<String, String>) -> String {
     let state = &member.fold().state;
     let site = state.site.as_ref().map_or_else(|| member.site().to_string(), |site| site.name.clone());
-    let Some(host) = state.hosts.get(&member.own()) else { return format!("joins site {site}") };
+    let Some(host) = state.hosts.get(&member.own()) else { return format!("joining site {site}") };
     let guests = host.usage.vms;
     let alarm = alarms.values().next().map(|alarm| format!("; ALARM: {alarm}")).unwrap_or_default();
     format!("host {} of site {site}: {}, {guests} guests{alarm}", host.name, host_status(host))
@@ -76,12 +76,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_alarm_whose_figures_change_is_the_same_and_another_guests_is_not() {
+    fn alarm_identity_ignores_numbers_but_not_vm_names() {
         let [then, now] =
-            ["03:38:07Z", "03:38:12Z"].map(|at| format!("not good: the clock says 2030-01-25T{at}, and it ended"));
-        assert_eq!(without_figures(&then), without_figures(&now));
+            ["03:38:07Z", "03:38:12Z"].map(|at| format!("invalid: the time is 2030-01-25T{at}, and it expired"));
+        assert_eq!(without_numbers(&then), without_numbers(&now));
         for [one, other] in [["web1", "web2"], ["10.0.0.5", "10.0.0.6"]] {
-            let ends = |name| without_figures(&format!("vm {name} ends again"));
+            let ends = |name| without_numbers(&format!("vm {name} ends again"));
             assert_ne!(ends(one), ends(other));
         }
     }

@@ -1,4 +1,4 @@
-//! A real host for tests: a daemon on a loopback address of its own, asked through its router.
+//! A real host for tests: a daemon on a separate loopback address, called through its router.
 
 use std::net::Ipv4Addr;
 use std::path::Path;
@@ -28,14 +28,14 @@ pub struct TestHost {
     router: axum::Router,
 }
 
-/// An answer: its status and body.
+/// The status and body of a response.
 pub type Answered = (StatusCode, Value);
 
 pub fn root() -> Peer {
     Peer::Local { uid: 0 }
 }
 
-/// Somebody on the network without a certificate.
+/// A remote client without a certificate.
 pub fn stranger() -> Peer {
     Peer::Remote { address: "192.0.2.1:4242".parse().unwrap(), host: None }
 }
@@ -55,7 +55,7 @@ impl TestHost {
         TestHost::bare_on(name, Platform::real())
     }
 
-    /// The same with a clock, say, of its own.
+    /// Like [`TestHost::bare`], on a given platform, for example with a different clock.
     pub fn bare_on(name: &str, platform: Platform) -> TestHost {
         let directory = TempDir::new().unwrap();
         let path = directory.path().display();
@@ -85,8 +85,8 @@ impl TestHost {
     pub async fn send(&self, peer: Peer, request: Request<Body>) -> Response {
         let mut request = request;
         request.extensions_mut().insert(peer);
-        let answered = tokio::time::timeout(DEADLINE, self.router.clone().oneshot(request)).await;
-        answered.expect("an answer within the deadline").unwrap()
+        let result = tokio::time::timeout(DEADLINE, self.router.clone().oneshot(request)).await;
+        result.expect("a response within the deadline").unwrap()
     }
 
     pub async fn ask(&self, peer: Peer, method: Method, path: &str, headers: &[(&str, &str)], body: &str) -> Answered {
@@ -115,9 +115,9 @@ impl TestHost {
     /// Text of a new token.
     pub async fn token(&self, purpose: &str, ttl_ms: u64) -> String {
         let body = format!(r#"{{"purpose":"{purpose}","ttl_ms":{ttl_ms}}}"#);
-        let (status, answer) = self.post("/v1/tokens", &body).await;
-        assert_eq!(status, StatusCode::OK, "{answer}");
-        answer["token"].as_str().unwrap().to_owned()
+        let (status, created) = self.post("/v1/tokens", &body).await;
+        assert_eq!(status, StatusCode::OK, "{created}");
+        created["token"].as_str().unwrap().to_owned()
     }
 
     pub async fn join(&self, token: &str) -> Answered {
@@ -125,9 +125,9 @@ impl TestHost {
     }
 }
 
-/// What a person reads of a problem.
-pub fn sentence(answered: &Answered) -> String {
-    let problem: hostd_api::Problem = serde_json::from_value(answered.1.clone()).expect("a problem");
-    assert_eq!(problem.status, answered.0.as_u16(), "status line and body agree");
+/// The message of an error response.
+pub fn sentence(result: &Answered) -> String {
+    let problem: hostd_api::Problem = serde_json::from_value(result.1.clone()).expect("a problem");
+    assert_eq!(problem.status, result.0.as_u16(), "status line and body agree");
     problem.sentence()
 }

@@ -1,4 +1,4 @@
-//! The watchdog itself: a device of the hardware, or else the kernel's own (`softdog`).
+//! The watchdog device: a hardware watchdog, or else the kernel's `softdog`.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
@@ -12,7 +12,8 @@ use crate::driver;
 
 /// The longest time from the last ping to the reset of the host. Fencing by lease waits this long.
 pub const TIMEOUT: Duration = Duration::from_secs(10);
-/// What disarms a device that is then closed (Linux, watchdog-api: *magic close*). A driver with `nowayout=1` ignores it.
+/// Writing this before closing disarms the device (Linux, watchdog-api: *magic close*). A driver with `nowayout=1`
+/// ignores it.
 const DISARM: &[u8] = b"V";
 const DEVICES: usize = 16;
 
@@ -22,10 +23,11 @@ nix::ioctl_readwrite!(set_timeout, b'W', 6, nix::libc::c_int);
 pub enum DeviceError {
     #[error("{path}: {source}")]
     Open { path: PathBuf, source: io::Error },
-    #[error("{path} takes {got} s for a timeout, and not {} s", TIMEOUT.as_secs())]
+    #[error("{path} set a timeout of {got} s instead of {} s", TIMEOUT.as_secs())]
     Timeout { path: PathBuf, got: i32 },
     #[error(
-        "no watchdog can be armed ({0}); load a driver: `modprobe softdog`, and see that nothing else uses the device (RuntimeWatchdogSec in /etc/systemd/system.conf)"
+        "cannot arm a watchdog ({0}); load a driver with `modprobe softdog`, and check that nothing else uses the \
+         device (RuntimeWatchdogSec in /etc/systemd/system.conf)"
     )]
     NoneLeft(String),
 }
@@ -39,7 +41,7 @@ pub struct Device {
 }
 
 impl Device {
-    /// Arms the one that `hostd.toml` names, or the first that there is: hardware comes before the kernel's own.
+    /// Arms the device configured in `hostd.toml`, or else the first available one. Hardware is preferred to `softdog`.
     pub fn arm(configured: Option<&Path>) -> Result<Device, DeviceError> {
         if let Some(path) = configured {
             return Device::open(path);
@@ -54,7 +56,7 @@ impl Device {
     }
 
     fn first() -> Result<Device, DeviceError> {
-        let mut refused = Vec::new();
+        let mut errors = Vec::new();
         for number in 0..DEVICES {
             let path = PathBuf::from(format!("/dev/watchdog{number}"));
             if !path.exists() {
@@ -62,17 +64,17 @@ impl Device {
             }
             match Device::open(&path) {
                 Ok(device) => return Ok(device),
-                Err(error) => refused.push(error.to_string()),
+                Err(error) => errors.push(error.to_string()),
             }
         }
-        let why = if refused.is_empty() { "there is no /dev/watchdog0".to_owned() } else { refused.join("; ") };
+        let why = if errors.is_empty() { "/dev/watchdog0 does not exist".to_owned() } else { errors.join("; ") };
         Err(DeviceError::NoneLeft(why))
     }
 
     fn open(path: &Path) -> Result<Device, DeviceError> {
         let failed = |source| DeviceError::Open { path: path.to_owned(), source };
         let file = OpenOptions::new().write(true).open(path).map_err(failed)?;
-        // Open it is armed: from here on, an error disarms it.
+        // Opening armed the device. From here on, an error drops and disarms it.
         let device = Device { file, path: path.to_owned(), resets: false };
         driver::configure(&device.file, path)?;
         Ok(device)
@@ -92,7 +94,7 @@ impl Device {
         self.file.write_all(b"\n")
     }
 
-    /// Leaves it armed when this process ends.
+    /// Sets whether the device stays armed when this process exits.
     pub fn let_it_reset(&mut self, resets: bool) {
         self.resets = resets;
     }
@@ -104,7 +106,7 @@ impl Drop for Device {
             return;
         }
         if let Err(error) = self.file.write_all(DISARM) {
-            tracing::error!(path = %self.path.display(), "the watchdog cannot be disarmed and resets this host: {error}");
+            tracing::error!(path = %self.path.display(), "cannot disarm the watchdog, so it will reset this host: {error}");
         }
     }
 }
@@ -114,21 +116,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whatever_closes_it_disarms_it() {
+    fn dropping_disarms_the_device_unless_a_reset_is_due() {
         let file = tempfile::NamedTempFile::new().unwrap();
-        let said = || std::fs::read(file.path()).unwrap();
+        let written = || std::fs::read(file.path()).unwrap();
         let open = || Device::mock(file.path());
         let mut device = open();
         device.feed().unwrap();
         drop(device);
-        assert_eq!(said(), b"\nV");
+        assert_eq!(written(), b"\nV");
         let mut device = open();
         device.let_it_reset(true);
         drop(device);
-        assert_eq!(said(), b"", "a guest disobeys: the reset is wanted");
-        // No device: the timeout cannot be set.
+        assert_eq!(written(), b"", "a guest has overrun its lease, so the device stays armed");
+        // A regular file is not a device, so setting the timeout fails.
         let error = Device::arm(Some(file.path())).unwrap_err();
         assert!(matches!(error, DeviceError::Open { .. }), "{error}");
-        assert_eq!(said(), b"V", "an error after it was armed");
+        assert_eq!(written(), b"V", "an error after it was armed");
     }
 }

@@ -72,8 +72,8 @@ pub(crate) fn configure(driver: &impl Driver, path: &Path) -> Result<(), DeviceE
     // Before the timeout is shortened, which brings the pretimeout's interrupt forward.
     disable_pretimeout(driver).map_err(|cause| {
         failed(io::Error::other(format!(
-            "cannot disable the pretimeout of {identity}: {cause}; load the driver with pretimeout=0, or name another \
-             device under [watchdog] in hostd.toml"
+            "cannot disable the pretimeout of {identity}: {cause}; load the driver with pretimeout=0, or specify \
+             another device under [watchdog] in hostd.toml"
         )))
     })?;
     let expiries = if identity == INTEL_TCO { 2 } else { 1 };

@@ -1,4 +1,5 @@
-//! The guests of this host that live on leases. A task for each holds a connection to its process, and asks from the end of its lease on.
+//! Tracks this host's guests that have a lease. One task per guest stays connected to its VMM and polls the status once
+//! the last known deadline has passed.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -14,7 +15,7 @@ use tokio_util::codec::{Framed, LinesCodec};
 use vmm_control::protocol::MAX_LINE_BYTES;
 use vmm_control::{MAX_LEASE_NS, QUIET_WITHIN_NS, ReleaseClass};
 
-const ASK_EVERY: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const STATUS: &str = r#"{"id":1,"method":"status"}"#;
 
 /// Nanoseconds of `CLOCK_BOOTTIME`, the clock of leases.
@@ -23,21 +24,22 @@ pub fn now_ns() -> u64 {
     u64::try_from(now.tv_sec).unwrap_or(0) * 1_000_000_000 + u64::try_from(now.tv_nsec).unwrap_or(0)
 }
 
-/// What is known of a guest.
+/// The last known lease state of a guest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Known {
-    /// Its lease ends then, or later: of one that has not answered yet, the end of one that began just now.
+struct LeaseState {
+    /// The lease expires at this time or later. Until the VMM responds, this assumes a lease that started when the
+    /// guest was found.
     deadline_ns: u64,
-    is_quiet: bool,
+    is_quiesced: bool,
 }
 
-impl Known {
-    fn disobeys(self, now_ns: u64) -> bool {
-        !self.is_quiet && now_ns >= self.deadline_ns + QUIET_WITHIN_NS
+impl LeaseState {
+    fn is_overdue(self, now_ns: u64) -> bool {
+        !self.is_quiesced && now_ns >= self.deadline_ns + QUIET_WITHIN_NS
     }
 }
 
-/// Of the configuration of a guest's process, of any release of ours.
+/// The fields of a VMM configuration that all releases have.
 #[derive(Deserialize)]
 struct Config {
     name: String,
@@ -50,7 +52,7 @@ impl Config {
     }
 }
 
-/// Of its answers.
+/// The relevant part of a VMM response.
 #[derive(Deserialize)]
 struct Reply {
     result: Option<Status>,
@@ -61,7 +63,7 @@ struct Status {
     quiesced: bool,
     #[serde(default)]
     deadline_ns: Option<u64>,
-    /// It waits for a guest that comes from another host, and runs nothing.
+    /// Set while the VMM is receiving a migration and runs no guest.
     #[serde(default)]
     incoming: Option<serde::de::IgnoredAny>,
 }
@@ -69,22 +71,22 @@ struct Status {
 #[derive(Debug)]
 struct Guest {
     name: String,
-    known: Mutex<Known>,
+    known: Mutex<LeaseState>,
 }
 
 impl Guest {
-    fn known(&self) -> Known {
+    fn known(&self) -> LeaseState {
         *self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn hear(&self, status: &Status) {
+    fn update(&self, status: &Status) {
         let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
-        known.is_quiet = status.quiesced || status.incoming.is_some();
+        known.is_quiesced = status.quiesced || status.incoming.is_some();
         known.deadline_ns = status.deadline_ns.unwrap_or(known.deadline_ns);
     }
 }
 
-/// Those that are known, by the name of their directory.
+/// The tracked guests, by the name of their run directory.
 #[derive(Debug)]
 pub struct Guests {
     /// `<run_dir>/vm`.
@@ -97,10 +99,11 @@ impl Guests {
         Guests { directory: run_dir.join("vm"), known: Arc::default() }
     }
 
-    /// Takes in those that are new. Must be called on a runtime.
+    /// Starts tracking new guests. Must be called on a runtime.
     ///
-    /// A configuration without a lease is read again at each call: hostd rewrites it when HA is enabled for a running guest,
-    /// and relies on a call before each ping of the device (docs/design/permits.md, *Enabling HA for a running guest*).
+    /// A configuration without a lease is read again at each call: hostd rewrites it when HA is enabled for a running
+    /// guest, and relies on a call before each ping of the device (docs/design/permits.md, *Enabling HA for a running
+    /// guest*).
     pub fn look(&self) {
         let Ok(entries) = std::fs::read_dir(&self.directory) else { return };
         for entry in entries.flatten() {
@@ -111,8 +114,8 @@ impl Guests {
             }
             let config = Config::read(&path);
             let Some(config) = config.filter(|config| config.release == ReleaseClass::Lease) else { continue };
-            let begins = Known { deadline_ns: now_ns() + MAX_LEASE_NS, is_quiet: false };
-            let guest = Arc::new(Guest { name: config.name, known: Mutex::new(begins) });
+            let initial = LeaseState { deadline_ns: now_ns() + MAX_LEASE_NS, is_quiesced: false };
+            let guest = Arc::new(Guest { name: config.name, known: Mutex::new(initial) });
             known.insert(name.clone(), guest.clone());
             let all = self.known.clone();
             tokio::spawn(async move {
@@ -122,49 +125,50 @@ impl Guests {
         }
     }
 
-    fn count(&self, is_one: impl Fn(Known) -> bool) -> usize {
+    fn count(&self, predicate: impl Fn(LeaseState) -> bool) -> usize {
         let known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
-        known.values().filter(|guest| is_one(guest.known())).count()
+        known.values().filter(|guest| predicate(guest.known())).count()
     }
 
-    /// Could any of them run on, if nobody watched?
+    /// Whether any tracked guest is not known to be quiesced.
     pub fn any_may_run(&self) -> bool {
-        self.count(|known| !known.is_quiet) > 0
+        self.count(|known| !known.is_quiesced) > 0
     }
 
-    /// The name of one that should be quiet by now, and is not known to be.
+    /// The name of a guest that has overrun its lease: it should have quiesced by now and is not known to have.
     pub fn disobedient(&self) -> Option<String> {
         let now_ns = now_ns();
         let known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
-        known.values().find(|guest| guest.known().disobeys(now_ns)).map(|guest| guest.name.clone())
+        known.values().find(|guest| guest.known().is_overdue(now_ns)).map(|guest| guest.name.clone())
     }
 }
 
-/// Returns when its process is gone: nobody listens any more. One that does not answer, or lets nobody in, is not known to obey.
+/// Returns when the VMM has exited, which is when its socket has no listener. A VMM that does not respond or accept
+/// counts as not quiesced.
 async fn follow(directory: &Path, guest: &Guest) {
     while let Ok(stream) = UnixStream::connect(directory.join("vmm/control.sock")).await {
         // The VM may have been started again without a lease. hostd writes the file before the new process listens.
         if Config::read(directory).is_some_and(|config| config.release != ReleaseClass::Lease) {
             return;
         }
-        if let Err(error) = converse(stream, guest).await {
-            tracing::debug!(guest = guest.name, "the guest's process ends the conversation: {error}");
+        if let Err(error) = poll_status(stream, guest).await {
+            tracing::debug!(guest = guest.name, "the connection to the VMM failed: {error}");
         }
-        tokio::time::sleep(ASK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-async fn converse(stream: UnixStream, guest: &Guest) -> Result<(), tokio_util::codec::LinesCodecError> {
+async fn poll_status(stream: UnixStream, guest: &Guest) -> Result<(), tokio_util::codec::LinesCodecError> {
     let mut lines = Framed::new(stream, LinesCodec::new_with_max_length(MAX_LINE_BYTES));
-    let mut ask = tokio::time::interval_at(Instant::now() + ASK_EVERY, ASK_EVERY);
-    ask.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut ticker = tokio::time::interval_at(Instant::now() + POLL_INTERVAL, POLL_INTERVAL);
+    ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
     lines.send(STATUS).await?;
     loop {
         tokio::select! {
-            _ = ask.tick() => {
+            _ = ticker.tick() => {
                 let known = guest.known();
-                // hostd extends a lease each second, which is news to nobody before the last one that is known of is over.
-                if known.is_quiet || now_ns() >= known.deadline_ns {
+                // hostd extends a lease every second, but that matters only once the last known deadline has passed.
+                if known.is_quiesced || now_ns() >= known.deadline_ns {
                     lines.send(STATUS).await?;
                 }
             }
@@ -172,7 +176,7 @@ async fn converse(stream: UnixStream, guest: &Guest) -> Result<(), tokio_util::c
                 let Some(line) = line.transpose()? else { return Ok(()) };
                 // Everything else is a notice.
                 if let Ok(Reply { result: Some(status) }) = serde_json::from_str(&line) {
-                    guest.hear(&status);
+                    guest.update(&status);
                 }
             }
         }
@@ -187,15 +191,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_guest_that_is_not_quiet_five_seconds_after_its_lease_disobeys() {
-        let known = |is_quiet| Known { deadline_ns: 10_000_000_000, is_quiet };
-        assert!(!known(false).disobeys(14_999_999_999));
-        assert!(known(false).disobeys(15_000_000_000));
-        assert!(!known(true).disobeys(60_000_000_000));
+    fn a_guest_is_overdue_if_not_quiesced_five_seconds_after_its_lease() {
+        let known = |is_quiesced| LeaseState { deadline_ns: 10_000_000_000, is_quiesced };
+        assert!(!known(false).is_overdue(14_999_999_999));
+        assert!(known(false).is_overdue(15_000_000_000));
+        assert!(!known(true).is_overdue(60_000_000_000));
     }
 
-    /// The run directory of a guest whose process answers each question with the next of these, and then is gone.
-    fn guest(run_dir: &Path, name: &str, release: &str, answers: Vec<String>) {
+    /// Creates the run directory of a fake VMM that sends these responses in order and then exits.
+    fn guest(run_dir: &Path, name: &str, release: &str, responses: Vec<String>) {
         let directory = run_dir.join("vm").join(name);
         std::fs::create_dir_all(directory.join("vmm")).unwrap();
         let config = format!(r#"{{"name":"{name}","release":"{release}","of_a_later_release":1}}"#);
@@ -205,19 +209,19 @@ mod tests {
         tokio::spawn(async move {
             let (mut stream, _) = listener.accept().await.unwrap();
             let (reader, mut writer) = stream.split();
-            let mut questions = BufReader::new(reader).lines();
-            for answer in answers {
-                questions.next_line().await.unwrap();
-                writer.write_all(format!("{{\"notice\":\"resumed\"}}\n{answer}\n").as_bytes()).await.unwrap();
+            let mut requests = BufReader::new(reader).lines();
+            for response in responses {
+                requests.next_line().await.unwrap();
+                writer.write_all(format!("{{\"notice\":\"resumed\"}}\n{response}\n").as_bytes()).await.unwrap();
             }
-            questions.next_line().await.unwrap();
+            requests.next_line().await.unwrap();
             std::fs::remove_file(path).unwrap();
         });
     }
 
-    async fn until(what: &str, is_so: impl Fn() -> bool) {
+    async fn until(what: &str, condition: impl Fn() -> bool) {
         let begun = std::time::Instant::now();
-        while !is_so() {
+        while !condition() {
             assert!(begun.elapsed() < Duration::from_secs(30), "{what}");
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
@@ -255,7 +259,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn guests_with_a_lease_are_asked_until_they_are_gone() {
+    async fn guests_with_a_lease_are_polled_until_they_exit() {
         let run_dir = tempfile::tempdir().unwrap();
         let status = |quiesced: bool| {
             let ended_ns = now_ns().saturating_sub(QUIET_WITHIN_NS);
@@ -267,8 +271,8 @@ mod tests {
         guests.look();
         assert_eq!(guests.count(|_| true), 1, "the other one has no lease");
         assert!(guests.any_may_run());
-        until("its lease ended long ago, and it runs", || guests.disobedient() == Some("db".to_owned())).await;
-        until("it is quiet now", || guests.disobedient().is_none()).await;
-        until("its process is gone", || guests.count(|_| true) == 0).await;
+        until("the guest runs long after its lease expired", || guests.disobedient() == Some("db".to_owned())).await;
+        until("the guest has quiesced", || guests.disobedient().is_none()).await;
+        until("the VMM has exited", || guests.count(|_| true) == 0).await;
     }
 }

@@ -1,22 +1,23 @@
-//! What keeps the promise that a host gives with its leases: a guest that does not stop when its lease ends is stopped with its host.
+//! Enforces a host's leases: if a guest does not stop when its lease expires, the host is reset.
 //!
-//! The program `quorate-watchdog` feeds a watchdog, which resets the host ten seconds after its last meal. It is no part of hostd, which may be
-//! stopped, updated or killed under its guests (ADR 22), and asks each guest's process itself.
+//! The `quorate-watchdog` process pings a watchdog device, which resets the host ten seconds after the last ping. It is
+//! separate from hostd, which may be stopped, upgraded or killed while guests run (ADR 22), and it queries each VMM
+//! directly.
 //!
 //! ```text
-//! hostd ---- is somebody watching? ----> quorate-watchdog ---- has your lease ended, and are you quiet? ----> each vmm
-//!                                              |  all obey
-//!                                              v
-//!                                         /dev/watchdog
+//! hostd ---- armed? ----> quorate-watchdog ---- lease expired? quiesced? ----> each VMM
+//!                               |  ping, unless a guest has overrun its lease
+//!                               v
+//!                         /dev/watchdog
 //! ```
 //!
-//! - [`device`]: finds, arms and feeds the watchdog.
+//! - [`device`]: finds, arms and pings the watchdog device.
 //! - `driver`: sets the timeout and pretimeout, with the quirks of individual drivers.
-//! - [`guests`]: those who live on a lease here, and whether they obey.
+//! - [`guests`]: tracks the guests that have a lease, and detects overruns.
 //! - `nfs`: aborts hung NFS requests, which avoids most resets.
 //! - [`suspension`]: no reset while fencing is disarmed.
-//! - [`watch`]: the loop.
-//! - [`Word`]: what hostd is told, a line of JSON on a socket, and again when it changes.
+//! - [`watch`]: the main loop.
+//! - [`Word`]: the status for hostd, sent as a line of JSON on connect and on each change.
 
 pub mod device;
 mod driver;
@@ -29,7 +30,7 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-/// What hostd is told: the host resets itself, or why it does not.
+/// The status that is sent to hostd: the armed device, or why none is armed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Word {
@@ -37,7 +38,7 @@ pub enum Word {
     Unarmed { why: String },
 }
 
-/// Where hostd asks; `run_dir` is that of `hostd.toml`.
+/// The status socket for hostd. `run_dir` comes from `hostd.toml`.
 pub fn socket(run_dir: &Path) -> PathBuf {
     run_dir.join("watchdog.sock")
 }

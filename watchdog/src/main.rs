@@ -1,4 +1,4 @@
-//! `quorate-watchdog`, a service of each host: see [`watchdog`].
+//! `quorate-watchdog`, a service on each host. See [`watchdog`].
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -10,33 +10,33 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 use watchdog::watch::Watch;
 
-/// Feeds the watchdog of this host while its highly available guests obey their leases
+/// Ping this host's watchdog device unless a highly available guest has overrun its lease
 #[derive(Parser)]
 #[command(name = "quorate-watchdog", version, max_term_width = 110)]
 struct Args {
-    /// Where hostd's configuration is
+    /// Path of hostd's configuration file
     #[arg(long, value_name = "PATH", default_value = "/etc/quorate/hostd.toml")]
     config: PathBuf,
-    /// Print the manual page, and end
+    /// Print the manual page and exit
     #[arg(long, hide = true)]
     manual: bool,
 }
 
-/// What this program reads of `hostd.toml`.
+/// The keys of `hostd.toml` that this binary reads.
 #[derive(Debug, Default, Deserialize, PartialEq, Eq)]
 #[serde(default)]
 struct Config {
     run_dir: Option<PathBuf>,
-    watchdog: Named,
+    watchdog: WatchdogSection,
 }
 
 #[derive(Debug, Default, Deserialize, PartialEq, Eq)]
 #[serde(default)]
-struct Named {
+struct WatchdogSection {
     device: Option<PathBuf>,
 }
 
-/// hostd tells what is wrong with a configuration; without a readable one all is as it is by default.
+/// Uses the defaults if the configuration is unreadable or invalid. hostd reports such errors.
 fn config(path: &Path) -> Config {
     let text = std::fs::read(path).ok().and_then(|bytes| textfile::decode(&bytes).ok());
     text.and_then(|text| toml::from_str(text.as_str()).ok()).unwrap_or_default()
@@ -59,24 +59,24 @@ fn main() -> ExitCode {
 }
 
 fn run(args: &Args) -> Result<()> {
-    // A host that is short of memory must not be reset because this page is on a slow disk.
+    // Lock all pages, so that a host that is short of memory is not reset because this process waits for a slow disk.
     let all = rustix::mm::MlockAllFlags::CURRENT | rustix::mm::MlockAllFlags::FUTURE;
     if let Err(error) = rustix::mm::mlockall(all) {
-        tracing::warn!("this process may be swapped out: {error}");
+        tracing::warn!("cannot lock memory, so this process may be swapped out: {error}");
     }
     let Config { run_dir, watchdog } = config(&args.config);
     let watch = Watch { run_dir: run_dir.unwrap_or_else(|| "/run/quorate".into()), device: watchdog.device };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().context("start")?;
     runtime.block_on(async {
         let stop = CancellationToken::new();
-        let mut ends = signal(SignalKind::terminate()).context("listen for SIGTERM")?;
+        let mut sigterm = signal(SignalKind::terminate()).context("cannot install the SIGTERM handler")?;
         let stopped = stop.clone();
         tokio::spawn(async move {
-            ends.recv().await;
-            tracing::info!("SIGTERM: it ends when no guest with a lease runs here any more");
+            sigterm.recv().await;
+            tracing::info!("SIGTERM received; exiting once no guest with a lease is running");
             stopped.cancel();
         });
-        watch.run(stop).await.with_context(|| format!("listen in {}", watch.run_dir.display()))
+        watch.run(stop).await.with_context(|| format!("cannot listen in {}", watch.run_dir.display()))
     })
 }
 
@@ -85,14 +85,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_reads_its_part_of_the_configuration_and_minds_no_other() {
+    fn other_configuration_keys_are_ignored() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let read = |text: &str| {
             std::fs::write(file.path(), text).unwrap();
             config(file.path())
         };
-        let named =
-            Config { run_dir: Some("/run/q".into()), watchdog: Named { device: Some("/dev/watchdog1".into()) } };
+        let named = Config {
+            run_dir: Some("/run/q".into()),
+            watchdog: WatchdogSection { device: Some("/dev/watchdog1".into()) },
+        };
         assert_eq!(
             read("name = 'h1'\nrun_dir = '/run/q'\n[watchdog]\ndevice = '/dev/watchdog1'\n[timers]\nx = 1\n"),
             named

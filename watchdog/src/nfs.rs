@@ -28,7 +28,7 @@ struct Mount {
 }
 
 pub(crate) struct Aborter {
-    /// Where hostd mounts storage domains. Other mounts belong to other programs, and are left alone.
+    /// Where hostd mounts storage domains. Other mounts belong to other software and are left alone.
     directory: PathBuf,
     /// The server ports of connections that may hold aborted writes.
     tainted: BTreeSet<u16>,
@@ -131,7 +131,7 @@ async fn sockets(ports: &BTreeSet<u16>, action: Option<&str>) -> io::Result<BTre
     if !output.status.success() {
         return Err(io::Error::other(format!("`ss` failed: {}", String::from_utf8_lossy(&output.stderr).trim())));
     }
-    let cookie = |line: &str| line.split_whitespace().find(|word| word.starts_with("sk:")).unwrap_or(line).to_owned();
+    let cookie = |line: &str| line.split_whitespace().find(|field| field.starts_with("sk:")).unwrap_or(line).to_owned();
     Ok(String::from_utf8_lossy(&output.stdout).lines().map(cookie).collect())
 }
 

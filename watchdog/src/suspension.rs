@@ -15,7 +15,7 @@ pub struct Suspension {
 }
 
 impl Suspension {
-    /// `run_dir` is that of `hostd.toml`.
+    /// `run_dir` comes from `hostd.toml`.
     pub fn new(run_dir: &Path) -> Suspension {
         Suspension { directory: run_dir.join("watchdog") }
     }
@@ -24,8 +24,8 @@ impl Suspension {
         self.directory.join("suspended")
     }
 
-    /// Creates the directory of the marker, which shows hostd that the watchdog process obeys it. Only root may write
-    /// there: the marker lets a guest outlive its lease.
+    /// Creates the marker's directory, which shows hostd that the watchdog process supports the marker. Only root may
+    /// write there, because the marker lets a guest outlive its lease.
     pub fn announce_support(&self) -> io::Result<()> {
         DirBuilder::new().recursive(true).mode(0o700).create(&self.directory)
     }

@@ -1,4 +1,4 @@
-//! The loop: a look at the guests and a meal for the device each second, while all obey.
+//! The main loop: once a second, ping the watchdog device unless a guest has overrun its lease.
 
 use std::io;
 use std::os::unix::fs::PermissionsExt;
@@ -17,51 +17,51 @@ use crate::nfs::Aborter;
 use crate::suspension::Suspension;
 use crate::{Word, socket};
 
-const FEED_EVERY: Duration = Duration::from_secs(1);
-/// A device that could not be armed may be free later.
-const ARM_AGAIN: Duration = Duration::from_secs(30);
+const PING_INTERVAL: Duration = Duration::from_secs(1);
+/// Arming is retried, because the device may become free later.
+const ARM_RETRY_DELAY: Duration = Duration::from_secs(30);
 
 pub struct Watch {
-    /// That of `hostd.toml`.
+    /// `run_dir` from `hostd.toml`.
     pub run_dir: PathBuf,
-    /// Which device, if it says so.
+    /// The device from `hostd.toml`, if one is configured.
     pub device: Option<PathBuf>,
 }
 
 impl Watch {
-    /// Watches until `stop`, and then until no guest can run on any more. The device is armed from the first question of hostd on, or the
-    /// first guest with a lease: a machine that is no host is never reset.
+    /// Runs until `stop`, and then until every guest with a lease has quiesced or exited. The device is armed only when
+    /// hostd first connects or a guest has a lease, so a machine that is not a host is never reset.
     pub async fn run(&self, stop: CancellationToken) -> io::Result<()> {
         let guests = Guests::of(&self.run_dir);
-        let (tell, word) = watch::channel(Word::Unarmed { why: "no host of a site has asked yet".to_owned() });
-        let (asked, mut questions) = watch::channel(());
+        let (status_tx, arm_status) = watch::channel(Word::Unarmed { why: "hostd has not connected yet".to_owned() });
+        let (connected_tx, mut connections) = watch::channel(());
         let listener = listen(&self.run_dir)?;
         let suspension = Suspension::new(&self.run_dir);
         if let Err(error) = suspension.announce_support() {
             let path = suspension.marker();
             tracing::error!(path = %path.display(), "cannot create the marker's directory, so `fencing disarm` does not prevent a reset: {error}");
         }
-        tokio::spawn(answer(listener, word, asked));
+        tokio::spawn(accept_loop(listener, arm_status, connected_tx));
 
         let mut nfs = Aborter::new(&self.run_dir);
         let mut device: Option<Device> = None;
         let mut arm_at = Instant::now();
-        let (mut is_asked, mut status) = (false, Status::Healthy);
-        let mut every = tokio::time::interval(FEED_EVERY);
-        every.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let (mut has_client, mut status) = (false, Status::Healthy);
+        let mut ticker = tokio::time::interval(PING_INTERVAL);
+        ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             tokio::select! {
-                _ = every.tick() => {}
-                Ok(()) = questions.changed() => is_asked = true,
+                _ = ticker.tick() => {}
+                Ok(()) = connections.changed() => has_client = true,
             }
             guests.look();
             if stop.is_cancelled() && !guests.any_may_run() {
-                tracing::info!("no guest with a lease runs here: the watchdog is let go");
+                tracing::info!("no guest with a lease is running; disarming the watchdog");
                 return Ok(());
             }
-            if device.is_none() && (is_asked || guests.any_may_run()) && Instant::now() >= arm_at {
-                arm_at = Instant::now() + ARM_AGAIN;
-                device = self.arm(&tell);
+            if device.is_none() && (has_client || guests.any_may_run()) && Instant::now() >= arm_at {
+                arm_at = Instant::now() + ARM_RETRY_DELAY;
+                device = self.arm(&status_tx);
             }
             let Some(device) = &mut device else { continue };
             let mut overdue = guests.disobedient();
@@ -75,8 +75,8 @@ impl Watch {
         }
     }
 
-    fn arm(&self, tell: &watch::Sender<Word>) -> Option<Device> {
-        let (word, device) = match Device::arm(self.device.as_deref()) {
+    fn arm(&self, status_tx: &watch::Sender<Word>) -> Option<Device> {
+        let (arm_status, device) = match Device::arm(self.device.as_deref()) {
             Ok(device) => {
                 tracing::info!(device = %device.path().display(), "the watchdog is armed");
                 let timeout_ms = TIMEOUT.as_millis() as u32;
@@ -87,7 +87,7 @@ impl Watch {
                 (Word::Unarmed { why: error.to_string() }, None)
             }
         };
-        tell.send_replace(word);
+        status_tx.send_replace(arm_status);
         device
     }
 }
@@ -109,12 +109,16 @@ fn ping_or_expire(device: &mut Device, overdue: Option<String>, suspension: &Sus
     };
     match (overdue.filter(|_| status != previous), status) {
         (Some(guest), Status::Tolerating) => {
-            tracing::warn!(guest, "the guest is not quiesced after its lease ended; no reset, as fencing is disarmed");
+            tracing::warn!(
+                guest,
+                "the guest has not quiesced after its lease expired; not resetting the host, because fencing is \
+                 disarmed"
+            );
         }
         (Some(guest), _) => {
             tracing::error!(
                 guest,
-                "the guest's lease has ended; unless the guest quiesces within 10 s, the watchdog resets this host"
+                "the guest's lease has expired; unless the guest quiesces within 10 s, the watchdog resets this host"
             );
         }
         (None, _) => {}
@@ -124,12 +128,12 @@ fn ping_or_expire(device: &mut Device, overdue: Option<String>, suspension: &Sus
         return status;
     }
     if let Err(error) = device.feed() {
-        tracing::error!(device = %device.path().display(), "the watchdog cannot be fed: {error}");
+        tracing::error!(device = %device.path().display(), "cannot ping the watchdog: {error}");
     }
     status
 }
 
-/// Root's alone: whoever connects can have this host reset when this process ends.
+/// Only root may connect, because a connection arms the device, which resets this host if this process dies.
 fn listen(run_dir: &Path) -> io::Result<UnixListener> {
     let path = socket(run_dir);
     std::fs::create_dir_all(run_dir)?;
@@ -142,33 +146,33 @@ fn listen(run_dir: &Path) -> io::Result<UnixListener> {
     Ok(listener)
 }
 
-async fn answer(listener: UnixListener, word: watch::Receiver<Word>, asked: watch::Sender<()>) {
+async fn accept_loop(listener: UnixListener, arm_status: watch::Receiver<Word>, connected_tx: watch::Sender<()>) {
     loop {
         match listener.accept().await {
             Ok((stream, _)) => {
-                asked.send_replace(());
-                tokio::spawn(tell(stream, word.clone()));
+                connected_tx.send_replace(());
+                tokio::spawn(send_status(stream, arm_status.clone()));
             }
             Err(error) => {
-                tracing::warn!("a question of hostd is lost: {error}");
-                tokio::time::sleep(FEED_EVERY).await;
+                tracing::warn!("cannot accept a connection from hostd: {error}");
+                tokio::time::sleep(PING_INTERVAL).await;
             }
         }
     }
 }
 
-/// A line now, and one for each change, until the other end is gone.
-async fn tell(mut stream: UnixStream, mut word: watch::Receiver<Word>) {
+/// Sends the status now and on each change, until the client disconnects.
+async fn send_status(mut stream: UnixStream, mut arm_status: watch::Receiver<Word>) {
     let (mut reader, mut writer) = stream.split();
     let mut nothing = [0; 1];
     loop {
-        let mut line = serde_json::to_vec(&*word.borrow_and_update()).unwrap_or_default();
+        let mut line = serde_json::to_vec(&*arm_status.borrow_and_update()).unwrap_or_default();
         line.push(b'\n');
         if writer.write_all(&line).await.is_err() {
             return;
         }
         tokio::select! {
-            changed = word.changed() => if changed.is_err() { return },
+            changed = arm_status.changed() => if changed.is_err() { return },
             _ = reader.read(&mut nothing) => return,
         }
     }
@@ -198,7 +202,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn hostd_is_told_why_nobody_watches() {
+    async fn hostd_receives_the_reason_why_no_device_is_armed() {
         let run_dir = tempfile::tempdir().unwrap();
         let device = run_dir.path().join("no-device");
         std::fs::write(&device, "").unwrap();
@@ -216,7 +220,7 @@ mod tests {
         };
         let mut lines = BufReader::new(stream).lines();
         let why = loop {
-            let line = lines.next_line().await.unwrap().expect("a word");
+            let line = lines.next_line().await.unwrap().expect("a status line");
             match serde_json::from_str(&line).unwrap() {
                 Word::Unarmed { why } if why.contains("no-device") => break why,
                 Word::Unarmed { .. } => {}

@@ -1,9 +1,10 @@
-//! This host is about to end: its operating system shuts down or reboots. Its guests go to other hosts, and those that cannot go get
-//! their power button, before any process is sent a signal.
+//! Drains this host when its operating system shuts down or reboots. Guests are migrated to other hosts, or else shut
+//! down with their power button, before any process gets a signal.
 //!
-//! The service manager asks for it (`quorate-guests.service`, by `quorate host drain`) and waits until nothing is left. The log hears
-//! of it first, so that no guest comes here any more, and so that what ends with this host starts again, elsewhere or here.
-//! Without a leader guests shut down all the same: stopping one is always safe.
+//! systemd requests the drain (`quorate-guests.service`, through `quorate host drain`) and waits until no guest is
+//! left. The shutdown is recorded in the log first, so that no guest is placed here and the stopped guests are
+//! restarted later, here or elsewhere. Without a leader, guests are still shut down, because stopping one is always
+//! safe.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -25,30 +26,30 @@ use crate::cluster::Cluster;
 use crate::config::{GuestsAtShutdown, Shutdown};
 use crate::placing::{self, Silent};
 
-const LOOK_EVERY: Duration = Duration::from_millis(500);
-/// A site that loses its leader now is one that shuts down as a whole.
-const NO_LEADER_FOR: Duration = Duration::from_secs(10);
-/// Ends that the log has not heard of when the last guest is gone are told by the next boot.
-const REPORTS_WITHIN: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// Having no leader for this long is taken to mean that the whole site is shutting down.
+const NO_LEADER_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long to wait for exit reports after the last guest has stopped. The next boot reports any that are missing.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What a guest that may still go elsewhere says to that.
+/// The result of trying to migrate a guest away.
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Fate {
-    /// It is on its way, or will be when others have arrived.
-    Leaves,
-    /// It shuts down here; the words say why.
-    Stays(String),
+enum Outcome {
+    /// The guest is migrating, or will be once other migrations have finished.
+    Migrates,
+    /// The guest is shut down here, for this reason.
+    ShutsDown(String),
     NoLeader,
 }
 
-fn fate(outcome: &Result<(), ProposeError>) -> Fate {
+fn classify(outcome: &Result<(), ProposeError>) -> Outcome {
     match outcome {
-        Ok(()) | Err(ProposeError::Busy { .. } | ProposeError::Retry { .. }) => Fate::Leaves,
+        Ok(()) | Err(ProposeError::Busy { .. } | ProposeError::Retry { .. }) => Outcome::Migrates,
         Err(ProposeError::Rejected(rejection)) => match **rejection {
-            Rejection::MigrationLimit { .. } => Fate::Leaves,
-            ref rejection => Fate::Stays(rejection.to_string()),
+            Rejection::MigrationLimit { .. } => Outcome::Migrates,
+            ref rejection => Outcome::ShutsDown(rejection.to_string()),
         },
-        Err(ProposeError::NoLeader | ProposeError::NotLeader { .. }) => Fate::NoLeader,
+        Err(ProposeError::NoLeader | ProposeError::NotLeader { .. }) => Outcome::NoLeader,
     }
 }
 
@@ -56,7 +57,7 @@ pub struct Drain {
     cluster: Arc<dyn Cluster>,
     agent: Arc<AgentHandle>,
     policy: Shutdown,
-    /// Under way, or over, until it is cancelled.
+    /// Set from the start of a drain until it is canceled, even after it has finished.
     begun: Mutex<Option<CancellationToken>>,
 }
 
@@ -65,11 +66,11 @@ impl Drain {
         Arc::new(Drain { cluster, agent, policy, begun: Mutex::new(None) })
     }
 
-    /// Begins, when it has not begun, and says what is left.
+    /// Starts the drain unless it has already started, and returns the remaining guests.
     pub async fn begin(self: &Arc<Self>) -> DrainView {
         let mut begun = self.begun.lock().await;
         if begun.as_ref().is_none_or(CancellationToken::is_cancelled) {
-            tracing::info!("this host shuts down: its guests leave");
+            tracing::info!("this host is shutting down; draining its guests");
             let ended = CancellationToken::new();
             *begun = Some(ended.clone());
             let drain = self.clone();
@@ -89,7 +90,7 @@ impl Drain {
         DrainView { guests: self.left(&fold).into_iter().map(guest).collect() }
     }
 
-    /// Guests that live here, and permits that none uses yet.
+    /// The VMs that have a live guest or a permit on this host.
     fn left(&self, fold: &Fold) -> BTreeSet<VmId> {
         let own = self.cluster.host();
         let guests = self.agent.running();
@@ -98,60 +99,60 @@ impl Drain {
     }
 
     async fn run(&self, ended: CancellationToken) {
-        let began = Instant::now();
-        let (mut told, mut led, mut gone) = (false, began, None);
-        let mut stay = BTreeSet::new();
+        let started = Instant::now();
+        let (mut was_logged, mut leader_seen_at, mut gone) = (false, started, None);
+        let mut to_shut_down = BTreeSet::new();
         let mut silent = Silent::new();
         loop {
             let fold = self.cluster.fold();
             let logged = fold.state.shutdowns.contains(&self.cluster.host());
-            if told && !logged {
-                tracing::info!("the host was activated again: its guests stay");
+            if was_logged && !logged {
+                tracing::info!("the host was activated again; drain canceled");
                 self.agent.shut_down(BTreeSet::new());
                 return ended.cancel();
             }
-            told |= logged;
-            if !told {
-                self.tell(&fold).await;
+            was_logged |= logged;
+            if !was_logged {
+                self.report_shutdown(&fold).await;
             }
             let left = self.left(&fold);
             let alive = self.agent.running().iter().any(|guest| guest.is_under_permit());
-            if !alive && *gone.get_or_insert_with(Instant::now) + REPORTS_WITHIN <= Instant::now() || left.is_empty() {
+            if !alive && *gone.get_or_insert_with(Instant::now) + REPORT_TIMEOUT <= Instant::now() || left.is_empty() {
                 tracing::info!("no guest is left on this host");
                 return;
             }
-            let late = began.elapsed() >= Duration::from_secs(self.policy.move_within_s);
-            // A process may live a little longer than its permit here: that guest has gone already.
+            let late = started.elapsed() >= Duration::from_secs(self.policy.move_within_s);
+            // Use the permits, because a VMM may briefly outlive its permit after its guest has migrated.
             let own = fold.state.permits_on(self.cluster.host()).map(|(vm, ..)| vm).collect::<BTreeSet<_>>();
-            for vm in own.difference(&stay.clone()) {
-                let fate = match self.policy.guests == GuestsAtShutdown::Move && !late {
-                    true => fate(&self.send_away(*vm, &mut silent).await),
-                    false => Fate::Stays("it is not to be moved, or not any more".to_owned()),
+            for vm in own.difference(&to_shut_down.clone()) {
+                let outcome = match self.policy.guests == GuestsAtShutdown::Move && !late {
+                    true => classify(&self.migrate(*vm, &mut silent).await),
+                    false => Outcome::ShutsDown("migration is disabled or has timed out".to_owned()),
                 };
-                match fate {
-                    Fate::Leaves => led = Instant::now(),
-                    Fate::NoLeader if led.elapsed() < NO_LEADER_FOR => {}
-                    Fate::NoLeader => drop(stay.insert(*vm)),
-                    Fate::Stays(why) => {
+                match outcome {
+                    Outcome::Migrates => leader_seen_at = Instant::now(),
+                    Outcome::NoLeader if leader_seen_at.elapsed() < NO_LEADER_TIMEOUT => {}
+                    Outcome::NoLeader => drop(to_shut_down.insert(*vm)),
+                    Outcome::ShutsDown(why) => {
                         tracing::info!(%vm, "the guest shuts down with its host: {why}");
-                        stay.insert(*vm);
+                        to_shut_down.insert(*vm);
                     }
                 }
             }
-            self.agent.shut_down(stay.clone());
-            tokio::time::sleep(LOOK_EVERY).await;
+            self.agent.shut_down(to_shut_down.clone());
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
-    async fn tell(&self, fold: &Fold) {
+    async fn report_shutdown(&self, fold: &Fold) {
         let own = self.cluster.host();
         let Some(boot) = fold.state.hosts.get(&own).map(|host| host.facts.boot) else { return };
         if let Err(error) = self.propose(Actor::Host(own), Command::HostShutDown { host: own, boot }).await {
-            tracing::warn!("the site does not know yet that this host shuts down: {error}");
+            tracing::warn!("cannot record the shutdown of this host yet: {error}");
         }
     }
 
-    async fn send_away(&self, vm: VmId, silent: &mut Silent) -> Result<(), ProposeError> {
+    async fn migrate(&self, vm: VmId, silent: &mut Silent) -> Result<(), ProposeError> {
         let command = Command::VmMigrate { vm, host: None };
         let command = placing::considered(self.cluster.as_ref(), command, silent).await;
         self.propose(Actor::Duty(self.cluster.host()), command).await

@@ -1,4 +1,5 @@
-//! What the kernel counts, as `/proc` and `/sys` have it. What cannot be read is left at zero: a sample with a hole is worth more than none.
+//! Kernel counters from `/proc` and `/sys`. Unreadable values are left at zero, because a partial sample is better than
+//! none.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -30,12 +31,13 @@ pub fn host() -> HostSample {
     }
 }
 
-/// What this host's processors have done since it started.
+/// This host's cumulative CPU times since boot.
 pub fn cpu() -> Option<CpuTimes> {
     cpu_times(&fs::read_to_string("/proc/stat").ok()?)
 }
 
-/// The first line of `/proc/stat`: `cpu user nice system idle iowait irq softirq steal guest ...`. Time of guests is in `user` already.
+/// Parses the first line of `/proc/stat`: `cpu user nice system idle iowait irq softirq steal guest ...`. Guest time is
+/// already included in `user`.
 fn cpu_times(stat: &str) -> Option<CpuTimes> {
     let line = stat.lines().next()?.strip_prefix("cpu ")?;
     let ticks: Vec<u64> = line.split_whitespace().map_while(|number| number.parse().ok()).collect();
@@ -49,7 +51,7 @@ fn cpu_times(stat: &str) -> Option<CpuTimes> {
     })
 }
 
-/// Of lines like `MemTotal:  2048 kB`.
+/// Parses lines like `MemTotal:  2048 kB`.
 fn number_after(text: &str, name: &str) -> Option<u64> {
     let line = text.lines().find_map(|line| line.strip_prefix(name).filter(|rest| rest.starts_with(' ')))?;
     line.split_whitespace().next()?.parse().ok()
@@ -60,7 +62,7 @@ fn pressure_us(text: &str) -> Option<u64> {
     text.lines().find(|line| line.starts_with("some "))?.rsplit_once("total=")?.1.parse().ok()
 }
 
-/// Cards, bonds, VLANs and bridges.
+/// Counters of NICs, bonds, VLANs and bridges.
 pub fn nics() -> BTreeMap<String, NicSample> {
     nics_of(Path::new("/sys/class/net"))
 }
@@ -68,7 +70,7 @@ pub fn nics() -> BTreeMap<String, NicSample> {
 fn nics_of(sys: &Path) -> BTreeMap<String, NicSample> {
     let entries = fs::read_dir(sys).into_iter().flatten().flatten();
     let named = entries.filter_map(|entry| Some((entry.file_name().into_string().ok()?, entry.path())));
-    // A tap has flags of its own, and is a guest's.
+    // Skip taps, which have `tun_flags` and belong to guests.
     named
         .filter(|(name, path)| name != "lo" && !path.join("tun_flags").exists())
         .map(|(name, path)| (name, nic(&path)))
@@ -90,17 +92,17 @@ fn nic(path: &Path) -> NicSample {
     }
 }
 
-/// What a process and its threads have had.
+/// The resource usage of a process and its threads.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ProcessTimes {
     pub user_ms: u64,
     pub system_ms: u64,
     pub resident_bytes: u64,
-    /// Of its threads `vcpu-0`, `vcpu-1`, ...
+    /// From the threads `vcpu-0`, `vcpu-1`, ...
     pub vcpus: Vec<VcpuSample>,
 }
 
-/// `None`: it is gone.
+/// `None` if the process has exited.
 pub fn process(pid: i32) -> Option<ProcessTimes> {
     let proc = format!("/proc/{pid}");
     let (user, system, resident_pages) = stat_of(&fs::read_to_string(format!("{proc}/stat")).ok()?)?;
@@ -124,7 +126,7 @@ pub fn process(pid: i32) -> Option<ProcessTimes> {
     })
 }
 
-/// `utime`, `stime` and `rss` of `/proc/<pid>/stat`. The name of a process may hold spaces and brackets.
+/// `utime`, `stime` and `rss` from `/proc/<pid>/stat`. A process name may contain spaces and parentheses.
 fn stat_of(stat: &str) -> Option<(u64, u64, u64)> {
     let fields: Vec<&str> = stat.rsplit_once(") ")?.1.split(' ').collect();
     let number = |field: usize| fields.get(field - 3)?.parse().ok();
@@ -136,7 +138,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn waiting_for_disks_is_not_work_and_guests_count_once() {
+    fn iowait_is_not_busy_and_guest_time_counts_once() {
         let times = cpu_times("cpu  100 20 30 800 50 4 5 6 90 0\ncpu0 100 20 30 800 50 4 5 6 90 0\n").unwrap();
         let CpuTimes { user_ms, system_ms, idle_ms, iowait_ms, steal_ms } = times;
         assert_eq!([user_ms, system_ms, idle_ms, iowait_ms, steal_ms], [1200, 390, 8000, 500, 60]);
@@ -151,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn this_very_machine_is_read() {
+    fn the_counters_of_this_machine_are_read() {
         let (host, own) = (host(), process(std::process::id() as i32).unwrap());
         assert!(host.cpu.all_ms() > 0 && host.memory_available_bytes <= host.memory_total_bytes, "{host:?}");
         assert!(own.resident_bytes > 1 << 20 && own.vcpus.is_empty(), "{own:?}");
@@ -159,17 +161,17 @@ mod tests {
     }
 
     #[test]
-    fn cards_are_told_from_taps() {
+    fn taps_and_loopback_are_not_listed_as_nics() {
         let sys = tempfile::tempdir().unwrap();
-        let card = |name: &str, files: &[(&str, &str)]| {
+        let add_link = |name: &str, files: &[(&str, &str)]| {
             let path = sys.path().join(name);
             fs::create_dir_all(path.join("statistics")).unwrap();
             files.iter().for_each(|(file, text)| fs::write(path.join(file), text).unwrap());
         };
-        card("eth0", &[("statistics/rx_bytes", "7\n"), ("statistics/tx_dropped", "2\n"), ("speed", "10000\n")]);
-        card("br0", &[("speed", "-1\n")]);
-        card("qt1", &[("tun_flags", "0x1002\n")]);
-        card("lo", &[]);
+        add_link("eth0", &[("statistics/rx_bytes", "7\n"), ("statistics/tx_dropped", "2\n"), ("speed", "10000\n")]);
+        add_link("br0", &[("speed", "-1\n")]);
+        add_link("qt1", &[("tun_flags", "0x1002\n")]);
+        add_link("lo", &[]);
         let nics = nics_of(sys.path());
         assert_eq!(nics.keys().collect::<Vec<_>>(), ["br0", "eth0"]);
         let eth0 = nics["eth0"];

@@ -1,4 +1,4 @@
-//! A connection to the control socket of one vmm ([`vmm_control::protocol`]).
+//! A connection to the control socket of one VMM ([`vmm_control::protocol`]).
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -14,31 +14,32 @@ use tokio_util::codec::{FramedRead, LinesCodec};
 use vmm_control::protocol::MAX_LINE_BYTES;
 use vmm_control::{Call, Fault, Hello, Message, Notice, Request, Status};
 
-/// A vmm answers from a thread that does nothing else.
-const ANSWER_WITHIN: Duration = Duration::from_secs(5);
-/// Notices kept while an answer is awaited; each is followed by a look at the status, so the oldest may go.
+/// The VMM responds from a dedicated thread.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Maximum number of notices buffered while waiting for a response. Each triggers a status query, so the oldest may be
+/// dropped.
 const NOTICES_MAX: usize = 64;
 
 #[derive(Debug, Error)]
 pub enum ClientError {
-    #[error("cannot reach the vmm at {path}: {source}")]
+    #[error("cannot reach the VMM at {path}: {source}")]
     Connect {
         path: PathBuf,
         #[source]
         source: io::Error,
     },
-    #[error("the vmm closed the connection")]
+    #[error("the VMM closed the connection")]
     Closed,
-    #[error("cannot write to the vmm: {0}")]
+    #[error("cannot write to the VMM: {0}")]
     Write(#[source] io::Error),
-    #[error("cannot read from the vmm: {0}")]
+    #[error("cannot read from the VMM: {0}")]
     Read(#[source] io::Error),
-    #[error("the vmm said what this hostd does not understand: {0}")]
+    #[error("invalid response from the VMM: {0}")]
     Nonsense(String),
-    #[error("the vmm did not answer within {} s", ANSWER_WITHIN.as_secs())]
+    #[error("the VMM did not respond within {} s", RESPONSE_TIMEOUT.as_secs())]
     Silent,
-    /// The connection is sound.
-    #[error("the vmm refused: {0}")]
+    /// The connection is still usable.
+    #[error("the VMM rejected the request: {0}")]
     Refused(#[source] Fault),
 }
 
@@ -48,16 +49,16 @@ impl ClientError {
     }
 }
 
-/// Turns a new connection into the stream of bytes that `call` asks for: the guest's console, or its agent's port.
+/// Turns a new connection into the byte stream that `call` requests, such as the guest's console or its agent's port.
 pub async fn raw_stream(socket: &Path, call: Call) -> Result<BufReader<UnixStream>, ClientError> {
-    let answered = tokio::time::timeout(ANSWER_WITHIN, async {
+    let response = tokio::time::timeout(RESPONSE_TIMEOUT, async {
         let connected = UnixStream::connect(socket).await;
         let stream = connected.map_err(|source| ClientError::Connect { path: socket.to_owned(), source })?;
         let mut stream = BufReader::new(stream);
         stream.write_all(&Request { id: 1, call }.encode()).await.map_err(ClientError::Write)?;
         loop {
             let mut line = Vec::new();
-            // Whatever follows the reply's line is the guest's already, and stays in the reader's buffer.
+            // Bytes after the reply line already belong to the stream and stay in the reader's buffer.
             let read = (&mut stream).take(MAX_LINE_BYTES as u64).read_until(b'\n', &mut line).await;
             match read {
                 Ok(0) => return Err(ClientError::Closed),
@@ -74,7 +75,7 @@ pub async fn raw_stream(socket: &Path, call: Call) -> Result<BufReader<UnixStrea
             }
         }
     });
-    answered.await.unwrap_or(Err(ClientError::Silent))
+    response.await.unwrap_or(Err(ClientError::Silent))
 }
 
 #[derive(Debug)]
@@ -96,7 +97,7 @@ impl VmmClient {
         Ok(VmmClient { lines, writer, next_id: 1, notices: Default::default(), pid })
     }
 
-    /// The process at the other end, as the kernel says.
+    /// The VMM's pid, from the socket's peer credentials.
     pub fn pid(&self) -> Option<i32> {
         self.pid
     }
@@ -109,21 +110,21 @@ impl VmmClient {
         self.call(Call::Status).await
     }
 
-    /// Asks and waits for the answer; notices that come in between are kept.
+    /// Sends a request and waits for the response. Notices that arrive in between are buffered.
     pub async fn call<T: DeserializeOwned>(&mut self, call: Call) -> Result<T, ClientError> {
-        let value = self.ask(call).await?;
+        let value = self.request(call).await?;
         serde_json::from_value(value).map_err(|error| ClientError::Nonsense(error.to_string()))
     }
 
-    /// Asks for something whose answer does not matter beyond its being one.
+    /// Sends a request and discards its result value.
     pub async fn order(&mut self, call: Call) -> Result<(), ClientError> {
-        self.ask(call).await.map(|_| ())
+        self.request(call).await.map(|_| ())
     }
 
-    async fn ask(&mut self, call: Call) -> Result<serde_json::Value, ClientError> {
+    async fn request(&mut self, call: Call) -> Result<serde_json::Value, ClientError> {
         let id = self.next_id;
         self.next_id += 1;
-        let answered = tokio::time::timeout(ANSWER_WITHIN, async {
+        let response = tokio::time::timeout(RESPONSE_TIMEOUT, async {
             self.writer.write_all(&Request { id, call }.encode()).await.map_err(ClientError::Write)?;
             loop {
                 match self.receive().await? {
@@ -140,15 +141,18 @@ impl VmmClient {
                         };
                     }
                     Message::Reply(reply) => {
-                        return Err(ClientError::Nonsense(format!("an answer to {} instead of {id}", reply.id)));
+                        return Err(ClientError::Nonsense(format!(
+                            "a response to request {} instead of {id}",
+                            reply.id
+                        )));
                     }
                 }
             }
         });
-        answered.await.unwrap_or(Err(ClientError::Silent))
+        response.await.unwrap_or(Err(ClientError::Silent))
     }
 
-    /// The next notice. May be cancelled.
+    /// The next notice. Cancel-safe.
     pub async fn notice(&mut self) -> Result<Notice, ClientError> {
         if let Some(notice) = self.notices.pop_front() {
             return Ok(notice);
@@ -156,7 +160,7 @@ impl VmmClient {
         match self.receive().await? {
             Message::Notice(notice) => Ok(notice),
             Message::Reply(reply) => {
-                Err(ClientError::Nonsense(format!("an answer to {}, which was not asked", reply.id)))
+                Err(ClientError::Nonsense(format!("an unsolicited response to request {}", reply.id)))
             }
         }
     }

@@ -1,19 +1,19 @@
-//! `GET /v1/vms/{vm}/actions`, `GET /v1/hosts/{host}/actions`: what can be done now, and why not. The cluster's own rules answer, so whoever
-//! draws buttons needs none.
+//! `GET /v1/vms/{vm}/actions`, `GET /v1/hosts/{host}/actions`: which actions are available now, and why the others are
+//! not. The cluster's own rules are evaluated, so a user interface need not duplicate them.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::Problem;
 
-/// Whether something can be done now.
+/// Whether an action is available now.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Possibility {
     Possible,
-    /// It would change nothing.
+    /// The action would change nothing.
     Pointless,
-    /// With what whoever asks for it would be told.
+    /// The action would be rejected with this error.
     Refused(Box<Problem>),
 }
 
@@ -21,10 +21,10 @@ pub enum Possibility {
 pub struct VmActions {
     #[schema(inline)]
     pub start: Possibility,
-    /// By its power button.
+    /// Shut down with the ACPI power button.
     #[schema(inline)]
     pub shut_down: Possibility,
-    /// As pulling the plug.
+    /// Power off immediately.
     #[schema(inline)]
     pub power_off: Possibility,
     #[schema(inline)]
@@ -41,13 +41,13 @@ pub struct VmActions {
     pub cancel_migration: Possibility,
     #[schema(inline)]
     pub delete: Possibility,
-    /// Use its console and its screen.
+    /// Open the serial or graphical console.
     #[schema(inline)]
     pub console: Possibility,
-    /// Its name and size.
+    /// Change the name and size.
     #[schema(inline)]
     pub change: Possibility,
-    /// Its disks, network cards and media.
+    /// Change disks, NICs and media.
     #[schema(inline)]
     pub plug: Possibility,
 }
@@ -58,10 +58,10 @@ pub struct HostActions {
     pub maintenance: Possibility,
     #[schema(inline)]
     pub activate: Possibility,
-    /// Activate it, and have the guests come back that left for its maintenance.
+    /// Activate the host and fail back the guests that were evacuated for its maintenance.
     #[schema(inline)]
     pub call_back: Possibility,
-    /// Say that a lost host is off, so that its guests may start elsewhere.
+    /// Confirm that an unreachable host is powered off, so that its guests may start elsewhere.
     #[schema(inline)]
     pub confirm_off: Possibility,
     #[schema(inline)]

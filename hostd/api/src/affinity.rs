@@ -1,4 +1,4 @@
-//! `/v1/affinity-groups`: VMs that belong together or apart, and the hosts that are for them.
+//! `/v1/affinity-groups`: affinity and anti-affinity rules among VMs, and between VMs and hosts.
 
 use serde::{Deserialize, Serialize};
 use statemachine::scheduler::{Breach, breaches};
@@ -11,16 +11,16 @@ use utoipa::ToSchema;
 #[serde(deny_unknown_fields)]
 pub struct AffinityGroupCreate {
     pub name: String,
-    /// Name or id; `Default` when left out.
+    /// Name or id. Default: `Default`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster: Option<String>,
-    /// 1 to 100: of preferences that cannot all be kept, those of higher groups are. 50 when left out.
+    /// 1 to 100, default 50. When soft rules conflict, the group with the higher priority wins.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub priority: Option<u8>,
-    /// Are its VMs on one host, or each on another?
+    /// Whether the group's VMs run on the same host or on different hosts.
     #[serde(default)]
     pub among_vms: Affinity,
-    /// Are its VMs on its hosts, or on others?
+    /// Whether the group's VMs run on the group's hosts or avoid them.
     #[serde(default)]
     pub with_hosts: Affinity,
     #[serde(default)]
@@ -29,7 +29,7 @@ pub struct AffinityGroupCreate {
     pub hosts: Vec<String>,
 }
 
-/// `PATCH /v1/affinity-groups/{group}`: what is left out stays.
+/// `PATCH /v1/affinity-groups/{group}`. Omitted fields are unchanged.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct AffinityGroupPatch {
@@ -58,7 +58,8 @@ pub struct AffinityGroupView {
     pub with_hosts: Affinity,
     pub vms: Vec<String>,
     pub hosts: Vec<String>,
-    /// VMs that run against its rules now, as after a rule was written. Where a rule must hold, they are moved when they can be.
+    /// VMs that currently violate the group's rules, for example after a rule changed. VMs that violate a hard rule are
+    /// migrated when possible.
     pub broken: Vec<BreachView>,
 }
 
@@ -66,9 +67,9 @@ pub struct AffinityGroupView {
 pub struct BreachView {
     pub vm: String,
     pub host: String,
-    /// The rule that is not kept.
+    /// The violated rule.
     pub rule: Affinity,
-    /// In words.
+    /// Description of the violation.
     pub why: String,
 }
 
@@ -80,9 +81,9 @@ impl AffinityGroupView {
             let is_together = breach.affinity.is_together();
             let why = match breach.mate {
                 Some(mate) if is_together => format!("{} is on another host", vm(mate)),
-                Some(mate) => format!("{} is there too", vm(mate)),
-                None if is_together => "the host is not of the group".to_owned(),
-                None => "the host is of the group".to_owned(),
+                Some(mate) => format!("{} is on the same host", vm(mate)),
+                None if is_together => "the host is not in the group".to_owned(),
+                None => "the host is in the group".to_owned(),
             };
             BreachView { vm: vm(breach.vm), host: host(breach.host), rule: breach.affinity, why }
         };

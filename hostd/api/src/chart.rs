@@ -1,4 +1,4 @@
-//! `GET /v1/vms/{vm}/usage`, `GET /v1/hosts/{host}/usage`: what was used lately, ready to be drawn.
+//! `GET /v1/vms/{vm}/usage`, `GET /v1/hosts/{host}/usage`: recent resource usage as time series for charts.
 
 use serde::{Deserialize, Serialize};
 use statemachine::{HostId, VmId};
@@ -8,13 +8,13 @@ use utoipa::{IntoParams, ToSchema};
 #[serde(deny_unknown_fields, default)]
 #[into_params(parameter_in = Query)]
 pub struct ChartQuery {
-    /// The last so many; 60 when it is left out. Hosts know 1440, the warehouse up to five years.
+    /// Length of the period up to now; default 60. Hosts retain 1440 minutes, and the data warehouse up to five years.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub minutes: Option<u32>,
 }
 
 impl ChartQuery {
-    /// That hosts remember.
+    /// The history that hosts retain.
     pub const HOST_MINUTES: u32 = 24 * 60;
     pub const MAX_MINUTES: u32 = 1826 * 24 * 60;
 }
@@ -26,7 +26,7 @@ pub enum ChartOf {
     Vm(VmId),
 }
 
-/// What hostd asks `dwhd`.
+/// A history query from hostd to `dwhd`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HistoryQuestion {
     pub of: ChartOf,
@@ -34,31 +34,32 @@ pub struct HistoryQuestion {
 }
 
 impl HistoryQuestion {
-    /// Where: the name of a socket beside hostd's own.
+    /// File name of the socket of `dwhd`, in the directory of hostd's socket.
     pub const SOCKET: &str = "dwhd.sock";
 }
 
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, ToSchema)]
 pub struct Chart {
-    /// Each point is the mean of so long.
+    /// Each point is the mean over this interval.
     pub step_ms: u64,
-    /// Oldest first. Where nothing is known there is no point.
+    /// Oldest first. Intervals without data have no point.
     pub points: Vec<ChartPoint>,
 }
 
 impl Chart {
-    /// A picture is about as wide.
+    /// Roughly the width of a chart.
     pub const POINTS: u64 = 240;
 }
 
-/// Disks and network cards are those of guests: of the one, or of all on the host. Absent: there are none, or they are not known.
+/// Disk and NIC rates are those of the guest, or of all guests on the host. They are absent if there are no such
+/// devices or no data.
 #[derive(Debug, Clone, Copy, PartialEq, Default, Serialize, Deserialize, ToSchema)]
 pub struct ChartPoint {
-    /// Its end, Unix time in ms.
+    /// End of the interval, Unix time in ms.
     pub at: u64,
-    /// Of all its processors.
+    /// Percentage of all CPUs.
     pub cpu_percent: f64,
-    /// Absent: the guest does not say.
+    /// Absent if the guest does not report it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub memory_percent: Option<f64>,
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -1,4 +1,4 @@
-//! `/v1/clusters`: what the hosts of a cluster have in common, and the rules of its guests.
+//! `/v1/clusters`: the common CPU model of a cluster, and its scheduling and migration policies.
 
 use serde::{Deserialize, Serialize};
 use statemachine::command::ClusterSchedulingChange;
@@ -13,10 +13,11 @@ pub struct ClusterView {
     pub name: String,
     pub hosts: usize,
     pub vms: usize,
-    /// What a guest of model `cluster` gets that starts now: `host` where all hosts are alike; `cluster`: no host has said yet what it can run.
+    /// The model that a guest with CPU model `cluster` gets if it starts now. `host` if all hosts have the same CPU;
+    /// `cluster` if no host has reported its CPU yet.
     #[schema(value_type = String, example = "x86-64-v3")]
     pub cpu: CpuModel,
-    /// How its guests are moved that do not say themselves.
+    /// The migration policy for guests that do not override it.
     #[schema(inline)]
     pub migration: MigrationPolicy,
     #[serde(default)]
@@ -53,7 +54,7 @@ impl ClusterView {
     }
 }
 
-/// `PATCH /v1/clusters/{id}`: what is left out stays.
+/// `PATCH /v1/clusters/{id}`. Omitted fields are unchanged.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct ClusterPatch {
@@ -63,23 +64,23 @@ pub struct ClusterPatch {
     pub scheduling: Option<ClusterSchedulingBody>,
 }
 
-/// What is left out stays.
+/// Omitted fields are unchanged.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct ClusterSchedulingBody {
-    /// Which host is best for a VM: oVirt's policies.
+    /// The policy that ranks hosts for a VM, as in oVirt.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub policy: Option<PolicyName>,
-    /// Guests' memory in percent of a host's: 100 to 200.
+    /// Limit of guest memory, in percent of host memory: 100 to 200.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub memory_overcommit_percent: Option<u32>,
-    /// Guests' vCPUs in percent of a host's CPU threads: 100 to 10000.
+    /// Limit of guest vCPUs, in percent of a host's CPU threads: 100 to 10000.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cpu_overcommit_percent: Option<u32>,
-    /// Guests that run are moved where the policy would rather have them.
+    /// Migrate running guests to the hosts that the policy prefers.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub balance: Option<bool>,
-    /// VMs are started only while the highly available guests of any one host would find room if it were lost.
+    /// Start VMs only while enough capacity remains to restart the highly available guests of any one failed host.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ha_reservation: Option<bool>,
 }

@@ -1,4 +1,4 @@
-//! Where a reader of the event stream stands: (site, seq, position), written as an opaque text.
+//! A position in the event stream: (site, seq, position), encoded as an opaque string.
 
 use std::fmt;
 use std::str::FromStr;
@@ -20,7 +20,7 @@ pub struct Cursor {
     /// The site's id, or after a recovery that of the history which has batch `seq` ([`statemachine::state::history`]).
     pub site: SiteId,
     pub seq: Seq,
-    /// Index of the event in its batch; [`Cursor::WHOLE_BATCH`] when nothing of the batch is left.
+    /// Index of the event in its batch; [`Cursor::WHOLE_BATCH`] when the whole batch was delivered.
     pub position: u32,
 }
 
@@ -40,7 +40,8 @@ impl Cursor {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[error(
-    "this is not a cursor, or a part of it is missing; pass a cursor as the stream gave it, or `from=oldest`, `from=now`, `from=state`"
+    "the cursor is invalid or truncated; pass a cursor exactly as the stream returned it, or use `from=oldest`, \
+     `from=now` or `from=state`"
 )]
 pub struct CursorError;
 
@@ -50,8 +51,8 @@ impl fmt::Display for Cursor {
         bytes.extend_from_slice(self.site.0.as_bytes());
         bytes.extend_from_slice(&self.seq.0.to_be_bytes());
         bytes.extend_from_slice(&self.position.to_be_bytes());
-        let sum = checksum(&bytes);
-        bytes.extend_from_slice(&sum);
+        let digest = checksum(&bytes);
+        bytes.extend_from_slice(&digest);
         write!(f, "{PREFIX}{}", URL_SAFE_NO_PAD.encode(bytes))
     }
 }
@@ -63,8 +64,8 @@ impl FromStr for Cursor {
         // 43 characters after the prefix; anything much longer is not decoded at all.
         let body = text.strip_prefix(PREFIX).filter(|body| body.len() <= 64).ok_or(CursorError)?;
         let bytes = URL_SAFE_NO_PAD.decode(body).map_err(|_| CursorError)?;
-        let (fields, sum) = bytes.split_at_checked(FIELDS_LEN).ok_or(CursorError)?;
-        if sum != checksum(fields) {
+        let (fields, digest) = bytes.split_at_checked(FIELDS_LEN).ok_or(CursorError)?;
+        if digest != checksum(fields) {
             return Err(CursorError);
         }
         let (site, rest) = fields.split_first_chunk::<16>().ok_or(CursorError)?;
@@ -79,9 +80,9 @@ impl FromStr for Cursor {
 }
 
 fn checksum(fields: &[u8]) -> [u8; CHECKSUM_LEN] {
-    let mut sum = [0; CHECKSUM_LEN];
-    sum.copy_from_slice(&blake3::hash(fields).as_bytes()[..CHECKSUM_LEN]);
-    sum
+    let mut digest = [0; CHECKSUM_LEN];
+    digest.copy_from_slice(&blake3::hash(fields).as_bytes()[..CHECKSUM_LEN]);
+    digest
 }
 
 impl Serialize for Cursor {
@@ -104,7 +105,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_altered_or_shortened_cursor_is_refused_and_never_points_elsewhere() {
+    fn an_altered_or_truncated_cursor_is_rejected() {
         let text = Cursor { site: SiteId(Uuid::from_u128(3)), seq: Seq(70_000), position: 2 }.to_string();
         for at in 0..text.len() {
             let mut altered: Vec<u8> = text.bytes().collect();
@@ -126,7 +127,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_cursor_is_read_back_as_it_was_written(site: u128, seq: u64, position: u32) {
+        fn a_cursor_round_trips(site: u128, seq: u64, position: u32) {
             let cursor = Cursor { site: SiteId(Uuid::from_u128(site)), seq: Seq(seq), position };
             prop_assert_eq!(cursor.to_string().parse::<Cursor>(), Ok(cursor));
         }

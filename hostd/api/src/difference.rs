@@ -1,4 +1,4 @@
-//! `GET /v1/diff`: what became of hosts, VMs, clusters and affinity groups between two moments.
+//! `GET /v1/diff`: changes to hosts, VMs, clusters and affinity groups between two points in time.
 
 use std::collections::BTreeSet;
 
@@ -23,7 +23,7 @@ pub struct DiffQuery {
     /// A seq, or a time like `2026-12-01T08:30:00Z`.
     #[param(value_type = String)]
     pub from: At,
-    /// The same; now when left out.
+    /// A seq or a time. Default: now.
     #[param(value_type = Option<String>)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub to: Option<At>,
@@ -42,7 +42,7 @@ pub struct DiffView {
 pub struct Moment {
     #[schema(value_type = u64)]
     pub seq: Seq,
-    /// When its batch was decided.
+    /// When the batch was decided.
     #[schema(value_type = String, format = DateTime)]
     pub time: Timestamp,
 }
@@ -51,10 +51,10 @@ pub struct Moment {
 pub struct Difference {
     /// `vm/<id>`, `host/<id>`, `cluster/<id>`, `affinity_group/<id>`.
     pub entity: String,
-    /// As it was called last.
+    /// The most recent name.
     pub name: String,
     pub what: What,
-    /// Of what changed.
+    /// The changed fields of a changed entity.
     pub fields: Vec<FieldChange>,
 }
 
@@ -66,7 +66,7 @@ pub enum What {
     Changed,
 }
 
-/// A field as the resource's own `GET` shows it.
+/// A changed field, named as in the resource's `GET` response.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct FieldChange {
     #[schema(example = "spec.memory_mib")]
@@ -80,7 +80,7 @@ impl DiffView {
         let moment = |fold: &Fold| Moment { seq: fold.head.seq, time: time::of_ms(fold.stamp.at_ms) };
         let states = (&before.state, &after.state);
         let mut items = Vec::new();
-        of_all(
+        diff_entities(
             &mut items,
             "host",
             states,
@@ -91,14 +91,14 @@ impl DiffView {
         for id in changed_vms(states.0, states.1) {
             items.extend(Difference::of(format!("vm/{id}"), view(states.0, id), view(states.1, id)));
         }
-        of_all(
+        diff_entities(
             &mut items,
             "cluster",
             states,
             |state| &state.clusters,
             |state, id, cluster| (cluster.name.clone(), json(&ClusterView::of(state, id, cluster))),
         );
-        of_all(
+        diff_entities(
             &mut items,
             "affinity_group",
             states,
@@ -113,8 +113,8 @@ fn json(view: &impl Serialize) -> Value {
     serde_json::to_value(view).unwrap_or_default()
 }
 
-/// Things of one kind, of which there are few.
-fn of_all<K, V>(
+/// Diffs every entity of one kind. Use it only for kinds with few entities.
+fn diff_entities<K, V>(
     items: &mut Vec<Difference>,
     noun: &str,
     (before, after): (&State, &State),
@@ -125,13 +125,14 @@ fn of_all<K, V>(
     V: Clone + Serialize,
 {
     let keys: BTreeSet<K> = map(before).iter().chain(map(after).iter()).map(|(id, _)| *id).collect();
-    let seen = |state, id| map(state).get(&id).map(|it| view(state, id, it));
-    let found =
-        keys.into_iter().filter_map(|id| Difference::of(format!("{noun}/{id}"), seen(before, id), seen(after, id)));
+    let view_in = |state, id| map(state).get(&id).map(|it| view(state, id, it));
+    let found = keys
+        .into_iter()
+        .filter_map(|id| Difference::of(format!("{noun}/{id}"), view_in(before, id), view_in(after, id)));
     items.extend(found);
 }
 
-/// Thousands are alike: what both states share is not looked at.
+/// The VMs that may differ. There can be thousands of VMs, so entries that both states share are skipped.
 fn changed_vms(before: &State, after: &State) -> BTreeSet<VmId> {
     let State { vms, guests, migrations, suspensions, setbacks, disk_faults, plugs, .. } = before;
     let mut changed: BTreeSet<VmId> = vms.changed(&after.vms).copied().collect();
@@ -166,7 +167,7 @@ impl Difference {
     }
 }
 
-/// Down to the fields that differ; what is no object is one field.
+/// Recursively collects the fields that differ. Any value other than an object counts as one field.
 fn compare(path: &str, before: Value, after: Value, found: &mut Vec<FieldChange>) {
     match (before, after) {
         (before, after) if before == after => {}

@@ -1,4 +1,4 @@
-//! `GET /v1/state/digest`: do the hosts believe the same? Equal seq must mean equal digest (invariant E2).
+//! `GET /v1/state/digest`: checks that all hosts have the same state. Equal seq must mean equal digest (invariant E2).
 
 use serde::{Deserialize, Serialize};
 use statemachine::{Fold, HostId, Seq};
@@ -8,7 +8,7 @@ use utoipa::{IntoParams, ToSchema};
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub struct DigestQuery {
-    /// Only the host that answers; peers ask each other with it.
+    /// Return only the digest of the responding host. Hosts use this to query each other.
     #[serde(default)]
     pub local: bool,
 }
@@ -24,7 +24,7 @@ pub struct HostDigest {
     #[schema(value_type = u64)]
     pub host: HostId,
     pub name: String,
-    /// `None` when it did not answer; `unreachable` says why.
+    /// `None` if the host did not respond; `unreachable` has the reason.
     pub digest: Option<DigestAt>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unreachable: Option<String>,
@@ -34,9 +34,9 @@ pub struct HostDigest {
 pub struct DigestAt {
     #[schema(value_type = u64)]
     pub seq: Seq,
-    /// Of the whole state, hexadecimal.
+    /// Digest of the whole state, hexadecimal.
     pub digest: String,
-    /// Of the chain of batches, hexadecimal.
+    /// Hash of the batch chain, hexadecimal.
     pub head_hash: String,
     pub feature_level: u32,
 }

@@ -1,15 +1,15 @@
-//! The event stream as its readers see it (docs/protocol/events.md): `GET /v1/events`, Server-Sent Events.
+//! The event stream (docs/reference/events.md): `GET /v1/events`, Server-Sent Events.
 //!
 //! | SSE `event:` | `data:` | `id:` | meaning |
 //! |---|---|---|---|
-//! | `event` | [`EventView`] | cursor | something was decided or seen |
-//! | `state` | [`StateItem`] | none | `from=state`: one thing as it is at the snapshot's seq |
+//! | `event` | [`EventView`] | cursor | a decision or an observation |
+//! | `state` | [`StateItem`] | none | `from=state`: one entity at the snapshot's seq |
 //! | `synced` | [`Mark`] | cursor | `from=state`: the snapshot is complete, live events follow |
-//! | `bookmark` | [`Mark`] | cursor | nothing that you asked for was left out up to here; at least every 5 s |
+//! | `bookmark` | [`Mark`] | cursor | all matching events up to here were sent; at least every 5 s |
 //! | `end` | [`Mark`] | cursor | `follow=false`: the head at the time of the request is reached |
-//! | `closed` | [`crate::Problem`] | cursor | the server ends the stream and says why; its cursor goes on without a gap |
+//! | `closed` | [`crate::Problem`] | cursor | why the server ends the stream; the cursor resumes it without a gap |
 //!
-//! A `state` item has no id on purpose: a reader that breaks off before `synced` begins again with `from=state`.
+//! A `state` item deliberately has no id: a client that disconnects before `synced` must restart with `from=state`.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -31,12 +31,12 @@ use crate::host::{HostView, SpmView};
 use crate::vm::VmView;
 use crate::{redact, time};
 
-/// A quiet stream says where it is at least this often.
+/// An idle stream sends a bookmark at least this often.
 pub const BOOKMARK_EVERY_MS: u64 = 5_000;
-/// Kinds of events that have the hash of a secret.
-const HASHED: [&str; 2] = ["TokenCreated", "SignedIn"];
+/// Event kinds that contain the hash of a secret.
+const KINDS_WITH_SECRET_HASH: [&str; 2] = ["TokenCreated", "SignedIn"];
 const SECRET_HASH: &str = "secret_hash";
-/// Most terms in one filter.
+/// Maximum number of terms in one filter.
 pub const FILTER_TERMS_MAX: usize = 64;
 
 pub const SSE_EVENT: &str = "event";
@@ -46,20 +46,21 @@ pub const SSE_BOOKMARK: &str = "bookmark";
 pub const SSE_END: &str = "end";
 pub const SSE_CLOSED: &str = "closed";
 
-/// Query of `GET /v1/events`. The header `Last-Event-ID` counts as `after`, and wins over it: a browser that
-/// reconnects repeats its URL. Unknown parameters are refused.
+/// Query of `GET /v1/events`. The `Last-Event-ID` header overrides `after`, because a browser repeats its URL when it
+/// reconnects. Unknown parameters are rejected.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields, default)]
 #[into_params(parameter_in = Query)]
 pub struct EventsQuery {
-    /// Go on after this cursor. Not together with `from`.
+    /// Resume after this cursor. Cannot be combined with `from`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub after: Option<String>,
-    /// The same by seq: go on behind this batch, or at the oldest that is kept. Beyond the newest it is `from=now`.
+    /// Resume after the batch with this seq, or at the oldest retained batch. A seq beyond the newest acts as
+    /// `from=now`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[param(value_type = Option<u64>)]
     pub after_seq: Option<Seq>,
-    /// Where to begin without a cursor; `now` by default.
+    /// Where to start without a cursor. Default: `now`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[param(value_type = Option<String>)]
     pub from: Option<StartFrom>,
@@ -72,7 +73,7 @@ pub struct EventsQuery {
     /// Actors, separated by commas: `user/<name>`, `token/<id>`, `root@host/<id>`, `host/<id>`, `duty@host/<id>`, `joiner`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub actor: Option<String>,
-    /// `false`: end at the head as it was when the request came. Default `true`.
+    /// `false`: end at the head that the log had when the request arrived. Default `true`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub follow: Option<bool>,
 }
@@ -82,37 +83,37 @@ pub struct EventsQuery {
 pub enum StartFrom {
     Oldest,
     Now,
-    /// Synthetic `state` items for everything that is, then live.
+    /// Synthetic `state` items for the current state, then live events.
     State,
 }
 
 /// One event of one batch.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct EventView {
-    /// Pass it as `after` to go on behind this event.
+    /// Pass this as `after` to resume after this event.
     #[schema(value_type = String)]
     pub cursor: Cursor,
     #[schema(value_type = u64)]
     pub seq: Seq,
     /// Index of the event in its batch.
     pub position: u32,
-    /// The log's time: it never runs backwards.
+    /// Log time, which never runs backwards.
     #[schema(value_type = String, format = DateTime)]
     pub at: Timestamp,
     #[schema(example = "VmPermitGranted")]
     pub kind: String,
-    /// What it is about: `vm/<id>`, `host/<id>`, ...
+    /// The affected entities: `vm/<id>`, `host/<id>`, ...
     pub entities: Vec<String>,
-    /// Who asked: `user/<name>`, `token/<id>`, `root@host/<id>`, `host/<id>`, `duty@host/<id>`, `joiner`.
+    /// The requester: `user/<name>`, `token/<id>`, `root@host/<id>`, `host/<id>`, `duty@host/<id>`, `joiner`.
     pub actor: String,
     /// The host whose API or agent received the command.
     #[schema(value_type = u64)]
     pub origin: HostId,
-    /// Where the bearer of a token asked from.
+    /// The client address of a request that was authenticated with a token.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>, example = "192.0.2.7")]
     pub address: Option<IpAddr>,
-    /// The request's idempotency key: what its sender chose, or the host that received it.
+    /// The request's idempotency key, chosen by the client or by the receiving host.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub request: Option<String>,
     #[schema(value_type = EventData, inline)]
@@ -148,14 +149,14 @@ impl EventView {
 }
 
 impl EventView {
-    /// The event itself, for those who fold the stream as hosts do. All of it is here but the hash of a token's secret, which reads as
-    /// zeros, and sealed secrets, which read as empty.
+    /// Decodes the event, for clients that fold the stream as hosts do. It is complete, except that the hash of a
+    /// token's secret is zeroed and encrypted secrets are empty.
     pub fn event(&self) -> Result<Event, serde_json::Error> {
         let mut data = self.data.clone();
         let mut names_cards = false;
         if let Value::Object(fields) = &mut data {
-            names_cards = fields.remove(NAMES_CARDS).is_some();
-            if HASHED.contains(&self.kind.as_str()) {
+            names_cards = fields.remove(NAMES_NICS_FIELD).is_some();
+            if KINDS_WITH_SECRET_HASH.contains(&self.kind.as_str()) {
                 fields.insert(SECRET_HASH.to_owned(), vec![0u8; 32].into());
             }
         }
@@ -171,7 +172,7 @@ impl EventView {
     }
 }
 
-/// Who asked, as streams and filters name it.
+/// The actor's name in streams and filters.
 pub fn actor_name(actor: &Actor) -> String {
     match actor {
         Actor::Root(host) => format!("root@host/{host}"),
@@ -183,8 +184,9 @@ pub fn actor_name(actor: &Actor) -> String {
     }
 }
 
-/// A spec's JSON does not say it, which older readers would refuse; so the event does, where it is so.
-const NAMES_CARDS: &str = "names_cards";
+/// Event field that is present if the spec's `names_cards` is set. The spec's JSON omits the flag, because older
+/// readers would reject it.
+const NAMES_NICS_FIELD: &str = "names_cards";
 
 fn data_of(event: &Event) -> Value {
     // Externally tagged: {"VmDefined": {...}}; the name is `kind` already. Encoding a plain enum to a value cannot fail.
@@ -192,10 +194,10 @@ fn data_of(event: &Event) -> Value {
     let Value::Object(fields) = tagged else { return Value::Null };
     let mut data = fields.into_iter().next().map(|(_, data)| data).unwrap_or_default();
     if let Value::Object(fields) = &mut data {
-        // Of use to nobody who reads the stream.
+        // Stream clients have no use for the hash.
         fields.remove(SECRET_HASH);
         if spec_of(event).is_some_and(|spec| spec.names_cards) {
-            fields.insert(NAMES_CARDS.to_owned(), true.into());
+            fields.insert(NAMES_NICS_FIELD.to_owned(), true.into());
         }
     }
     hashes_to_hex(&mut data);
@@ -212,14 +214,14 @@ fn spec_of(event: &Event) -> Option<&VmSpec> {
     }
 }
 
-/// 32-byte hashes are arrays of numbers to serde; people compare hexadecimal.
+/// Converts 32-byte hashes, which serde writes as arrays of numbers, to hexadecimal for readability.
 fn hashes_to_hex(value: &mut Value) {
     match value {
         Value::Array(items) => match hash_bytes(items) {
             Some(bytes) => *value = Value::String(bytes.iter().map(|byte| format!("{byte:02x}")).collect()),
             None => items.iter_mut().for_each(hashes_to_hex),
         },
-        // Thirty-two hosts are no hash.
+        // A list of 32 host ids is not a hash.
         Value::Object(fields) => {
             fields.iter_mut().filter(|(name, _)| *name != "hosts").for_each(|(_, value)| hashes_to_hex(value));
         }
@@ -234,7 +236,7 @@ fn hash_bytes(items: &[Value]) -> Option<Vec<u8>> {
     items.iter().map(|item| item.as_u64().and_then(|number| u8::try_from(number).ok())).collect()
 }
 
-/// A thing as it is, for `from=state`.
+/// The current state of one entity, for `from=state`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct StateItem {
     /// The snapshot's seq, the same for all of its items.
@@ -244,13 +246,13 @@ pub struct StateItem {
     pub entity: String,
     /// `HostState`, `SpmState`, `VmState`.
     pub kind: String,
-    /// As the resource's own `GET` shows it.
+    /// The same as the resource's `GET` response.
     #[schema(value_type = StateData, inline)]
     pub data: Value,
 }
 
 impl StateItem {
-    /// Everything that is, hosts before the VMs that name them.
+    /// All items of the state. Hosts come before the VMs that refer to them.
     pub fn all(state: &State, seq: Seq) -> impl Iterator<Item = StateItem> + '_ {
         let item = move |entity: String, kind: &str, data: serde_json::Result<Value>| StateItem {
             seq,
@@ -272,7 +274,7 @@ impl StateItem {
     }
 }
 
-/// Where the stream is: body of `synced`, `bookmark` and `end`.
+/// The stream position: the body of `synced`, `bookmark` and `end`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Mark {
     #[schema(value_type = String)]
@@ -287,7 +289,7 @@ impl Mark {
     }
 }
 
-/// What a reader asked for. An empty list asks for everything; an event passes when each list has one of its terms.
+/// A client's event filter. An event passes if it matches a term of each list. An empty list matches everything.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct EventFilter {
     kinds: Vec<String>,
@@ -297,7 +299,7 @@ pub struct EventFilter {
 
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum FilterError {
-    #[error("no event is called {0:?}; `GET /v1/openapi.json` and the manual list the kinds")]
+    #[error("unknown event kind {0:?}; `GET /v1/openapi.json` and the manual list the kinds")]
     UnknownKind(String),
     #[error(
         "{0:?} is not an entity; write `vm/<id>`, `host/<id>`, `user/<name>`, `token/<id>`, `cluster/<id>`, `data_center/<id>` or `site/<id>`"
@@ -307,7 +309,7 @@ pub enum FilterError {
         "{0:?} is not an actor; write `root@host/<id>`, `user/<name>`, `token/<id>`, `host/<id>`, `duty@host/<id>` or `joiner`"
     )]
     NotAnActor(String),
-    #[error("the filter has more than {FILTER_TERMS_MAX} terms; ask for less, or filter what arrives")]
+    #[error("the filter has more than {FILTER_TERMS_MAX} terms; use fewer terms, or filter in the client")]
     TooMany,
 }
 
@@ -350,13 +352,13 @@ impl EventFilter {
     }
 
     pub fn passes(&self, event: &EventView) -> bool {
-        let has = |asked: &[String], term: &String| asked.is_empty() || asked.contains(term);
+        let has = |wanted: &[String], term: &String| wanted.is_empty() || wanted.contains(term);
         has(&self.kinds, &event.kind)
             && has(&self.actors, &event.actor)
             && (self.entities.is_empty() || event.entities.iter().any(|entity| self.entities.contains(entity)))
     }
 
-    /// State items have neither an actor nor an event's kind: only entities choose among them.
+    /// State items have no actor or event kind, so only the entity filter applies.
     pub fn passes_state(&self, item: &StateItem) -> bool {
         self.entities.is_empty() || self.entities.contains(&item.entity)
     }
@@ -369,7 +371,7 @@ fn terms(list: &Option<String>) -> Result<Vec<String>, FilterError> {
         .map(str::trim)
         .filter(|term| !term.is_empty())
         .take(FILTER_TERMS_MAX + 1)
-        .map(as_kept)
+        .map(normalize_term)
         .collect();
     match terms.len() > FILTER_TERMS_MAX {
         true => Err(FilterError::TooMany),
@@ -377,8 +379,8 @@ fn terms(list: &Option<String>) -> Result<Vec<String>, FilterError> {
     }
 }
 
-/// `user/Alice` is `user/alice@local`.
-fn as_kept(term: &str) -> String {
+/// Normalizes a user term: `user/Alice` becomes `user/alice@local`.
+fn normalize_term(term: &str) -> String {
     let user = term.strip_prefix("user/").and_then(|name| Account::user(name).ok());
     user.map_or_else(|| term.to_owned(), |name| format!("user/{name}"))
 }

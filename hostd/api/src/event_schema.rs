@@ -1,4 +1,4 @@
-//! What the `data` of an event, and of a `state` item, is by its `kind`: the title of each alternative.
+//! OpenAPI schemas for the `data` of events and `state` items. The title of each alternative is its `kind`.
 
 use utoipa::openapi::schema::AnyOfBuilder;
 use utoipa::openapi::{RefOr, Schema};
@@ -39,7 +39,7 @@ impl ToSchema for StateData {
     }
 }
 
-/// `anyOf`, as some kinds have the same fields.
+/// Uses `anyOf` rather than `oneOf`, because some kinds have the same fields.
 fn one_of(kinds: Vec<(&str, RefOr<Schema>)>) -> RefOr<Schema> {
     let titled = kinds.into_iter().map(|(kind, mut schema)| {
         if let RefOr::T(Schema::Object(object)) = &mut schema {

@@ -23,7 +23,7 @@ fn deleted(vm: u128) -> Event {
 }
 
 #[test]
-fn each_event_of_a_batch_has_a_cursor_behind_it() {
+fn each_event_has_a_cursor_that_resumes_after_it() {
     let views = EventView::of_batch(SiteId::default(), &batch(vec![deleted(1), deleted(2)]));
     assert_eq!(views.len(), 2);
     assert_eq!((views[0].seq, views[0].position, views[1].position), (Seq(42), 0, 1));
@@ -57,7 +57,7 @@ fn hashes_are_shown_in_hexadecimal() {
 }
 
 #[test]
-fn a_filter_lets_through_what_each_of_its_lists_names() {
+fn an_event_must_match_every_list_of_a_filter() {
     let query = |kind: Option<&str>, entity: Option<&str>| EventsQuery {
         kind: kind.map(str::to_owned),
         entity: entity.map(str::to_owned),
@@ -73,7 +73,7 @@ fn a_filter_lets_through_what_each_of_its_lists_names() {
 }
 
 #[test]
-fn a_filter_that_could_never_match_is_refused() {
+fn a_filter_that_could_never_match_is_rejected() {
     let kind = EventsQuery { kind: Some("VmDelted".into()), ..Default::default() };
     assert_eq!(EventFilter::of(&kind), Err(FilterError::UnknownKind("VmDelted".into())));
     let entity = EventsQuery { entity: Some("web1".into()), ..Default::default() };
@@ -84,7 +84,7 @@ fn a_filter_that_could_never_match_is_refused() {
     assert_eq!(EventFilter::of(&many), Err(FilterError::TooMany));
 }
 
-/// Every kind of event, and every layout of what is in it, as the log has them.
+/// Every event kind in every stored layout, from the golden files.
 fn stored() -> impl Iterator<Item = Event> {
     let golden = concat!(env!("CARGO_MANIFEST_DIR"), "/../../statemachine/tests/golden");
     std::fs::read_dir(golden).unwrap().map(|file| {
@@ -123,7 +123,7 @@ fn an_event_is_read_back_from_the_stream_as_the_log_has_it() {
 }
 
 #[test]
-fn thirty_two_hosts_are_no_hash() {
+fn thirty_two_host_ids_are_not_treated_as_a_hash() {
     let hosts: std::collections::BTreeSet<HostId> = (1..=32).map(HostId).collect();
     let event = Event::from(statemachine::event::SiteUpgradeOrdered { hosts, reboot: false });
     let views = EventView::of_batch(SiteId::default(), &batch(vec![event.clone()]));

@@ -1,4 +1,5 @@
-//! Hosts, VMs, clusters and affinity groups by name or id. A name wins: it is what people type, and a host may well be called `7`.
+//! Lookup of hosts, VMs, clusters and affinity groups by name or id. Names take precedence, because users type names
+//! and a host may be named `7`.
 
 use std::sync::Arc;
 
@@ -17,7 +18,7 @@ pub fn host(state: &State, text: &str) -> Result<HostId, Rejection> {
 }
 
 pub fn vm(state: &State, text: &str) -> Result<VmId, Rejection> {
-    // Names are kept in their normal form, and ids have no other.
+    // Names are stored normalized; ids have only one form.
     if let Some((id, _)) = state.vm_by_name(text).or_else(|| state.vm_by_name(&names::normal(text))) {
         return Ok(id);
     }
@@ -27,7 +28,7 @@ pub fn vm(state: &State, text: &str) -> Result<VmId, Rejection> {
     }
 }
 
-/// Also what somebody is told of a VM that they may not see.
+/// The not-found error, which is also returned for a VM that the caller may not see.
 pub fn no_vm(text: &str) -> Rejection {
     Rejection::NotFound { noun: Noun::Vm, name: shortened(text) }
 }
@@ -60,7 +61,7 @@ pub fn affinity_group(state: &State, text: &str) -> Result<AffinityGroupId, Reje
     }
 }
 
-/// What was asked for goes back in an error; not more of it than a name may have, and nothing that moves a cursor.
+/// Sanitizes input that is echoed in an error: truncates it to the length of a name and removes control characters.
 pub(crate) fn shortened(text: &str) -> String {
     text.chars().filter(|c| !c.is_control()).take(64).collect()
 }

@@ -1,22 +1,22 @@
-//! `/v1/vms/{vm}/agent`: what can be asked of the agent inside a guest (QEMU's `qemu-ga`).
+//! `/v1/vms/{vm}/agent`: requests to the guest agent (QEMU's `qemu-ga`).
 //!
-//! None of it enters the log: what a guest says of itself is in the VM's own view, and what it is asked to do is between the
-//! administrator, the host and the guest. Nobody vouches for a guest's word.
+//! These requests are not recorded in the log: they involve only the administrator, the host and the guest. The facts
+//! that a guest reports are in the VM's view. All data from a guest is untrusted.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// Longest time that an [`Exec`] is waited for.
+/// Maximum time to wait for an [`Exec`].
 pub const MAX_EXEC_WAIT_S: u32 = 300;
 pub const DEFAULT_EXEC_WAIT_S: u32 = 30;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum AgentHealth {
-    /// No program in the guest has the agent's port open.
+    /// No process in the guest has the agent's port open.
     Absent,
     Up,
-    /// It has the port open, and does not answer.
+    /// The port is open, but the agent does not respond.
     Silent,
 }
 
@@ -26,7 +26,7 @@ pub struct AgentView {
     pub health: AgentHealth,
     /// The agent's own version.
     pub version: Option<String>,
-    /// Its file systems stand still for a snapshot.
+    /// The guest's file systems are frozen for a snapshot.
     pub frozen: bool,
     pub filesystems: Vec<FilesystemView>,
 }
@@ -38,7 +38,7 @@ pub struct FilesystemView {
     pub total_bytes: Option<u64>,
 }
 
-/// `POST /v1/vms/{vm}/agent/exec`: runs a program in the guest, as the user that the agent runs as.
+/// `POST /v1/vms/{vm}/agent/exec`: runs a command in the guest, as the agent's user.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Exec {
@@ -47,28 +47,28 @@ pub struct Exec {
     pub path: String,
     #[serde(default)]
     pub arguments: Vec<String>,
-    /// `NAME=value`; without any, the agent's own.
+    /// `NAME=value` entries. If empty, the agent's environment is inherited.
     #[serde(default)]
     pub environment: Vec<String>,
-    /// What the program reads, in base64.
+    /// Standard input, in base64.
     #[serde(default)]
     pub input: String,
-    /// Seconds to wait for its end, 30 by default. A program that takes longer goes on, and what it writes is lost.
+    /// Seconds to wait for the process to exit; default 30. After that it keeps running and its output is lost.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub wait_s: Option<u32>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ExecAnswer {
-    /// `false`: it ran on when the time was up.
+    /// `false` if the process was still running at the timeout.
     pub ended: bool,
-    /// `None` when a signal ended it, or nothing yet.
+    /// Exit code. `None` if a signal ended the process or it is still running.
     pub code: Option<i64>,
     pub signal: Option<i64>,
-    /// In base64, 64 KiB at most.
+    /// Standard output in base64, at most 64 KiB.
     pub output: String,
     pub errors: String,
-    /// There was more of either.
+    /// Standard output or standard error was truncated.
     pub cut: bool,
 }
 
@@ -76,17 +76,17 @@ pub struct ExecAnswer {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct Freeze {
-    /// Thawed after so many seconds in any case; 10 by default, 60 at most.
+    /// Thaw automatically after this many seconds; default 10, at most 60.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub seconds: Option<u32>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Frozen {
-    /// How many file systems stand still.
+    /// Number of frozen file systems.
     pub filesystems: u64,
 }
 
-/// The guest did it.
+/// Empty response to a successful request.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 pub struct Obeyed {}

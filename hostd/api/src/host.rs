@@ -1,4 +1,4 @@
-//! `/v1/hosts`, and `/v1/spm`: the hosts and the storage duty that one of them has.
+//! `/v1/hosts` and `/v1/spm`: hosts, their fence devices, and the SPM role.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,7 +17,7 @@ use utoipa::ToSchema;
 use crate::secret::SecretText;
 use crate::time;
 
-/// What came after the first release may be missing in the answer of an older host.
+/// Fields added after the first release may be missing in the response of an older host.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct HostView {
     #[schema(value_type = u64)]
@@ -31,16 +31,16 @@ pub struct HostView {
     #[schema(value_type = u64)]
     pub cluster: ClusterId,
     pub cluster_name: String,
-    /// Holds the storage duty of its data center.
+    /// Whether the host is the SPM of its data center.
     pub spm: bool,
-    /// -1 never, 0 to 10.
+    /// 0 to 10, or -1 to never become the SPM.
     pub spm_priority: i8,
-    /// Hosts of one domain may fail together; empty: it shares none.
+    /// Hosts in one failure domain may fail together. Empty if the host is in none.
     pub failure_domain: String,
-    /// What it offers to guests.
+    /// Resources available to guests.
     #[schema(inline)]
     pub capacity: Capacity,
-    /// What run permits have taken, pending starts included.
+    /// Resources allocated by permits, including pending starts.
     #[schema(inline)]
     pub usage: HostUsage,
     pub version: String,
@@ -50,26 +50,26 @@ pub struct HostView {
     /// Timeout of its armed watchdog, if it has one.
     pub watchdog_timeout_ms: Option<u32>,
     pub clock_runs_while_stopped: bool,
-    /// A sentence for a person: what becomes of its guests when it is lost, or now that it is.
+    /// Human-readable description of what happens to the host's guests if it is, or becomes, unreachable.
     #[serde(default)]
     pub fencing: String,
-    /// What it offers to VMs that ask for it.
+    /// Labels that VMs can require.
     #[serde(default)]
     pub labels: BTreeSet<String>,
-    /// Its processors have been busy for minutes: it gets new guests only where no other host can.
+    /// CPU load has been high for minutes. The host gets new guests only if no other host can run them.
     #[serde(default)]
     pub busy: bool,
-    /// Guests that are left on a host in maintenance, and how each leaves it.
+    /// Guests that remain on a host in maintenance, and how each is evacuated.
     #[serde(default)]
     pub leaving: Vec<LeavingGuest>,
     #[serde(default)]
     pub fence_devices: Vec<FenceDeviceView>,
     pub power_order: Option<PowerOrderView>,
-    /// How far it is with the last upgrade of the site.
+    /// The host's progress in the latest site upgrade.
     #[schema(inline)]
     pub upgrade: Option<UpgradeStep>,
     pub certificate: Option<CertificateView>,
-    /// Hosts of older releases do not tell.
+    /// Not reported by hosts of older releases.
     #[serde(default)]
     pub machine: Option<HostMachine>,
 }
@@ -77,9 +77,9 @@ pub struct HostView {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct LeavingGuest {
     pub vm: String,
-    /// In words: where it goes, or what keeps it and what to do about that.
+    /// Description of where the guest goes, or of what blocks it and how to fix that.
     pub how: String,
-    /// It stays until a person does something.
+    /// The guest stays until an operator intervenes.
     pub stays: bool,
 }
 
@@ -93,12 +93,16 @@ impl LeavingGuest {
             let (how, stays) = match evacuation::departure(state, vm, known) {
                 _ if known.desired != Desired::Running => ("it is being stopped".to_owned(), false),
                 Departure::Moves => match to {
-                    Some(to) => (format!("it moves to {}", to.name), false),
-                    None => {
-                        (format!("it waits for a host: `quorate rehearse maintenance {}` says why", host.name), false)
-                    }
+                    Some(to) => (format!("it is migrating to {}", to.name), false),
+                    None => (
+                        format!(
+                            "it is waiting for a host; run `quorate simulate maintenance {}` for the reason",
+                            host.name
+                        ),
+                        false,
+                    ),
                 },
-                Departure::Restarts => ("it shuts down, and starts elsewhere".to_owned(), false),
+                Departure::Restarts => ("it shuts down and restarts on another host".to_owned(), false),
                 Departure::Stays(why) => (why, true),
             };
             LeavingGuest { vm: known.name.clone(), how, stays }
@@ -107,50 +111,52 @@ impl LeavingGuest {
     }
 }
 
-/// `PATCH /v1/hosts/{host}`: what is named changes.
+/// `PATCH /v1/hosts/{host}`. Omitted fields are unchanged.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct HostPatch {
-    /// -1 never, 0 to 10.
+    /// 0 to 10, or -1 to never become the SPM.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub spm_priority: Option<i8>,
-    /// Hosts of one domain may fail together; empty takes the host out of its domain.
+    /// Hosts in one failure domain may fail together. An empty string removes the host from its domain.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub failure_domain: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
-    /// Where other hosts reach it, `ip:port`. Changed here and in its `hostd.toml`.
+    /// The `ip:port` at which other hosts reach this host. Change it both here and in the host's `hostd.toml`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub address: Option<String>,
-    /// All of them: what it offers to VMs that ask for it.
+    /// Replaces all labels. VMs can require labels.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub labels: Option<BTreeSet<String>>,
 }
 
-/// `POST /v1/hosts/{host}/fence`: its guests may start elsewhere.
+/// `POST /v1/hosts/{host}/fence`: allows the host's guests to start elsewhere.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct HostFence {
-    /// The caller's word that the host is off, or has been since it fell silent. Its guests would run twice if it were not.
+    /// The caller confirms that the host is powered off, or was powered off after it stopped responding. A false
+    /// confirmation causes split-brain.
     pub is_off: bool,
 }
 
-/// `POST /v1/hosts/{host}/fence-devices`: one more, or another under the same name.
+/// `POST /v1/hosts/{host}/fence-devices`: creates a device, or replaces the one with the same name.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct FenceDeviceBody {
     pub name: String,
-    /// A program of the fence-agents: `fence_ipmilan`.
+    /// An executable from the fence-agents package, such as `fence_ipmilan`.
     #[schema(example = "fence_ipmilan")]
     pub agent: String,
-    /// What it is told: `ip`, `username`, `plug`.
+    /// Options for the agent, such as `ip`, `username` and `plug`.
     #[serde(default)]
     pub options: BTreeMap<String, String>,
-    /// What it is told and nobody can read again: `password`.
+    /// Secret options, such as `password`, which cannot be read back.
     #[serde(default)]
     #[schema(value_type = BTreeMap<String, String>)]
     pub secrets: BTreeMap<String, SecretText>,
-    /// Lower ones are tried first; devices of one number are switched together, as two power supplies are.
+    /// Lower numbers are tried first. Devices with the same number are switched together, as for redundant power
+    /// supplies.
     #[serde(default = "first")]
     pub order: u8,
 }
@@ -171,22 +177,22 @@ pub struct FenceDeviceView {
     pub name: String,
     pub agent: String,
     pub options: BTreeMap<String, String>,
-    /// Names of the options that nobody can read.
+    /// Names of the secret options.
     pub secrets: Vec<String>,
     pub order: u8,
 }
 
-/// `POST /v1/hosts/{host}/fence-devices/test`: what each device says of its host.
+/// `POST /v1/hosts/{host}/fence-devices/test`: the host's power state according to one device.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct DeviceAnswer {
     pub device: String,
-    /// `None`: it does not say.
+    /// `None` if the device reported no power state.
     pub power: Option<PowerAction>,
     /// Why the device would not fence the host. Also set when it reports a running host as off.
     pub error: Option<String>,
 }
 
-/// `POST /v1/hosts/{host}/power`: by its fence devices.
+/// `POST /v1/hosts/{host}/power`: a power action through the host's fence devices.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct PowerRequest {
@@ -194,24 +200,24 @@ pub struct PowerRequest {
     pub action: PowerAction,
 }
 
-/// The last order to the fence devices of a host that was not heard since.
+/// The latest power action for a host that has not been heard from since.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct PowerOrderView {
     #[schema(value_type = u64)]
     pub seq: Seq,
     #[schema(inline)]
     pub action: PowerAction,
-    /// The host that carries it out.
+    /// The host that executes the action.
     pub by: String,
-    /// `None`: it is under way.
+    /// `None` while the action is in progress.
     #[schema(inline)]
     pub outcome: Option<PowerOutcome>,
 }
 
-/// `POST /v1/drain`: what is left on a host that shuts down.
+/// `POST /v1/drain`: the guests that remain on a host that is shutting down.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 pub struct DrainView {
-    /// None: the host may go.
+    /// Empty when the host may shut down.
     pub guests: Vec<DrainedGuest>,
 }
 
@@ -220,7 +226,7 @@ pub struct DrainedGuest {
     #[schema(value_type = String, format = Uuid)]
     pub vm: VmId,
     pub name: String,
-    /// It was given its power button; else it is to go to another host.
+    /// `true` if the guest is being shut down, `false` if it is to migrate.
     pub shuts_down: bool,
 }
 
@@ -233,7 +239,7 @@ pub struct CertificateView {
     pub not_after: Timestamp,
 }
 
-/// A host that shuts down is emptied as one that goes into maintenance.
+/// The status to display. A host that is shutting down is evacuated like one that enters maintenance.
 pub(crate) fn status_in(state: &State, id: HostId, host: &Host) -> HostStatus {
     match host_status(host) {
         HostStatus::Up if state.shutdowns.contains(&id) => HostStatus::PreparingForMaintenance,
@@ -298,7 +304,7 @@ impl HostView {
     }
 }
 
-/// Who has the storage duty of a data center.
+/// The SPM of a data center.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SpmView {
     #[schema(value_type = u64)]

@@ -1,22 +1,23 @@
-//! The HTTP API of Quorate, as types: what hostd serves under `/v1` and what its clients send.
+//! Request and response types of Quorate's HTTP API, which hostd serves under `/v1`.
 //!
-//! No I/O here. hostd and the clients share these types, so a field that one side forgets does not compile.
+//! This crate does no I/O. hostd and the clients share these types, so a field that one side omits is a compile error.
 //!
-//! - [`problem`]: how every refusal looks (RFC 9457), and which HTTP status it has.
-//! - [`write`](mod@write) and [`read`]: the envelope of each: a write answers with its seq, a read with the seq that it saw.
-//! - [`status`], [`site`], [`cluster`], [`host`], [`vm`] with [`spec`], [`token`], [`digest`]: bodies by resource. Those that show state have a constructor
-//!   from `State`, so that every client sees the same folded statuses. [`difference`]: of two states.
-//! - [`action`]: what can be done now with a VM or a host, and why not.
+//! - [`problem`]: error responses (RFC 9457) and their HTTP statuses.
+//! - [`write`](mod@write) and [`read`]: response envelopes. A write returns its seq, and a read the seq that it saw.
+//! - [`status`], [`site`], [`cluster`], [`host`], [`vm`] with [`spec`], [`token`], [`digest`]: bodies by resource.
+//!   Views are constructed from `State`, so that every client sees the same statuses. [`difference`]: the diff of two
+//!   states.
+//! - [`action`]: which actions a VM or host allows now, and why the others are unavailable.
 //! - [`storage`]: domains, disks, snapshots, templates, pools, jobs.
-//! - [`guest`]: what is asked of the agent inside a guest.
-//! - [`support`]: what helps to find out what is wrong with a host.
-//! - [`sample`]: what hosts measure; [`usage`]: what happened between two samples; [`chart`]: a line of that.
-//! - [`event`]: the stream of events; [`cursor`]: where a reader of it stands; [`webhook`]: who is sent it; [`words`]: events for people.
-//! - [`rows`]: the site as rows, live, for those who show it.
-//! - [`session`]: browsers that are signed in; [`people`]: users, roles and directories.
-//! - [`token_text`] and [`secret`]: what a person copies from one terminal to another, and the care that it needs.
-//! - [`snapshot`]: the whole state, for those who fold the stream on.
-//! - [`find`]: hosts and VMs by name or id; [`uuids`]: for systems that know all by UUIDs.
+//! - [`guest`]: guest agent requests.
+//! - [`support`]: host diagnostics.
+//! - [`sample`]: host measurements; [`usage`]: rates between two samples; [`chart`]: time series of those rates.
+//! - [`event`]: the event stream; [`cursor`]: a position in it; [`webhook`]: its receivers; [`words`]: event summaries.
+//! - [`rows`]: live table rows for user interfaces.
+//! - [`session`]: browser sessions; [`people`]: users, roles and directories.
+//! - [`token_text`] and [`secret`]: the text format of tokens, and wrappers that keep secrets out of logs.
+//! - [`snapshot`]: the full state, for clients that fold the event stream.
+//! - [`find`]: lookup of hosts and VMs by name or id; [`uuids`]: ids for systems that require UUIDs.
 //!
 //! Start reading at [`vm`], the largest resource, or at [`problem`].
 
@@ -64,20 +65,21 @@ pub use token_text::{ApiToken, JoinToken};
 
 /// QUIC for Raft on udp, HTTPS for the API on tcp.
 pub const PORT: u16 = 7443;
-/// Where hostd serves root of its own host.
+/// The Unix socket on which hostd serves the local root user.
 pub const DEFAULT_SOCKET: &str = "/run/quorate/hostd.sock";
-/// Largest request body: a VM with every disk has less than a tenth of it.
+/// Maximum size of a request body. A VM with the maximum number of disks needs less than a tenth of it.
 pub const MAX_BODY_BYTES: usize = 256 * 1024;
 
-/// A retry of a write with the same key and body is answered as the first time was.
+/// A write that is retried with the same key and body gets the original response.
 pub const IDEMPOTENCY_KEY_HEADER: &str = "idempotency-key";
-/// In the body of a write: `true` asks what would happen. Nothing does, and the answer has the events that would follow.
+/// Field in the body of a write. If `true`, nothing changes and the response lists the events that the write would
+/// cause.
 pub const DRY_RUN: &str = "dry_run";
-/// Every answer says which seq its host had applied.
+/// Header of every response: the seq that the responding host had applied.
 pub const APPLIED_SEQ_HEADER: &str = "quorate-applied-seq";
 /// Value of `Upgrade:` for `GET /v1/vms/{id}/console`; raw bytes in both directions follow.
 pub const CONSOLE_PROTOCOL: &str = "quorate-console";
-/// Of its screen, and of a picture of that.
+/// Values of `Upgrade:` for the graphical (VNC) console and for a screenshot.
 pub const SCREEN_PROTOCOL: &str = "quorate-screen";
 pub const PICTURE_PROTOCOL: &str = "quorate-picture";
 /// Media type of a [`Problem`].

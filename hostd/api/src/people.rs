@@ -1,4 +1,4 @@
-//! `/v1/users`, `/v1/roles`, `/v1/directories`: who may sign in, and do what.
+//! `/v1/users`, `/v1/roles`, `/v1/directories`: users, directories and role-based access control.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +16,7 @@ pub struct UserView {
     pub full_name: String,
     pub groups: BTreeSet<Account>,
     pub disabled: bool,
-    /// Local users without one come in by their tokens alone.
+    /// Local users without a password can authenticate only with tokens.
     pub has_password: bool,
 }
 
@@ -56,16 +56,16 @@ fn renamed_to(state: &State, user: &Account) -> Option<String> {
     (!is_unchanged).then(|| current.clone())
 }
 
-/// `PATCH /v1/users/{user}`: what is left out stays.
+/// `PATCH /v1/users/{user}`. Omitted fields are unchanged.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct UserPatch {
     pub full_name: Option<String>,
-    /// All local groups that they are in.
+    /// Replaces all of the user's local groups.
     pub groups: Option<Vec<String>>,
-    /// `true` ends all their sessions and tokens.
+    /// `true` also revokes all of the user's sessions and tokens.
     pub disabled: Option<bool>,
-    /// Of a local user: 12 letters or more.
+    /// For local users; at least 12 characters.
     #[schema(value_type = Option<String>)]
     pub password: Option<SecretText>,
 }
@@ -80,11 +80,12 @@ pub struct UserTokenCreate {
     pub note: String,
 }
 
-/// A role as it is listed, and as `PUT /v1/roles` takes it: of a user or a group; on a VM, on a cluster, or without both on the site.
+/// A role binding, as listed and as accepted by `PUT /v1/roles`. It gives a user or group a role on a VM, on a cluster
+/// or, if neither is set, on the site.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct RoleBinding {
-    /// `null` takes away the one that they were given there.
+    /// `null` revokes the role on that scope.
     pub role: Option<UserRole>,
     pub user: Option<String>,
     pub group: Option<String>,
@@ -153,10 +154,10 @@ impl PoolRoleView {
 #[serde(deny_unknown_fields, default)]
 #[into_params(parameter_in = Query)]
 pub struct RolesQuery {
-    /// Only those that hold for this VM: on it, on its cluster and on the site.
+    /// Only the bindings that apply to this VM: on the VM, its cluster and the site.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub vm: Option<String>,
-    /// As it was then: a seq, or a time.
+    /// Read the state as of this seq or time.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[param(value_type = Option<String>)]
     pub at: Option<crate::read::At>,
@@ -180,7 +181,7 @@ impl DirectoryView {
 #[serde(deny_unknown_fields)]
 pub struct DirectoryBody {
     pub protocol: DirectoryProtocol,
-    /// The authorities of its certificates, as PEM; without them, those that the hosts trust.
+    /// CA certificates in PEM form. Default: the CAs that the hosts trust.
     #[serde(default)]
     pub ca: String,
     /// The password of `bind_dn`, or the secret of `client_id`.
@@ -230,7 +231,7 @@ impl DirectoryDetails {
 pub struct DirectoryUserReport {
     /// The user's name in the site.
     pub user: Account,
-    /// Of the user's LDAP entry.
+    /// The DN of the user's LDAP entry.
     pub dn: String,
     pub full_name: String,
     /// Each group by its name and by its DN, either of which can have roles.

@@ -1,4 +1,4 @@
-//! How the API says no: RFC 9457 problems, in words for the person who asked and with a code for programs.
+//! API errors: RFC 9457 problems, with a message for users and a stable code for clients.
 
 use std::collections::BTreeMap;
 
@@ -9,26 +9,26 @@ use utoipa::ToSchema;
 
 use crate::cursor::Cursor;
 
-/// Body of every answer that is not a success, as `application/problem+json`.
+/// Body of every error response, as `application/problem+json`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Problem {
-    /// `urn:quorate:problem:<code>`; the last part is stable, programs match on it.
+    /// `urn:quorate:problem:<code>`. The code is stable, so clients can match on it.
     #[serde(rename = "type")]
     #[schema(example = "urn:quorate:problem:name-taken")]
     pub kind: String,
-    /// A few words, the same for every problem of its kind.
+    /// A short summary, the same for every problem of this type.
     pub title: String,
     pub status: u16,
-    /// What happened and why, and what to do where the sentence can say so.
+    /// What happened and why, and sometimes the next step.
     pub detail: String,
-    /// The next thing to do, where `detail` does not say it.
+    /// The next step, if `detail` does not include it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub action: Option<String>,
-    /// For problems of the stream: where a reader can go on.
+    /// For stream errors: the cursor at which the client can resume.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     pub cursor: Option<Cursor>,
-    /// What the sentence names, for those who say it in another language. `field` is that of a form.
+    /// The parameters of the message, for translation. `field` names a form field.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub params: BTreeMap<String, String>,
 }
@@ -38,56 +38,56 @@ pub struct Problem {
 pub enum Code {
     /// This host belongs to no site yet.
     Uninitialised,
-    /// No token, or one that is refused.
+    /// The token is missing or invalid.
     Unauthenticated,
-    /// The bearer may look only.
+    /// The caller lacks the permission.
     Forbidden,
-    /// A browser asks, and not for a page of this host's own.
+    /// A browser request from a page that this host did not serve (CSRF check).
     CrossSite,
-    /// A browser sends something else than JSON.
+    /// A browser request whose body is not JSON.
     NotJson,
-    /// Somebody tries to sign in again and again.
+    /// Too many sign-in attempts.
     TooManyTries,
     /// No such resource, host or VM.
     NotFound,
-    /// The body, a parameter or a header is not acceptable.
+    /// The body, a parameter or a header is invalid.
     BadRequest,
     UnknownParameter,
     BodyTooLarge,
     /// The voters have no leader now.
     NoLeader,
-    /// Not decided, or nobody knows: ask again with the same idempotency key.
+    /// The write was not decided, or its outcome is unknown. Retry with the same idempotency key.
     Retry,
     /// The leader's queue is full.
     Busy,
     /// `min_seq` or a read barrier was not reached in time.
     NotCaughtUp,
-    /// The host that should answer does not.
+    /// The host that must serve the request is unreachable.
     HostUnreachable,
-    /// The VM runs nowhere, so it has no console.
+    /// The VM is not running, so it has no console.
     NotRunning,
-    /// The agent in the guest did not do it, and said why, or nothing.
+    /// The guest agent returned an error or did not respond.
     GuestRefused,
-    /// The state of that moment can be told no more.
+    /// The state at the requested time is no longer retained.
     StateGone,
     CursorTrimmed,
     CursorFuture,
     CursorForeign,
-    /// The reader was slower than its buffer; `cursor` goes on without a gap.
+    /// The client fell behind and its buffer overflowed; `cursor` resumes without a gap.
     Overflow,
-    /// Or a name that nobody has.
+    /// The password is wrong or the user does not exist.
     WrongPassword,
-    /// An LDAP server or a provider of OpenID Connect cannot be asked, or its answer is of no use.
+    /// An LDAP server or OpenID Connect provider is unreachable, or its response is unusable.
     DirectoryFailed,
-    /// A stream ends because its reader has other roles than when it began.
+    /// The stream ends because the client's roles changed since it started.
     RolesChanged,
-    /// No host has a `dwhd` that answers.
+    /// No host has a responding `dwhd`.
     NoWarehouse,
-    /// Storage is not as it should be for this, or has failed.
+    /// The storage is in the wrong state for the request, or has failed.
     StorageFailed,
-    /// The daemon stops.
+    /// hostd is shutting down.
     ShuttingDown,
-    /// A defect or a broken disk; the log of the host has more.
+    /// A bug or a disk failure; see the host's log for details.
     Internal,
 }
 
@@ -99,34 +99,34 @@ impl Code {
     fn table(self) -> (&'static str, u16, &'static str) {
         match self {
             Code::Uninitialised => ("uninitialised", 409, "This host belongs to no site"),
-            Code::Unauthenticated => ("unauthenticated", 401, "Who asks is not known"),
-            Code::Forbidden => ("forbidden", 403, "Not allowed"),
-            Code::CrossSite => ("cross-site", 403, "Asked by another page"),
+            Code::Unauthenticated => ("unauthenticated", 401, "Authentication required"),
+            Code::Forbidden => ("forbidden", 403, "Permission denied"),
+            Code::CrossSite => ("cross-site", 403, "Cross-site request denied"),
             Code::NotJson => ("not-json", 415, "The body is not JSON"),
-            Code::TooManyTries => ("too-many-tries", 429, "Too many tries"),
+            Code::TooManyTries => ("too-many-tries", 429, "Too many attempts"),
             Code::NotFound => ("not-found", 404, "Not found"),
-            Code::BadRequest => ("bad-request", 400, "The request is not acceptable"),
+            Code::BadRequest => ("bad-request", 400, "Invalid request"),
             Code::UnknownParameter => ("unknown-parameter", 400, "Unknown parameter"),
             Code::BodyTooLarge => ("body-too-large", 413, "The body is too large"),
             Code::NoLeader => ("no-leader", 503, "The cluster has no leader"),
-            Code::Retry => ("retry", 503, "Ask again"),
+            Code::Retry => ("retry", 503, "Retry the request"),
             Code::Busy => ("busy", 503, "The cluster is busy"),
             Code::NotCaughtUp => ("not-caught-up", 504, "This host is behind"),
-            Code::HostUnreachable => ("host-unreachable", 502, "A host does not answer"),
-            Code::NotRunning => ("not-running", 409, "The VM does not run"),
-            Code::GuestRefused => ("guest-refused", 502, "The guest did not do it"),
-            Code::StateGone => ("state-gone", 410, "That state is not kept"),
-            Code::CursorTrimmed => ("cursor-trimmed", 410, "The events are trimmed"),
+            Code::HostUnreachable => ("host-unreachable", 502, "Host unreachable"),
+            Code::NotRunning => ("not-running", 409, "The VM is not running"),
+            Code::GuestRefused => ("guest-refused", 502, "Guest agent request failed"),
+            Code::StateGone => ("state-gone", 410, "The state is no longer retained"),
+            Code::CursorTrimmed => ("cursor-trimmed", 410, "The events were trimmed"),
             Code::CursorFuture => ("cursor-future", 409, "The cursor is ahead of this host"),
-            Code::CursorForeign => ("cursor-foreign", 409, "The cursor is of another site"),
-            Code::Overflow => ("overflow", 503, "The reader was too slow"),
-            Code::WrongPassword => ("wrong-password", 401, "The name or the password is wrong"),
-            Code::DirectoryFailed => ("directory-failed", 502, "A directory failed"),
-            Code::RolesChanged => ("roles-changed", 409, "The reader has other roles"),
-            Code::NoWarehouse => ("no-warehouse", 409, "No warehouse answers"),
-            Code::StorageFailed => ("storage-failed", 409, "Storage has refused or failed"),
-            Code::ShuttingDown => ("shutting-down", 503, "The daemon stops"),
-            Code::Internal => ("internal", 500, "The host failed"),
+            Code::CursorForeign => ("cursor-foreign", 409, "The cursor belongs to another site"),
+            Code::Overflow => ("overflow", 503, "The client was too slow"),
+            Code::WrongPassword => ("wrong-password", 401, "Wrong user name or password"),
+            Code::DirectoryFailed => ("directory-failed", 502, "Directory request failed"),
+            Code::RolesChanged => ("roles-changed", 409, "The client's roles changed"),
+            Code::NoWarehouse => ("no-warehouse", 409, "No data warehouse is available"),
+            Code::StorageFailed => ("storage-failed", 409, "Storage operation failed"),
+            Code::ShuttingDown => ("shutting-down", 503, "hostd is shutting down"),
+            Code::Internal => ("internal", 500, "Internal error"),
         }
     }
 }
@@ -152,7 +152,7 @@ impl Problem {
         self
     }
 
-    /// Names the field of a form that is wrong, as the rules call it.
+    /// Names the invalid form field, by the name that validation uses.
     pub fn about(mut self, field: &str) -> Problem {
         self.params.insert("field".to_owned(), field.to_owned());
         self
@@ -163,7 +163,7 @@ impl Problem {
         self
     }
 
-    /// The stable name, for programs.
+    /// The stable problem code.
     pub fn code(&self) -> &str {
         self.kind.strip_prefix(URN).unwrap_or(&self.kind)
     }
@@ -179,7 +179,7 @@ impl Problem {
             .any(|code| self.is(*code))
     }
 
-    /// What a person reads: the detail, then what to do.
+    /// The message for users: the detail, then the next step.
     pub fn sentence(&self) -> String {
         match &self.action {
             Some(action) => format!("{}; {action}", self.detail.trim_end_matches('.')),
@@ -198,11 +198,11 @@ impl From<&Rejection> for Problem {
     fn from(rejection: &Rejection) -> Self {
         let (status, title) = match rejection.class() {
             RejectionClass::NotFound => (404, "Not found"),
-            RejectionClass::Invalid => (422, "The request is not acceptable"),
-            RejectionClass::Forbidden => (403, "Not allowed"),
-            RejectionClass::Conflict => (409, "Contradicts the state of the cluster"),
-            RejectionClass::Capacity => (409, "No host can run it"),
-            RejectionClass::Stale => (409, "Older than what is known"),
+            RejectionClass::Invalid => (422, "Invalid request"),
+            RejectionClass::Forbidden => (403, "Permission denied"),
+            RejectionClass::Conflict => (409, "Conflict with the cluster state"),
+            RejectionClass::Capacity => (409, "No host can run the VM"),
+            RejectionClass::Stale => (409, "Stale request"),
         };
         Problem {
             kind: format!("{URN}{}", rejection.code()),
@@ -216,7 +216,7 @@ impl From<&Rejection> for Problem {
     }
 }
 
-/// The fields of a rejection under their own names.
+/// The fields of a rejection, by name.
 fn params_of(rejection: &Rejection) -> BTreeMap<String, String> {
     if let Rejection::NoHostFits { name, explanation } = rejection {
         return BTreeMap::from([("name".to_owned(), name.clone()), ("why".to_owned(), explanation.summary())]);
@@ -230,7 +230,24 @@ fn params_of(rejection: &Rejection) -> BTreeMap<String, String> {
         serde_json::Value::String(text) => text,
         other => other.to_string(),
     };
-    fields.flatten().map(|(name, value)| (name, text(value))).collect()
+    let mut params: BTreeMap<_, _> = fields.flatten().map(|(name, value)| (name, text(value))).collect();
+    if let Some(field) = params.get_mut("field") {
+        *field = field_key(field);
+    }
+    params
+}
+
+/// The value of `params.field` for a field's name in messages. Clients match on it, so it keeps its released spelling.
+fn field_key(label: &str) -> String {
+    const ACRONYMS: [&str; 8] = ["CHAP ", "CPU ", "iSCSI ", "NFS ", "NIC ", "SPM ", "UEFI ", "VM "];
+    match label {
+        "cloud-init settings" => "first boot".to_owned(),
+        "MAC address" => "nic mac".to_owned(),
+        "site upgrade" => "an upgrade of the site now".to_owned(),
+        _ if label.starts_with("definition of ") => format!("the {label}"),
+        _ if ACRONYMS.iter().any(|acronym| label.starts_with(acronym)) => label.to_lowercase(),
+        _ => label.to_owned(),
+    }
 }
 
 #[cfg(test)]
@@ -240,7 +257,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_rejection_keeps_its_sentence_and_its_code() {
+    fn a_rejection_keeps_its_message_and_code() {
         let problem = Problem::from(&Rejection::AlreadyInitialised);
         assert_eq!((problem.status, problem.code()), (409, "already-initialised"));
         assert_eq!(problem.sentence(), Rejection::AlreadyInitialised.to_string());
@@ -248,12 +265,24 @@ mod tests {
     }
 
     #[test]
-    fn what_a_rejection_names_can_be_said_in_another_language() {
+    fn a_rejection_exposes_its_fields_as_params() {
         let given = |rejection: Rejection| serde_json::to_value(Problem::from(&rejection).params).unwrap();
         let taken = Rejection::NameTaken { noun: Noun::Vm, name: "web".to_owned() };
         assert_eq!(given(taken), serde_json::json!({ "noun": "Vm", "name": "web" }));
         let level = Rejection::FeatureLevel { needed: 9, level: 8 };
         assert_eq!(given(level), serde_json::json!({ "needed": "9", "level": "8" }));
+    }
+
+    #[test]
+    fn field_params_keep_their_released_spelling() {
+        let key = |label: &str| {
+            let rejection = Rejection::Invalid { field: label.to_owned(), why: String::new() };
+            Problem::from(&rejection).params["field"].clone()
+        };
+        assert_eq!(
+            ["VM name", "iSCSI target", "MAC address", "cloud-init settings", "kernel"].map(key),
+            ["vm name", "iscsi target", "nic mac", "first boot", "kernel"]
+        );
     }
 
     #[test]

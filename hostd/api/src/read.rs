@@ -1,4 +1,4 @@
-//! The envelope of every read: the seq that it saw, and of when the caller wants it.
+//! Response envelopes of reads, and the query that selects their consistency or point in time.
 
 use std::fmt;
 use std::str::FromStr;
@@ -24,7 +24,7 @@ pub struct List<T> {
     pub items: Vec<T>,
 }
 
-/// How fresh a read must be, or how old; without it, the answer is what this host has applied.
+/// The consistency or point in time of a read. By default, a read returns the state that this host has applied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
@@ -33,17 +33,17 @@ pub struct ReadQuery {
     #[param(value_type = Option<u64>)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub min_seq: Option<Seq>,
-    /// `linearizable`: at least as new as every write that was answered before the read began (ReadIndex).
+    /// `linearizable`: the read sees every write that completed before it started (ReadIndex).
     #[param(value_type = Option<String>)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub consistency: Option<Consistency>,
-    /// As it was then: a seq, or a time like `2026-12-01T08:30:00Z`.
+    /// Read the state as of a seq, or of a time like `2026-12-01T08:30:00Z`.
     #[param(value_type = Option<String>)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub at: Option<At>,
 }
 
-/// A moment of the log.
+/// A point in the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(into = "String", try_from = "String")]
 pub enum At {

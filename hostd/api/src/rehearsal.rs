@@ -1,14 +1,14 @@
-//! `POST /v1/rehearsals`: what would become of guests. Nothing is done.
+//! `POST /v1/rehearsals`: simulates the effect of a scenario on guests, without changing anything.
 
 use serde::{Deserialize, Serialize};
 use statemachine::{Seq, VmId};
 use utoipa::ToSchema;
 
-/// What is supposed: one of these.
+/// The scenario to simulate.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Suppose {
-    /// These hosts are lost at once. Names or ids.
+    /// These hosts fail at the same time. Names or ids.
     HostLoss(Vec<String>),
     /// This host goes into maintenance.
     Maintenance(String),
@@ -18,10 +18,10 @@ pub enum Suppose {
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct RehearsalView {
-    /// The state that it was tried on.
+    /// The seq of the state that the simulation used.
     #[schema(value_type = u64)]
     pub applied_seq: Seq,
-    /// What holds for all of them, such as that the site would have no leader.
+    /// Remarks that apply to all VMs, such as that the site would have no leader.
     pub remarks: Vec<String>,
     pub vms: Vec<FateView>,
 }
@@ -31,13 +31,13 @@ pub struct FateView {
     #[schema(value_type = String, format = Uuid)]
     pub vm: VmId,
     pub name: String,
-    /// Where it runs now.
+    /// The VM's current host.
     pub from: Option<String>,
     #[schema(inline)]
     pub fate: Fate,
-    /// The host that it starts on or moves to.
+    /// The host that the VM would start on or migrate to.
     pub to: Option<String>,
-    /// Why it waits.
+    /// Why the VM would wait.
     pub why: Option<String>,
 }
 

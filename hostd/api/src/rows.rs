@@ -1,15 +1,15 @@
-//! The site as rows, live, for those who show it: `GET /v1/rows`, Server-Sent Events (docs/protocol/rows.md).
+//! Live table rows for user interfaces: `GET /v1/rows`, Server-Sent Events (docs/reference/rows.md).
 //!
 //! | SSE `event:` | `data:` | meaning |
 //! |---|---|---|
-//! | `rows` | [`Rows`] | first everything in several pieces, then what changed |
-//! | `synced` | [`Synced`] | what came so far is the whole site |
-//! | `bookmark` | [`RowsMark`] | nothing was left out up to here; at least every 5 s |
-//! | `closed` | [`crate::Problem`] | the server ends the stream and says why; a new connection begins anew |
+//! | `rows` | [`Rows`] | first all rows in several chunks, then changes |
+//! | `synced` | [`Synced`] | the initial rows are complete |
+//! | `bookmark` | [`RowsMark`] | all changes up to here were sent; at least every 5 s |
+//! | `closed` | [`crate::Problem`] | why the server ends the stream; a new connection starts over |
 //!
-//! A reader replaces rows by id and needs no rules: whatever follows from what is in the row already.
+//! A client only replaces rows by id: each row already contains all derived values.
 //!
-//! [`scene`](Scene) is what they are made from, [`changes`] tells two of them apart.
+//! Rows are built from a [`Scene`], and [`changes`] computes the difference between two scenes.
 
 mod changes;
 pub mod notice;
@@ -28,13 +28,13 @@ pub use times::Times;
 
 pub const SSE_ROWS: &str = "rows";
 
-/// What changed with one batch of the log, or with several that came at once.
+/// The changes of one batch of the log, or of several that arrived together.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 pub struct Rows {
-    /// The state that they are of.
+    /// The seq of the state that the rows reflect.
     #[schema(value_type = u64)]
     pub seq: Seq,
-    /// The log's time of that, Unix time in ms.
+    /// The log time of that state, Unix time in ms.
     pub at: u64,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub vms: Vec<VmRow>,
@@ -42,17 +42,17 @@ pub struct Rows {
     pub hosts: Vec<HostRow>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub clusters: Vec<ClusterRow>,
-    /// All that there are now; absent: as they were.
+    /// All current alarms. Absent if unchanged.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub alarms: Option<Vec<AlarmRow>>,
-    /// Absent: as it was.
+    /// Absent if unchanged.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub site: Option<SiteRow>,
     #[serde(default, skip_serializing_if = "Gone::is_empty")]
     pub gone: Gone,
 }
 
-/// Ids of rows that are no more.
+/// Ids of deleted rows.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 pub struct Gone {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -76,28 +76,28 @@ pub struct VmRow {
     pub status: VmStatus,
     #[schema(value_type = u64)]
     pub cluster: ClusterId,
-    /// The host that has the right to run it.
+    /// The host that holds the VM's permit.
     #[schema(value_type = Option<u64>, required = true)]
     pub host: Option<HostId>,
-    /// Of a guest that runs, what it was started with.
+    /// For a running guest, the values that it was started with.
     pub vcpus: u32,
     pub memory_mib: u64,
-    /// Where it is not that of every VM.
+    /// Absent for the default priority.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub priority: Option<u8>,
-    /// Under which others reach it, by its agent's word: without prefixes, and without those of its own link.
+    /// IP addresses reported by the guest agent, without prefix lengths and link-local addresses.
     pub addresses: Vec<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub guest_host_name: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub guest_os: Option<String>,
-    /// When it came to its status, Unix time in ms, where that is known.
+    /// When the VM entered its status, Unix time in ms, if known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub since_ms: Option<u64>,
-    /// While it moves to another host.
+    /// Present during a migration.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub progress: Option<Progress>,
-    /// Why it waits or is held, and what would help.
+    /// Why the VM is waiting or paused, and the next step.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub notice: Option<Message>,
 }
@@ -106,7 +106,7 @@ pub struct VmRow {
 pub struct Progress {
     #[schema(value_type = u64)]
     pub to: HostId,
-    /// Of its memory that the target has as it is; it may fall.
+    /// Percentage of guest memory that is up to date on the target. It can decrease.
     pub percent: u8,
 }
 
@@ -123,21 +123,21 @@ pub struct HostRow {
     #[schema(value_type = u64)]
     pub cluster: ClusterId,
     pub failure_domain: String,
-    /// Holds the storage duty of its data center.
+    /// Whether the host is the SPM of its data center.
     pub spm: bool,
     pub votes: bool,
     pub leads: bool,
-    /// Threads that it offers to guests.
+    /// CPU threads available to guests.
     pub vcpus: u32,
     pub memory_mib: u64,
     pub used_vcpus: u32,
     pub used_memory_mib: u64,
-    /// Guests that have the right to run there.
+    /// Number of guests with a permit on this host.
     pub vms: u32,
     pub version: String,
-    /// Its processors have been busy for minutes.
+    /// CPU load has been high for minutes.
     pub busy: bool,
-    /// Why it is not as it should be, and what to do.
+    /// The host's current problem, and the next step.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub notice: Option<Message>,
 }
@@ -157,25 +157,25 @@ pub struct SiteRow {
     /// The leader that the serving host follows.
     #[schema(value_type = Option<u64>, required = true)]
     pub leader: Option<HostId>,
-    /// False: no majority of the voters is up and connected, so nothing can be changed. Guests run on.
+    /// False if there is no quorum, so nothing can be changed. Guests keep running.
     pub can_write: bool,
 }
 
-/// Something that is wrong now, as the serving host sees it.
+/// An active alarm, as seen by the serving host.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct AlarmRow {
-    /// The same as long as it is the same alarm, though its figures change.
+    /// Stable for the lifetime of the alarm, even if the numbers in its message change.
     pub id: String,
     pub message: Message,
 }
 
-/// A sentence for people, and what another language needs to say it.
+/// A message for users, with the code and parameters needed to translate it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Message {
-    /// Stable, for programs. One that you do not know: show `text`.
+    /// A stable code. For an unknown code, show `text`.
     #[schema(example = "host-lost")]
     pub code: String,
-    /// What the sentence names. More may come.
+    /// The parameters of the message. Later releases may add more.
     pub params: BTreeMap<String, String>,
     /// In English: what happened, why, and what to do.
     pub text: String,

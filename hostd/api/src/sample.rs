@@ -1,8 +1,8 @@
-//! What a host measures of itself and of its guests: `GET /v1/hosts/{host}/samples`.
+//! Measurements of a host and its guests: `GET /v1/hosts/{host}/samples`.
 //!
-//! Counters only grow, from the start of their *series*: of a host that is its boot, of a guest its epoch, of a device the epoch as well. So a
-//! reader that missed samples loses detail and nothing of the sum; [`crate::usage`] has what happened between two of them. Fields that a
-//! kernel or a guest does not fill are left out.
+//! Counters increase monotonically from the start of their *series*: the boot for a host, and the epoch for a guest or
+//! device. A client that misses samples therefore loses resolution but not totals. [`crate::usage`] computes rates
+//! between two samples. Fields that a kernel or guest does not report are omitted.
 
 use std::collections::BTreeMap;
 
@@ -11,43 +11,43 @@ use serde::{Deserialize, Serialize};
 use statemachine::{BootId, Epoch, VmId};
 use utoipa::{IntoParams, ToSchema};
 
-/// Between two samples, by the wall clock: all hosts measure at the same moments.
+/// The sampling interval. It is aligned to the wall clock, so all hosts sample at the same time.
 pub const SAMPLE_EVERY_MS: u64 = 15_000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields, default)]
 #[into_params(parameter_in = Query)]
 pub struct SamplesQuery {
-    /// Those behind the sample with this id; without it, from the oldest that is kept.
+    /// Return the samples after this id. Default: start at the oldest retained sample.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub after: Option<u64>,
-    /// At most so many; an answer may have fewer although there are more.
+    /// Maximum number of samples. A response may have fewer even if more are available.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub limit: Option<u32>,
 }
 
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, ToSchema)]
 pub struct SamplePage {
-    /// Oldest first. None: there is nothing newer yet.
+    /// Oldest first. Empty if there are no newer samples yet.
     pub samples: Vec<Sample>,
 }
 
-/// One moment.
+/// The measurements at one point in time.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct Sample {
-    /// Rises from sample to sample, whatever the clock does.
+    /// Strictly increasing, even if the clock steps back.
     pub id: u64,
     #[schema(value_type = String, format = DateTime)]
     pub at: Timestamp,
     #[schema(value_type = String, format = Uuid)]
     pub boot: BootId,
-    /// Since the host started, times of standstill included.
+    /// Time since boot, including time spent suspended.
     pub uptime_ms: u64,
     pub host: HostSample,
-    /// By name; cards, bonds, VLANs and bridges, without the taps of guests.
+    /// NICs, bonds, VLANs and bridges by name, without the guests' tap devices.
     #[serde(default)]
     pub nics: BTreeMap<String, NicSample>,
-    /// File systems that disks of VMs may be on, by directory.
+    /// File systems that may hold VM disks, by directory.
     #[serde(default)]
     pub storage: BTreeMap<String, StorageSample>,
     /// Guests that run here.
@@ -62,13 +62,13 @@ pub struct HostSample {
     pub cpu: CpuTimes,
     pub load_1min: f64,
     pub memory_total_bytes: u64,
-    /// What programs and guests could still have.
+    /// Memory still available to processes and guests.
     pub memory_available_bytes: u64,
     pub swap_total_bytes: u64,
     pub swap_free_bytes: u64,
     pub swapped_in_pages: u64,
     pub swapped_out_pages: u64,
-    /// Time in which something waited for processors, for memory, for disks. Kernels may be built without it.
+    /// Pressure stall time for CPU, memory and I/O. Absent if the kernel is built without it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cpu_pressure_us: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -77,17 +77,17 @@ pub struct HostSample {
     pub io_pressure_us: Option<u64>,
 }
 
-/// Of all processors together. What guests take is a part of `user_ms`.
+/// Totals over all CPUs. Guest time is included in `user_ms`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct CpuTimes {
     pub user_ms: u64,
-    /// The kernel's own work, interrupts included.
+    /// Kernel time, including interrupts.
     pub system_ms: u64,
     pub idle_ms: u64,
-    /// Idle while a disk was waited for.
+    /// Idle time while waiting for disk I/O.
     pub iowait_ms: u64,
-    /// Ready to run, and the host under this host ran something else.
+    /// Time in which the host was runnable but its own hypervisor ran something else.
     pub steal_ms: u64,
 }
 
@@ -101,7 +101,7 @@ impl CpuTimes {
     }
 }
 
-/// A network card, of a host or a guest: received is what came to its owner.
+/// Counters of a host or guest NIC. Directions are from the point of view of the NIC's owner.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct NicSample {
@@ -126,21 +126,21 @@ pub struct StorageSample {
 pub struct VmSample {
     #[schema(value_type = u64)]
     pub epoch: Epoch,
-    /// Of its whole process: vCPUs, and the work of its devices.
+    /// CPU time of the whole VMM process: vCPUs and device emulation.
     pub user_ms: u64,
     pub system_ms: u64,
-    /// Memory of the host that it has in use.
+    /// Host memory that the guest uses.
     pub memory_resident_bytes: u64,
-    /// In the order of their numbers.
+    /// Ordered by vCPU index.
     pub vcpus: Vec<VcpuSample>,
     /// By the disk's id.
     pub disks: BTreeMap<String, DiskSample>,
-    /// By the card's id.
+    /// By NIC id.
     pub nics: BTreeMap<String, NicSample>,
-    /// What the guest says of its memory.
+    /// Memory usage as reported by the guest.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub memory: Option<GuestMemorySample>,
-    /// What its agent says, by mount point.
+    /// File system usage as reported by the guest agent, by mount point.
     pub filesystems: BTreeMap<String, FilesystemSample>,
 }
 
@@ -154,7 +154,7 @@ impl VmSample {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 pub struct VcpuSample {
     pub run_ms: u64,
-    /// Ready to run, and the host ran something else.
+    /// Time in which the vCPU was runnable but the host ran something else.
     pub wait_ms: u64,
 }
 
@@ -166,7 +166,7 @@ pub struct DiskSample {
     pub flushes: u64,
     pub read_bytes: u64,
     pub written_bytes: u64,
-    /// Spent on all of these, from the guest's word to the answer. Guests that began under an older release do not tell.
+    /// Total time of these requests, from submission to completion. Absent for guests started under an older release.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub read_us: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -176,7 +176,7 @@ pub struct DiskSample {
     pub errors: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub size_bytes: Option<u64>,
-    /// What it takes of its storage.
+    /// Space allocated on the storage.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub allocated_bytes: Option<u64>,
 }

@@ -22,7 +22,7 @@ impl Secret {
         &self.0
     }
 
-    /// blake3: what the log keeps.
+    /// The blake3 hash, which the log stores.
     pub fn hash(&self) -> [u8; 32] {
         *blake3::hash(&self.0).as_bytes()
     }

@@ -1,4 +1,4 @@
-//! `/v1/session`: a browser that is signed in.
+//! `/v1/session`: browser sign-in and sessions.
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -11,24 +11,25 @@ use utoipa::ToSchema;
 use crate::secret::{Secret, SecretText};
 use crate::token_text::tidied;
 
-/// A browser takes a cookie of this name only from the host itself, over TLS, and sends it nowhere else.
+/// Because of the `__Host-` prefix, a browser accepts this cookie only from the host itself over TLS, and sends it
+/// nowhere else.
 pub const SESSION_COOKIE: &str = "__Host-quorate";
-/// What stands before the secret in a link. Browsers send nothing that is behind a `#`, so no log has it.
+/// Prefix of the secret in a sign-in link. Browsers do not send the URL fragment, so the secret appears in no log.
 pub const LINK_FRAGMENT: &str = "signin=";
 
 /// `POST /v1/session`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SignIn {
-    /// What stands behind `#signin=` in a link of `quorate web`, or the text of an API token.
+    /// The text after `#signin=` in a link from `quorate web`, or an API token.
     #[schema(value_type = String)]
     pub secret: SecretText,
 }
 
-/// `GET /v1/session/ways`: by which directories people sign in here.
+/// `GET /v1/session/ways`: the directories that users can sign in with.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 pub struct SignInWays {
-    /// With a name and a password; the last is `local`, where a user of the site's own has one.
+    /// Directories that accept a user name and password. The last is `local` if any local user has a password.
     pub password: Vec<String>,
     pub oidc: Vec<String>,
 }
@@ -55,7 +56,7 @@ impl SignInWays {
 pub struct PasswordSignIn {
     #[schema(example = "local")]
     pub directory: String,
-    /// As that directory knows them.
+    /// The user name in that directory.
     pub user: String,
     #[schema(value_type = String)]
     pub password: SecretText,
@@ -76,17 +77,17 @@ pub struct PasswordChange {
 #[serde(deny_unknown_fields)]
 pub struct OidcStart {
     pub directory: String,
-    /// Where the provider is to send the browser back; it has to know this address.
+    /// Where the provider redirects the browser. The URI must be registered with the provider.
     pub redirect_uri: String,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct OidcStarted {
-    /// Where the browser goes.
+    /// The URL to send the browser to.
     pub url: String,
-    /// It comes back with this, or somebody else has sent it.
+    /// The redirect must return this value; otherwise it is forged.
     pub state: String,
-    /// It keeps this meanwhile.
+    /// The browser keeps this until the redirect.
     #[schema(value_type = String)]
     pub verifier: SecretText,
 }
@@ -103,23 +104,23 @@ pub struct OidcSignIn {
     pub verifier: SecretText,
 }
 
-/// Whom this host takes the caller for.
+/// The identity of the caller.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SessionView {
-    /// `root on n1`, `alice@corp`, or what the API token is for.
+    /// `root on n1`, `alice@corp`, or the description of the API token.
     pub name: String,
-    /// Their role on the site; `user`: none, and they see the VMs that they have a role on.
+    /// The caller's role on the site. `user` means none: the caller sees only the VMs that they have a role on.
     pub purpose: TokenPurpose,
-    /// None of root on the host itself.
+    /// Absent for the local root user.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>, format = DateTime)]
     pub expires: Option<Timestamp>,
-    /// A browser that signed in can sign out. Others are let in by what they show with each request.
+    /// True for browser sessions. Other callers authenticate with each request.
     pub can_sign_out: bool,
-    /// A local user who has one.
+    /// True for a local user with a password.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub can_change_password: bool,
-    /// A user who administers the default cluster.
+    /// True for a user who administers the default cluster.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub can_create_vms: bool,
 }
@@ -135,12 +136,12 @@ pub struct SignInLink {
 }
 
 impl SignInLink {
-    /// As short as may be: it is copied out of terminals that break lines.
+    /// Encodes the secret compactly, because links are copied from terminals that wrap lines.
     pub fn secret_text(secret: &Secret) -> String {
         URL_SAFE_NO_PAD.encode(secret.expose())
     }
 
-    /// What [`Self::secret_text`] was made of, out of that or out of the whole link.
+    /// Decodes the secret from the output of [`Self::secret_text`] or from the whole link.
     pub fn secret_of(text: &str) -> Option<Secret> {
         let text = tidied(text);
         let text = text.split_once(LINK_FRAGMENT).map_or(text.as_str(), |(_, secret)| secret);
@@ -154,7 +155,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_secret_of_a_link_survives_a_terminal_and_nothing_else_is_one() {
+    fn a_link_secret_survives_line_wrapping_and_other_text_is_rejected() {
         let secret = Secret::from_bytes(std::array::from_fn(|at| at as u8 * 7));
         let text = SignInLink::secret_text(&secret);
         assert_eq!(text.len(), 43);

@@ -1,4 +1,4 @@
-//! From a bare machine to a host of a site: `init`, `join`, `leave`.
+//! Site membership and settings: `init`, `join`, `leave` and upgrades.
 
 use serde::{Deserialize, Serialize};
 use statemachine::command::HostCandidate;
@@ -15,7 +15,7 @@ pub struct InitRequest {
     pub name: String,
 }
 
-/// `POST /v1/join`, Unix socket only: this host asks to belong.
+/// `POST /v1/join`, Unix socket only: this host joins a site.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct JoinRequest {
@@ -24,7 +24,7 @@ pub struct JoinRequest {
     pub token: SecretText,
 }
 
-/// Answer to `init` and `join`.
+/// Response to `init` and `join`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Membership {
     #[schema(value_type = String, format = Uuid)]
@@ -39,7 +39,7 @@ pub struct Membership {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct HostJoinRequest {
-    /// The whole text of the join token; the site that receives it compares its own id before it looks at the secret.
+    /// The full join token. The receiving site checks the site id before the secret.
     #[schema(value_type = String)]
     pub token: SecretText,
     /// PKCS#10, PEM.
@@ -48,7 +48,7 @@ pub struct HostJoinRequest {
     pub candidate: HostCandidate,
 }
 
-/// Given again, unchanged but for the peers, when the same key pair asks again.
+/// A repeated request with the same key pair gets the same response, except for the peers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct HostJoinAnswer {
     #[schema(value_type = String, format = Uuid)]
@@ -72,25 +72,25 @@ pub struct Peer {
     pub address: String,
 }
 
-/// `PATCH /v1/site`: what is named changes.
+/// `PATCH /v1/site`. Omitted fields are unchanged.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct SitePatch {
-    /// 3 or 5: how many hosts vote, where there are as many.
+    /// The number of voters, 3 or 5, provided that the site has enough hosts.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub voters: Option<u8>,
-    /// Whether the guests of lost hosts start elsewhere by themselves. One thing at a time is changed.
+    /// Whether the guests of unreachable hosts restart elsewhere automatically. A request can change only one field.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub fencing_armed: Option<bool>,
 }
 
-/// `POST /v1/site/upgrade`: hosts are upgraded one after the other. `upgrade` of each host says how far it is.
+/// `POST /v1/site/upgrade`: upgrades hosts one at a time. Each host's `upgrade` field shows its progress.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct SiteUpgrade {
-    /// Names or ids; none: all that are up.
+    /// Names or ids. Default: all hosts that are up.
     pub hosts: Vec<String>,
-    /// Each boots when it is upgraded. Its guests leave it before.
+    /// Reboot each host after its upgrade. The host is evacuated first.
     pub reboot: bool,
 }
 

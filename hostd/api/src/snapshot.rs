@@ -1,4 +1,4 @@
-//! All that a site is, as of one moment: `GET /v1/state`, for those who fold the stream of events on from there.
+//! `GET /v1/state`: a snapshot of the whole state, onto which clients can fold the event stream.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -13,7 +13,7 @@ use crate::{redact, time};
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct StateSnapshot {
-    /// The events behind this seq follow.
+    /// The event stream continues after this seq.
     #[schema(value_type = u64)]
     pub applied_seq: Seq,
     /// The log's time.
@@ -28,9 +28,9 @@ pub struct Entries(pub Vec<String>);
 
 #[derive(Debug, Error)]
 pub enum EntriesError {
-    #[error("an entry of the state is no base64: {0}")]
+    #[error("a state entry is not valid base64: {0}")]
     Text(#[from] base64::DecodeError),
-    #[error("an entry of the state is of a later release, or damaged: {0}")]
+    #[error("a state entry is corrupt or from a later release: {0}")]
     Entry(#[from] CodecError),
 }
 

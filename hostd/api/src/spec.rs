@@ -1,4 +1,4 @@
-//! What a guest is made of, as clients say it.
+//! The VM spec as clients send it.
 
 use serde::{Deserialize, Serialize};
 use statemachine::command::{LaterChange, MachineChange, VmSpecChange};
@@ -8,46 +8,47 @@ use statemachine::state::{
 };
 use utoipa::ToSchema;
 
-// Clients say these as they are kept. The names are those of the first release.
+// Clients send these types in their stored form. The aliases are the names from the first release.
 pub use statemachine::state::BackingImage as BackingImageBody;
 pub use statemachine::state::{
     Cpu as CpuBody, FirstBoot as FirstBootBody, FirstUser as FirstUserBody, Interface as InterfaceBody,
     MigrationPolicy as MigrationPolicyBody, Nic as NicBody, RateLimit as RateLimitBody, Topology as TopologyBody,
 };
 
-/// What a guest is made of. On `PATCH`, what is left out stays as it is.
+/// The hardware and boot configuration of a VM. On `PATCH`, omitted fields are unchanged.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct VmSpecBody {
-    /// `q-uefi-1`: OVMF boots the disks, by UEFI. `q-bios-1`: SeaBIOS, by their boot sectors. `q-direct-1`: a kernel of the hosts. By default the
-    /// first, or with a kernel the last.
+    /// `q-uefi-1`: UEFI boot with OVMF. `q-bios-1`: legacy boot with SeaBIOS. `q-direct-1`: direct boot of a kernel on
+    /// the hosts. Default: `q-uefi-1`, or `q-direct-1` if `kernel` is set.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>, example = "q-uefi-1")]
     pub machine: Option<MachineType>,
-    /// Where UEFI firmware keeps its variables: a file or device as that of a disk, which is made at the first start. Default: beside the first
-    /// disk, with `.efivars` behind its name.
+    /// The file or device for the UEFI variables, specified like a disk path and created at the first start. Default:
+    /// the path of the first disk with `.efivars` appended.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub uefi_variables: Option<String>,
-    /// CD-ROM drives, at most 4, each with the path of an ISO image on the hosts, or with an empty one. In a guest that runs media are changed at
-    /// once, drives at its next start.
+    /// Up to 4 CD-ROM drives, each the path of an ISO image on the hosts, or an empty string for no medium. In a
+    /// running guest, media change immediately and drives at the next start.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cdroms: Option<Vec<String>>,
-    /// `windows` gives the guest what Windows looks for in a hypervisor: a clock that it can read, timers, calls. It needs firmware. `other`
-    /// (default) is for all other systems.
+    /// `windows` enables the hypervisor features that Windows expects (reference clock, timers, hypercalls) and
+    /// requires firmware. `other` (default) is for all other systems.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>, example = "other")]
     pub os: Option<OsKind>,
-    /// What the guest's hardware clock is ahead of UTC when the guest starts, at most a day: Windows keeps local time there. Default 0.
+    /// Offset of the guest's hardware clock from UTC at start, at most one day. Windows keeps that clock in local time.
+    /// Default 0.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub clock_offset_minutes: Option<i32>,
-    /// A TPM 2.0, in which systems keep the keys of their disks; its own keys lie with the UEFI variables.
+    /// Add a TPM 2.0, in which guests keep disk encryption keys. Its own keys are stored with the UEFI variables.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tpm: Option<bool>,
-    /// UEFI starts what Microsoft or its own keys have signed, and nothing else.
+    /// UEFI boots only code that is signed by Microsoft or with its own keys.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub secure_boot: Option<bool>,
-    /// Its virtio devices serve drivers from before virtio 1.0 too, as those of Linux before 4.0, and drivers without message-signalled
-    /// interrupts.
+    /// Virtio devices also support drivers older than virtio 1.0, such as those of Linux before 4.0, and drivers
+    /// without message-signaled interrupts.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub virtio_transitional: Option<bool>,
     /// Default 1.
@@ -56,10 +57,10 @@ pub struct VmSpecBody {
     /// Default 512; a multiple of 2.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub memory_mib: Option<u64>,
-    /// Path on the hosts, under an allowed directory. Without one the VM boots what is on its disks.
+    /// Path on the hosts, under an allowed directory. Without a kernel, the VM boots from its disks.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub kernel: Option<String>,
-    /// An empty text takes it away.
+    /// An empty string removes the initrd.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub initrd: Option<String>,
     /// Default `console=ttyS0`.
@@ -68,34 +69,34 @@ pub struct VmSpecBody {
     /// All disks; a `PATCH` with disks replaces them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub disks: Option<Vec<DiskBody>>,
-    /// All network cards; a `PATCH` with cards replaces them.
+    /// All NICs; a `PATCH` with NICs replaces them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub nics: Option<Vec<Nic>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub highly_available: Option<bool>,
-    /// `lease`, `power`, `storage` or `operator`; by default `lease` for highly available VMs, `operator` for the rest.
-    /// `storage` is not implemented: when its host is lost, such a VM waits for an operator.
+    /// `lease`, `power`, `storage` or `operator`. Default: `lease` for highly available VMs, otherwise `operator`.
+    /// `storage` is not implemented: if its host becomes unreachable, such a VM waits for an operator.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     pub release: Option<ReleaseClass>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cpu: Option<Cpu>,
-    /// What guest memory is made of: `any` (default), or huge pages that the host has set aside, `2MiB` or `1GiB`.
+    /// Backing of guest memory: `any` (default), or huge pages reserved on the host, `2MiB` or `1GiB`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>, example = "any")]
     pub pages: Option<MemoryPages>,
-    /// What the guest is told when it boots for the first time; an empty one takes it away.
+    /// The cloud-init settings. An empty object removes them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub first_boot: Option<FirstBoot>,
-    /// When its watchdog runs out: `reset` (default), `power_off`, `pause`, `inject_nmi` or `none`.
+    /// Action when the guest's watchdog expires: `reset` (default), `power_off`, `pause`, `inject_nmi` or `none`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>, example = "reset")]
     pub on_watchdog: Option<OnWatchdog>,
-    /// When its kernel panics: `report` (default), `reset`, `power_off` or `pause`.
+    /// Action when the guest kernel panics: `report` (default), `reset`, `power_off` or `pause`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>, example = "report")]
     pub on_panic: Option<OnPanic>,
-    /// How it may be moved, where that is not as its cluster says.
+    /// Overrides of the cluster's migration policy.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub migration: Option<MigrationPolicy>,
 }
@@ -112,43 +113,45 @@ pub struct DiskBody {
     /// More than one VM may write it.
     #[serde(default)]
     pub shareable: bool,
-    /// `raw` (default) or `qcow2`. It is never found out by looking.
+    /// `raw` (default) or `qcow2`. The format is never probed.
     #[serde(default)]
     #[schema(value_type = String, example = "raw")]
     pub format: DiskFormat,
-    /// The images under a qcow2 disk, nearest first, by the paths that their headers name.
+    /// The backing chain of a qcow2 disk, nearest image first, with the paths from the image headers.
     #[serde(default)]
     pub backing: Vec<BackingImage>,
-    /// What an error of the storage does: `stop` (default) pauses the guest and tries again until it succeeds, `report` tells the
-    /// guest, `ignore` tells it that all went well, `enospc` stops it where there is no space and reports the rest.
+    /// Action on a storage error: `stop` (default) pauses the guest and retries until the request succeeds, `report`
+    /// passes the error to the guest, `ignore` reports success, `enospc` pauses when out of space and reports other
+    /// errors.
     #[serde(default)]
     #[schema(value_type = String, example = "stop")]
     pub on_error: OnError,
-    /// How much it may do; what is left out has no bound.
+    /// I/O limits. Omitted values are unlimited.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rate_limit: Option<RateLimit>,
-    /// Where the guest finds it, 1 to 23; by default the first free one.
+    /// The slot in the guest, 1 to 23. Default: the first free slot.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub slot: Option<u8>,
-    /// What becomes of space that the guest frees: `unmap` (default) gives it back to the storage, `ignore` keeps it.
+    /// Handling of space that the guest discards: `unmap` (default) returns it to the storage, `ignore` keeps it
+    /// allocated.
     #[serde(default)]
     #[schema(value_type = String, example = "unmap")]
     pub discard: Discard,
-    /// What the guest can read and write at the least: `512` (default), `4096`, or `device`, as the storage has it. A disk that has been
-    /// partitioned with one cannot be read with another.
+    /// The logical block size: `512` (default), `4096`, or `device` for that of the storage. A disk that was
+    /// partitioned with one size cannot be read with another.
     #[serde(default)]
     #[schema(value_type = String, example = "512")]
     pub block_size: BlockSize,
-    /// Which driver the guest needs: that of `virtio` (default, virtio-blk), or that of `scsi` (virtio-scsi).
+    /// `virtio` (default, virtio-blk) or `scsi` (virtio-scsi). The guest needs the matching driver.
     #[serde(default)]
     #[schema(value_type = String, example = "virtio")]
     pub bus: DiskBus,
-    /// Whether the format was said, and is not the default: `raw` that was said is raw whatever the file looks like.
+    /// Whether the format was specified explicitly. An explicit `raw` is used regardless of the file's content.
     #[serde(skip)]
     pub format_is_said: bool,
 }
 
-/// A disk in JSON, which can leave its format out.
+/// The JSON form of a disk, in which the format is optional.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct DiskJson {
@@ -168,7 +171,7 @@ struct DiskJson {
     rate_limit: Option<RateLimit>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     slot: Option<u8>,
-    // Hosts of before do not know them.
+    // Omitted at their defaults, because older hosts do not know these fields.
     #[serde(default, skip_serializing_if = "is_default")]
     discard: Discard,
     #[serde(default, skip_serializing_if = "is_default")]
@@ -204,14 +207,14 @@ impl From<DiskJson> for DiskBody {
 
 impl From<DiskBody> for DiskJson {
     fn from(body: DiskBody) -> DiskJson {
-        let is_said = body.format_is_said || body.format != DiskFormat::default();
+        let is_explicit = body.format_is_said || body.format != DiskFormat::default();
         let DiskBody { id, path, read_only, shareable, format, backing, on_error, rate_limit, slot, .. } = body;
         DiskJson {
             id,
             path,
             read_only,
             shareable,
-            format: is_said.then_some(format),
+            format: is_explicit.then_some(format),
             backing,
             on_error,
             rate_limit,
@@ -245,8 +248,8 @@ impl From<VmSpecBody> for VmSpecChange {
         VmSpecChange {
             machine: MachineChange::of(LaterChange {
                 machine: body.machine,
-                uefi_variables: body.uefi_variables.map(|path| plain_path(&path)),
-                cdroms: body.cdroms.map(|images| images.iter().map(|path| plain_path(path)).collect()),
+                uefi_variables: body.uefi_variables.map(|path| normalize_path(&path)),
+                cdroms: body.cdroms.map(|images| images.iter().map(|path| normalize_path(path)).collect()),
                 os: body.os,
                 clock_offset_minutes: body.clock_offset_minutes,
                 tpm: body.tpm,
@@ -275,18 +278,19 @@ impl From<VmSpecBody> for VmSpecChange {
     }
 }
 
-/// `/srv//vm/./root.raw` is `/srv/vm/root.raw`. What `..` leads to depends on links, so it stays and is refused.
-fn plain_path(path: &str) -> String {
+/// Normalizes `/srv//vm/./root.raw` to `/srv/vm/root.raw`. The target of `..` depends on symlinks, so it is kept and
+/// rejected later.
+fn normalize_path(path: &str) -> String {
     let inner = path.strip_prefix('/').map(|path| path.split('/').filter(|part| !matches!(*part, "" | ".")));
     inner.map_or_else(|| path.to_owned(), |parts| format!("/{}", parts.collect::<Vec<_>>().join("/")))
 }
 
 impl From<DiskBody> for Disk {
     fn from(body: DiskBody) -> Disk {
-        let image = |image: BackingImage| BackingImage { path: plain_path(&image.path), ..image };
+        let image = |image: BackingImage| BackingImage { path: normalize_path(&image.path), ..image };
         Disk {
             id: body.id,
-            path: plain_path(&body.path),
+            path: normalize_path(&body.path),
             read_only: body.read_only,
             shareable: body.shareable,
             format: body.format,
@@ -306,7 +310,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_path_is_kept_in_its_plain_form() {
+    fn a_path_is_normalized() {
         for (typed, plain) in [
             ("/srv/vm//root.raw", "/srv/vm/root.raw"),
             ("//srv/./vm/root.raw/", "/srv/vm/root.raw"),
@@ -330,16 +334,16 @@ mod tests {
         let spec = body(Some("/k"), None).into_spec();
         assert_eq!((spec.machine, spec.cmdline.as_str()), (MachineType::QDirect1, VmSpecBody::DEFAULT_CMDLINE));
         let spec = body(None, Some(MachineType::QDirect1)).into_spec();
-        assert_eq!((spec.machine, spec.kernel.as_str()), (MachineType::QDirect1, ""), "which is refused in words");
+        assert_eq!((spec.machine, spec.kernel.as_str()), (MachineType::QDirect1, ""), "validation rejects this later");
     }
 
     #[test]
-    fn a_disk_says_no_more_in_json_than_was_said() {
+    fn disk_json_omits_unspecified_fields() {
         let json = |disk: &DiskBody| serde_json::to_value(disk).unwrap();
         let read = |json: serde_json::Value| serde_json::from_value::<DiskBody>(json);
         let plain = read(serde_json::json!({"id": "root", "path": "/x"})).unwrap();
         assert!(!plain.format_is_said);
-        // A host of before refuses words that it does not know.
+        // An older host rejects unknown fields.
         assert!(["format", "discard", "block_size", "bus"].iter().all(|new| json(&plain).get(new).is_none()));
         let raw = read(serde_json::json!({"id": "root", "path": "/x", "format": "raw", "discard": "ignore"})).unwrap();
         assert!(raw.format_is_said && raw.format == DiskFormat::Raw && raw.discard == Discard::Ignore);

@@ -1,4 +1,4 @@
-//! `GET /v1/status`: one look at a host and at the cluster as it sees it.
+//! `GET /v1/status`: a summary of a host and of its view of the cluster.
 
 use serde::{Deserialize, Serialize};
 use statemachine::view::{HostStatus, VmStatus, host_status, vm_status};
@@ -13,7 +13,7 @@ pub struct Status {
     pub address: String,
     #[schema(value_type = String, format = Uuid)]
     pub boot: BootId,
-    /// `None`: uninitialised; `quorate init` or `quorate join` comes next.
+    /// `None` until `quorate init` or `quorate join` has run.
     pub member: Option<MemberStatus>,
 }
 
@@ -37,7 +37,7 @@ pub struct MemberStatus {
     pub applied_seq: Seq,
     pub feature_level: u32,
     pub counts: Counts,
-    /// Sentences for a person: what is wrong now, and what to do.
+    /// Messages that describe each current problem and the next step.
     pub alarms: Vec<String>,
 }
 
@@ -49,7 +49,7 @@ pub enum Role {
     Candidate,
     /// Holds the log and does not vote.
     Learner,
-    /// No member of the Raft group: takes what was committed from one.
+    /// Not a member of the Raft group; pulls committed entries from a member.
     Puller,
 }
 
@@ -59,7 +59,7 @@ pub struct Counts {
     pub hosts_up: u32,
     pub vms: u32,
     pub vms_up: u32,
-    /// VMs whose host does not answer.
+    /// VMs whose host is unreachable.
     pub vms_unknown: u32,
 }
 

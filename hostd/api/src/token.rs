@@ -1,4 +1,4 @@
-//! `/v1/tokens`: join tokens and API tokens. The text is shown once, in the answer that created it.
+//! `/v1/tokens`: join tokens and API tokens. A token's text is returned only once, when it is created.
 
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -13,7 +13,7 @@ use crate::time;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct TokenCreate {
-    /// `join`: one host may join with it, once. `admin`, `viewer`: bearer of the API.
+    /// `join`: a single-use token that admits one host. `admin`, `viewer`: an API bearer token.
     #[schema(value_type = String, example = "join")]
     pub purpose: TokenPurpose,
     #[schema(example = 10_800_000)]
@@ -22,7 +22,8 @@ pub struct TokenCreate {
     pub note: String,
 }
 
-/// The only place where the text is ever seen. An answer to a repeated key has no text: it was not kept.
+/// The only response that contains the token's text. The text is not stored, so a retry with the same key does not
+/// return it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct TokenCreated {
     #[schema(value_type = u64)]
@@ -35,7 +36,7 @@ pub struct TokenCreated {
     pub expires: Timestamp,
 }
 
-/// A token as everybody may see it.
+/// A token's metadata, without its secret.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct TokenView {
     #[schema(value_type = u64)]
@@ -51,10 +52,10 @@ pub struct TokenView {
     #[schema(value_type = String, format = DateTime)]
     pub expires: Timestamp,
     pub note: String,
-    /// Of a browser that signed in: who let it in.
+    /// For a browser session: how it signed in.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub signed_in_by: Option<SignedInBy>,
-    /// Whose roles it has, where its purpose is `user`.
+    /// The user whose roles the token has, if its purpose is `user`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user: Option<Account>,
 }
@@ -79,7 +80,7 @@ pub enum TokenState {
 }
 
 impl TokenView {
-    /// `now_ms`: the clock of the host that answers. What decides is the leader's, when the token is shown.
+    /// `now_ms` is the clock of the responding host. When a token is presented, the leader's clock decides.
     pub fn all(state: &State, now_ms: u64) -> Vec<TokenView> {
         state.tokens.iter().map(|(id, token)| TokenView::of(state, *id, token, now_ms)).collect()
     }

@@ -1,11 +1,11 @@
-//! The texts of tokens: what a person copies from one terminal to another.
+//! The text format of tokens, which users copy between terminals.
 //!
-//! `qrt1.` is a join token: everything that a new host needs to find the site, to know that it is the right one
-//! (the pinned key of its certificate authority) and to be let in. `qra1.` is a bearer token of the API. Both carry the site's id,
-//! so a token of another site is told apart from an unknown one, and a checksum, so a typing error is told apart from a refusal.
+//! `qrt1.` is a join token. It has all that a new host needs to find the site, to authenticate it (the pinned key of
+//! its CA) and to be admitted. `qra1.` is an API bearer token. Both contain the site id, to distinguish a token of
+//! another site from an unknown token, and a checksum, to distinguish a typo from a rejection.
 //!
-//! After the prefix comes base64url without padding of: fields in the order of the structs, then 8 bytes of blake3 over
-//! prefix and fields. The checksum guards against accidents; what guards the site is the secret.
+//! The prefix is followed by unpadded base64url of the fields in struct order, then 8 bytes of blake3 over prefix and
+//! fields. The checksum only detects accidents; the secret protects the site.
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -19,36 +19,37 @@ use crate::secret::{Secret, SecretText};
 const JOIN_PREFIX: &str = "qrt1.";
 const API_PREFIX: &str = "qra1.";
 const CHECKSUM_LEN: usize = 8;
-/// Longest text that is looked at.
+/// Maximum length of a token's text.
 const TEXT_MAX: usize = 1024;
 const ADDRESS_MAX: usize = 64;
 
-/// Why a token's text is refused before anybody is asked. No variant holds any of the text.
+/// Why a token's text is rejected before any request is sent. No variant contains any of the text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum TokenTextError {
     #[error(
-        "this is not a token: a {expected} begins with `{prefix}`; copy the whole line that `quorate token create` printed"
+        "this is not a token: every {expected} starts with `{prefix}`; copy the whole line that `quorate token \
+         create` printed"
     )]
     NotAToken { expected: &'static str, prefix: &'static str },
-    #[error("this is an API token, and joining needs a join token; ask for one with `quorate token create`")]
+    #[error("this is an API token, but joining needs a join token; create one with `quorate token create`")]
     ApiTokenForJoin,
     #[error(
-        "this is a join token, and the API needs an API token; ask for one with `quorate token create --purpose admin`"
+        "this is a join token, but the API needs an API token; create one with `quorate token create --purpose admin`"
     )]
     JoinTokenForApi,
     #[error(
-        "the token is of a newer kind than this version knows; upgrade this host, or ask an older host for a token"
+        "the token format is newer than this version supports; upgrade this host, or create a token on an older host"
     )]
     NewerKind,
     #[error(
-        "the token is damaged: its checksum does not fit, so a part is missing or altered; copy the whole line again"
+        "the token is damaged: its checksum does not match, so a part is missing or altered; copy the whole line again"
     )]
     Damaged,
-    #[error("the token is of site {theirs}, and this is site {ours}; ask for a token on a host of this site")]
+    #[error("the token belongs to site {theirs}, but this is site {ours}; create a token on a host of this site")]
     Foreign { theirs: SiteId, ours: SiteId },
 }
 
-/// One host may join with it, once.
+/// A single-use token that admits one host.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct JoinToken {
     pub site: SiteId,
@@ -62,7 +63,7 @@ pub struct JoinToken {
 impl JoinToken {
     pub const ADDRESSES_MAX: usize = 3;
 
-    /// Addresses beyond the third, and any too long to be one, are left out.
+    /// Omits addresses after the third, and any that are too long.
     pub fn to_text(&self) -> SecretText {
         let fitting = self.addresses.iter().filter(|address| address.len() <= ADDRESS_MAX);
         let addresses: Vec<&String> = fitting.take(Self::ADDRESSES_MAX).collect();
@@ -75,7 +76,7 @@ impl JoinToken {
             fields.push(address.len() as u8);
             fields.extend_from_slice(address.as_bytes());
         }
-        armour(JOIN_PREFIX, fields)
+        encode(JOIN_PREFIX, fields)
     }
 
     pub fn from_text(text: &str) -> Result<JoinToken, TokenTextError> {
@@ -83,7 +84,7 @@ impl JoinToken {
         if text.starts_with(API_PREFIX) {
             return Err(TokenTextError::ApiTokenForJoin);
         }
-        let fields = unarmour("join token", JOIN_PREFIX, "qrt", text)?;
+        let fields = decode("join token", JOIN_PREFIX, "qrt", text)?;
         Self::from_fields(&fields).ok_or(TokenTextError::Damaged)
     }
 
@@ -107,7 +108,7 @@ impl JoinToken {
     }
 }
 
-/// Bearer of the API.
+/// An API bearer token.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ApiToken {
     pub site: SiteId,
@@ -119,7 +120,7 @@ impl ApiToken {
         let mut fields = Vec::with_capacity(64);
         fields.extend_from_slice(self.site.0.as_bytes());
         fields.extend_from_slice(self.secret.expose());
-        armour(API_PREFIX, fields)
+        encode(API_PREFIX, fields)
     }
 
     pub fn from_text(text: &str) -> Result<ApiToken, TokenTextError> {
@@ -127,11 +128,11 @@ impl ApiToken {
         if text.starts_with(JOIN_PREFIX) {
             return Err(TokenTextError::JoinTokenForApi);
         }
-        let fields = unarmour("API token", API_PREFIX, "qra", text)?;
+        let fields = decode("API token", API_PREFIX, "qra", text)?;
         Self::from_fields(&fields).ok_or(TokenTextError::Damaged)
     }
 
-    /// The same, refused unless it is of `ours`.
+    /// Like [`Self::from_text`], but rejects a token of any site other than `ours`.
     pub fn of_site(text: &str, ours: SiteId) -> Result<ApiToken, TokenTextError> {
         let token = Self::from_text(text)?;
         match token.site == ours {
@@ -147,30 +148,30 @@ impl ApiToken {
     }
 }
 
-/// A token without what terminals, mails and web pages put around it and into it: line ends, quotation marks. A token has none of them.
+/// Removes the whitespace and quotation marks that terminals, email and web pages add. A token never contains them.
 pub fn tidied(text: &str) -> String {
-    let is_around = |sign: char| matches!(sign, '"' | '\'' | '`' | '“' | '”' | '„' | '‘' | '’' | '<' | '>');
+    let is_quote = |sign: char| matches!(sign, '"' | '\'' | '`' | '“' | '”' | '„' | '‘' | '’' | '<' | '>');
     let is_blank =
         |sign: char| sign.is_whitespace() || matches!(sign, '\u{200b}'..='\u{200f}' | '\u{2060}' | '\u{feff}');
-    text.chars().filter(|sign| !is_blank(*sign) && !is_around(*sign)).collect()
+    text.chars().filter(|sign| !is_blank(*sign) && !is_quote(*sign)).collect()
 }
 
 fn checksum(prefix: &str, fields: &[u8]) -> [u8; CHECKSUM_LEN] {
     let mut hasher = blake3::Hasher::new();
     hasher.update(prefix.as_bytes());
     hasher.update(fields);
-    let mut sum = [0; CHECKSUM_LEN];
-    sum.copy_from_slice(&hasher.finalize().as_bytes()[..CHECKSUM_LEN]);
-    sum
+    let mut digest = [0; CHECKSUM_LEN];
+    digest.copy_from_slice(&hasher.finalize().as_bytes()[..CHECKSUM_LEN]);
+    digest
 }
 
-fn armour(prefix: &str, mut fields: Vec<u8>) -> SecretText {
-    let sum = checksum(prefix, &fields);
-    fields.extend_from_slice(&sum);
+fn encode(prefix: &str, mut fields: Vec<u8>) -> SecretText {
+    let digest = checksum(prefix, &fields);
+    fields.extend_from_slice(&digest);
     SecretText::new(format!("{prefix}{}", URL_SAFE_NO_PAD.encode(fields)))
 }
 
-fn unarmour(expected: &'static str, prefix: &'static str, family: &str, text: &str) -> Result<Vec<u8>, TokenTextError> {
+fn decode(expected: &'static str, prefix: &'static str, family: &str, text: &str) -> Result<Vec<u8>, TokenTextError> {
     let Some(body) = text.strip_prefix(prefix) else {
         let newer = text.strip_prefix(family).is_some_and(|rest| rest.starts_with(|c: char| c.is_ascii_digit()));
         return Err(if newer { TokenTextError::NewerKind } else { TokenTextError::NotAToken { expected, prefix } });
@@ -180,8 +181,8 @@ fn unarmour(expected: &'static str, prefix: &'static str, family: &str, text: &s
     }
     let mut bytes = URL_SAFE_NO_PAD.decode(body).map_err(|_| TokenTextError::Damaged)?;
     let fields_len = bytes.len().checked_sub(CHECKSUM_LEN).ok_or(TokenTextError::Damaged)?;
-    let sum = bytes.split_off(fields_len);
-    match sum == checksum(prefix, &bytes) {
+    let digest = bytes.split_off(fields_len);
+    match digest == checksum(prefix, &bytes) {
         true => Ok(bytes),
         false => Err(TokenTextError::Damaged),
     }

@@ -20,7 +20,11 @@ fn a_token_survives_copy_and_paste_with_white_space_around_it() {
     let text = join_token().to_text();
     assert_eq!(JoinToken::from_text(&format!("  {}\n", text.expose())), Ok(join_token()));
     let (begin, end) = text.expose().split_at(79);
-    assert_eq!(JoinToken::from_text(&format!("“{begin}\r\n  {end}”")), Ok(join_token()), "a mail, quoted");
+    assert_eq!(
+        JoinToken::from_text(&format!("“{begin}\r\n  {end}”")),
+        Ok(join_token()),
+        "quoted and wrapped in an email"
+    );
     let text = api_token().to_text();
     assert_eq!(ApiToken::from_text(&format!("{}\r\n", text.expose())), Ok(api_token()));
 }
@@ -45,7 +49,7 @@ fn every_truncation_is_noticed() {
 }
 
 #[test]
-fn the_kinds_of_tokens_are_told_apart() {
+fn token_kinds_are_distinguished() {
     let join = join_token().to_text();
     let api = api_token().to_text();
     assert_eq!(JoinToken::from_text(api.expose()), Err(TokenTextError::ApiTokenForJoin));
@@ -67,7 +71,7 @@ fn an_api_token_of_another_site_is_foreign() {
 }
 
 #[test]
-fn a_fourth_address_is_left_out_rather_than_making_a_token_that_nobody_reads() {
+fn a_fourth_address_is_omitted_to_keep_the_token_valid() {
     let mut token = join_token();
     token.addresses = (1..=4).map(|host| format!("192.0.2.{host}:7443")).collect();
     let read = JoinToken::from_text(token.to_text().expose()).unwrap();
@@ -79,14 +83,14 @@ fn no_error_repeats_the_text_of_the_token() {
     let secret = join_token().to_text();
     let body = &secret.expose()[JOIN_PREFIX.len()..];
     for text in [format!("qra1.{body}"), format!("qrt9.{body}"), body.to_owned(), format!("qrt1.{body}x")] {
-        let words = JoinToken::from_text(&text).unwrap_err().to_string();
-        assert!(!words.contains(&body[..16]), "{words}");
+        let message = JoinToken::from_text(&text).unwrap_err().to_string();
+        assert!(!message.contains(&body[..16]), "{message}");
     }
 }
 
 proptest! {
     #[test]
-    fn any_text_is_answered_without_a_panic(text in ".{0,200}", tail in "[A-Za-z0-9_-]{0,300}") {
+    fn parsing_never_panics(text in ".{0,200}", tail in "[A-Za-z0-9_-]{0,300}") {
         let _ = JoinToken::from_text(&text);
         let _ = ApiToken::from_text(&text);
         let (join, api) = (format!("qrt1.{tail}"), format!("qra1.{tail}"));

@@ -1,7 +1,7 @@
-//! What happened between two samples of a host, as rates. Pure.
+//! Computes rates between two samples of a host. No I/O.
 //!
-//! A counter that begins anew between them, with a boot or an epoch, is counted from zero. Where a sample is missing nothing is said: a gap is a
-//! gap, and no guess fills it.
+//! A counter that restarts between the samples, with a boot or an epoch, is counted from zero. A missing sample leaves
+//! a gap, which is never interpolated.
 
 use std::collections::BTreeMap;
 
@@ -9,10 +9,10 @@ use statemachine::{Epoch, VmId};
 
 use crate::sample::{CpuTimes, DiskSample, NicSample, Sample, VmSample};
 
-/// Further apart, and there was a sample between them that nobody has.
+/// If two samples are further apart than this, a sample between them is missing.
 pub const GAP_MS: u64 = 20_000;
 
-/// Two samples that belong together.
+/// Two consecutive samples of the same boot.
 #[derive(Debug, Clone, Copy)]
 pub struct Span<'a> {
     before: &'a Sample,
@@ -22,7 +22,7 @@ pub struct Span<'a> {
 
 #[derive(Debug, Clone, Copy, PartialEq, Default)]
 pub struct HostUsage {
-    /// Of all its processors.
+    /// Percentage of all CPUs.
     pub cpu_user_percent: f64,
     pub cpu_system_percent: f64,
     pub load_1min: f64,
@@ -42,7 +42,7 @@ pub struct DiskUsage {
     pub writes_per_s: f64,
     pub read_bytes_per_s: f64,
     pub written_bytes_per_s: f64,
-    /// What a request took; `None` where there was none, or the guest's process does not tell.
+    /// Mean request latency. `None` if there were no requests, or the VMM does not report it.
     pub read_latency_s: Option<f64>,
     pub write_latency_s: Option<f64>,
     pub flush_latency_s: Option<f64>,
@@ -51,18 +51,18 @@ pub struct DiskUsage {
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct VmUsage {
     pub epoch: Epoch,
-    /// Of all its vCPUs, 0 to 100.
+    /// Percentage of all vCPUs, 0 to 100.
     pub cpu_percent: f64,
-    /// What its devices took besides, by the same measure.
+    /// Additional CPU time of device emulation, on the same scale.
     pub devices_cpu_percent: f64,
-    /// `None`: the guest does not say.
+    /// `None` if the guest does not report it.
     pub memory_percent: Option<f64>,
     pub disks: BTreeMap<String, DiskUsage>,
     pub nics: BTreeMap<String, NicUsage>,
 }
 
 impl<'a> Span<'a> {
-    /// `None`: what happened between them is not known.
+    /// `None` if the samples are not consecutive or are from different boots.
     pub fn between(before: &'a Sample, after: &'a Sample) -> Option<Span<'a>> {
         let ms = after.uptime_ms.checked_sub(before.uptime_ms).filter(|ms| (1..=GAP_MS).contains(ms))?;
         (before.boot == after.boot).then_some(Span { before, after, ms })
@@ -88,7 +88,7 @@ impl<'a> Span<'a> {
         known.map(move |(name, before, after)| (name.as_str(), NicUsage::between(*before, *after, ms)))
     }
 
-    /// Guests that run at its end.
+    /// Usage of the guests that are running at the end of the span.
     pub fn vms(&self) -> impl Iterator<Item = (VmId, VmUsage)> {
         let Span { before, after, ms } = *self;
         let nothing = VmSample::default();
@@ -130,7 +130,7 @@ impl DiskUsage {
 impl VmUsage {
     fn between(before: &VmSample, after: &VmSample, ms: u64) -> VmUsage {
         let vcpus_ms = |vm: &VmSample| vm.vcpus.iter().map(|vcpu| vcpu.run_ms).sum::<u64>();
-        let could_ms = ms as f64 * after.vcpus.len().max(1) as f64;
+        let available_ms = ms as f64 * after.vcpus.len().max(1) as f64;
         let process = since(before.user_ms + before.system_ms, after.user_ms + after.system_ms);
         let ran = since(vcpus_ms(before), vcpus_ms(after));
         // A halted guest's sample has no vCPU counters to subtract.
@@ -146,8 +146,8 @@ impl VmUsage {
         });
         VmUsage {
             epoch: after.epoch,
-            cpu_percent: percent(ran as f64, could_ms),
-            devices_cpu_percent: percent(process.saturating_sub(ran) as f64, could_ms),
+            cpu_percent: percent(ran as f64, available_ms),
+            devices_cpu_percent: percent(process.saturating_sub(ran) as f64, available_ms),
             memory_percent: memory,
             disks: disks.collect(),
             nics: nics.collect(),
@@ -155,7 +155,7 @@ impl VmUsage {
     }
 }
 
-/// A device that was taken out and put in again counts from zero.
+/// The increase of a counter. A device that was unplugged and plugged in again counts from zero.
 fn since(before: u64, after: u64) -> u64 {
     after.checked_sub(before).unwrap_or(after)
 }
@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_epoch_counts_from_zero_and_a_gap_says_nothing() {
+    fn a_new_epoch_counts_from_zero_and_a_gap_has_no_rates() {
         let before = sample(15_000, &[(1, guest(7, 40_000)), (2, guest(3, 9_000))]);
         let after = sample(30_000, &[(1, guest(9, 7_500)), (2, guest(3, 9_000))]);
         let span = Span::between(&before, &after).unwrap();
@@ -226,7 +226,7 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(64))]
 
-        /// Whatever moments are seen, time of vCPUs is neither lost nor counted twice.
+        /// For any sampling times, vCPU time is neither lost nor counted twice.
         #[test]
         fn rates_add_up_to_the_counter(steps in prop::collection::vec((1_u64..20_000, 0_u64..100), 1..40)) {
             let (mut uptime, mut run) = (1_000, 0);

@@ -1,9 +1,10 @@
-//! UUIDs for things that have none: other systems, as oVirt's clients and reports, know all by UUIDs.
+//! Derived UUIDs for entities that have none, because other systems, such as oVirt's clients and reports, identify
+//! everything by UUID.
 
 use statemachine::SiteId;
 use uuid::Uuid;
 
-/// What has a seq for an id.
+/// The kinds of entity whose id is a seq.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Seqed {
     DataCenter = 1,
@@ -13,7 +14,7 @@ pub enum Seqed {
 
 const SEQ_BITS: u32 = 62;
 
-/// 48 bits of the site, the kind, and the seq, which can be read back.
+/// A UUID made of 48 bits of the site's hash, the kind, and the seq, which can be recovered.
 pub fn of_seq(site: SiteId, kind: Seqed, seq: u64) -> Uuid {
     let hash = blake3::hash(site.0.as_bytes());
     let mut bytes = [0; 16];
@@ -23,13 +24,13 @@ pub fn of_seq(site: SiteId, kind: Seqed, seq: u64) -> Uuid {
     uuid::Builder::from_custom_bytes(bytes).into_uuid()
 }
 
-/// The seq of [`of_seq`], if it is one of this site and kind.
+/// The inverse of [`of_seq`]. `None` if the UUID is of another site or kind.
 pub fn seq(site: SiteId, kind: Seqed, uuid: Uuid) -> Option<u64> {
     let seq = uuid.as_u64_pair().1 & ((1 << SEQ_BITS) - 1);
     (of_seq(site, kind, seq) == uuid).then_some(seq)
 }
 
-/// Of a name that nothing else has, as `vm/<id>/disk/root`.
+/// A UUID derived from a unique name, such as `vm/<id>/disk/root`.
 pub fn of_name(name: &str) -> Uuid {
     let mut bytes = [0; 16];
     bytes.copy_from_slice(&blake3::hash(name.as_bytes()).as_bytes()[..16]);

@@ -1,4 +1,4 @@
-//! `/v1/vms`: define, change, start, stop, and why a VM is where it is.
+//! `/v1/vms`: requests to create, change, start and stop VMs, their views, and placement explanations.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -23,7 +23,7 @@ use crate::spec::{DiskBody, VmSpecBody};
 #[serde(deny_unknown_fields)]
 pub struct VmCreate {
     pub name: String,
-    /// The `Default` cluster, when left out.
+    /// Default: the `Default` cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<u64>)]
     pub cluster: Option<ClusterId>,
@@ -32,25 +32,26 @@ pub struct VmCreate {
     #[schema(value_type = String, example = "Manual")]
     pub run_strategy: RunStrategy,
     pub spec: VmSpecBody,
-    /// What it asks of the scheduler.
+    /// Scheduling settings.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub scheduling: Option<VmSchedulingBody>,
 }
 
-/// What is left out stays, or is as for every VM.
+/// Omitted fields are unchanged, or get their defaults in a new VM.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct VmSchedulingBody {
-    /// 1 to 100: where there is no room for all, higher ones start first. 50 when it was never set.
+    /// 1 to 100, default 50. When capacity is short, VMs with higher priority start first.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub priority: Option<u8>,
-    /// All of them: it runs only on hosts that have each.
+    /// Replaces all required labels. The VM runs only on hosts that have every label.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub labels: Option<BTreeSet<String>>,
-    /// How it leaves a host that goes into maintenance; `migrate` when it was never set.
+    /// How the VM leaves a host that enters maintenance. Default: `migrate`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub eviction: Option<Eviction>,
-    /// All of them: what its guest has to answer, every ten seconds. One that has answered and does not three times is reset.
+    /// Replaces all liveness probes, which run every ten seconds. A guest that has responded before and then fails
+    /// three times is reset.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub probes: Option<Vec<Probe>>,
 }
@@ -66,8 +67,8 @@ fn manual() -> RunStrategy {
     RunStrategy::Manual
 }
 
-/// `PATCH /v1/vms/{id}`: what is left out stays. A changed spec takes effect at the next start; disks and network
-/// cards come to a guest that runs, and leave it, at once.
+/// `PATCH /v1/vms/{id}`. Omitted fields are unchanged. A changed spec takes effect at the next start, but disks and
+/// NICs of a running guest are hot-plugged and unplugged immediately.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct VmPatch {
@@ -80,10 +81,10 @@ pub struct VmPatch {
     pub spec: Option<VmSpecBody>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub scheduling: Option<VmSchedulingBody>,
-    /// Disks and network cards more, beside those that it has.
+    /// Disks and NICs to add.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub plug: Option<PlugBody>,
-    /// Ids of disks and network cards that it is to lose. The guest is asked for them first; its disks are left alone.
+    /// Ids of disks and NICs to remove. The guest is requested to release them first. Disk contents are kept.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unplug: Vec<String>,
 }
@@ -111,7 +112,7 @@ impl VmPatch {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct VmStart {
-    /// Name or id of the host that it must run on; without it, the scheduler chooses.
+    /// Name or id of the host to run on. By default, the scheduler chooses.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub host: Option<String>,
 }
@@ -120,7 +121,7 @@ pub struct VmStart {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct VmStop {
-    /// `shutdown` (default): ACPI power button. `power_off`: as pulling the plug.
+    /// `shutdown` (default): ACPI power button. `power_off`: power off immediately.
     #[serde(default = "shutdown")]
     #[schema(value_type = String, example = "shutdown")]
     pub mode: StopMode,
@@ -134,20 +135,20 @@ fn shutdown() -> StopMode {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct VmMigrate {
-    /// Name or id of the host that it is to move to; without it, the scheduler chooses.
+    /// Name or id of the target host. By default, the scheduler chooses.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub host: Option<String>,
 }
 
-/// A guest on its way to another host.
+/// A migration in progress.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct MigrationView {
-    /// The seq of its beginning.
+    /// The seq at which the migration started.
     #[schema(value_type = u64)]
     pub id: MigrationId,
     pub from: String,
     pub to: String,
-    /// The right to run is the target's already.
+    /// The permit has already passed to the target.
     pub committed: bool,
     /// The last report. Round 0 is the copy of local disks, or the memory of a paused guest.
     #[schema(inline)]
@@ -173,7 +174,7 @@ impl MigrationView {
     }
 }
 
-/// `POST /v1/vms/{id}/reset`, and other bodies that say nothing.
+/// The empty body of `POST /v1/vms/{id}/reset` and similar requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NoBody {}
@@ -193,62 +194,62 @@ pub struct VmView {
     #[schema(value_type = String)]
     pub run_strategy: RunStrategy,
     pub desired: DesiredView,
-    /// The host that has the right to run it.
+    /// The host that holds the VM's permit.
     #[schema(value_type = Option<u64>)]
     pub host: Option<HostId>,
     pub host_name: Option<String>,
-    /// Fencing token of that right.
+    /// The fencing token of the permit.
     #[schema(value_type = Option<u64>)]
     pub epoch: Option<Epoch>,
-    /// What may end that right without the host's word.
+    /// The evidence needed to end the permit without the host's confirmation.
     #[schema(value_type = String)]
     pub release: ReleaseClass,
-    /// What the host saw of the guest last.
+    /// The guest status that the host last reported.
     #[schema(value_type = Option<String>)]
     pub observed: Option<GuestStatus>,
     pub last_exit: Option<ExitView>,
-    /// Present while it is wanted, but has ended again and again.
+    /// The restart backoff. Present while the VM should run but has exited repeatedly.
     pub setback: Option<SetbackView>,
-    /// Present while it moves to another host.
+    /// Present during a migration.
     pub migration: Option<MigrationView>,
-    /// Present while it is being suspended, is suspended, or resumes.
+    /// Present while the VM is being suspended, is suspended, or is resuming.
     pub suspension: Option<SuspensionView>,
-    /// The error of a disk that holds it. It goes on when that is mended, or at once with `resume`.
+    /// The disk error that paused the guest. The guest resumes when the error clears, or immediately with `resume`.
     #[schema(inline)]
     pub disk_fault: Option<DiskFault>,
-    /// What its agent says of it: host name, operating system, addresses, file systems. Nobody vouches for a guest's word.
+    /// Host name, operating system, addresses and file systems, as reported by the guest agent. This data is untrusted.
     #[schema(inline)]
     pub guest: Option<Arc<GuestFacts>>,
     #[schema(inline)]
     pub spec: Arc<VmSpec>,
-    /// It runs with an older spec, until its next start.
+    /// The guest runs with an older spec until its next start.
     pub spec_pending: bool,
-    /// Disks and network cards that came while it runs, or are to come, or to leave.
+    /// Disks and NICs that were hot-plugged, or are being plugged or unplugged.
     pub devices: Vec<DeviceView>,
-    /// What it is to make do with of its memory.
+    /// The balloon target for guest memory.
     pub memory_target_mib: Option<u64>,
-    /// What it asks of the scheduler.
+    /// Scheduling settings.
     #[schema(inline)]
     #[serde(default)]
     pub scheduling: VmScheduling,
 }
 
-/// Ends that nobody wanted, each soon after the one before.
+/// Restart backoff after unexpected exits in quick succession.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SetbackView {
     pub count: u32,
-    /// Not before this moment (Unix time, ms) is it started again; it waits longer each time.
+    /// Earliest time of the next start, Unix time in ms. The delay grows with each exit.
     pub next_start_ms: u64,
 }
 
-/// A guest that is a file of its host, or is to be one.
+/// A guest that is suspended, or being suspended, to a file on its host.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SuspensionView {
     #[schema(value_type = u64)]
     pub id: MigrationId,
-    /// The host of the file: it resumes there alone.
+    /// The host that has the file. The guest can resume only there.
     pub host_name: String,
-    /// Of the file, once there is one.
+    /// Size of the file, once it is complete.
     pub bytes: Option<u64>,
 }
 
@@ -264,21 +265,21 @@ impl SuspensionView {
     }
 }
 
-/// A device of a guest that runs, of which something has been said since its start.
+/// The hot-plug state of a device that has changed since the guest started.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct DeviceView {
     pub id: String,
     /// `plugged`, `plugging`, `not_plugged`, `leaving`, `kept`.
     #[schema(example = "plugged")]
     pub state: String,
-    /// Why it is not as it should be; it is tried again.
+    /// Why the operation failed. It is retried.
     pub why: Option<String>,
 }
 
 impl DeviceView {
     fn of_all(plugs: &Plugs) -> Vec<DeviceView> {
-        let said = plugs.reported.keys().chain(&plugs.coming).chain(&plugs.leaving).collect::<BTreeSet<_>>();
-        said.into_iter().map(|id| DeviceView::of(plugs, id)).collect()
+        let ids = plugs.reported.keys().chain(&plugs.coming).chain(&plugs.leaving).collect::<BTreeSet<_>>();
+        ids.into_iter().map(|id| DeviceView::of(plugs, id)).collect()
     }
 
     fn of(plugs: &Plugs, id: &str) -> DeviceView {
@@ -297,7 +298,7 @@ impl DeviceView {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct VmMemory {
-    /// What the running guest is to make do with; at most what it was started with.
+    /// The balloon target of the running guest, at most the memory that it was started with.
     pub mib: u64,
 }
 
@@ -349,9 +350,9 @@ impl VmView {
                 epoch: exit.epoch,
                 at: exit.at,
             }),
-            setback: vm.waits().then(|| state.setbacks.get(&id)).flatten().map(|setback| SetbackView {
-                count: setback.count,
-                next_start_ms: setback.last_ms.saturating_add(setback.wait_ms()),
+            setback: vm.waits().then(|| state.setbacks.get(&id)).flatten().map(|backoff| SetbackView {
+                count: backoff.count,
+                next_start_ms: backoff.last_ms.saturating_add(backoff.wait_ms()),
             }),
             migration: state.migrations.get(&id).map(|migration| MigrationView::of(state, migration)),
             suspension: state.suspensions.get(&id).map(|suspension| SuspensionView::of(state, suspension)),
@@ -375,10 +376,10 @@ pub struct WhyView {
     #[schema(value_type = String)]
     pub status: VmStatus,
     pub host_name: Option<String>,
-    /// `None`: it was never placed, or nothing fits now; `waiting` says which.
+    /// `None` if the VM was never placed or no host fits now; `waiting` distinguishes the two.
     #[schema(inline)]
     pub placement: Option<Arc<Explanation>>,
-    /// A VM that waits for a host: what the scheduler says now.
+    /// For a VM that waits for a host: the scheduler's current explanation.
     #[schema(inline)]
     pub waiting: Option<Explanation>,
 }
@@ -386,7 +387,7 @@ pub struct WhyView {
 impl WhyView {
     /// `waiting`: why no host can run it now.
     pub fn of(state: &State, id: VmId, vm: &Vm, waiting: Option<Explanation>) -> WhyView {
-        // A VM that was to move and stayed has the reasons for the other host.
+        // After an aborted migration, the stored placement describes the target rather than the current host.
         let explains = |placement: &Arc<Explanation>| {
             state.migrations.contains(&id) || vm.permit.is_none_or(|permit| placement.chosen == Some(permit.host))
         };
@@ -427,7 +428,7 @@ mod tests {
     }
 
     #[test]
-    fn a_misspelt_field_is_refused_not_ignored() {
+    fn a_misspelled_field_is_rejected() {
         assert!(serde_json::from_str::<VmCreate>(r#"{"name":"a","spec":{"kernel":"/k","memory":5}}"#).is_err());
         assert!(serde_json::from_str::<VmPatch>(r#"{"run_strategie":"Always"}"#).is_err());
         assert!(serde_json::from_str::<VmStop>(r#"{"mode":"kill"}"#).is_err());

@@ -1,4 +1,4 @@
-//! Webhooks: `/v1/webhooks`, and what their receivers get (docs/protocol/webhooks.md).
+//! Webhooks: `/v1/webhooks`, and what their receivers get (docs/guides/webhooks.md).
 
 use std::collections::BTreeSet;
 
@@ -17,22 +17,22 @@ pub const SIGNATURE_HEADER: &str = "quorate-signature";
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct WebhookBody {
-    /// `https://`, `smtps://` or `snmp://`: a web server, mail, or a network manager.
+    /// `https://`, `smtps://` or `snmp://`: a web server, a mail server or an SNMP manager.
     #[schema(value_type = String, example = "https://example.com/quorate")]
     pub url: SecretText,
-    /// Kinds of events that are sent; none: all.
+    /// The event kinds to send. Default: all.
     #[serde(default)]
     pub kinds: BTreeSet<String>,
-    /// In the envelope of CloudEvents 1.0.
+    /// Wrap events in the CloudEvents 1.0 envelope.
     #[serde(default)]
     pub cloud_events: bool,
-    /// What the signature is made with, at least 16 bytes; mail and traps have none.
+    /// The signing key, at least 16 bytes. Email and SNMP traps have none.
     #[serde(default)]
     #[schema(value_type = String)]
     pub secret: SecretText,
 }
 
-/// `POST /v1/webhooks/{name}/resend`: events behind this seq come again.
+/// `POST /v1/webhooks/{name}/resend`: sends the events after this seq again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct WebhookResend {
@@ -43,14 +43,14 @@ pub struct WebhookResend {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct WebhookView {
     pub name: String,
-    /// Without its path, which may be a secret.
+    /// The URL without its path, which may be a secret.
     pub url: String,
     pub kinds: BTreeSet<String>,
     pub cloud_events: bool,
-    /// All up to here was taken.
+    /// All events up to this seq were delivered.
     #[schema(value_type = u64)]
     pub delivered_seq: Seq,
-    /// `None`: its receiver takes what comes.
+    /// `None` while deliveries succeed.
     pub stuck: Option<StuckView>,
 }
 
@@ -120,7 +120,7 @@ pub fn signature(secret: &str, unix_s: u64, body: &[u8]) -> String {
 mod tests {
     use super::*;
 
-    /// As `openssl dgst -sha256 -hmac` has it.
+    /// The expected value is from `openssl dgst -sha256 -hmac`.
     #[test]
     fn a_receiver_can_make_the_signature_itself() {
         let signed = signature("0123456789abcdef", 1_700_000_000, b"{}");

@@ -1,4 +1,4 @@
-//! Events and moments in words, for people who read them in a terminal, in a mail or in a network manager.
+//! Formats events and times for terminals, email and SNMP managers.
 
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
@@ -6,22 +6,22 @@ use serde_json::Value;
 
 use crate::time;
 
-/// Longest summary of an event's fields.
+/// Maximum length of an event summary.
 const SUMMARY_MAX_CHARS: usize = 160;
-/// First characters of a hash: enough to compare by eye. JSON has all of it.
+/// Number of hash characters shown, enough to compare by eye. JSON output has the full hash.
 const HASH_SHOWN: usize = 12;
 
-/// A moment on the reader's own calendar.
+/// Formats a time in the local time zone.
 pub fn moment(at: Timestamp) -> String {
     at.to_zoned(TimeZone::system()).strftime("%Y-%m-%d %H:%M:%S").to_string()
 }
 
-/// What users wrote, on one line.
+/// Replaces control characters, so that user input prints on one line.
 pub fn printable(text: &str) -> String {
     text.chars().map(|c| if c.is_control() { ' ' } else { c }).collect()
 }
 
-/// The fields that tell something beside the entities: plain ones first, one level down.
+/// Summarizes an event's scalar fields, down to one level of nesting, without those that repeat its entities.
 pub fn summary(data: &Value, entities: &[String]) -> String {
     let mut parts = Vec::new();
     collect(&mut parts, "", data, entities, 0);
@@ -32,7 +32,7 @@ pub fn summary(data: &Value, entities: &[String]) -> String {
     }
 }
 
-/// A stamp of the log as a moment; durations are too small to be one.
+/// Formats a log stamp as a time. Returns `None` for small values, which are durations.
 fn point_in_time(ms: Option<u64>) -> Option<String> {
     const YEAR_2001_MS: u64 = 1_000_000_000_000;
     ms.filter(|ms| *ms > YEAR_2001_MS).map(|ms| moment(time::of_ms(ms)).replace(' ', "T"))
@@ -61,7 +61,7 @@ fn collect(parts: &mut Vec<String>, prefix: &str, data: &Value, entities: &[Stri
             }
             Value::Null | Value::Array(_) | Value::Object(_) => continue,
         };
-        // `vm=<id>` and `host=<id>` stand in the column of entities already.
+        // `vm=<id>` and `host=<id>` are already in the entities column.
         if prefix.is_empty() && entities.iter().any(|entity| *entity == format!("{name}/{value}")) {
             continue;
         }

@@ -1,4 +1,4 @@
-//! The answer to every write: it is in the log, and here is where.
+//! The response to a write: its position in the log.
 
 use serde::{Deserialize, Serialize};
 use statemachine::Seq;
@@ -8,7 +8,7 @@ use utoipa::ToSchema;
 
 use crate::event::EventView;
 
-/// Given only when the batch at `seq` is applied on a majority's log and on the host that answers.
+/// Returned only after the batch at `seq` is in the log of a majority and applied on the responding host.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct WriteAnswer {
     /// Pass it as `min_seq` to read your own write from any host.
@@ -16,16 +16,16 @@ pub struct WriteAnswer {
     pub seq: Seq,
     /// Id of what the write created, if it created something.
     pub id: Option<String>,
-    /// Of a write with `dry_run`: what would follow. `seq` then says how far the site was.
+    /// For a `dry_run` write: the events that it would cause. `seq` is then the site's current seq.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    // Else each route that answers with this builds the schemas of all events, while hostd starts.
+    // Otherwise every route that returns this type builds the schemas of all events when hostd starts.
     #[schema(no_recursion)]
     pub events: Option<Vec<EventView>>,
 }
 
 impl From<Answer> for WriteAnswer {
-    fn from(answer: Answer) -> Self {
-        WriteAnswer { seq: answer.seq, id: answer.created.map(created_id), events: None }
+    fn from(result: Answer) -> Self {
+        WriteAnswer { seq: result.seq, id: result.created.map(created_id), events: None }
     }
 }
 

@@ -1,4 +1,4 @@
-//! Whoever applies the changes of rows has the rows that a new reader gets.
+//! A client that applies row changes ends up with the same rows as a newly connected client.
 
 #[path = "../../../statemachine/tests/statemachine/world/mod.rs"]
 mod world;
@@ -12,7 +12,7 @@ use statemachine::fold::Decision;
 use statemachine::view::VmStatus;
 use statemachine::{ClusterId, Fold, HostId, VmId};
 
-/// What a reader has.
+/// The rows that a client holds.
 #[derive(Debug, Default, PartialEq)]
 struct Page {
     vms: BTreeMap<VmId, VmRow>,
@@ -29,9 +29,9 @@ impl Page {
         page
     }
 
-    /// As the portal does it.
+    /// Applies changes as the portal does.
     fn take(&mut self, rows: Rows) {
-        // What a browser gets has been text.
+        // Round-trip through JSON, as for a browser.
         let rows: Rows = serde_json::from_str(&serde_json::to_string(&rows).unwrap()).unwrap();
         self.vms.extend(rows.vms.into_iter().map(|row| (row.id, row)));
         self.hosts.extend(rows.hosts.into_iter().map(|row| (row.id, row)));
@@ -44,7 +44,7 @@ impl Page {
     }
 }
 
-/// What the serving host knows by itself, by the same random step.
+/// Derives the serving host's local knowledge from the same random step.
 fn beside(fold: &Fold, step: &world::Step, before: &Arc<Beside>) -> Arc<Beside> {
     if !step.b.is_multiple_of(5) {
         return before.clone();
@@ -92,7 +92,7 @@ fn follow(steps: &[world::Step], gather: usize) -> Result<BTreeSet<String>, Test
             prop_assert_eq!(rows.seq, fold.head.seq);
             let before = Page::whole(&scene);
             let is_news = rows.vms.iter().all(|row| before.vms.get(&row.id) != Some(row));
-            prop_assert!(is_news, "a row came that had not changed");
+            prop_assert!(is_news, "an unchanged row was sent");
             page.take(rows);
         }
         prop_assert_eq!(&page, &whole);

@@ -1,4 +1,4 @@
-//! Where hostd is, as options of a command line.
+//! Command-line options for connecting to hostd.
 
 use std::path::PathBuf;
 
@@ -13,10 +13,10 @@ pub struct Connection {
     /// Unix socket of this host's hostd, for root
     #[arg(long, global = true, value_name = "PATH", default_value = DEFAULT_SOCKET, env = "QUORATE_SOCKET")]
     pub socket: PathBuf,
-    /// Talk to a host over the network instead; several are tried in order
+    /// Connect to a host over the network instead; several are tried in order
     #[arg(long, global = true, value_name = "URL", value_delimiter = ',', env = "QUORATE_SERVER")]
     pub server: Vec<String>,
-    /// Certificate authority of the site, needed with --server
+    /// CA certificate of the site, needed with --server
     #[arg(long, global = true, value_name = "FILE", env = "QUORATE_CA")]
     pub ca: Option<PathBuf>,
     /// File with an API token, needed with --server
@@ -25,7 +25,7 @@ pub struct Connection {
 }
 
 impl Connection {
-    /// Or what is missing, in words.
+    /// Returns the client options, or a message that names the missing arguments.
     pub fn options(self) -> Result<Options, String> {
         if self.server.is_empty() {
             return Ok(Options::Socket(self.socket));

@@ -1,4 +1,4 @@
-//! Times as people write them.
+//! Parses durations and times from the command line.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ pub fn parse_duration(text: &str) -> Result<Duration, String> {
     }
 }
 
-/// So long ago, or a time; without a zone it is that of this terminal, without a date today.
+/// Parses a time, or a duration that means that long ago. The zone defaults to the local one, and the date to today.
 pub fn moment(text: &str) -> Result<Timestamp, String> {
     let text = text.trim();
     let now = Zoned::now();
@@ -24,9 +24,9 @@ pub fn moment(text: &str) -> Result<Timestamp, String> {
     let ago = || parse_duration(text).ok().and_then(|ago| now.timestamp().checked_sub(ago).ok());
     let on_a_date = || text.parse::<DateTime>().ok().and_then(here);
     let today = || text.parse::<Time>().ok().and_then(|time| here(now.date().to_datetime(time)));
-    // A date and a time are a time too, and that is a length of time.
+    // The order matters: a date with a time also parses as a time, and a time also parses as a duration.
     let time = text.parse().ok().or_else(on_a_date).or_else(today).or_else(ago);
     time.ok_or_else(|| {
-        format!("{text:?} is no moment; write a time like \"2026-12-01 08:30\" or 08:30, or so long ago: 90m")
+        format!("{text:?} is not a valid time; use a time like \"2026-12-01 08:30\" or 08:30, or an age like 90m")
     })
 }

@@ -1,4 +1,4 @@
-//! The site's side of a join: the leader spends the token, certifies the key, and answers.
+//! The site's side of a join: the leader consumes the join token and signs the new host's certificate.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -23,30 +23,31 @@ use crate::member::Member;
 use crate::peer::kind;
 use consensus::causes::in_full;
 
-const LEADER_ANSWERS_WITHIN: Duration = Duration::from_secs(10);
+const FORWARD_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Has the join decided where that is possible: here, or on the leader.
+/// Handles a join request on this host if it is the leader, and otherwise forwards it to the leader.
 pub async fn ask_leader(member: &Arc<Member>, request: HostJoinRequest) -> Result<HostJoinAnswer, Problem> {
     check(member, &request)?;
     match member.raft().leader {
         Some(leader) if leader == member.own() => admit(member, request).await,
         Some(leader) => forward(member, leader, &request).await,
-        None => Err(Problem::new(Code::NoLeader, "the site has no leader now, so nobody can join")
-            .action("try again in a second")),
+        None => {
+            Err(Problem::new(Code::NoLeader, "cannot join the site: it has no leader").action("try again in a second"))
+        }
     }
 }
 
 async fn forward(member: &Member, leader: HostId, request: &HostJoinRequest) -> Result<HostJoinAnswer, Problem> {
     let internal = |error: serde_json::Error| Problem::new(Code::Internal, error.to_string());
     let body = serde_json::to_vec(request).map_err(internal)?;
-    let called = member.node().peer_call(leader, kind::JOIN, Bytes::from(body), LEADER_ANSWERS_WITHIN).await;
-    let answer = called.map_err(|error| Problem::new(Code::Retry, format!("the leader did not answer: {error}")))?;
-    serde_json::from_slice::<Result<HostJoinAnswer, Problem>>(&answer).map_err(internal)?
+    let called = member.node().peer_call(leader, kind::JOIN, Bytes::from(body), FORWARD_TIMEOUT).await;
+    let response = called.map_err(|error| Problem::new(Code::Retry, format!("the leader did not respond: {error}")))?;
+    serde_json::from_slice::<Result<HostJoinAnswer, Problem>>(&response).map_err(internal)?
 }
 
-/// Token of this site, and a signing request by the key that the candidate names. Costs the log nothing.
+/// Checks that the token belongs to this site and that the CSR matches the candidate's key. Writes nothing to the log.
 fn check(member: &Member, request: &HostJoinRequest) -> Result<JoinToken, Problem> {
-    let bad = |words: String| Problem::new(Code::BadRequest, words);
+    let bad = |message: String| Problem::new(Code::BadRequest, message);
     let token = JoinToken::from_text(request.token.expose()).map_err(|error| bad(error.to_string()))?;
     if token.site != member.site() {
         let error = TokenTextError::Foreign { theirs: token.site, ours: member.site() };
@@ -55,23 +56,24 @@ fn check(member: &Member, request: &HostJoinRequest) -> Result<JoinToken, Proble
     let key = request_fingerprint(&request.csr).map_err(|error| bad(in_full(&error)))?;
     match key == request.candidate.public_key {
         true => Ok(token),
-        false => Err(bad("the signing request is by another key than the candidate's".to_owned())),
+        false => Err(bad("the certificate signing request does not match the joining host's key".to_owned())),
     }
 }
 
 async fn admit(member: &Arc<Member>, request: HostJoinRequest) -> Result<HostJoinAnswer, Problem> {
     let token = check(member, &request)?;
     let command = Command::HostJoin { secret_hash: token.secret.hash(), candidate: request.candidate.clone() };
-    // Whoever asks is nobody yet, and must not make the log work: what the rules refuse as of now goes no further.
-    let asked = Request { actor: Actor::Joiner, origin: member.own(), idempotency: None, command: command.clone() };
+    // The caller is not authenticated yet and must not put load on the log, so invalid joins are rejected before the
+    // proposal.
+    let proposal = Request { actor: Actor::Joiner, origin: member.own(), idempotency: None, command: command.clone() };
     let (fold, now_ms) = (member.read_linearizable().await?, member.now_ms());
-    if let Decision::Rejected(why) = fold.decide(&asked, now_ms) {
-        return Err(refusal(&fold, &why, &token.secret.hash(), now_ms));
+    if let Decision::Rejected(why) = fold.decide(&proposal, now_ms) {
+        return Err(join_error(&fold, &why, &token.secret.hash(), now_ms));
     }
     let ca = authority(member).await?;
-    let answer = member.propose(Actor::Joiner, None, command).await?;
-    let Some(Created::Host(host)) = answer.created else {
-        return Err(Problem::new(Code::Internal, "the log answered without a host"));
+    let response = member.propose(Actor::Joiner, None, command).await?;
+    let Some(Created::Host(host)) = response.created else {
+        return Err(Problem::new(Code::Internal, "the join was committed but returned no host id"));
     };
     let address = request.candidate.address.parse::<std::net::SocketAddr>().ok().map(|address| address.ip());
     let issued = ca
@@ -84,7 +86,7 @@ async fn admit(member: &Arc<Member>, request: HostJoinRequest) -> Result<HostJoi
         not_after_ms: issued.not_after_ms,
     };
     member.propose(Actor::Duty(member.own()), None, command).await?;
-    tracing::info!(%host, name = request.candidate.name, "a host joined");
+    tracing::info!(%host, name = request.candidate.name, "host joined");
     let fold = member.fold();
     Ok(HostJoinAnswer {
         site: member.site(),
@@ -96,28 +98,31 @@ async fn admit(member: &Arc<Member>, request: HostJoinRequest) -> Result<HostJoi
     })
 }
 
-/// A token that has expired too early has met a wrong clock, so both times are told.
-fn refusal(fold: &Fold, why: &Rejection, secret_hash: &[u8; 32], now_ms: u64) -> Problem {
+/// A wrong clock makes a token expire early, so the error for an expired token includes both times.
+fn join_error(fold: &Fold, why: &Rejection, secret_hash: &[u8; 32], now_ms: u64) -> Problem {
     let problem = Problem::from(why);
     match (why, fold.state.token_by_hash(secret_hash)) {
         (Rejection::TokenRefused { fault: TokenFault::Expired }, Some((_, token))) => {
             let (end, now) = (time::of_ms(token.expires_ms), time::of_ms(now_ms));
-            problem
-                .action(format!("it ended at {end}, and the leader's clock says {now}: if that is wrong, set it first"))
+            problem.action(format!(
+                "the token expired at {end} and the leader's clock reads {now}; if the clock is wrong, correct \
+                     it first"
+            ))
         }
         _ => problem,
     }
 }
 
-/// The key is asked for before the token is spent: a join that cannot be certified must not begin.
+/// Loads or fetches the CA key. Called before the token is consumed, so that a join never starts if it cannot get a
+/// certificate.
 pub(crate) async fn authority(member: &Member) -> Result<ClusterCa, Problem> {
     let broken = |error| Problem::new(Code::Internal, in_full(&error));
     if let Some(ca) = member.authority().load().map_err(broken)? {
         return Ok(ca);
     }
     member.authority().fetch().await.map_err(broken)?.ok_or_else(|| {
-        let problem = Problem::new(Code::Retry, "the leader does not have the authority's key yet");
-        problem.action("try again in a few seconds; if it stays so, restore identity/ca.key on a voter")
+        let problem = Problem::new(Code::Retry, "the leader does not have the CA key yet");
+        problem.action("try again in a few seconds; if the error persists, restore identity/ca.key on a voter")
     })
 }
 
@@ -126,7 +131,7 @@ fn peers(fold: &Fold, joined: HostId) -> Vec<Peer> {
     others.map(|(id, host)| Peer { host: *id, name: host.name.clone(), address: host.address.clone() }).collect()
 }
 
-/// Joins that other hosts received.
+/// Handles join requests that other hosts forward.
 pub struct JoinHandler(pub Weak<Member>);
 
 impl PeerHandler for JoinHandler {
@@ -134,13 +139,16 @@ impl PeerHandler for JoinHandler {
         let member = self.0.clone();
         async move {
             let member = member.upgrade().ok_or_else(|| Refusal::new("this host is stopping"))?;
-            let request: HostJoinRequest = serde_json::from_slice(&body).map_err(|_| Refusal::new("not a join"))?;
-            // Decided here or not at all, so a join cannot circle between hosts that disagree about the leader.
-            let answer = match member.raft().leader == Some(member.own()) {
+            let request: HostJoinRequest =
+                serde_json::from_slice(&body).map_err(|_| Refusal::new("malformed join request"))?;
+            // Never forwarded again, so a join cannot loop between hosts that disagree about the leader.
+            let response = match member.raft().leader == Some(member.own()) {
                 true => admit(&member, request).await,
-                false => Err(Problem::new(Code::Retry, "the leader changed while the join was on its way")),
+                false => {
+                    Err(Problem::new(Code::Retry, "the leader changed while the join request was being forwarded"))
+                }
             };
-            serde_json::to_vec(&answer).map(Bytes::from).map_err(Refusal::new)
+            serde_json::to_vec(&response).map(Bytes::from).map_err(Refusal::new)
         }
         .boxed()
     }

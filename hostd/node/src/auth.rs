@@ -1,12 +1,13 @@
-//! Who is at the other end of a connection, and what they may do.
+//! Authentication and authorization of API callers.
 //!
-//! A connection proves something by itself ([`Peer`]): root by the Unix socket's credentials, a host by its
-//! certificate. A request may show a bearer token besides, or the cookie of a browser that signed in ([`Shown`]). [`identify`] makes a [`Caller`] of both; it is a function
-//! of the state, so a token that is revoked or has expired ends with the batch that says so. What a caller may do is
-//! judged in `statemachine::decide`, here by [`Role`] and once more by [`Actor`] with each command.
+//! The connection itself can authenticate a [`Peer`]: root by the Unix socket's credentials, a host by its certificate.
+//! A request may also carry a bearer token or a session cookie ([`Shown`]). [`identify`] derives a [`Caller`] from
+//! both. The result depends only on the state, so a revocation or expiry takes effect with the batch that records it.
+//! Permissions are defined in `statemachine::decide` and checked twice: here by [`Role`], and for each command by
+//! [`Actor`].
 //!
-//! A user comes with their role on the site, which may be none. Only where a request is about one VM does their role on that count ([`Caller::on_vm`]),
-//! so a new operation shows nothing to those who have three VMs unless it says so.
+//! A user starts with their site-wide role, which may be none. Their role on a VM applies only to requests for that VM
+//! ([`Caller::on_vm`]), so a new operation reveals nothing to users with per-VM roles unless it opts in.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -21,26 +22,26 @@ use statemachine::state::{Roles, Scope, TokenPurpose, UserRole, Vm};
 use statemachine::{HostId, Seq, SiteId, State, TokenId, VmId};
 use thiserror::Error;
 
-/// What a connection proves by itself.
+/// The identity that the connection itself establishes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Peer {
-    /// The Unix socket, with the user of the process that connected.
+    /// The Unix socket, with the uid of the connecting process.
     Local { uid: u32 },
-    /// TLS on tcp; a host when it showed a certificate of this site.
+    /// TLS over TCP. `host` is set if the client presented a certificate of this site.
     Remote { address: SocketAddr, host: Option<HostId> },
 }
 
-/// What a request shows beside its connection.
+/// The credentials that a request carries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Shown<'a> {
     Nothing,
-    /// The header `Authorization`.
+    /// The `Authorization` header.
     Authorization(&'a str),
-    /// The cookie of a sign-in, sent for a page of this host's own.
+    /// A session cookie, sent with a same-origin request.
     Cookie(&'a str),
 }
 
-/// Who asks.
+/// The identity behind a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Caller {
     Root,
@@ -48,61 +49,63 @@ pub enum Caller {
         id: TokenId,
         purpose: TokenPurpose,
     },
-    /// By a token of theirs, with their role on what they ask about.
+    /// A user, authenticated by one of their tokens, with their role on the scope of the request.
     User {
         token: TokenId,
         scope: Scope,
         role: Option<UserRole>,
     },
     Host(HostId),
-    /// Over TLS without token or certificate: may join with a token in the body, and ask for health.
+    /// A TLS client without a token or certificate. It may only join with a token in the body and query health.
     Anonymous,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum Refusal {
-    #[error("the user {uid} may not use this socket; run the command as root")]
+    #[error("uid {uid} is not allowed to use this socket; run the command as root")]
     NotRoot { uid: u32 },
-    #[error("nobody is named; send an API token as `Authorization: Bearer TOKEN`, made by `quorate token create`")]
+    #[error(
+        "authentication required; send an API token as `Authorization: Bearer TOKEN` (create one with `quorate token \
+         create`)"
+    )]
     Unnamed,
-    #[error("the Authorization header holds no bearer token; send `Authorization: Bearer TOKEN`")]
+    #[error("the Authorization header contains no bearer token; send `Authorization: Bearer TOKEN`")]
     NotBearer,
-    #[error("the API token is refused: {why}; ask for a new one with `quorate token create`")]
+    #[error("invalid API token: {why}; create a new one with `quorate token create`")]
     Token { why: &'static str },
     #[error(transparent)]
     TokenText(#[from] TokenTextError),
-    #[error("this browser is not signed in any more: {why}; sign in again")]
+    #[error("the session is no longer valid: {why}; sign in again")]
     SignedOut { why: &'static str },
-    #[error(
-        "a browser asks this for another page than the portal of this host, or from its address bar; open the portal itself"
-    )]
+    #[error("cross-site request denied: the browser did not send it from this host's portal; open the portal instead")]
     Elsewhere,
-    #[error("the token {id} may only look; ask for one that may change things")]
+    #[error("token {id} is read-only; use a token with write permission")]
     Viewer { id: TokenId },
-    #[error("the token {id} may start, stop and move VMs, and no more; ask for one of an administrator")]
+    #[error("token {id} may only start, stop and migrate VMs; use an admin token")]
     Operator { id: TokenId },
     #[error(
         "host {host} was removed from this site at seq {at}; to use the machine again, run `quorate leave` there and join it with a new token"
     )]
     Removed { host: HostId, at: Seq },
-    #[error("a host may not ask this; use the host's Unix socket, or an API token")]
+    #[error("a host certificate does not permit this request; use the host's Unix socket or an API token")]
     HostMayNot,
-    #[error("this needs the role {needed} on {}; an administrator gives it with `quorate role grant`", scope.in_words())]
+    #[error("permission denied: this needs the role {needed} on {}; an administrator can grant it with `quorate role \
+         grant`", scope.in_words())]
     Role { needed: UserRole, scope: Scope },
 }
 
 impl Refusal {
-    /// Whether showing other credentials on the same connection would help (HTTP 401 rather than 403).
+    /// Whether other credentials on the same connection could help (HTTP 401 rather than 403).
     pub fn is_about_credentials(&self) -> bool {
         use Refusal::{NotBearer, SignedOut, Token, TokenText, Unnamed};
         matches!(self, Unnamed | NotBearer | Token { .. } | TokenText(_) | SignedOut { .. })
     }
 }
 
-/// Makes a caller of what the connection proves and the request shows.
+/// Identifies the caller from the connection and the request's credentials.
 pub fn identify(peer: Peer, shown: Shown<'_>, state: &State, now_ms: u64, own_uid: u32) -> Result<Caller, Refusal> {
     if let Peer::Local { uid } = peer {
-        // The daemon's own user is as mighty as the daemon: it can read its keys.
+        // The daemon's user can read the daemon's keys, so it is as privileged as root here.
         return match uid == 0 || uid == own_uid {
             true => Ok(Caller::Root),
             false => Err(Refusal::NotRoot { uid }),
@@ -117,7 +120,7 @@ pub fn identify(peer: Peer, shown: Shown<'_>, state: &State, now_ms: u64, own_ui
             return check_token(&token.secret.hash(), state, now_ms);
         }
         Shown::Cookie(text) => {
-            let unknown = Refusal::SignedOut { why: "this site does not know it" };
+            let unknown = Refusal::SignedOut { why: "it is unknown to this site" };
             let token = ApiToken::of_site(text, site).map_err(|_| unknown)?;
             return check_session(&token.secret.hash(), state, now_ms);
         }
@@ -125,8 +128,8 @@ pub fn identify(peer: Peer, shown: Shown<'_>, state: &State, now_ms: u64, own_ui
     match peer {
         Peer::Remote { host: Some(host), .. } => match state.removed_hosts.get(&host) {
             Some(at) => Err(Refusal::Removed { host, at: *at }),
-            // Newer than this host knows is fine: the certificate is of this site's authority (docs/design/hazards.md,
-            // *locked out*).
+            // Accept a host that is not in the local state yet: the site's CA signed its certificate
+            // (docs/design/hazards.md, *locked out*).
             None => Ok(Caller::Host(host)),
         },
         Peer::Remote { host: None, .. } | Peer::Local { .. } => Ok(Caller::Anonymous),
@@ -155,28 +158,28 @@ fn bearer(header: &str) -> Option<&str> {
 
 fn check_session(hash: &[u8; 32], state: &State, now_ms: u64) -> Result<Caller, Refusal> {
     let session = state.token_by_hash(hash).filter(|(id, _)| state.sessions.contains(id));
-    let Some((id, token)) = session else { return Err(Refusal::SignedOut { why: "this site does not know it" }) };
+    let Some((id, token)) = session else { return Err(Refusal::SignedOut { why: "it is unknown to this site" }) };
     match token.fault(now_ms) {
         None => Ok(Caller::of_token(state, id, token.purpose)),
         Some(TokenFault::Expired) => {
-            Err(Refusal::SignedOut { why: "that was 12 hours ago, or what it signed in with has expired" })
+            Err(Refusal::SignedOut { why: "it is older than 12 hours, or the credential used to sign in has expired" })
         }
-        Some(_) => Err(Refusal::SignedOut { why: "somebody signed it out" }),
+        Some(_) => Err(Refusal::SignedOut { why: "it was signed out" }),
     }
 }
 
-/// Whoever shows an API token, with each request or to sign in.
+/// Authenticates an API token, sent either with a request or to sign in.
 pub fn check_token(hash: &[u8; 32], state: &State, now_ms: u64) -> Result<Caller, Refusal> {
     let Some((id, token)) = state.token_by_hash(hash) else {
         return Err(Refusal::Token { why: "this site never issued it, or it was altered" });
     };
     if state.sessions.contains(&id) {
-        return Err(Refusal::Token { why: "it is of a browser that signed in, and good there alone" });
+        return Err(Refusal::Token { why: "it is a browser session token, which is valid only as a cookie" });
     }
     match (token.fault(now_ms), token.purpose) {
         (Some(TokenFault::Revoked), _) => Err(Refusal::Token { why: "it was revoked" }),
-        (_, TokenPurpose::Join) => Err(Refusal::Token { why: "it admits a host and nothing else" }),
-        (Some(TokenFault::Used), _) => Err(Refusal::Token { why: "it was used" }),
+        (_, TokenPurpose::Join) => Err(Refusal::Token { why: "it is a join token, which only admits a host" }),
+        (Some(TokenFault::Used), _) => Err(Refusal::Token { why: "it was already used" }),
         (Some(_), _) => Err(Refusal::Token { why: "it has expired" }),
         (None, purpose) => Ok(Caller::of_token(state, id, purpose)),
     }
@@ -190,7 +193,7 @@ impl Caller {
         }
     }
 
-    /// A user with their role on this; others are the same everywhere.
+    /// Returns a user with their role on `scope`. Other callers have the same rights in every scope.
     pub fn on(self, state: &State, scope: Scope) -> Caller {
         match self {
             Caller::User { token, .. } => Caller::User { token, scope, role: state.roles_of(token).on(state, scope) },
@@ -198,7 +201,7 @@ impl Caller {
         }
     }
 
-    /// The same of a VM by name or id. To a user without a role on it there is no such VM.
+    /// Like [`Caller::on`], for a VM given by name or id. A user without a role on the VM gets "not found".
     pub fn on_vm(self, state: &State, name: &str) -> Result<Caller, Problem> {
         match find::vm(state, name).map_or(self, |vm| self.on(state, Scope::Vm(vm))) {
             Caller::User { role: None, .. } => Err(Problem::from(&find::no_vm(name))),
@@ -211,23 +214,25 @@ impl Caller {
         if let Caller::User { role, .. } = self { role } else { None }
     }
 
-    /// A VM by name or id. In another state than the one that this caller was judged by, the name may be that of somebody else's.
+    /// Finds a VM by name or id. Returns only the VM that the caller was authorized for, because in another state the
+    /// name may belong to a different VM.
     pub fn vm<'a>(self, state: &'a State, name: &str) -> Result<(VmId, &'a Vm), Problem> {
-        let is_theirs = |id: &VmId| !matches!(self, Caller::User { scope: Scope::Vm(judged), .. } if judged != *id);
-        let found = find::vm(state, name).ok().filter(is_theirs).and_then(|id| Some((id, state.vms.get(&id)?)));
+        let is_authorized =
+            |id: &VmId| !matches!(self, Caller::User { scope: Scope::Vm(authorized), .. } if authorized != *id);
+        let found = find::vm(state, name).ok().filter(is_authorized).and_then(|id| Some((id, state.vms.get(&id)?)));
         found.ok_or_else(|| Problem::from(&find::no_vm(name)))
     }
 
-    /// Of a user without a role on the site: those that they have. Others see everything.
+    /// The roles of a user who has no site-wide role. `None` for other callers, who see everything.
     pub fn narrow_roles(self, state: &State) -> Option<Roles> {
         if let Caller::User { token, role: None, .. } = self { Some(state.roles_of(token)) } else { None }
     }
 
-    /// As they are now, if they would still be let in.
+    /// Revalidates the caller against `state` and refreshes their role.
     pub fn again(self, state: &State, now_ms: u64) -> Result<Caller, Refusal> {
-        let is_over = |id| state.tokens.get(&id).is_none_or(|token| token.fault(now_ms).is_some());
+        let is_invalid = |id| state.tokens.get(&id).is_none_or(|token| token.fault(now_ms).is_some());
         match self {
-            Caller::Token { id, .. } | Caller::User { token: id, .. } if is_over(id) => {
+            Caller::Token { id, .. } | Caller::User { token: id, .. } if is_invalid(id) => {
                 Err(Refusal::Token { why: "it was revoked or has expired" })
             }
             Caller::User { scope, .. } => Ok(self.on(state, scope)),
@@ -270,12 +275,12 @@ impl Caller {
         }
     }
 
-    /// The same as the log has it: with a user's name, and with where they ask from.
+    /// The actor as the log records it, including the user name and client address.
     pub fn actor_in(self, state: &State, own: HostId, address: Option<IpAddr>) -> Actor {
         let Actor::Token(token) = self.actor(own) else { return self.actor(own) };
         match (state.token_users.get(&token), address) {
             (Some(name), _) => Actor::User { name: name.clone(), token: Some(token), address },
-            // Hosts of an older release could not read it.
+            // Hosts on an older release cannot decode `TokenFrom`.
             (None, Some(address)) if state.feature_level() >= Actor::ADDRESS_LEVEL => Actor::TokenFrom(token, address),
             (None, _) => Actor::Token(token),
         }
@@ -302,7 +307,7 @@ mod tests {
     use super::*;
 
     const NOW_MS: u64 = 1_000_000;
-    const HERE: u32 = 4242;
+    const DAEMON_UID: u32 = 4242;
 
     fn remote(host: Option<u64>) -> Peer {
         Peer::Remote { address: "192.0.2.1:5".parse().unwrap(), host: host.map(HostId) }
@@ -344,16 +349,16 @@ mod tests {
         state
     }
 
-    fn who(peer: Peer, header: Option<&str>, state: &State) -> Result<Caller, Refusal> {
-        identify(peer, header.map_or(Shown::Nothing, Shown::Authorization), state, NOW_MS, HERE)
+    fn authenticate(peer: Peer, header: Option<&str>, state: &State) -> Result<Caller, Refusal> {
+        identify(peer, header.map_or(Shown::Nothing, Shown::Authorization), state, NOW_MS, DAEMON_UID)
     }
 
     #[test]
-    fn root_and_the_daemons_own_user_are_root_and_nobody_else() {
+    fn only_root_and_the_daemon_user_may_use_the_socket() {
         let state = State::default();
-        assert_eq!(who(Peer::Local { uid: 0 }, None, &state), Ok(Caller::Root));
-        assert_eq!(who(Peer::Local { uid: HERE }, None, &state), Ok(Caller::Root));
-        assert_eq!(who(Peer::Local { uid: 7 }, None, &state), Err(Refusal::NotRoot { uid: 7 }));
+        assert_eq!(authenticate(Peer::Local { uid: 0 }, None, &state), Ok(Caller::Root));
+        assert_eq!(authenticate(Peer::Local { uid: DAEMON_UID }, None, &state), Ok(Caller::Root));
+        assert_eq!(authenticate(Peer::Local { uid: 7 }, None, &state), Err(Refusal::NotRoot { uid: 7 }));
     }
 
     #[test]
@@ -372,40 +377,40 @@ mod tests {
     }
 
     #[test]
-    fn a_refused_token_says_why() {
+    fn a_rejected_token_reports_the_cause() {
         let state = state_with(&[
             (1, TokenPurpose::Admin, TokenStatus::Valid, NOW_MS + 1),
             (2, TokenPurpose::Admin, TokenStatus::Valid, NOW_MS),
             (3, TokenPurpose::Admin, TokenStatus::Revoked, NOW_MS + 1),
             (4, TokenPurpose::Join, TokenStatus::Valid, NOW_MS + 1),
         ]);
-        let ask = |header: &str| who(remote(None), Some(header), &state);
+        let check = |header: &str| authenticate(remote(None), Some(header), &state);
         let admin = Caller::Token { id: TokenId(1), purpose: TokenPurpose::Admin };
         let good = bearer_of(site(1), 1);
-        assert_eq!(ask(&good), Ok(admin));
-        assert_eq!(ask(&good.replace("Bearer ", "bearer   ")), Ok(admin));
+        assert_eq!(check(&good), Ok(admin));
+        assert_eq!(check(&good.replace("Bearer ", "bearer   ")), Ok(admin));
 
         let secret = Secret::from_bytes([4; 32]);
         let join = JoinToken { site: site(1), ca: Fingerprint([0; 32]), secret, addresses: vec!["a:1".to_owned()] };
-        for (header, words) in [
+        for (header, expected) in [
             (bearer_of(site(1), 2), "expired"),
             (bearer_of(site(1), 3), "revoked"),
             (bearer_of(site(1), 4), "admits a host"),
             (bearer_of(site(1), 5), "never issued"),
-            (bearer_of(site(2), 1), "is of site"),
+            (bearer_of(site(2), 1), "belongs to site"),
             (good[..good.len() - 3].to_owned(), "damaged"),
             (format!("Bearer {}", join.to_text().expose()), "join token"),
             ("Basic cm9vdDo=".to_owned(), "Bearer TOKEN"),
             ("Bearer ".to_owned(), "Bearer TOKEN"),
         ] {
-            let refusal = ask(&header).unwrap_err();
-            assert!(refusal.is_about_credentials(), "{words}");
-            assert!(refusal.to_string().contains(words), "{words}: {refusal}");
+            let refusal = check(&header).unwrap_err();
+            assert!(refusal.is_about_credentials(), "{expected}");
+            assert!(refusal.to_string().contains(expected), "{expected}: {refusal}");
         }
     }
 
     #[test]
-    fn a_sign_in_is_good_as_a_cookie_and_a_token_is_none() {
+    fn sessions_and_api_tokens_are_not_interchangeable() {
         let mut state = state_with(&[
             (1, TokenPurpose::Viewer, TokenStatus::Valid, NOW_MS + 1),
             (2, TokenPurpose::Viewer, TokenStatus::Valid, NOW_MS),
@@ -415,34 +420,34 @@ mod tests {
         let by = SignedInBy::Root(HostId(1));
         (1..4).for_each(|id| state.sessions.insert(TokenId(id), Session { by }));
         let text = |secret: u8| bearer_of(site(1), secret).replace("Bearer ", "");
-        let show = |text: &str| identify(remote(None), Shown::Cookie(text), &state, NOW_MS, HERE);
+        let show = |text: &str| identify(remote(None), Shown::Cookie(text), &state, NOW_MS, DAEMON_UID);
         assert_eq!(show(&text(1)), Ok(Caller::Token { id: TokenId(1), purpose: TokenPurpose::Viewer }));
         let header = bearer_of(site(1), 1);
-        assert!(matches!(who(remote(None), Some(&header), &state), Err(Refusal::Token { .. })));
-        for (text, words) in [
+        assert!(matches!(authenticate(remote(None), Some(&header), &state), Err(Refusal::Token { .. })));
+        for (text, expected) in [
             (text(2), "12 hours"),
-            (text(3), "signed it out"),
-            (text(4), "does not know"),
-            (text(5), "does not know"),
-            (String::new(), "does not know"),
+            (text(3), "signed out"),
+            (text(4), "unknown to this site"),
+            (text(5), "unknown to this site"),
+            (String::new(), "unknown to this site"),
         ] {
             let refusal = show(&text).unwrap_err();
-            assert!(refusal.is_about_credentials() && refusal.to_string().contains(words), "{words}: {refusal}");
+            assert!(refusal.is_about_credentials() && refusal.to_string().contains(expected), "{expected}: {refusal}");
         }
     }
 
     #[test]
-    fn a_removed_host_is_refused_by_name_and_an_unknown_newer_one_is_not() {
+    fn a_removed_host_is_denied_and_a_newly_joined_one_is_accepted() {
         let mut state = State::default();
         state.removed_hosts.insert(HostId(3), Seq(40));
-        let refusal = who(remote(Some(3)), None, &state).unwrap_err();
+        let refusal = authenticate(remote(Some(3)), None, &state).unwrap_err();
         assert_eq!(refusal, Refusal::Removed { host: HostId(3), at: Seq(40) });
         assert!(refusal.to_string().contains("removed from this site at seq 40"));
-        assert_eq!(who(remote(Some(99)), None, &state), Ok(Caller::Host(HostId(99))));
+        assert_eq!(authenticate(remote(Some(99)), None, &state), Ok(Caller::Host(HostId(99))));
     }
 
     #[test]
-    fn viewers_and_hosts_look_and_operators_do_no_more_than_operate() {
+    fn viewers_and_hosts_only_read_and_operators_cannot_administer() {
         let viewer = Caller::Token { id: TokenId(5), purpose: TokenPurpose::Viewer };
         assert_eq!(viewer.require(Right::Look), Ok(()));
         assert_eq!(viewer.require(Right::Administer), Err(Refusal::Viewer { id: TokenId(5) }));

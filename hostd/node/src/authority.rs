@@ -1,7 +1,8 @@
-//! The authority's key: a file on voters only.
+//! The CA's private key, which only voters store.
 //!
-//! A new voter requests it from the leader, then from other members, over mutual TLS, and keeps the file. A host that stops
-//! being a voter deletes it once a voter has confirmed that it has a copy. A learner or a witness is never given the key.
+//! A new voter requests it from the leader, then from other members, over mutual TLS, and saves it to a file. A host
+//! that stops being a voter deletes it once a voter has confirmed that it has a copy. A learner or a witness is never
+//! given the key.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -20,12 +21,12 @@ use tokio_util::sync::CancellationToken;
 
 use crate::peer::kind;
 
-const ASK_EVERY: Duration = Duration::from_secs(2);
-const ANSWER_WITHIN: Duration = Duration::from_secs(3);
+const RECONCILE_INTERVAL: Duration = Duration::from_secs(2);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 /// Other hosts reject a removed host, which therefore relies on a confirmation of at most this age.
 const CONFIRMATION_MAX_AGE: Duration = Duration::from_secs(30);
 const CONFIRMATION_INTERVAL: Duration = Duration::from_secs(10);
-/// The body of a request that only checks whether the key is there. An empty body requests the key.
+/// The body of a request that only checks whether the host has the key. An empty body requests the key.
 const HAS_KEY: &[u8] = b"has-key";
 
 /// Access to the key on this host, if it has it.
@@ -66,13 +67,13 @@ impl Authority {
         authority
     }
 
-    /// The authority with its key; `None` where this host does not have it.
+    /// Loads the CA with its key. `None` if this host does not have the key.
     pub fn load(&self) -> Result<Option<ClusterCa>, PkiError> {
         let Some(key) = self.key_pem()? else { return Ok(None) };
         ClusterCa::from_pem(self.identity.site(), self.certificate_pem()?, key).map(Some)
     }
 
-    /// As it was last renewed.
+    /// Reads the CA certificate from disk, so that renewals are picked up.
     fn certificate_pem(&self) -> Result<String, PkiError> {
         let path = self.directory.join(CA_FILE);
         std::fs::read_to_string(&path).map_err(|source| PkiError::File { operation: "read", path, source })
@@ -95,7 +96,7 @@ impl Authority {
         self.key_path().exists()
     }
 
-    /// Asks whoever may have it, the leader first.
+    /// Requests the key from the hosts that may have it, starting with the leader.
     pub async fn fetch(&self) -> Result<Option<ClusterCa>, PkiError> {
         let status = self.node.status();
         let mut voters: Vec<HostId> = status.voters.into_iter().filter(|host| *host != status.host).collect();
@@ -103,22 +104,22 @@ impl Authority {
         // After the single voter has passed its vote on, only a learner has the key.
         voters.extend(status.learners.into_iter().filter(|host| *host != status.host));
         for voter in voters {
-            match self.node.peer_call(voter, kind::CA_KEY, Bytes::new(), ANSWER_WITHIN).await {
+            match self.node.peer_call(voter, kind::CA_KEY, Bytes::new(), REQUEST_TIMEOUT).await {
                 Ok(key) => match self.accept(&key) {
                     Some(ca) => {
                         save_key(&self.directory, ca.key_pem())?;
-                        tracing::info!(from = %voter, "this voter has the authority's key");
+                        tracing::info!(from = %voter, "received the CA key");
                         return Ok(Some(ca));
                     }
-                    None => tracing::warn!(from = %voter, "what came is not the authority's key"),
+                    None => tracing::warn!(from = %voter, "the received key is not the site's CA key"),
                 },
-                Err(error) => tracing::debug!(%error, "the authority's key was not handed over"),
+                Err(error) => tracing::debug!(%error, "cannot fetch the CA key"),
             }
         }
         Ok(None)
     }
 
-    /// The key that fits the authority that the log names, and no other.
+    /// Accepts only the key of the CA whose fingerprint is in the log.
     fn accept(&self, key: &[u8]) -> Option<ClusterCa> {
         let key = String::from_utf8(key.to_vec()).ok()?;
         let ca = ClusterCa::from_pem(self.identity.site(), self.certificate_pem().ok()?, key).ok()?;
@@ -127,14 +128,14 @@ impl Authority {
         (ca.fingerprint() == named).then_some(ca)
     }
 
-    /// Keeps file and vote together until cancelled.
+    /// Fetches or deletes the key file as this host gains or loses its vote, until canceled.
     pub async fn keep(self, cancel: CancellationToken) {
         let mut leadership = self.node.leadership();
         let mut confirmations = Confirmations::default();
         loop {
             leadership.borrow_and_update();
             if let Err(error) = self.reconcile().await {
-                tracing::error!(%error, "the authority's key file cannot be kept");
+                tracing::error!(%error, "cannot update the CA key file");
             }
             self.node.set_may_vote_alone(self.has_key());
             if let Some(Err(error)) = cancel.run_until_cancelled(self.delete_after_removal(&mut confirmations)).await {
@@ -142,7 +143,7 @@ impl Authority {
             }
             tokio::select! {
                 () = cancel.cancelled() => return,
-                () = tokio::time::sleep(ASK_EVERY) => {}
+                () = tokio::time::sleep(RECONCILE_INTERVAL) => {}
                 // The previous leader may be about to shut down.
                 Ok(()) = leadership.changed() => {}
             }
@@ -153,12 +154,12 @@ impl Authority {
         let status = self.node.status();
         match (status.voters.contains(&status.host), self.has_key()) {
             (true, false) if !self.node.fold().state.is_witness(status.host) => self.fetch().await.map(|_| ()),
-            // A learner by a membership that names it, not a host that knows nothing yet.
+            // The membership must list this host as a learner; a host that has no membership yet keeps its key.
             (false, true) if status.learners.contains(&status.host) => {
-                if !self.is_kept_by_any(&status.voters).await {
+                if !self.any_has_key(&status.voters).await {
                     return Ok(());
                 }
-                tracing::info!("this host is no voter any more: the authority's key is deleted");
+                tracing::info!("this host is no longer a voter; deleting the CA key");
                 self.delete_key()
             }
             _ => Ok(()),
@@ -176,7 +177,7 @@ impl Authority {
             if confirmations.requested_at.is_none_or(|at| at.elapsed() >= CONFIRMATION_INTERVAL) {
                 confirmations.requested_at = Some(Instant::now());
                 for voter in status.voters.iter().copied() {
-                    if voter != status.host && self.is_kept_by_any(&[voter]).await {
+                    if voter != status.host && self.any_has_key(&[voter]).await {
                         confirmations.by_host.insert(voter, Instant::now());
                     }
                 }
@@ -186,7 +187,7 @@ impl Authority {
         if !confirmations.show_copy(&self.node.status().voters, Instant::now()) {
             return Ok(());
         }
-        tracing::info!("this host was removed from its site: the CA key is deleted");
+        tracing::info!("this host was removed from its site; deleting the CA key");
         self.delete_key()
     }
 
@@ -195,9 +196,9 @@ impl Authority {
         std::fs::remove_file(&path).map_err(|source| PkiError::File { operation: "remove", path, source })
     }
 
-    async fn is_kept_by_any(&self, voters: &[HostId]) -> bool {
+    async fn any_has_key(&self, voters: &[HostId]) -> bool {
         for voter in voters {
-            if self.node.peer_call(*voter, kind::CA_KEY, Bytes::from_static(HAS_KEY), ANSWER_WITHIN).await.is_ok() {
+            if self.node.peer_call(*voter, kind::CA_KEY, Bytes::from_static(HAS_KEY), REQUEST_TIMEOUT).await.is_ok() {
                 return true;
             }
         }
@@ -205,7 +206,7 @@ impl Authority {
     }
 }
 
-/// Hands the key to voters.
+/// Serves the CA key to voters.
 pub struct KeyHandler(pub Authority);
 
 impl PeerHandler for KeyHandler {
@@ -216,19 +217,19 @@ impl PeerHandler for KeyHandler {
             if body == HAS_KEY {
                 // Two hosts that both leave the voters must not rely on each other's copy.
                 let keeps_key = status.voters.contains(&status.host) && authority.has_key();
-                return keeps_key.then(Bytes::new).ok_or_else(|| Refusal::new("this host is no voter with the key"));
+                return keeps_key
+                    .then(Bytes::new)
+                    .ok_or_else(|| Refusal::new("this host is not a voter with the CA key"));
             }
             if authority.node.fold().state.hosts.get(&from).is_none_or(|host| host.is_witness()) {
-                return Err(Refusal::new(format!(
-                    "host {from} is a witness or unknown here, and does not get this key"
-                )));
+                return Err(Refusal::new(format!("CA key request denied: host {from} is a witness or unknown")));
             }
             if !status.voters.contains(&from) {
-                tracing::warn!(%from, "a host that is not a voter asked for the authority's key");
-                return Err(Refusal::new(format!("host {from} is not a voter, and only voters have this key")));
+                tracing::warn!(%from, "denied a CA key request from a host that is not a voter");
+                return Err(Refusal::new(format!("CA key request denied: host {from} is not a voter")));
             }
             let key = authority.key_pem().map_err(Refusal::new)?;
-            key.map(Bytes::from).ok_or_else(|| Refusal::new("this host does not have the key"))
+            key.map(Bytes::from).ok_or_else(|| Refusal::new("this host does not have the CA key"))
         }
         .boxed()
     }

@@ -1,5 +1,6 @@
-//! What the agent, the lease, the keeper of grants and the leader's duties need of consensus: a door small enough that a test
-//! can stand behind it. The product's is [`consensus::node::Node`], a simulation's the same on another runtime.
+//! The interface to consensus that the agent, the lease client, the lease manager and the leader tasks use. It is small
+//! enough to mock in tests. Production uses [`consensus::node::Node`], and the simulation uses the same node on another
+//! runtime.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,40 +21,40 @@ use statemachine::mutant::{self, Mutant};
 use thiserror::Error;
 use tokio::sync::watch;
 
-/// A question to the cluster that got no answer. `0` says why.
+/// A cluster request that failed, with the cause.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[error("{0}")]
 pub struct Unanswered(pub String);
 
-/// A step of the membership that was taken.
+/// A membership change that was started.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MembershipStep {
     pub what: String,
-    /// The next step may be looked for at once; else this one takes effect later.
+    /// Whether the change has taken effect, so that the next one can follow immediately.
     pub is_done: bool,
 }
 
 pub trait Cluster: Send + Sync + 'static {
     fn host(&self) -> HostId;
 
-    /// The machine below: its clock and its randomness.
+    /// The clock and entropy source.
     fn platform(&self) -> &Platform;
 
-    /// What this host has applied.
+    /// The state that this host has applied.
     fn fold(&self) -> Arc<Fold>;
 
     fn watch_fold(&self) -> watch::Receiver<Arc<Fold>>;
 
     fn leadership(&self) -> watch::Receiver<Leadership>;
 
-    /// Has a command decided, wherever the leader is.
+    /// Proposes a command to the current leader.
     fn propose(&self, request: Request) -> BoxFuture<'_, Result<Answer, ProposeError>>;
 
-    /// One ReadIndex round that starts now, by this host as the leader of exactly that session, and this host's apply up to
-    /// it. A round that another leader made proves nothing about grants given here.
+    /// Starts a new ReadIndex round as the leader of exactly `session`, and waits until this host has applied up to the
+    /// result. Another leader's round proves nothing about grants issued here.
     fn confirm_lead(&self, session: u64) -> BoxFuture<'_, Result<Seq, Unanswered>>;
 
-    /// A request to a host, this one included.
+    /// Sends a request to a host, which may be this one.
     fn peer_call(
         &self,
         to: HostId,
@@ -62,16 +63,16 @@ pub trait Cluster: Send + Sync + 'static {
         timeout: Duration,
     ) -> BoxFuture<'_, Result<Bytes, Unanswered>>;
 
-    /// The stream of this host, where there is one.
+    /// This host's event store, if it has one.
     fn events(&self) -> Option<Arc<EventStore>>;
 
-    /// Leader only: the next step of the membership, if one is due. Says what it did.
+    /// Leader only: performs the next membership change, if one is due, and returns it.
     fn reconcile_membership(&self) -> BoxFuture<'_, Result<Option<MembershipStep>, Unanswered>>;
 
     fn transfer_leader(&self, to: HostId) -> BoxFuture<'_, Result<(), Unanswered>>;
 }
 
-fn unanswered(error: impl std::fmt::Display) -> Unanswered {
+fn request_error(error: impl std::fmt::Display) -> Unanswered {
     Unanswered(error.to_string())
 }
 
@@ -105,16 +106,16 @@ impl<R: AsyncRuntime> Cluster for NodeOn<R> {
         async move {
             // Sessions never repeat, so one that is current before and after the round was current throughout, and
             // the round was this host's own.
-            let still = || leadership.borrow().ready_session() == Some(session);
-            if !still() {
-                return Err(Unanswered("this host does not lead in that session any more".to_owned()));
+            let is_current = || leadership.borrow().ready_session() == Some(session);
+            if !is_current() {
+                return Err(Unanswered("this host is no longer the leader of that session".to_owned()));
             }
             if mutant::is_on(Mutant::GrantByAge) {
                 return Ok(NodeOn::fold(self).head.seq);
             }
-            let seq = self.read_index().await.map_err(unanswered)?;
-            if !still() {
-                return Err(Unanswered("this host lost the lead during the round".to_owned()));
+            let seq = self.read_index().await.map_err(request_error)?;
+            if !is_current() {
+                return Err(Unanswered("this host lost leadership during the ReadIndex round".to_owned()));
             }
             Ok(seq)
         }
@@ -128,7 +129,7 @@ impl<R: AsyncRuntime> Cluster for NodeOn<R> {
         body: Bytes,
         timeout: Duration,
     ) -> BoxFuture<'_, Result<Bytes, Unanswered>> {
-        async move { NodeOn::peer_call(self, to, kind, body, timeout).await.map_err(unanswered) }.boxed()
+        async move { NodeOn::peer_call(self, to, kind, body, timeout).await.map_err(request_error) }.boxed()
     }
 
     fn events(&self) -> Option<Arc<EventStore>> {
@@ -137,13 +138,13 @@ impl<R: AsyncRuntime> Cluster for NodeOn<R> {
 
     fn reconcile_membership(&self) -> BoxFuture<'_, Result<Option<MembershipStep>, Unanswered>> {
         async move {
-            let step = NodeOn::reconcile_membership(self).await.map_err(unanswered)?;
+            let step = NodeOn::reconcile_membership(self).await.map_err(request_error)?;
             Ok(step.map(|step| MembershipStep { what: format!("{step:?}"), is_done: step.is_done_when_taken() }))
         }
         .boxed()
     }
 
     fn transfer_leader(&self, to: HostId) -> BoxFuture<'_, Result<(), Unanswered>> {
-        async move { NodeOn::transfer_leader(self, to).await.map_err(unanswered) }.boxed()
+        async move { NodeOn::transfer_leader(self, to).await.map_err(request_error) }.boxed()
     }
 }

@@ -1,7 +1,7 @@
-//! `hostd.toml`: what an administrator decides about one host.
+//! `hostd.toml`: the configuration of one host.
 //!
-//! Every key has a default except `name` and `address`. Unknown keys are refused, and each error names the file, the
-//! key and what to write instead. Start at [`Config::load`].
+//! Every key has a default except `name` and `address`. Unknown keys are rejected, and each error names the file, the
+//! key and the valid values. Start at [`Config::load`].
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -13,26 +13,28 @@ use statemachine::{VmId, names};
 use textfile::{Cause, TextError};
 use thiserror::Error;
 
-/// Where `hostd` looks when nobody says otherwise.
+/// The default path of the configuration file.
 pub const DEFAULT_PATH: &str = "/etc/quorate/hostd.toml";
-/// The one port number: QUIC for Raft on udp, HTTPS on tcp.
+/// One port number serves both Raft (QUIC over UDP) and HTTPS (TCP).
 pub const DEFAULT_PORT: u16 = 7443;
 /// Maximum number of connections of one live migration. More would only compete for the same CPUs.
 pub const MAX_CHANNELS: u16 = 16;
 
 #[derive(Debug, Error)]
 pub enum ConfigError {
-    #[error("cannot read {path}: {source}; write one from the sample hostd.toml, or name another with --config")]
+    #[error(
+        "cannot read {path}: {source}; create it from the sample hostd.toml, or specify another file with --config"
+    )]
     Read { path: PathBuf, source: std::io::Error },
     #[error("{path} is not a valid hostd.toml:\n{source}")]
     Parse { path: PathBuf, source: Box<toml::de::Error> },
-    #[error("{path} does not say yet who this host is; write into it:\n{lines}then run `systemctl restart hostd`")]
+    #[error("{path} lacks required settings; add:\n{lines}then run `systemctl restart hostd`")]
     Unset { path: PathBuf, lines: String },
     #[error("{path} is not a valid hostd.toml: {cause}")]
     Written { path: PathBuf, cause: Cause },
     #[error("cannot read {path}: {source}")]
     Text { path: PathBuf, source: TextError },
-    #[error("{path}: {key} is not acceptable: {why}")]
+    #[error("{path}: {key} is invalid: {why}")]
     Value { path: PathBuf, key: &'static str, why: String },
 }
 
@@ -42,23 +44,25 @@ pub struct Config {
     /// The host's name in the site: a DNS label, dots allowed inside.
     #[serde(default)]
     pub name: String,
-    /// Where other hosts and API clients reach this one: IP address and port, the same number on udp and tcp. Without a port: 7443.
+    /// The IP address and port at which other hosts and API clients reach this host, over UDP and TCP. The default port
+    /// is 7443.
     #[serde(default = "nowhere", deserialize_with = "address")]
     pub address: SocketAddr,
-    /// Where this host listens, if that is not `address`: behind an address translation, or `0.0.0.0:7443` and `[::]:7443` for all.
+    /// The listen address, if it differs from `address`: behind NAT, or `0.0.0.0:7443` or `[::]:7443` for all
+    /// interfaces.
     #[serde(default)]
     pub listen: Option<SocketAddr>,
     #[serde(default = "default_data_dir")]
     pub data_dir: PathBuf,
     #[serde(default = "default_run_dir")]
     pub run_dir: PathBuf,
-    /// Directories and devices that kernels, initrds and disks of VMs may be under.
+    /// Directories and devices from which VMs may use kernels, initrds and disks.
     #[serde(default = "default_allowed_paths")]
     pub allowed_paths: Vec<PathBuf>,
-    /// The program that runs one guest.
+    /// Path of the VMM binary.
     #[serde(default = "default_vmm")]
     pub vmm: PathBuf,
-    /// Memory that guests may not have.
+    /// Memory reserved for the host and unavailable to guests.
     #[serde(default = "default_reserved_memory_mib")]
     pub reserved_memory_mib: u64,
     #[serde(default)]
@@ -79,7 +83,8 @@ pub struct Config {
     pub log: Log,
     #[serde(default)]
     pub watchdog: Option<Watchdog>,
-    /// Says that CLOCK_BOOTTIME goes on while this host does not execute, where its clock source suggests otherwise.
+    /// Declares that CLOCK_BOOTTIME keeps running while this host is not executing, even if its clock source suggests
+    /// otherwise.
     #[serde(default)]
     pub trust_clock: bool,
     /// Reverse proxies whose `X-Forwarded-For` header names the client.
@@ -94,7 +99,7 @@ fn default_ldap_recheck_s() -> u64 {
     300
 }
 
-/// Everything that waits. All in milliseconds; equal on every host of a site.
+/// Intervals and timeouts in milliseconds. They must be equal on every host of a site.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Timers {
@@ -102,15 +107,16 @@ pub struct Timers {
     pub heartbeat_ms: u64,
     pub election_min_ms: u64,
     pub election_max_ms: u64,
-    /// Between two of a host's heartbeats to the leader, whose answers let its guests go on (docs/design/permits.md,
+    /// Interval of a host's heartbeats to the leader, whose responses renew its leases (docs/design/permits.md,
     /// *Grant*).
     pub host_heartbeat_ms: u64,
-    /// How long one grant lasts, from the send time in the host's own record.
+    /// Duration of a lease, counted from the heartbeat's send time as the host recorded it.
     pub lease_ms: u64,
-    /// Silence after which the leader suspects a host, and then calls it unreachable.
+    /// Time without a heartbeat after which the leader suspects a host. After `lost_ms` it declares the host
+    /// unreachable.
     pub suspect_ms: u64,
     pub lost_ms: u64,
-    /// A guest that ignores its power button this long is powered off.
+    /// A guest that ignores the power button for this long is powered off.
     pub shutdown_ms: u64,
 }
 
@@ -157,33 +163,33 @@ impl Timers {
             (
                 "timers.election_min_ms",
                 self.election_min_ms >= 2 * self.heartbeat_ms,
-                "write at least twice heartbeat_ms, or followers elect between two heartbeats",
+                "use at least twice heartbeat_ms, or followers start elections between two heartbeats",
             ),
             (
                 "timers.election_max_ms",
                 self.election_max_ms > self.election_min_ms && self.election_max_ms <= 60_000,
-                "write more than election_min_ms, at most 60000",
+                "use more than election_min_ms and at most 60000",
             ),
             (
                 "timers.host_heartbeat_ms",
                 (50..=10_000).contains(&self.host_heartbeat_ms) && self.host_heartbeat_ms * 3 <= self.lease_ms,
-                "write 50 to 10000, and at most a third of lease_ms",
+                "use 50 to 10000, and at most a third of lease_ms",
             ),
             (
                 "timers.lease_ms",
-                // Every vmm refuses a later deadline (vmm_control::MAX_LEASE_NS), and fencing waits no longer.
+                // The VMM rejects a later deadline (vmm_control::MAX_LEASE_NS), and fencing waits no longer.
                 (1000..=12_000).contains(&self.lease_ms) && self.lease_ms > 3 * self.election_max_ms,
-                "write 1000 to 12000, and more than three times election_max_ms, or a change of leader pauses guests",
+                "use 1000 to 12000, and more than three times election_max_ms, or a leader change pauses guests",
             ),
             (
                 "timers.suspect_ms",
                 self.suspect_ms > 2 * self.host_heartbeat_ms,
-                "write more than twice host_heartbeat_ms, or one lost heartbeat raises suspicion",
+                "use more than twice host_heartbeat_ms, or one lost heartbeat makes a host suspected",
             ),
             (
                 "timers.lost_ms",
                 self.lost_ms > self.suspect_ms && self.lost_ms <= 600_000,
-                "write more than suspect_ms, at most 600000",
+                "use more than suspect_ms and at most 600000",
             ),
         ];
         match rules.into_iter().find(|(_, holds, _)| !holds) {
@@ -193,7 +199,7 @@ impl Timers {
     }
 }
 
-/// How much of the stream of events is kept; equal on every host of a site, since the leader's word counts.
+/// Event retention. It should be equal on every host of a site, because the current leader's values apply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Events {
@@ -217,18 +223,18 @@ impl Events {
     fn check(&self) -> Result<(), (&'static str, String)> {
         match ((1..=36_500).contains(&self.keep_days), self.keep_batches >= 1_000) {
             (false, _) => Err(("events.keep_days", "write 1 to 36500".to_owned())),
-            (_, false) => Err(("events.keep_batches", "write at least 1000".to_owned())),
+            (_, false) => Err(("events.keep_batches", "use at least 1000".to_owned())),
             _ => Ok(()),
         }
     }
 }
 
-/// How much of what this host measures it keeps.
+/// Retention of this host's usage samples.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Samples {
     pub keep_hours: u64,
-    /// Fewer hours where this is reached: a sample of a thousand guests has some 100 kB.
+    /// Size limit, which takes precedence over `keep_hours`. A sample of a thousand guests is about 100 kB.
     pub max_mib: u64,
 }
 
@@ -252,12 +258,12 @@ impl Samples {
     }
 }
 
-/// How much log a host keeps. In entries; an entry holds one or more commands.
+/// Raft log retention, in entries. An entry holds one or more commands.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Raft {
     pub snapshot_every_entries: u64,
-    /// Kept behind a snapshot, so that a host that was away briefly needs none.
+    /// Entries kept behind a snapshot, so that a host that was briefly down can catch up without one.
     pub keep_behind_snapshot_entries: u64,
 }
 
@@ -276,18 +282,19 @@ impl Raft {
     }
 }
 
-/// How guests leave this host. What they may cost is a matter of the cluster and the VM.
+/// Settings for outgoing live migrations. Their limits are set per cluster and per VM.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Migration {
-    /// Over so many a guest goes at once. One keeps one processor at each end busy, so by default they are half of this host's, at most 4.
+    /// Parallel connections per migration. Each keeps one CPU busy at both ends, so the default is half of this host's
+    /// CPUs, at most 4.
     pub connections: u16,
 }
 
 impl Default for Migration {
     fn default() -> Self {
-        let processors = std::thread::available_parallelism().map_or(1, usize::from);
-        Migration { connections: (processors / 2).clamp(1, 4) as u16 }
+        let cpus = std::thread::available_parallelism().map_or(1, usize::from);
+        Migration { connections: (cpus / 2).clamp(1, 4) as u16 }
     }
 }
 
@@ -295,26 +302,28 @@ impl Migration {
     fn check(&self) -> Result<(), (&'static str, String)> {
         match (1..=MAX_CHANNELS).contains(&self.connections) {
             true => Ok(()),
-            false => Err(("migration.connections", format!("write 1 to {MAX_CHANNELS}"))),
+            false => Err(("migration.connections", format!("use 1 to {MAX_CHANNELS}"))),
         }
     }
 }
 
-/// What becomes of this host's guests when it shuts down or reboots.
+/// Handling of guests when this host shuts down or reboots.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Shutdown {
     pub guests: GuestsAtShutdown,
-    /// Seconds; a guest that has not left by then shuts down.
+    /// Migration timeout in seconds. A guest that is still on this host after it is shut down.
+    #[serde(rename = "migration_timeout_s", alias = "move_within_s")]
     pub move_within_s: u64,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum GuestsAtShutdown {
-    /// To other hosts, while they run; those that cannot be moved shut down.
+    /// Live-migrate guests to other hosts, and shut down those that cannot be migrated.
+    #[serde(rename = "migrate", alias = "move")]
     Move,
-    /// Each gets its power button.
+    /// Shut down each guest with its power button.
     Stop,
 }
 
@@ -329,22 +338,22 @@ impl Shutdown {
         // `quorate-guests.service` waits for half an hour.
         match self.move_within_s <= 1200 {
             true => Ok(()),
-            false => Err(("shutdown.move_within_s", "write 0 to 1200".to_owned())),
+            false => Err(("shutdown.migration_timeout_s", "write 0 to 1200".to_owned())),
         }
     }
 }
 
-/// How this host is upgraded when `quorate site upgrade` comes to it.
+/// How `quorate site upgrade` upgrades this host.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Upgrade {
-    /// A line of shell, which root runs.
+    /// A shell command, run as root.
     pub command: String,
 }
 
 impl Default for Upgrade {
     fn default() -> Self {
-        // Without a word of its own apt takes a mirror that it cannot reach for one without news.
+        // Without this option, apt treats an unreachable mirror as having no updates.
         let update = "apt-get -qq -o APT::Update::Error-Mode=any update";
         let options = "-o Dpkg::Options::=--force-confold -o DPkg::Lock::Timeout=600";
         let install = format!("DEBIAN_FRONTEND=noninteractive apt-get -qy {options} install --only-upgrade quorate");
@@ -376,11 +385,11 @@ pub enum LogFormat {
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Watchdog {
-    /// Usually `/dev/watchdog`; armed with nowayout, fed while lease guests obey.
+    /// Usually `/dev/watchdog`. It is armed with nowayout and pinged as long as no guest overruns its lease.
     pub device: PathBuf,
 }
 
-/// Of a host whose administrator has not said where it is.
+/// Placeholder for a missing `address`.
 fn nowhere() -> SocketAddr {
     SocketAddr::from(([0, 0, 0, 0], 0))
 }
@@ -397,11 +406,11 @@ fn default_allowed_paths() -> Vec<PathBuf> {
     vec![PathBuf::from("/var/lib/quorate/images")]
 }
 
-/// Where the package has it, or else beside this program: `cargo install` puts both into one directory.
+/// The packaged path, or else next to this binary, because `cargo install` puts both into one directory.
 fn default_vmm() -> PathBuf {
     let packaged = PathBuf::from("/usr/bin/vmm");
-    let beside = std::env::current_exe().ok().map(|hostd| hostd.with_file_name("vmm"));
-    beside.filter(|beside| !packaged.exists() && beside.exists()).unwrap_or(packaged)
+    let sibling = std::env::current_exe().ok().map(|hostd| hostd.with_file_name("vmm"));
+    sibling.filter(|sibling| !packaged.exists() && sibling.exists()).unwrap_or(packaged)
 }
 
 fn default_reserved_memory_mib() -> u64 {
@@ -414,7 +423,7 @@ impl Config {
         let failed = |source| ConfigError::Text { path: path.to_owned(), source };
         let text = textfile::decode(&bytes).map_err(failed)?;
         let config = Config::parse(path, text.as_str())?;
-        // What could not be read may be in a comment, but in no value.
+        // Undecodable bytes are allowed in comments but not in values.
         let values = toml::from_str::<toml::Table>(text.as_str()).map(|table| table.to_string()).unwrap_or_default();
         match text.unreadable(&values) {
             Some(why) => Err(failed(why.clone())),
@@ -422,14 +431,14 @@ impl Config {
         }
     }
 
-    /// Reads the text of a configuration; `path` is for its errors.
+    /// Parses a configuration. `path` is used only in errors.
     pub fn parse(path: &Path, text: &str) -> Result<Config, ConfigError> {
         let config: Config = toml::from_str(text).map_err(|source| match textfile::cause(text) {
             Some(cause) => ConfigError::Written { path: path.to_owned(), cause },
             None => ConfigError::Parse { path: path.to_owned(), source: Box::new(source) },
         })?;
         let unset = [
-            (config.name.is_empty(), "  name = \"h1\"                    # its name in the site\n"),
+            (config.name.is_empty(), "  name = \"h1\"                    # this host's name in the site\n"),
             (config.address == nowhere(), "  address = \"192.0.2.10:7443\"   # where the other hosts reach it\n"),
         ];
         let lines: String = unset.into_iter().filter_map(|(is_unset, line)| is_unset.then_some(line)).collect();
@@ -440,19 +449,20 @@ impl Config {
         Ok(config)
     }
 
-    /// What is refused later, by `quorate init` or a site. A host of an old site may be called otherwise here, and still starts.
+    /// Checks the name as `quorate init` or a join would. This is separate from parsing so that a host of an older site
+    /// still starts with a name that is now invalid.
     pub fn check_for_site(&self, path: &Path) -> Result<(), ConfigError> {
-        let refused = |why| ConfigError::Value { path: path.to_owned(), key: "name", why };
-        names::host(&self.name).map_err(refused)
+        let invalid = |why| ConfigError::Value { path: path.to_owned(), key: "name", why };
+        names::host(&self.name).map_err(invalid)
     }
 
     fn check(&self) -> Result<(), (&'static str, String)> {
         if self.address.ip().is_unspecified() || self.address.port() == 0 {
-            let why = format!("write the address that other hosts dial, for example \"192.0.2.10:{DEFAULT_PORT}\"");
+            let why = format!("use the address that other hosts connect to, for example \"192.0.2.10:{DEFAULT_PORT}\"");
             return Err(("address", why));
         }
         if self.listen.is_some_and(|listen| listen.port() == 0) {
-            return Err(("listen", format!("write an address with its port, for example \"0.0.0.0:{DEFAULT_PORT}\"")));
+            return Err(("listen", format!("use an address with a port, for example \"0.0.0.0:{DEFAULT_PORT}\"")));
         }
         for (key, path) in [("data_dir", &self.data_dir), ("run_dir", &self.run_dir), ("vmm", &self.vmm)] {
             check_absolute(key, path)?;
@@ -460,10 +470,10 @@ impl Config {
         for path in &self.allowed_paths {
             check_absolute("allowed_paths", path)?;
         }
-        // A Unix socket's path has 108 bytes; a VM's control socket is the longest that hangs under run_dir.
+        // A Unix socket path is limited to 108 bytes, and a VM's control socket has the longest path under run_dir.
         const LONGEST_BELOW: usize = "/vm/00000000-0000-0000-0000-000000000000/vmm/control.sock".len();
         if self.run_dir.as_os_str().len() + LONGEST_BELOW > 107 {
-            return Err(("run_dir", format!("write a path of at most {} bytes", 107 - LONGEST_BELOW)));
+            return Err(("run_dir", format!("use a path of at most {} bytes", 107 - LONGEST_BELOW)));
         }
         if !(1..=86_400).contains(&self.ldap_recheck_s) {
             return Err(("ldap_recheck_s", "write 1 to 86400".to_owned()));
@@ -480,12 +490,12 @@ impl Config {
         self.listen.unwrap_or(self.address)
     }
 
-    /// CA certificate, own certificate and key, and on voters the CA's key.
+    /// Holds the CA certificate, this host's certificate and key, and on voters the CA key.
     pub fn identity_dir(&self) -> PathBuf {
         self.data_dir.join("identity")
     }
 
-    /// Raft log, event segments, snapshots, keys of the transport.
+    /// Holds the Raft log, event segments, snapshots and transport keys.
     pub fn raft_dir(&self) -> PathBuf {
         self.data_dir.join("raft")
     }
@@ -495,27 +505,27 @@ impl Config {
         self.data_dir.join("marks")
     }
 
-    /// Guests that are suspended.
+    /// Holds the saved state of suspended guests.
     pub fn suspended_dir(&self) -> PathBuf {
         self.data_dir.join("asleep")
     }
 
-    /// What this host measured in the last day.
+    /// Holds this host's usage samples of the last day.
     pub fn samples_dir(&self) -> PathBuf {
         self.data_dir.join("samples")
     }
 
-    /// What the last upgrade of this host said.
+    /// Holds the output of this host's last upgrade.
     pub fn upgrade_dir(&self) -> PathBuf {
         self.data_dir.join("upgrade")
     }
 
-    /// The API of root.
+    /// The API socket for root.
     pub fn socket_path(&self) -> PathBuf {
         self.run_dir.join("hostd.sock")
     }
 
-    /// One directory a guest that runs here.
+    /// The runtime directory of a guest that runs on this host.
     pub fn vm_run_dir(&self, vm: VmId) -> PathBuf {
         self.vms_run_dir().join(vm.to_string())
     }
@@ -525,14 +535,15 @@ impl Config {
     }
 }
 
-/// `192.0.2.10:7443`, or without the port.
+/// Parses `192.0.2.10:7443`. The port is optional.
 fn address<'de, D: Deserializer<'de>>(deserializer: D) -> Result<SocketAddr, D::Error> {
     let text = String::deserialize(deserializer)?;
     let text = text.trim();
     let bare = |text: &str| text.parse::<IpAddr>().ok().map(|ip| SocketAddr::new(ip, DEFAULT_PORT));
     text.parse().ok().or_else(|| bare(text.trim_matches(['[', ']']))).ok_or_else(|| {
-        let why =
-            format!("{text:?} is no IP address with a port; write one as \"192.0.2.10:{DEFAULT_PORT}\", and no name");
+        let why = format!(
+            "{text:?} is not an IP address and port; use the form \"192.0.2.10:{DEFAULT_PORT}\", not a hostname"
+        );
         D::Error::custom(why)
     })
 }
@@ -544,14 +555,14 @@ fn check_absolute(key: &'static str, path: &Path) -> Result<(), (&'static str, S
     }
 }
 
-/// What is kept of the stream.
+/// Retention limits of the event stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Retention {
-    /// Batches younger than this are kept,
+    /// Batches younger than this are kept.
     pub keep_for: Duration,
-    /// but never more than so many.
+    /// Maximum number of batches, regardless of age.
     pub keep_batches: u64,
-    /// Between two looks of the leader.
+    /// Interval of the leader's retention checks.
     pub look_every: Duration,
 }
 
@@ -600,7 +611,7 @@ mod tests {
     }
 
     #[test]
-    fn the_shipped_sample_wants_a_name_and_an_address_and_nothing_else() {
+    fn the_shipped_sample_needs_only_a_name_and_an_address() {
         let sample = include_str!("../../packaging/hostd.toml");
         let error = parse(sample).unwrap_err().to_string();
         assert!(error.contains("name = ") && error.contains("address = "), "{error}");
@@ -640,7 +651,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_is_read_as_editors_save_it() {
+    fn common_editor_encodings_are_accepted() {
         let utf16: Vec<u8> =
             format!("\u{feff}{MINIMAL}").replace('\n', "\r\n").encode_utf16().flat_map(u16::to_le_bytes).collect();
         for bytes in [MINIMAL.as_bytes(), &utf16, &[MINIMAL.as_bytes(), b"# J\xfcrgen's\n"].concat()] {
@@ -651,14 +662,14 @@ mod tests {
             (b"name = \"h1\"\naddress = \"192.0.2.10:7443\"\ndata_dir = \"/srv/J\xfcrgen\"\n", "line 3 is not UTF-8"),
             (b"\x1f\x8b\x08\0", "gunzip"),
         ];
-        for (bytes, words) in cases {
+        for (bytes, expected) in cases {
             let error = load(bytes).unwrap_err().to_string();
-            assert!(error.contains(words), "{error}");
+            assert!(error.contains(expected), "{error}");
         }
     }
 
     #[test]
-    fn an_address_without_a_port_has_ours() {
+    fn an_address_without_a_port_gets_the_default() {
         for (text, address) in [
             ("192.0.2.10", "192.0.2.10:7443"),
             ("2001:db8::1", "[2001:db8::1]:7443"),
@@ -672,7 +683,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_that_no_site_takes_is_refused_by_a_check_and_starts_as_ever() {
+    fn an_invalid_name_parses_but_fails_the_site_check() {
         let called = |name: &str| parse(&MINIMAL.replace("h1", name)).unwrap().check_for_site(Path::new("hostd.toml"));
         assert!(called("HV01").is_ok() && called("h1.example.org").is_ok());
         let error = called("KVM_01").unwrap_err().to_string();

@@ -1,5 +1,5 @@
-//! What this host tells about itself: its incarnation, its resources, and whether its clock and watchdog can be
-//! evidence (docs/design/permits.md, *Release*).
+//! The facts that this host reports about itself: its boot id, its resources, and whether its clock and watchdog can
+//! serve as fencing evidence (docs/design/permits.md, *Release*).
 
 use std::path::{Path, PathBuf};
 
@@ -23,11 +23,11 @@ const CLOCKSOURCE: &str = "/sys/devices/system/clocksource/clocksource0/current_
 pub enum FactsError {
     #[error("cannot read {path}; is /proc mounted?")]
     Read { path: &'static str, source: std::io::Error },
-    #[error("{path} holds no {what}")]
+    #[error("{path} contains no {what}")]
     Unreadable { path: &'static str, what: &'static str },
 }
 
-/// Everything about this host that enters the log.
+/// Collects the facts about this host that the log records.
 pub fn collect(config: &Config, watchdog_timeout_ms: Option<u32>) -> Result<HostFacts, FactsError> {
     let memory_mib = total_memory_mib(&read(MEMINFO)?)?;
     let cpu_threads = std::thread::available_parallelism().map_or(1, |threads| threads.get() as u32);
@@ -50,7 +50,7 @@ pub fn witness_file(config: &Config) -> PathBuf {
     config.identity_dir().join("witness")
 }
 
-/// This incarnation of the host.
+/// The id of the current boot.
 pub fn boot_id() -> Result<BootId, FactsError> {
     let unreadable = FactsError::Unreadable { path: BOOT_ID, what: "UUID" };
     read(BOOT_ID)?.trim().parse().map_err(|_| unreadable)
@@ -66,8 +66,8 @@ fn total_memory_mib(meminfo: &str) -> Result<u64, FactsError> {
     kib.map(|kib| kib / 1024).ok_or(FactsError::Unreadable { path: MEMINFO, what: "MemTotal in kB" })
 }
 
-/// Metal with a tsc: yes. A host that is itself a VM, or runs on hpet or acpi_pm: its clock may stand still while
-/// it does not execute (docs/design/hazards.md, *stopped clock*), so it says no unless its administrator knows better.
+/// True on bare metal with the TSC clock source. On a host that is itself a VM, or that uses hpet or acpi_pm, the clock
+/// may stop while the host is not executing (docs/design/hazards.md, *stopped clock*). `trust_clock` overrides this.
 fn clock_runs_while_stopped() -> bool {
     let tsc = std::fs::read_to_string(CLOCKSOURCE).is_ok_and(|source| source.trim() == "tsc");
     tsc && std::fs::read_to_string(CPUINFO).is_ok_and(|cpuinfo| !is_virtual(&cpuinfo))
@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn a_host_that_is_a_vm_is_recognised() {
+    fn a_host_that_is_a_vm_is_recognized() {
         assert!(is_virtual("processor : 0\nflags\t\t: fpu hypervisor lahf_lm\n"));
         assert!(!is_virtual("processor : 0\nflags\t\t: fpu vmx\n"));
     }

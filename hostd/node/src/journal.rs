@@ -1,5 +1,5 @@
-//! The lines that hostd writes: one an event on standard error, as text or as JSON. Guests and hosts have their names beside their ids, and
-//! where the journal puts the time before each line there is no second one.
+//! hostd's log output: one line per event on standard error, as text or JSON. VM and host ids are accompanied by their
+//! names. The timestamp is omitted under journald, which adds one.
 
 use std::collections::VecDeque;
 use std::os::unix::fs::MetadataExt;
@@ -19,17 +19,18 @@ use tracing_subscriber::{EnvFilter, reload};
 use crate::config::{Log, LogFormat};
 use crate::log_targets;
 
-/// Where names are looked up: the state of the site that this host belongs to.
+/// The state of this host's site, used to resolve ids to names.
 static SITE: RwLock<Option<watch::Receiver<Arc<Fold>>>> = RwLock::new(None);
 
-/// From here on, ids of this site have names.
+/// Sets the state from which ids in log lines are resolved to names.
 pub fn know(site: watch::Receiver<Arc<Fold>>) {
     *SITE.write().unwrap_or_else(PoisonError::into_inner) = Some(site);
 }
 
-/// Which lines are written.
+/// Builds the log filter from the configured level.
 pub fn filter(log: &Log) -> Result<EnvFilter, ParseError> {
-    // openraft says at every heartbeat that a host is away, which is told once by us; who wants more names it.
+    // openraft logs an unreachable host at every heartbeat, while hostd logs it once. Name openraft in the filter to
+    // see more.
     let level = match log.level.contains("openraft") {
         true => log.level.clone(),
         false => format!("openraft=error,{}", log.level),
@@ -43,7 +44,7 @@ pub fn start(log: &Log) -> Result<(), ParseError> {
     match log.format {
         LogFormat::Json => {
             let lines = lines.json().flatten_event(true).with_filter_reloading();
-            LEVEL.keep(log, lines.reload_handle());
+            LEVEL.register(log, lines.reload_handle());
             lines.init();
         }
         LogFormat::Text => {
@@ -52,12 +53,12 @@ pub fn start(log: &Log) -> Result<(), ParseError> {
             match is_journal(std::env::var("JOURNAL_STREAM").ok().as_deref()) {
                 true => {
                     let lines = lines.without_time().with_filter_reloading();
-                    LEVEL.keep(log, lines.reload_handle());
+                    LEVEL.register(log, lines.reload_handle());
                     lines.init();
                 }
                 false => {
                     let lines = lines.with_filter_reloading();
-                    LEVEL.keep(log, lines.reload_handle());
+                    LEVEL.register(log, lines.reload_handle());
                     lines.init();
                 }
             }
@@ -66,7 +67,7 @@ pub fn start(log: &Log) -> Result<(), ParseError> {
     Ok(())
 }
 
-/// Has other lines written for a while. A later word counts from when it comes.
+/// Changes the log level for `holds_for`. A later call replaces the level and restarts the timer.
 pub fn set(level: &str, holds_for: Duration) -> Result<(), String> {
     let filter = filter(&Log { level: level.to_owned(), ..Log::default() }).map_err(|error| error.to_string())?;
     let number = LEVEL.change(filter);
@@ -77,15 +78,15 @@ pub fn set(level: &str, holds_for: Duration) -> Result<(), String> {
     Ok(())
 }
 
-/// The last lines, oldest first.
+/// The most recent log lines, oldest first.
 pub fn recent() -> Vec<String> {
     RECENT.lock().unwrap_or_else(PoisonError::into_inner).iter().cloned().collect()
 }
 
-/// How lines are chosen, and how they are by the configuration.
+/// The reloadable log filter and its configured value.
 struct Level {
     change: Mutex<Option<Change>>,
-    /// Changes so far.
+    /// Number of changes so far.
     number: AtomicU64,
 }
 
@@ -97,7 +98,7 @@ struct Change {
 static LEVEL: Level = Level { change: Mutex::new(None), number: AtomicU64::new(0) };
 
 impl Level {
-    fn keep<S: 'static>(&self, log: &Log, handle: reload::Handle<EnvFilter, S>) {
+    fn register<S: 'static>(&self, log: &Log, handle: reload::Handle<EnvFilter, S>) {
         let apply = Box::new(move |filter| drop(handle.reload(filter)));
         *self.lock() = Some(Change { apply, configured: log.clone() });
     }
@@ -109,7 +110,7 @@ impl Level {
         self.number.fetch_add(1, Ordering::SeqCst) + 1
     }
 
-    /// Unless it was changed again since.
+    /// Restores the configured level, unless there was another change after change `number`.
     fn restore(&self, number: u64) {
         let change = self.lock();
         let Some(change) = change.as_ref().filter(|_| self.number.load(Ordering::SeqCst) == number) else { return };
@@ -123,22 +124,22 @@ impl Level {
     }
 }
 
-/// Lines that are kept for `quorate support collect`, and most bytes of one.
-const KEPT_LINES: usize = 4000;
-const KEPT_BYTES: usize = 1000;
+/// Number of lines buffered for `quorate support collect`, and the maximum length of each.
+const RECENT_LINES_MAX: usize = 4000;
+const LINE_BYTES_MAX: usize = 1000;
 
 static RECENT: Mutex<VecDeque<String>> = Mutex::new(VecDeque::new());
 
-/// Standard error, and the last lines.
+/// Writes to standard error and to the buffer of recent lines.
 struct Journal;
 
 impl io::Write for Journal {
-    /// One line at a time.
+    /// Each call passes one line.
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         let mut text = String::from_utf8_lossy(line).trim_end().to_owned();
-        text.truncate(text.floor_char_boundary(KEPT_BYTES));
+        text.truncate(text.floor_char_boundary(LINE_BYTES_MAX));
         let mut recent = RECENT.lock().unwrap_or_else(PoisonError::into_inner);
-        if recent.len() == KEPT_LINES {
+        if recent.len() == RECENT_LINES_MAX {
             recent.pop_front();
         }
         recent.push_back(text);
@@ -152,7 +153,8 @@ impl io::Write for Journal {
     }
 }
 
-/// systemd names the stream that it gave; who was started from there with another one has the time to say himself.
+/// Whether standard error is the stream in systemd's `JOURNAL_STREAM`. A process that inherited the variable but writes
+/// elsewhere must print timestamps itself.
 fn is_journal(stream: Option<&str>) -> bool {
     let Ok(own) = std::fs::metadata("/proc/self/fd/2") else { return false };
     stream == Some(&format!("{}:{}", own.dev(), own.ino()))
@@ -171,7 +173,7 @@ fn write(writer: &mut Writer<'_>, field: &Field, value: &dyn fmt::Debug) -> fmt:
     }
 }
 
-/// The name behind an id, by what fields are called.
+/// Resolves an id to a name. The field name determines the kind of object.
 fn name_of(fold: &Fold, field: &str, id: &str) -> Option<String> {
     match field {
         "vm" => fold.state.vms.get(&VmId(id.parse().ok()?)).map(|vm| vm.name.clone()),

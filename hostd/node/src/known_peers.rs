@@ -1,5 +1,5 @@
-//! Addresses of other hosts that are not in the log: those that this host got when it joined and dials first, in a file
-//! beside the identity, and those that hosts report after an address change.
+//! Addresses of other hosts that are not in the log: those that this host received when it joined and connects to
+//! first, stored in the identity directory, and those that hosts report after an address change.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -25,13 +25,16 @@ pub fn keep(directory: &Path, peers: &[Peer]) -> Result<(), PkiError> {
     write_private(&path, &text)
 }
 
-/// None on the first host of a site.
+/// Empty on the first host of a site.
 pub fn read(directory: &Path) -> Vec<consensus::transport::Peer> {
     let path = directory.join(FILE);
     let peers: Vec<Peer> = match std::fs::read(&path).map(|text| serde_json::from_slice(&text)) {
         Ok(Ok(peers)) => peers,
         Ok(Err(error)) => {
-            tracing::warn!("{} is damaged ({error}); the leader finds this host, or join it again", path.display());
+            tracing::warn!(
+                "{} is corrupt ({error}); wait for the leader to connect to this host, or join it again",
+                path.display()
+            );
             Vec::new()
         }
         Err(_) => Vec::new(),

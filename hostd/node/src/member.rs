@@ -1,4 +1,4 @@
-//! This host as a member of a site: its node, its identity, and what everything else in hostd asks of them.
+//! This host as a member of a site: its Raft node, its identity, and the reads and writes that the rest of hostd uses.
 //!
 //! Built by [`Member::start`] after `init`, after `join`, and at every start with an identity on disk. Handlers use
 //! [`Member::propose`] for writes and [`Member::read`] for reads.
@@ -36,10 +36,10 @@ use crate::peer::{PeerClients, Router};
 use crate::placing::{self, Silent};
 
 /// A write waits this long for a leader, failover included.
-const WRITE_PATIENCE: Duration = Duration::from_secs(5);
-const WRITE_PAUSE: Duration = Duration::from_millis(100);
-/// `min_seq` is waited for this long, and a write's own seq on the host that answers.
-const CATCH_UP: Duration = Duration::from_secs(5);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
+const WRITE_RETRY_DELAY: Duration = Duration::from_millis(100);
+/// How long to wait until this host has applied `min_seq`, or the seq of a write that it forwarded.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub struct Member {
     node: Node,
@@ -48,7 +48,7 @@ pub struct Member {
     authority: Authority,
     certificates: Certificates,
     pub metrics: Arc<Metrics>,
-    /// Name and address by `hostd.toml`.
+    /// Name and address from `hostd.toml`.
     configured: (String, String),
     pub(crate) reported_addresses: known_peers::ReportedAddresses,
     data_dir: PathBuf,
@@ -65,7 +65,7 @@ pub struct RaftView {
 }
 
 impl Member {
-    /// Starts the node: as the first host of a new site when `genesis` is given, else as what the disk says.
+    /// Starts the node: as the first host of a new site if `genesis` is given, otherwise from the state on disk.
     pub async fn start(
         config: &Config,
         identity: Identity,
@@ -80,7 +80,7 @@ impl Member {
             Some(genesis) => {
                 let node = Node::start_with(node_config, identity.clone(), platform).await?;
                 match node.initialise(genesis).await {
-                    // Committed in a former life that lost power before it could note so.
+                    // An earlier run committed the genesis but lost power before recording that.
                     Ok(()) | Err(NodeError::AlreadyInitialised) => node,
                     Err(error) => {
                         node.shutdown().await;
@@ -114,7 +114,7 @@ impl Member {
         &self.node
     }
 
-    /// As hostd started with it; [`Member::certificates`] has what came since.
+    /// The identity at startup. [`Member::certificates`] has the renewed certificates.
     pub fn identity(&self) -> &Identity {
         &self.identity
     }
@@ -127,12 +127,12 @@ impl Member {
         &self.authority
     }
 
-    /// The certificates of this host as they are now.
+    /// The current certificates of this host.
     pub fn certificates(&self) -> &Certificates {
         &self.certificates
     }
 
-    /// Name and address by `hostd.toml`.
+    /// Name and address from `hostd.toml`.
     pub fn configured(&self) -> &(String, String) {
         &self.configured
     }
@@ -149,58 +149,58 @@ impl Member {
         self.identity.site()
     }
 
-    /// What this host has applied.
+    /// The state that this host has applied.
     pub fn fold(&self) -> Arc<Fold> {
         self.node.fold()
     }
 
-    /// For comparisons with stamps; never for a rule.
+    /// Wall-clock time, only for comparison with timestamps. No rule may depend on it.
     pub fn now_ms(&self) -> u64 {
         self.node.platform().clock.wall_ms()
     }
 
-    /// Cancelled when this host stops being a member, or hostd stops.
+    /// Canceled when this host stops being a member, or hostd stops.
     pub fn cancel(&self) -> &CancellationToken {
         &self.cancel
     }
 
-    /// Sends a command to the leader, and goes on through a change of leader. Every command has an idempotency key,
-    /// the caller's or one of our own, so that repeating what may have happened already is safe.
+    /// Sends a command to the leader and retries across leader changes. Every command gets an idempotency key, the
+    /// caller's or a generated one, so that a retry is safe even if the first attempt was committed.
     pub async fn propose(
         &self,
         actor: Actor,
         idempotency: Option<IdempotencyKey>,
         command: Command,
     ) -> Result<Answer, Problem> {
-        self.refuse_if_removed()?;
+        self.reject_if_removed()?;
         let command = placing::considered(&self.node, command, &mut Silent::new()).await;
-        let idempotency = idempotency.or_else(|| Some(own_key()));
+        let idempotency = idempotency.or_else(|| Some(random_idempotency_key()));
         let request = Request { actor, origin: self.own(), idempotency, command };
-        let deadline = Instant::now() + WRITE_PATIENCE;
+        let deadline = Instant::now() + WRITE_TIMEOUT;
         let outcome = loop {
             let outcome = self.propose_to_this_leader(&request).await;
             let is_final = matches!(outcome, Ok(_) | Err(ProposeError::Rejected(_)));
-            if is_final || Instant::now() + WRITE_PAUSE >= deadline {
+            if is_final || Instant::now() + WRITE_RETRY_DELAY >= deadline {
                 break outcome;
             }
-            tokio::time::sleep(WRITE_PAUSE).await;
+            tokio::time::sleep(WRITE_RETRY_DELAY).await;
         };
         self.metrics.raft_proposals.with_label_values(&[outcome_name(&outcome)]).inc();
         let answer = outcome.map_err(problem_of_proposal)?;
-        // So that the caller's next read here sees it; the log has it already, so being late is no failure.
-        if self.node.wait_applied(answer.seq, CATCH_UP).await.is_err() {
+        // Let the caller's next read on this host see the write. It is already committed, so a timeout is not an error.
+        if self.node.wait_applied(answer.seq, CATCH_UP_TIMEOUT).await.is_err() {
             tracing::warn!(seq = %answer.seq, "this host is behind the leader");
         }
         Ok(answer)
     }
 
-    /// What a command would do now, decided on this host and proposed to nobody: the events that would follow, or the refusal.
+    /// Dry run: decides a command on this host without proposing it, and returns the resulting events or the rejection.
     pub async fn rehearse(&self, actor: Actor, command: Command) -> Result<WriteAnswer, Problem> {
         let command = placing::considered(&self.node, command, &mut Silent::new()).await;
         self.rehearse_all(actor, vec![command]).await
     }
 
-    /// The same of several, each on what those before it would leave.
+    /// Dry run of several commands, each on the state that the previous ones would produce.
     pub async fn rehearse_all(&self, actor: Actor, commands: Vec<Command>) -> Result<WriteAnswer, Problem> {
         let request = |command| Request { actor: actor.clone(), origin: self.own(), idempotency: None, command };
         self.dry_run(commands.into_iter().map(request).collect()).await
@@ -223,15 +223,16 @@ impl Member {
         Ok(WriteAnswer { seq, id: None, events: Some(events) })
     }
 
-    /// A removed host hears of no leader any more; what it should say is why.
-    fn refuse_if_removed(&self) -> Result<(), Problem> {
+    /// A removed host sees no leader, so report the removal instead of that symptom.
+    fn reject_if_removed(&self) -> Result<(), Problem> {
         match self.fold().state.removed_hosts.get(&self.own()) {
             Some(at) => Err(Refusal::Removed { host: self.own(), at: *at }.into()),
             None => Ok(()),
         }
     }
 
-    /// One try. A leader that lost power keeps its connections open until they time out; a new leader ends the wait.
+    /// One attempt. Connections to a leader that lost power stay open until they time out, so a leader change ends the
+    /// wait.
     async fn propose_to_this_leader(&self, request: &Request) -> Result<Answer, ProposeError> {
         let own = self.own();
         let leader_of = |leadership: &Leadership| match leadership {
@@ -239,18 +240,18 @@ impl Member {
             Leadership::Following { leader } => *leader,
         };
         let mut leadership = self.node.leadership();
-        let asked = leader_of(&leadership.borrow());
+        let target = leader_of(&leadership.borrow());
         tokio::select! {
             biased;
-            answered = self.node.propose(request.clone()) => answered,
-            changed = leadership.wait_for(|now| asked.is_some() && leader_of(now).is_some_and(|leader| Some(leader) != asked)) => {
+            result = self.node.propose(request.clone()) => result,
+            changed = leadership.wait_for(|now| target.is_some() && leader_of(now).is_some_and(|leader| Some(leader) != target)) => {
                 drop(changed);
                 Err(ProposeError::Retry { why: "the leader changed".to_owned() })
             }
         }
     }
 
-    /// The fold, as fresh as the caller wants it, or as old.
+    /// Returns the state at the consistency level or past point that the query specifies.
     pub async fn read(&self, query: &ReadQuery) -> Result<Arc<Fold>, Problem> {
         if let Some(at) = query.at {
             return past::at(&self.node, at).await;
@@ -265,22 +266,22 @@ impl Member {
     }
 
     pub async fn read_linearizable(&self) -> Result<Arc<Fold>, Problem> {
-        self.refuse_if_removed()?;
+        self.reject_if_removed()?;
         self.node.read_index().await.map_err(problem_of_read)?;
         Ok(self.fold())
     }
 
     /// Waits until this host has applied `seq`.
     pub async fn catch_up(&self, seq: Seq) -> Result<Arc<Fold>, Problem> {
-        self.node.wait_applied(seq, CATCH_UP).await.map_err(problem_of_read)
+        self.node.wait_applied(seq, CATCH_UP_TIMEOUT).await.map_err(problem_of_read)
     }
 
-    /// Is a caller who was let in still to be served? Long streams ask again and again.
+    /// Checks that an authenticated caller still has `right`. Long-lived streams call this repeatedly.
     pub fn still(&self, caller: Caller, right: Right) -> Result<(), Problem> {
         Ok(caller.again(&self.fold().state, self.now_ms())?.require(right)?)
     }
 
-    /// A caller as events name them, for what is done beside the log.
+    /// The caller's name as events show it, for actions that bypass the log.
     pub fn who(&self, caller: Caller) -> String {
         hostd_api::event::actor_name(&caller.actor_in(&self.fold().state, self.own(), None))
     }
@@ -297,13 +298,13 @@ impl Member {
         RaftView { role, leader: status.leader, voters: status.voters, learners: status.learners }
     }
 
-    /// Gives the lead to another voter, if this host has it and there is one; waits until another host leads.
+    /// Transfers leadership to another voter, if this host is the leader and one exists, and waits for the new leader.
     pub async fn hand_over(&self) {
         let raft = self.raft();
-        let heir = raft.voters.iter().find(|voter| **voter != self.own());
-        let (Role::Leader, Some(heir)) = (raft.role, heir) else { return };
-        if let Err(error) = self.node.transfer_leader(*heir).await {
-            tracing::warn!(%error, "the lead was not handed over");
+        let successor = raft.voters.iter().find(|voter| **voter != self.own());
+        let (Role::Leader, Some(successor)) = (raft.role, successor) else { return };
+        if let Err(error) = self.node.transfer_leader(*successor).await {
+            tracing::warn!(%error, "leadership transfer failed");
             return;
         }
         let mut leadership = self.node.leadership();
@@ -313,17 +314,17 @@ impl Member {
         let _ = tokio::time::timeout(Duration::from_secs(5), other_leads).await;
     }
 
-    /// Ends the membership of this process. Guests are left alone.
+    /// Stops the node of this process. Guests keep running.
     pub async fn stop(&self) {
         self.cancel.cancel();
-        // The handlers hold the node, and the node its handlers.
+        // Break the reference cycle between the node and its handlers.
         self.node.set_peer_handler(Arc::new(Router::new()));
         self.node.shutdown().await;
     }
 }
 
-/// A key that nobody else has. The body is this very request, so its hash says nothing.
-fn own_key() -> IdempotencyKey {
+/// A unique idempotency key. It is used for only one request, so the body hash is irrelevant.
+fn random_idempotency_key() -> IdempotencyKey {
     IdempotencyKey { key: format!("hostd-{}", uuid::Uuid::new_v4()), body_hash: [0; 32] }
 }
 

@@ -1,4 +1,4 @@
-//! Reads of the state as it was: `?at=` of every read, and what differs between two moments.
+//! Reads of past state: the `?at=` parameter of every read, and the two states of a diff.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ pub async fn at(node: &Node, at: At) -> Result<Arc<Fold>, Problem> {
     node.history().at(seq).await.map_err(problem)
 }
 
-/// Two states, of which the second is no older.
+/// Returns two states. The second must not be older than the first.
 pub async fn both(node: &Node, first: At, second: Option<At>) -> Result<(Arc<Fold>, Arc<Fold>), Problem> {
     let first = seq_of(node, first).await?;
     let second = match second {
@@ -23,8 +23,8 @@ pub async fn both(node: &Node, first: At, second: Option<At>) -> Result<(Arc<Fol
         None => node.events().head(),
     };
     if first > second {
-        let words = format!("the first moment, seq {first}, comes after the second, seq {second}");
-        return Err(Problem::new(Code::BadRequest, words).action("name the older one first"));
+        let message = format!("the first point in time, seq {first}, is after the second, seq {second}");
+        return Err(Problem::new(Code::BadRequest, message).action("specify the older one first"));
     }
     node.history().both(first, second).await.map_err(problem)
 }
@@ -41,22 +41,20 @@ async fn seq_of(node: &Node, at: At) -> Result<Seq, Problem> {
     let oldest = events.oldest();
     if last < oldest {
         let first_ms = events.stamp_ms(oldest).await.map_err(failed)?;
-        let words = format!("what is kept begins with seq {oldest}, of {}", hostd_api::time::of_ms(first_ms));
-        return Err(Problem::new(Code::StateGone, words));
+        let message = format!("the retained history starts at seq {oldest} ({})", hostd_api::time::of_ms(first_ms));
+        return Err(Problem::new(Code::StateGone, message));
     }
     Ok(last)
 }
 
 fn problem(error: HistoryError) -> Problem {
-    let words = error.to_string();
+    let message = error.to_string();
     match error {
-        HistoryError::TooOld { .. } => Problem::new(Code::StateGone, words)
-            .action("a host that has belonged to the site for longer may know it: `quorate --server`"),
-        HistoryError::Ahead { .. } => Problem::new(Code::BadRequest, words),
-        HistoryError::Busy => Problem::new(Code::Busy, words),
-        HistoryError::ShuttingDown => Problem::new(Code::ShuttingDown, words),
-        _ => {
-            Problem::new(Code::Internal, words).action("`quorate store check` says whether this host's files are sound")
-        }
+        HistoryError::TooOld { .. } => Problem::new(Code::StateGone, message)
+            .action("query a host that joined the site earlier with `quorate --server`"),
+        HistoryError::Ahead { .. } => Problem::new(Code::BadRequest, message),
+        HistoryError::Busy => Problem::new(Code::Busy, message),
+        HistoryError::ShuttingDown => Problem::new(Code::ShuttingDown, message),
+        _ => Problem::new(Code::Internal, message).action("run `quorate store check` to verify this host's files"),
     }
 }

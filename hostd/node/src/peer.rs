@@ -1,5 +1,5 @@
-//! How hostd talks to hostd on other hosts: small requests over the Raft transport ([`Router`]), and bulk over HTTPS on
-//! tcp ([`PeerClients`]), so that a console never waits in the socket of heartbeats.
+//! Requests between the hostd processes of different hosts. Small ones use the Raft transport ([`Router`]). Bulk data
+//! uses HTTPS over TCP ([`PeerClients`]), so that console traffic never shares a socket with heartbeats.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -22,23 +22,23 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use statemachine::{Fold, HostId};
 
-/// Numbers of requests between hostds. Append-only; heartbeats have 0x0101, in `grants::wire`.
+/// The request kinds between hosts. Append-only. Heartbeats use 0x0101, defined in `grants::wire`.
 pub mod kind {
     use consensus::transport::PeerKind;
 
-    /// A join that another host received; the leader decides and signs.
+    /// A join request, forwarded to the leader, which validates it and signs the certificate.
     pub const JOIN: PeerKind = PeerKind(0x0201);
-    /// A new voter asks for the authority's key.
+    /// A new voter requests the CA key.
     pub const CA_KEY: PeerKind = PeerKind(0x0202);
-    /// Can you run this VM?
+    /// Preflight check: whether the host can run a VM.
     pub const MAY_RUN: PeerKind = PeerKind(0x0203);
-    /// A host asks the leader for its time and, when that is due, for a new certificate.
+    /// A host requests the leader's time and, when renewal is due, a new certificate.
     pub const RENEWAL: PeerKind = PeerKind(0x0204);
-    /// Passwords of fence devices: seal them, or open them for an order.
+    /// Encrypt the passwords of fence devices, or decrypt them for a power order.
     pub const SECRETS: PeerKind = PeerKind(0x0205);
-    /// The leader is to ask a directory who somebody is.
+    /// The leader is to look up a user in a directory.
     pub const DIRECTORY: PeerKind = PeerKind(0x0206);
-    /// A chart from the warehouse, if that is on your host.
+    /// A chart from the data warehouse, if that runs on the receiving host.
     pub const HISTORY: PeerKind = PeerKind(0x0207);
     /// The host is to create its built-in storage domain, because a guest is about to migrate to it with local disks.
     pub const BUILT_IN_DOMAIN: PeerKind = PeerKind(0x0208);
@@ -46,7 +46,7 @@ pub mod kind {
     pub const ADDRESS: PeerKind = PeerKind(0x02ac);
 }
 
-/// One handler a kind; the node knows only this router.
+/// Dispatches requests to one handler per kind. This is the only handler that the node knows.
 #[derive(Default)]
 pub struct Router {
     routes: BTreeMap<PeerKind, Arc<dyn PeerHandler>>,
@@ -75,10 +75,10 @@ impl PeerHandler for Router {
     }
 }
 
-/// Largest JSON answer of a peer that is read.
-const ANSWER_MAX: usize = 4 << 20;
+/// Maximum size of a peer's JSON response.
+const RESPONSE_MAX_BYTES: usize = 4 << 20;
 
-/// HTTPS to other hosts, each proven by the name in its certificate.
+/// HTTPS clients for other hosts. Each host is authenticated by the name in its certificate.
 #[derive(Clone)]
 pub struct PeerClients {
     identity: Identity,
@@ -96,22 +96,22 @@ impl PeerClients {
         json_of(fold, host, response).await
     }
 
-    /// Asks once: what is asked may not be what can be done twice.
+    /// Never retries, because the request may not be idempotent.
     pub async fn post_json<T: DeserializeOwned>(
         &self,
         fold: &Fold,
         host: HostId,
         path: &str,
         body: &impl Serialize,
-        within: Duration,
+        timeout: Duration,
     ) -> Result<T, Problem> {
         let (client, base) = self.client(fold, host)?;
-        let request = client.post(format!("{base}{path}")).json(body).timeout(within);
+        let request = client.post(format!("{base}{path}")).json(body).timeout(timeout);
         let response = request.send().await.map_err(|error| unreachable_host(fold, host, &error))?;
         json_of(fold, host, response).await
     }
 
-    /// Passes a request on with its body, and its answer back, each as it comes.
+    /// Proxies a request to another host, streaming both bodies.
     pub async fn forward(&self, fold: &Fold, host: HostId, request: Request) -> Result<Response, Problem> {
         let ((client, base), (parts, body)) = (self.client(fold, host)?, request.into_parts());
         let path = parts.uri.path_and_query().map_or("", |path| path.as_str());
@@ -128,7 +128,7 @@ impl PeerClients {
         Ok(Response::<reqwest::Body>::from(response).map(Body::new))
     }
 
-    /// Opens a stream on another host: raw bytes after its 101.
+    /// Opens a raw byte stream to another host with an HTTP upgrade (101).
     pub async fn upgraded(
         &self,
         fold: &Fold,
@@ -150,7 +150,7 @@ impl PeerClients {
         let unknown = || Problem::new(Code::HostUnreachable, format!("the address of host {host} is not known here"));
         let known = fold.state.hosts.get(&host).ok_or_else(unknown)?;
         let address: SocketAddr = known.address.parse().map_err(|_| unknown())?;
-        let broken = |error: String| Problem::new(Code::Internal, format!("a TLS client cannot be made: {error}"));
+        let broken = |error: String| Problem::new(Code::Internal, format!("cannot create a TLS client: {error}"));
         let tls = self.identity.client_config(&[b"http/1.1"]).map_err(|error| broken(error.to_string()))?;
         let name = server_name(self.identity.site(), host);
         let client = reqwest::Client::builder()
@@ -169,39 +169,40 @@ fn unreachable_host(fold: &Fold, host: HostId, error: &reqwest::Error) -> Proble
     let name = fold.state.hosts.get(&host).map_or_else(|| host.to_string(), |host| host.name.clone());
     let why = in_full(error);
     if why.contains("received fatal alert: CertificateExpired") {
-        let words =
-            format!("to host {name}, which runs an older quorate, the certificate of this host is not good now");
-        return Problem::new(Code::HostUnreachable, words)
-            .action("compare the clocks (`date -u` on both) and set the wrong one, or upgrade that host");
+        let message = format!(
+            "host {name}, which runs an older release, rejects this host's certificate as expired or not yet valid"
+        );
+        return Problem::new(Code::HostUnreachable, message)
+            .action("compare the clocks (`date -u` on both hosts) and correct the wrong one, or upgrade that host");
     }
     if why.contains("received fatal alert") {
-        let words = format!("host {name} refuses the certificate of this host: it belongs to another cluster");
-        return Problem::new(Code::HostUnreachable, words)
-            .action("compare the sites in `quorate status` on both; join the one that is wrong with a new token");
+        let message = format!("host {name} rejects this host's certificate: it belongs to another site");
+        return Problem::new(Code::HostUnreachable, message)
+            .action("compare the sites in `quorate status` on both hosts, and rejoin the wrong one with a new token");
     }
-    let words = format!("host {name} does not answer: {why}");
-    Problem::new(Code::HostUnreachable, words).action("try again when it is back; `quorate host list` shows it")
+    let message = format!("host {name} does not respond: {why}");
+    Problem::new(Code::HostUnreachable, message).action("try again when `quorate host list` shows it as up")
 }
 
 async fn json_of<T: DeserializeOwned>(fold: &Fold, host: HostId, response: reqwest::Response) -> Result<T, Problem> {
     if !response.status().is_success() {
         return Err(problem_of(fold, host, response).await);
     }
-    if response.content_length().is_some_and(|length| length > ANSWER_MAX as u64) {
-        let words = format!("host {host} answered with more than {ANSWER_MAX} bytes");
-        return Err(Problem::new(Code::Internal, words));
+    if response.content_length().is_some_and(|length| length > RESPONSE_MAX_BYTES as u64) {
+        let message = format!("the response of host {host} exceeds {RESPONSE_MAX_BYTES} bytes");
+        return Err(Problem::new(Code::Internal, message));
     }
     response.json().await.map_err(|error| unreachable_host(fold, host, &error))
 }
 
-/// A peer's own problem, or words for an answer that is none.
+/// The problem in a peer's error response, or a generic one if the body contains none.
 async fn problem_of(fold: &Fold, host: HostId, response: reqwest::Response) -> Problem {
     let status = response.status();
     match response.json::<Problem>().await {
         Ok(problem) => problem,
         Err(_) => {
             let name = fold.state.hosts.get(&host).map_or_else(|| host.to_string(), |host| host.name.clone());
-            Problem::new(Code::HostUnreachable, format!("host {name} answered {status} without saying why"))
+            Problem::new(Code::HostUnreachable, format!("host {name} responded with {status} and no details"))
         }
     }
 }

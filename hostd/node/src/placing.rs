@@ -1,9 +1,10 @@
-//! Before a VM gets a host, that host is asked. What it lacks is known there alone: a file, a bridge, huge pages, KVM itself.
+//! Preflight checks before a VM is placed. Only a host itself knows whether it lacks a file, a bridge, huge pages or
+//! KVM.
 //!
-//! Whoever proposes a start, a placement or a migration asks the hosts in the order in which the scheduler would take them, until one
-//! has nothing against it ([`considered`]). The objections travel with the command, so `decide` leaves those hosts out and the reasons
-//! stand in the explanation of the placement. Nothing is remembered: what was put right counts at the next try.
-//! [`crate::agent::able`] answers.
+//! The proposer of a start, placement or migration queries the hosts in the scheduler's order of preference until one
+//! passes ([`considered`]). The failures are sent with the command, so `decide` excludes those hosts and includes the
+//! causes in the placement's explanation. Nothing is cached, so a fix takes effect at the next attempt.
+//! [`crate::agent::able`] runs the checks.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,30 +24,30 @@ use crate::cluster::Cluster;
 use crate::peer::kind;
 use crate::text::one_line;
 
-/// A host that is alive looks at a few files in this time, and what it does not know by then it does not object to.
-const ANSWER_WITHIN: Duration = Duration::from_secs(2);
-/// Hosts that are asked at once, at most; the first is asked alone.
-const ASKED_AT_ONCE: usize = 64;
+/// Enough for a live host to check a few files. A check that has not finished by then counts as passed.
+const PREFLIGHT_TIMEOUT: Duration = Duration::from_secs(2);
+/// Maximum number of hosts queried in parallel. The first host is queried alone.
+const PARALLEL_CHECKS_MAX: usize = 64;
 
-/// What a host is asked.
+/// A preflight request.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Question {
     pub vm: VmId,
     pub name: String,
     pub spec: Arc<VmSpec>,
-    /// The guest comes while it runs.
+    /// The guest would arrive by live migration.
     pub incoming: bool,
 }
 
-/// Hosts that did not answer lately, and how: they are not waited for again.
+/// Hosts that recently failed to respond, with the error. They are not queried again.
 pub type Silent = BTreeMap<HostId, String>;
 
-/// The command, with the objections of hosts that cannot do it; any other command as it is.
+/// Adds the hosts' preflight failures to a command that places a VM. Other commands are returned unchanged.
 pub async fn considered(cluster: &dyn Cluster, command: Command, silent: &mut Silent) -> Command {
     considered_on(cluster, &cluster.fold(), command, silent).await
 }
 
-/// The same on another state than that of now.
+/// Like [`considered`], on the given state.
 pub async fn considered_on(cluster: &dyn Cluster, fold: &Fold, command: Command, silent: &mut Silent) -> Command {
     let Some(placing) = Placing::of(&command) else { return command };
     let objections = match fold.state.vms.get(&placing.vm()) {
@@ -61,7 +62,8 @@ pub async fn considered_on(cluster: &dyn Cluster, fold: &Fold, command: Command,
     }
 }
 
-/// Of a VM that waits for a host: why none can run it. Hosts are asked through `cluster`; in a former state they cannot be.
+/// Explains why no host can run a VM that waits for placement. `cluster` is `None` for a past state, where hosts cannot
+/// be queried.
 pub async fn obstacle(cluster: Option<&dyn Cluster>, fold: &Fold, id: VmId, vm: &Vm) -> Option<Explanation> {
     if !vm.waits() || fold.state.waits_for_storage(id, vm) || fold.state.suspensions.contains(&id) {
         return None;
@@ -73,17 +75,17 @@ pub async fn obstacle(cluster: Option<&dyn Cluster>, fold: &Fold, id: VmId, vm: 
     scheduler::place_among(&fold.state, vm, None, &objections, fold.head.seq).err()
 }
 
-/// A guest that is suspended resumes where it is, or nowhere.
+/// Whether preflight checks apply. They do not for a suspended guest, which can resume only on its current host.
 fn is_due(fold: &Fold, placing: Placing, vm: &Vm) -> bool {
-    let moves = matches!(placing, Placing::Migrate { .. });
+    let is_migration = matches!(placing, Placing::Migrate { .. });
     !fold.state.waits_for_storage(placing.vm(), vm)
         && fold.state.feature_level() >= 4
-        && moves == vm.permit.is_some()
+        && is_migration == vm.permit.is_some()
         && !fold.state.suspensions.contains(&placing.vm())
 }
 
-/// What the hosts that the scheduler likes better than the first able one have against this VM. One that the cluster starts again may do
-/// without the images of its CD-ROM drives, where no host has them.
+/// Returns the preflight failures of the hosts that rank above the first one that passes. A VM that is restarted
+/// automatically may start without its CD-ROM images if no host has them.
 pub async fn objections(
     cluster: &dyn Cluster,
     fold: &Fold,
@@ -97,10 +99,10 @@ pub async fn objections(
     let spec = vm.granted_spec.as_ref().unwrap_or(&vm.spec).clone();
     let question = Question { vm: id, name: vm.name.clone(), spec, incoming: vm.permit.is_some() };
     let against = objections_to(&question, cluster, fold, (vm, known), pinned, silent).await;
-    // One that runs may have locked its drives, and is not moved away from what it uses.
-    let does_without = vm.permit.is_none() && vm.starts_again();
-    let nobody_can = || scheduler::rank_among(&fold.state, vm, pinned, &against, fold.head.seq).1.is_empty();
-    if !does_without || question.spec.media().next().is_none() || !nobody_can() {
+    // A running guest may have locked its drives, so it is not migrated away from its images.
+    let media_optional = vm.permit.is_none() && vm.starts_again();
+    let no_host_passes = || scheduler::rank_among(&fold.state, vm, pinned, &against, fold.head.seq).1.is_empty();
+    if !media_optional || question.spec.media().next().is_none() || !no_host_passes() {
         return against;
     }
     let cdroms = vec![String::new(); question.spec.cdroms.len()];
@@ -118,54 +120,54 @@ async fn objections_to(
 ) -> Vec<Objection> {
     let body = Bytes::from(codec::encode(question));
     let mut against = Vec::new();
-    let mut at_once = 1;
+    let mut parallel = 1;
     loop {
         let (_, ranked) = scheduler::rank_among(&fold.state, vm, pinned, &[known, &against].concat(), fold.head.seq);
-        let asked = ranked.iter().take(at_once).map(|ranked| ask(cluster, ranked.host, body.clone(), silent));
-        let answers = join_all(asked).await;
-        let all_object = answers.iter().all(|(_, answer)| *answer != Answer::Able);
-        for (host, answer) in answers {
-            let why = match answer {
-                Answer::Able => continue,
-                Answer::Objects(why) => why,
-                Answer::Silent(why) => {
+        let checks = ranked.iter().take(parallel).map(|ranked| preflight(cluster, ranked.host, body.clone(), silent));
+        let results = join_all(checks).await;
+        let all_failed = results.iter().all(|(_, result)| *result != PreflightResult::Passed);
+        for (host, result) in results {
+            let why = match result {
+                PreflightResult::Passed => continue,
+                PreflightResult::Failed(why) => why,
+                PreflightResult::Silent(why) => {
                     silent.insert(host, why.clone());
                     why
                 }
             };
             against.push(Objection { host, why });
         }
-        if !all_object || ranked.is_empty() || against.len() >= Objection::MAX {
+        if !all_failed || ranked.is_empty() || against.len() >= Objection::MAX {
             against.truncate(Objection::MAX);
             return against;
         }
-        at_once = (at_once * 4).min(ASKED_AT_ONCE);
+        parallel = (parallel * 4).min(PARALLEL_CHECKS_MAX);
     }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Answer {
-    Able,
-    Objects(String),
+enum PreflightResult {
+    Passed,
+    Failed(String),
     Silent(String),
 }
 
-async fn ask(cluster: &dyn Cluster, host: HostId, question: Bytes, silent: &Silent) -> (HostId, Answer) {
+async fn preflight(cluster: &dyn Cluster, host: HostId, question: Bytes, silent: &Silent) -> (HostId, PreflightResult) {
     if let Some(why) = silent.get(&host) {
-        return (host, Answer::Silent(why.clone()));
+        return (host, PreflightResult::Silent(why.clone()));
     }
-    let answer = match cluster.peer_call(host, kind::MAY_RUN, question, ANSWER_WITHIN).await {
-        Ok(answer) => match codec::decode::<Option<String>>(&answer) {
-            Ok(None) => Answer::Able,
-            Ok(Some(why)) => Answer::Objects(one_line(&why, Objection::MAX_WORDS)),
-            Err(error) => Answer::Objects(one_line(&error.to_string(), Objection::MAX_WORDS)),
+    let result = match cluster.peer_call(host, kind::MAY_RUN, question, PREFLIGHT_TIMEOUT).await {
+        Ok(result) => match codec::decode::<Option<String>>(&result) {
+            Ok(None) => PreflightResult::Passed,
+            Ok(Some(why)) => PreflightResult::Failed(one_line(&why, Objection::MAX_WORDS)),
+            Err(error) => PreflightResult::Failed(one_line(&error.to_string(), Objection::MAX_WORDS)),
         },
         Err(error) => {
-            let why = format!("does not answer at its address: {error}");
-            Answer::Silent(one_line(&why, Objection::MAX_WORDS))
+            let why = format!("does not respond at its address: {error}");
+            PreflightResult::Silent(one_line(&why, Objection::MAX_WORDS))
         }
     };
-    (host, answer)
+    (host, result)
 }
 
 #[cfg(test)]
@@ -175,7 +177,7 @@ mod tests {
     use statemachine::command::VmChange;
     use statemachine::state::{ExitReason, GuestStatus, ReleaseClass, RunStrategy};
 
-    async fn ask(hosts: usize, cannot: &[usize], command: impl Fn(VmId) -> Command) -> (Arc<Site>, Command) {
+    async fn preflight(hosts: usize, cannot: &[usize], command: impl Fn(VmId) -> Command) -> (Arc<Site>, Command) {
         let site = Arc::new(Site::with_hosts(hosts));
         let cluster = TestCluster::of(&site, site.hosts[0]);
         for host in cannot {
@@ -189,8 +191,10 @@ mod tests {
     #[tokio::test]
     async fn a_vm_goes_to_the_host_that_can_run_it() {
         let start = |vm| Command::VmStart { vm, host: None };
-        let (site, command) = ask(5, &[0, 1, 2, 4], start).await;
-        let Command::Considered { objections, .. } = &command else { panic!("four hosts object: {command:?}") };
+        let (site, command) = preflight(5, &[0, 1, 2, 4], start).await;
+        let Command::Considered { objections, .. } = &command else {
+            panic!("four hosts fail the preflight check: {command:?}")
+        };
         assert!(objections.len() >= 3 && objections.iter().all(|it| it.host != site.hosts[3]), "{objections:?}");
         site.root(command);
         let state = site.now().state;
@@ -199,18 +203,18 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn where_nobody_objects_the_command_is_what_it_was() {
+    async fn without_preflight_failures_the_command_is_unchanged() {
         let start = |vm| Command::VmStart { vm, host: None };
-        assert!(matches!(ask(2, &[], start).await.1, Command::VmStart { .. }));
+        assert!(matches!(preflight(2, &[], start).await.1, Command::VmStart { .. }));
         let delete = |vm| Command::VmDelete { vm };
-        assert!(matches!(ask(2, &[0, 1], delete).await.1, Command::VmDelete { .. }));
-        // It runs nowhere: there is nothing to move, and nobody to ask.
+        assert!(matches!(preflight(2, &[0, 1], delete).await.1, Command::VmDelete { .. }));
+        // The VM is not running, so there is nothing to migrate and no host to query.
         let migrate = |vm| Command::VmMigrate { vm, host: None };
-        assert!(matches!(ask(2, &[0, 1], migrate).await.1, Command::VmMigrate { .. }));
+        assert!(matches!(preflight(2, &[0, 1], migrate).await.1, Command::VmMigrate { .. }));
     }
 
     #[tokio::test]
-    async fn a_guest_that_starts_again_prefers_hosts_with_its_image_and_does_without_where_there_is_none() {
+    async fn a_restart_prefers_hosts_with_the_cdrom_image_but_does_not_require_it() {
         let site = Arc::new(Site::with_hosts(3));
         let cluster = TestCluster::of(&site, site.hosts[0]);
         let lacks = |hosts: &[usize]| {
@@ -223,26 +227,26 @@ mod tests {
             _ => Vec::new(),
         };
         lacks(&[0, 1, 2]);
-        assert_eq!(against(Command::VmStart { vm, host: None }).await.len(), 3, "it is to boot from that image");
+        assert_eq!(against(Command::VmStart { vm, host: None }).await.len(), 3, "the VM needs the image to boot");
 
         let epoch = site.start(vm, site.hosts[0]);
         site.status(vm, site.hosts[0], GuestStatus::Up);
         let migrate = || Command::VmMigrate { vm, host: None };
-        assert_eq!(against(migrate()).await.len(), 2, "it may be using that image");
+        assert_eq!(against(migrate()).await.len(), 2, "the guest may be using the image");
         let mut left_out = Vec::new();
         for host in [1, 2] {
             lacks(&[host]);
             left_out.extend(against(migrate()).await);
         }
-        assert_eq!(left_out.len(), 1, "the one that would be taken first, where it has no image");
+        assert_eq!(left_out.len(), 1, "only the preferred host is excluded, when it lacks the image");
         lacks(&[0, 1, 2]);
         let change = VmChange { run_strategy: Some(RunStrategy::Always), ..VmChange::default() };
         site.root(Command::VmChange { vm, change });
         site.exited(vm, epoch, site.hosts[0]);
-        assert_eq!(against(Command::VmPlace { vm }).await, [], "it starts again");
+        assert_eq!(against(Command::VmPlace { vm }).await, [], "the VM restarts without the image");
         let mut known = site.now().state.vms.get(&vm).unwrap().clone();
         known.last_exit.as_mut().unwrap().reason = ExitReason::StartFailed;
-        assert!(known.starts_again(), "one start that fails does not keep it down");
+        assert!(known.starts_again(), "one failed start does not stop the restarts");
     }
 
     #[tokio::test]
@@ -256,7 +260,7 @@ mod tests {
             let known = fold.state.vms.get(&vm).unwrap();
             obstacle(Some(cluster.as_ref()), &fold, vm, known).await.map(|it| it.summary())
         };
-        assert_eq!(why().await, None, "nobody wants it to run");
+        assert_eq!(why().await, None, "the VM is not supposed to run");
         let change = VmChange { run_strategy: Some(RunStrategy::Always), ..VmChange::default() };
         site.root(Command::VmChange { vm, change });
         assert!(why().await.unwrap().contains("h1: no bridge br0"));
@@ -265,8 +269,8 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn when_nobody_can_the_refusal_says_why() {
-        let (site, command) = ask(2, &[0, 1], |vm| Command::VmStart { vm, host: None }).await;
+    async fn the_rejection_lists_the_preflight_failures() {
+        let (site, command) = preflight(2, &[0, 1], |vm| Command::VmStart { vm, host: None }).await;
         let refusal = site.try_command(statemachine::command::Actor::Root(site.hosts[0]), command).unwrap_err();
         assert!(refusal.to_string().contains("h1: no bridge br0"), "{refusal}");
     }

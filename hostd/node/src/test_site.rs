@@ -1,4 +1,5 @@
-//! A site for tests: the pure core behind a handful of words, with no Raft. Every step is a real command that `decide` took.
+//! A site for tests: the state machine without Raft, plus helper methods. Every step is a real command that `decide`
+//! accepted.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -56,7 +57,7 @@ pub fn spec(release: ReleaseClass) -> VmSpec {
     }
 }
 
-/// A sample of a host that started at the beginning of time.
+/// A sample of a host that booted at time zero.
 pub fn sample(at_ms: u64) -> Sample {
     Sample {
         id: at_ms,
@@ -70,7 +71,7 @@ pub fn sample(at_ms: u64) -> Sample {
     }
 }
 
-/// A site whose hosts are all up. Each host's first incarnation is `boot(number of the host in order)`.
+/// A site whose hosts are all up. The first boot id of the nth host is `boot(n)`.
 pub struct Site {
     pub fold: Mutex<Fold>,
     publish: watch::Sender<Arc<Fold>>,
@@ -89,7 +90,7 @@ impl Site {
             facts: facts(boot(n as u128)),
         };
         let init = Command::SiteInit {
-            // Its own in every test: ids of VMs follow from it, and control groups are named after them.
+            // Unique per test, because VM ids are derived from it and cgroups are named after those.
             site: SiteId(Uuid::new_v4()),
             name: "lab".to_owned(),
             ca: Fingerprint::of(b"ca"),
@@ -169,7 +170,7 @@ impl Site {
         self.must(Actor::Host(host), Command::ReportHost { report, facts: facts(boot) });
     }
 
-    /// From here on the silence of this host proves something.
+    /// Gives the host a watchdog, so that lease expiry is evidence for fencing it.
     pub fn has_watchdog(&self, host: HostId) {
         let report = self.report_id(host, self.boot_of(host));
         let facts = HostFacts { watchdog_timeout_ms: Some(10_000), ..facts(report.boot) };
@@ -183,18 +184,18 @@ impl Site {
     pub fn define(&self, name: &str, spec: VmSpec) -> VmId {
         let define =
             Command::VmDefine { name: name.to_owned(), cluster: None, spec, run_strategy: RunStrategy::Manual };
-        let Some(Created::Vm(vm)) = self.root(define).created else { panic!("a definition creates a vm") };
+        let Some(Created::Vm(vm)) = self.root(define).created else { panic!("VmDefine creates a VM") };
         vm
     }
 
-    /// Starts a VM on that host; answers with the epoch of its permit.
+    /// Starts a VM on `host` and returns the epoch of its permit.
     pub fn start(&self, vm: VmId, host: HostId) -> Epoch {
         Epoch::from(self.root(Command::VmStart { vm, host: Some(host) }).seq)
     }
 
-    /// A host's word about a guest that it runs.
+    /// Reports the status of a guest that runs on `host`.
     pub fn status(&self, vm: VmId, host: HostId, status: GuestStatus) {
-        let epoch = self.now().state.vms.get(&vm).and_then(|vm| vm.permit).expect("it runs").epoch;
+        let epoch = self.now().state.vms.get(&vm).and_then(|vm| vm.permit).expect("the VM has a permit").epoch;
         let report = self.report_id(host, self.boot_of(host));
         self.must(Actor::Host(host), Command::ReportVmStatus { report, vm, epoch, status });
     }
@@ -207,19 +208,19 @@ impl Site {
     }
 }
 
-/// A host of a test site, as its own duties see the cluster: no Raft, one log, a lead and a majority that tests give and take.
+/// A mock [`Cluster`] for one host of a test site: one log, no Raft, and leadership and quorum that the test controls.
 pub struct TestCluster {
     pub site: Arc<Site>,
     host: HostId,
     platform: Platform,
-    /// What every look at the membership takes as its step.
+    /// The step that every membership check returns.
     pub membership_step: Mutex<Option<MembershipStep>>,
     pub membership_looks: AtomicU64,
     leadership: watch::Sender<Leadership>,
     pub has_majority: AtomicBool,
-    /// Where heartbeats to the leader go.
+    /// The lease manager that receives heartbeats.
     pub keeper: OnceLock<Arc<Grants>>,
-    /// What hosts have against VMs.
+    /// The preflight failure that each host returns.
     pub objections: Mutex<BTreeMap<HostId, String>>,
     /// Hosts that have no ISO image.
     pub without_images: Mutex<BTreeSet<HostId>>,
@@ -232,8 +233,8 @@ impl TestCluster {
 
     pub fn on(platform: Platform, site: &Arc<Site>, host: HostId) -> Arc<TestCluster> {
         let (leadership, _) = watch::channel(Leadership::Following { leader: None });
-        let (site, has_majority, keeper) = (site.clone(), AtomicBool::new(true), OnceLock::new());
-        let (membership_step, membership_looks) = (Mutex::default(), AtomicU64::new(0));
+        let (site, has_majority, lease_manager) = (site.clone(), AtomicBool::new(true), OnceLock::new());
+        let (membership_step, membership_checks) = (Mutex::default(), AtomicU64::new(0));
         let objections = Mutex::default();
         Arc::new(TestCluster {
             objections,
@@ -242,10 +243,10 @@ impl TestCluster {
             host,
             platform,
             membership_step,
-            membership_looks,
+            membership_looks: membership_checks,
             leadership,
             has_majority,
-            keeper,
+            keeper: lease_manager,
         })
     }
 
@@ -302,18 +303,18 @@ impl Cluster for TestCluster {
         timeout: Duration,
     ) -> BoxFuture<'_, Result<Bytes, Unanswered>> {
         if kind == peer::kind::MAY_RUN {
-            let question: Question = codec::decode(&body).expect("it was asked here");
+            let request: Question = codec::decode(&body).expect("a valid preflight request");
             let lacks_image =
-                question.spec.media().next().is_some() && self.without_images.lock().unwrap().contains(&to);
+                request.spec.media().next().is_some() && self.without_images.lock().unwrap().contains(&to);
             let objection = self.objections.lock().unwrap().get(&to).cloned();
             let objection = objection.or_else(|| lacks_image.then(|| "no such image".to_owned()));
             return async move { Ok(Bytes::from(codec::encode(&objection))) }.boxed();
         }
-        let keeper = self.keeper.get().cloned();
+        let lease_manager = self.keeper.get().cloned();
         async move {
-            let keeper = keeper.ok_or_else(|| Unanswered("unreachable".to_owned()))?;
-            let answered = tokio::time::timeout(timeout, keeper.handle(self.host, body)).await;
-            answered.map_err(|_| Unanswered("timeout".to_owned()))
+            let lease_manager = lease_manager.ok_or_else(|| Unanswered("unreachable".to_owned()))?;
+            let response = tokio::time::timeout(timeout, lease_manager.handle(self.host, body)).await;
+            response.map_err(|_| Unanswered("timeout".to_owned()))
         }
         .boxed()
     }

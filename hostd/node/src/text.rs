@@ -1,13 +1,13 @@
-//! Words of others, a guest's or a program's, as the log takes them: one line of bounded length.
+//! Sanitizes text from guests and other processes for the log: one line of bounded length.
 
-/// Most bytes of a detail.
+/// Maximum length of a detail in bytes.
 const DETAIL_MAX: usize = 512;
 
 pub fn detail(text: &str) -> String {
     one_line(text, DETAIL_MAX)
 }
 
-/// So many bytes at most, without what moves a terminal's cursor.
+/// Replaces control characters with spaces and truncates to `max` bytes.
 pub fn one_line(text: &str, max: usize) -> String {
     let mut line: String = text.chars().map(|c| if c.is_control() { ' ' } else { c }).collect();
     line.truncate(line.floor_char_boundary(max));
@@ -37,7 +37,7 @@ mod tests {
     }
 
     #[test]
-    fn a_detail_is_one_line_that_the_log_takes() {
+    fn a_detail_is_one_line_of_bounded_length() {
         let dump = format!("{}\nrip=0x10\u{7}", "é".repeat(400));
         let line = detail(&dump);
         assert!(line.len() <= DETAIL_MAX && !line.chars().any(char::is_control));

@@ -1,5 +1,6 @@
-//! Who watches over the leases of this host: `quorate-watchdog`, a process of its own (crate `watchdog`, docs/adr/0022). hostd asks it on a socket, and
-//! stays connected: whatever it says becomes a fact of this host, and where the log still says otherwise, no guest starts or goes on.
+//! Client of `quorate-watchdog`, the separate process that enforces this host's leases (crate `watchdog`,
+//! docs/adr/0022). hostd stays connected to its socket and reports its status as a host fact. While the log disagrees
+//! with that status, no guest starts or resumes.
 
 pub mod suspension;
 
@@ -14,68 +15,69 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use watchdog::Word;
 
-const ASK_AGAIN: Duration = Duration::from_secs(1);
-/// One that runs answers at once. Where there is none, or it loads a driver yet, guests with a lease must not wait for it.
-const ANSWERS_WITHIN: Duration = Duration::from_millis(500);
+const RECONNECT_DELAY: Duration = Duration::from_secs(1);
+/// A running watchdog responds immediately. Guests with a lease must not wait for one that is absent or still loading a
+/// driver.
+const STARTUP_TIMEOUT: Duration = Duration::from_millis(500);
 
-fn nobody(why: impl std::fmt::Display) -> Word {
-    Word::Unarmed { why: format!("quorate-watchdog does not answer ({why}); `systemctl start quorate-watchdog`") }
+fn unarmed(why: impl std::fmt::Display) -> Word {
+    Word::Unarmed { why: format!("cannot reach quorate-watchdog ({why}); run `systemctl start quorate-watchdog`") }
 }
 
-/// Follows what it says until `cancel`. Returns when it has answered, or does not.
+/// Tracks the watchdog's status until `cancel`. Returns once the watchdog is armed, or after a timeout.
 pub async fn follow(socket: PathBuf, cancel: CancellationToken) -> watch::Receiver<Word> {
-    let (tell, mut word) = watch::channel(nobody("not yet"));
+    let (status_tx, mut status) = watch::channel(unarmed("not connected yet"));
     tasks::spawn("watchdog-client", &cancel, async move {
         loop {
             let ended = match UnixStream::connect(&socket).await {
-                Ok(stream) => listen(stream, &tell).await,
+                Ok(stream) => listen(stream, &status_tx).await,
                 Err(error) => error.to_string(),
             };
-            let word = nobody(ended);
-            tell.send_if_modified(|known| {
+            let status = unarmed(ended);
+            status_tx.send_if_modified(|known| {
                 let was_armed = matches!(known, Word::Armed { .. });
                 if was_armed {
-                    tracing::error!("nobody watches over this host's leases any more");
+                    tracing::error!("lost the connection to quorate-watchdog, which enforces this host's leases");
                 }
-                *known = word;
+                *known = status;
                 true
             });
-            tokio::time::sleep(ASK_AGAIN).await;
+            tokio::time::sleep(RECONNECT_DELAY).await;
         }
     });
-    let is_armed = |word: &Word| matches!(word, Word::Armed { .. });
-    let _ = tokio::time::timeout(ANSWERS_WITHIN, word.wait_for(is_armed)).await;
-    word
+    let is_armed = |status: &Word| matches!(status, Word::Armed { .. });
+    let _ = tokio::time::timeout(STARTUP_TIMEOUT, status.wait_for(is_armed)).await;
+    status
 }
 
-async fn listen(stream: UnixStream, tell: &watch::Sender<Word>) -> String {
+async fn listen(stream: UnixStream, status_tx: &watch::Sender<Word>) -> String {
     let mut lines = BufReader::new(stream).lines();
     loop {
         match lines.next_line().await {
             Ok(Some(line)) => match serde_json::from_str(&line) {
-                Ok(word) => drop(tell.send_replace(word)),
+                Ok(status) => drop(status_tx.send_replace(status)),
                 Err(error) => return error.to_string(),
             },
-            Ok(None) => return "it has ended".to_owned(),
+            Ok(None) => return "connection closed".to_owned(),
             Err(error) => return error.to_string(),
         }
     }
 }
 
-pub fn timeout_ms(word: &Word) -> Option<u32> {
-    match word {
+pub fn timeout_ms(status: &Word) -> Option<u32> {
+    match status {
         Word::Armed { timeout_ms, .. } => Some(*timeout_ms),
         Word::Unarmed { .. } => None,
     }
 }
 
-/// Keeps the facts of this host true, as long as anybody wants them.
-pub async fn keep(mut word: watch::Receiver<Word>, facts: watch::Sender<HostFacts>) {
+/// Copies the watchdog's timeout into the host facts for as long as they have a receiver.
+pub async fn keep(mut status: watch::Receiver<Word>, facts: watch::Sender<HostFacts>) {
     loop {
-        let timeout_ms = timeout_ms(&word.borrow_and_update());
+        let timeout_ms = timeout_ms(&status.borrow_and_update());
         facts.send_if_modified(|facts| std::mem::replace(&mut facts.watchdog_timeout_ms, timeout_ms) != timeout_ms);
         tokio::select! {
-            changed = word.changed() => if changed.is_err() { break },
+            changed = status.changed() => if changed.is_err() { break },
             () = facts.closed() => return,
         }
     }
@@ -91,31 +93,31 @@ mod tests {
     use crate::test_site;
 
     #[tokio::test]
-    async fn what_the_watchdog_says_is_a_fact_of_the_host_until_it_is_gone() {
+    async fn the_watchdog_status_is_a_host_fact_until_it_disconnects() {
         let directory = tempfile::tempdir().unwrap();
         let socket = directory.path().join("watchdog.sock");
         let listener = UnixListener::bind(&socket).unwrap();
-        let speaks = tokio::spawn(async move {
+        let server = tokio::spawn(async move {
             let (mut stream, _) = listener.accept().await.unwrap();
-            let word = Word::Armed { device: "/dev/watchdog0".into(), timeout_ms: 10_000 };
-            stream.write_all(&[serde_json::to_vec(&word).unwrap(), b"\n".to_vec()].concat()).await.unwrap();
+            let status = Word::Armed { device: "/dev/watchdog0".into(), timeout_ms: 10_000 };
+            stream.write_all(&[serde_json::to_vec(&status).unwrap(), b"\n".to_vec()].concat()).await.unwrap();
             stream
         });
         let cancel = CancellationToken::new();
-        let word = follow(socket, cancel.clone()).await;
-        assert_eq!(timeout_ms(&word.borrow()), Some(10_000));
+        let status = follow(socket, cancel.clone()).await;
+        assert_eq!(timeout_ms(&status.borrow()), Some(10_000));
         let (sender, mut facts) = watch::channel(test_site::facts(test_site::boot(1)));
-        tokio::spawn(keep(word, sender));
+        tokio::spawn(keep(status, sender));
         let mut reaches = async |timeout_ms| {
-            let is_so = |facts: &HostFacts| facts.watchdog_timeout_ms == timeout_ms;
-            tokio::time::timeout(Duration::from_secs(30), facts.wait_for(is_so))
+            let matches = |facts: &HostFacts| facts.watchdog_timeout_ms == timeout_ms;
+            tokio::time::timeout(Duration::from_secs(30), facts.wait_for(matches))
                 .await
                 .expect("in time")
                 .map(drop)
                 .unwrap();
         };
         reaches(Some(10_000)).await;
-        drop(speaks.await.unwrap());
+        drop(server.await.unwrap());
         reaches(None).await;
         cancel.cancel();
     }

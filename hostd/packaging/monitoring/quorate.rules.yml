@@ -1,4 +1,4 @@
-# Rules for Prometheus. Each alert has a runbook in the documentation, operations/runbooks.
+# Rules for Prometheus. Each alert has a runbook in the manual, under docs/reference/runbooks.
 groups:
   - name: quorate-recording
     rules:
@@ -17,82 +17,82 @@ groups:
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: '{{ $labels.instance }} gives no metrics'
-          runbook: docs/operations/runbooks/QuorateHostSilent.md
+          summary: '{{ $labels.instance }} cannot be scraped'
+          runbook: docs/reference/runbooks/QuorateHostSilent.md
       - alert: QuorateNoLeader
         expr: 'quorate_raft_has_leader == 0'
         for: 30s
         labels: { severity: critical }
         annotations:
-          summary: '{{ $labels.instance }} knows no leader'
-          runbook: docs/operations/runbooks/QuorateNoLeader.md
+          summary: '{{ $labels.instance }} has no Raft leader'
+          runbook: docs/reference/runbooks/QuorateNoLeader.md
       - alert: QuorateHostLost
         expr: 'max by (status) (quorate_hosts{status="NonResponsive"}) > 0'
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: 'a host does not answer the others'
-          runbook: docs/operations/runbooks/QuorateHostLost.md
+          summary: 'a host is unreachable'
+          runbook: docs/reference/runbooks/QuorateHostLost.md
       - alert: QuorateAlarm
         expr: 'quorate_alarms > 0'
         for: 2m
         labels: { severity: warning }
         annotations:
-          summary: '{{ $labels.instance }} has something to say: quorate status'
-          runbook: docs/operations/runbooks/QuorateAlarm.md
+          summary: '{{ $labels.instance }} has an active alarm; run quorate status'
+          runbook: docs/reference/runbooks/QuorateAlarm.md
       - alert: QuorateVmNotUp
         expr: 'quorate_vm_status{status=~"Unknown|Paused|WaitForLaunch"} == 1'
         for: 5m
         labels: { severity: warning }
         annotations:
           summary: 'VM {{ $labels.name }} is {{ $labels.status }}'
-          runbook: docs/operations/runbooks/QuorateVmNotUp.md
+          runbook: docs/reference/runbooks/QuorateVmNotUp.md
       - alert: QuorateLeaseShort
         expr: 'quorate_lease_remaining_seconds < 5'
         for: 15s
         labels: { severity: warning }
         annotations:
-          summary: '{{ $labels.instance }} was not confirmed by the leader for seconds'
-          runbook: docs/operations/runbooks/QuorateLeaseShort.md
+          summary: '{{ $labels.instance }} has not had its leases renewed for several seconds'
+          runbook: docs/reference/runbooks/QuorateLeaseShort.md
       - alert: QuorateSlowSync
         expr: 'quorate:disk_sync:seconds_rate5m > 0.1'
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: '{{ $labels.instance }} syncs its log in {{ $value | humanizeDuration }}'
-          runbook: docs/operations/runbooks/QuorateSlowSync.md
+          summary: '{{ $labels.instance }} takes {{ $value | humanizeDuration }} to fsync its Raft log'
+          runbook: docs/reference/runbooks/QuorateSlowSync.md
       - alert: QuorateFollowerBehind
         expr: 'quorate_peer_lag_entries > 10000'
         for: 5m
         labels: { severity: warning }
         annotations:
           summary: 'host {{ $labels.peer }} is {{ $value }} entries behind the leader'
-          runbook: docs/operations/runbooks/QuorateFollowerBehind.md
+          runbook: docs/reference/runbooks/QuorateFollowerBehind.md
       - alert: QuorateStorageFull
         expr: 'quorate_host_storage_bytes{kind="available"} / ignoring (kind) quorate_host_storage_bytes{kind="total"} < 0.1'
         for: 5m
         labels: { severity: warning }
         annotations:
           summary: '{{ $labels.directory }} on {{ $labels.instance }} has {{ $value | humanizePercentage }} left'
-          runbook: docs/operations/runbooks/QuorateStorageFull.md
+          runbook: docs/reference/runbooks/QuorateStorageFull.md
       - alert: QuorateMemoryShort
         expr: 'quorate_host_memory_bytes{kind="available"} / ignoring (kind) quorate_host_memory_bytes{kind="total"} < 0.05'
         for: 5m
         labels: { severity: warning }
         annotations:
           summary: '{{ $labels.instance }} has {{ $value | humanizePercentage }} of its memory left'
-          runbook: docs/operations/runbooks/QuorateMemoryShort.md
+          runbook: docs/reference/runbooks/QuorateMemoryShort.md
       - alert: QuorateReadersTooSlow
         expr: 'increase(quorate_events_overflows_total[10m]) > 0'
         for: 0m
         labels: { severity: warning }
         annotations:
-          summary: '{{ $labels.instance }} closed streams whose readers were too slow'
-          runbook: docs/operations/runbooks/QuorateReadersTooSlow.md
+          summary: '{{ $labels.instance }} closed event streams of slow clients'
+          runbook: docs/reference/runbooks/QuorateReadersTooSlow.md
       - alert: QuorateNoWatchdog
         expr: 'quorate_fence_watchdog_armed == 0'
         for: 15m
         labels: { severity: info }
         annotations:
           summary: '{{ $labels.instance }} has no armed watchdog'
-          runbook: docs/operations/runbooks/QuorateNoWatchdog.md
+          runbook: docs/reference/runbooks/QuorateNoWatchdog.md

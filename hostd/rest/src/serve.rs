@@ -1,8 +1,8 @@
-//! Connections: TLS on tcp and the Unix socket, served by one HTTP router.
+//! The listeners for TLS over TCP and for the Unix socket, both served by one HTTP router.
 //!
-//! Both listeners end in [`connection`], which puts what the connection proves ([`Peer`]) beside each request. Browsers choose
-//! HTTP/2, [`many_at_once`]. Bounds on everything that a stranger can hold open: connections, handshake time, time for headers.
-//! Start at [`unix`] and [`tls`].
+//! Both end in [`connection`], which attaches the authenticated [`Peer`] to each request. Browsers negotiate HTTP/2 and
+//! use [`http2_connection`]. Everything that an anonymous client can hold open is bounded: connections, handshake time
+//! and header time. Start at [`unix`] and [`tls`].
 
 use std::convert::Infallible;
 use std::io;
@@ -34,20 +34,20 @@ use tower::ServiceExt;
 
 use crate::auth::Peer;
 
-/// Connections that one listener holds at a time; subscribers of the event stream are among them.
+/// Maximum concurrent connections of one listener, including subscribers of the event stream.
 const CONNECTIONS_MAX: usize = 2048;
-/// A stranger must finish its handshake, and then its headers, within this.
-const PATIENCE: Duration = Duration::from_secs(10);
-/// HTTP/2 for browsers, which open six connections of HTTP/1.1 and no more: the seventh tab of the portal would wait for ever. Whoever
-/// upgrades a connection asks for HTTP/1.1, as do other hosts and clients of every release.
+/// Timeout for the TLS handshake, and then for the request headers.
+const CONNECTION_TIMEOUT: Duration = Duration::from_secs(10);
+/// HTTP/2 is for browsers, which open at most six HTTP/1.1 connections, so a seventh portal tab would hang. Clients
+/// that upgrade a connection use HTTP/1.1, as do other hosts and the clients of every release.
 pub const ALPN: &[&[u8]] = &[HTTP_2, b"http/1.1"];
 const HTTP_2: &[u8] = b"h2";
-/// Requests of one connection at a time: twenty tabs with a stream each, and what they load.
+/// Concurrent requests on one connection: enough for twenty tabs with a stream each, and their other requests.
 const REQUESTS_MAX: u32 = 128;
 const HEADERS_MAX_BYTES: u32 = 16 << 10;
-const STRANGERS_TOLD_EVERY: Duration = Duration::from_secs(10);
-/// After an accept that failed (usually for want of file descriptors).
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+const FOREIGN_LOG_INTERVAL: Duration = Duration::from_secs(10);
+/// Delay after a failed accept, which is usually due to a lack of file descriptors.
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Error)]
 pub enum ServeError {
@@ -59,7 +59,8 @@ pub enum ServeError {
     Listen { address: SocketAddr, source: io::Error },
 }
 
-/// Makes the socket of root: a stale file is replaced (the caller holds the lock of the data directory), mode 0600.
+/// Binds root's socket with mode 0600. A stale file is replaced, which is safe because the caller holds the lock of the
+/// data directory.
 pub fn bind_unix(path: &Path) -> Result<UnixListener, ServeError> {
     let failed = |operation| move |source| ServeError::Socket { operation, path: path.to_owned(), source };
     match std::fs::remove_file(path) {
@@ -75,12 +76,12 @@ pub async fn bind_tcp(address: SocketAddr) -> Result<TcpListener, ServeError> {
     TcpListener::bind(address).await.map_err(|source| ServeError::Listen { address, source })
 }
 
-/// Serves root of this host until cancelled.
+/// Serves the Unix socket until canceled.
 pub async fn unix(listener: UnixListener, router: Router, cancel: CancellationToken) {
     let slots = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     while let Some((stream, _)) = next(&cancel, || listener.accept()).await {
         let Ok(slot) = slots.clone().try_acquire_owned() else {
-            tracing::warn!("{CONNECTIONS_MAX} connections are open on the Unix socket; another one was refused");
+            tracing::warn!("{CONNECTIONS_MAX} connections are open on the Unix socket; another one was rejected");
             continue;
         };
         let (router, cancel) = (router.clone(), cancel.clone());
@@ -88,7 +89,7 @@ pub async fn unix(listener: UnixListener, router: Router, cancel: CancellationTo
             let _slot = slot;
             match uid_of(&stream) {
                 Ok(uid) => connection(stream, Peer::Local { uid }, router, cancel).await,
-                Err(error) => tracing::warn!(%error, "a connection without credentials was refused"),
+                Err(error) => tracing::warn!(%error, "a connection without credentials was rejected"),
             }
         });
     }
@@ -98,7 +99,7 @@ fn uid_of(stream: &UnixStream) -> io::Result<u32> {
     Ok(stream.peer_cred()?.uid())
 }
 
-/// Serves the network until cancelled.
+/// Serves TLS connections until canceled.
 pub async fn tls(
     listener: TcpListener,
     config: Arc<rustls::ServerConfig>,
@@ -108,31 +109,31 @@ pub async fn tls(
 ) {
     let acceptor = TlsAcceptor::from(config);
     let slots = Arc::new(Semaphore::new(CONNECTIONS_MAX));
-    let strangers = Arc::new(Strangers::default());
+    let foreign_log = Arc::new(ForeignCertificateLog::default());
     while let Some((stream, address)) = next(&cancel, || listener.accept()).await {
         let Ok(slot) = slots.clone().try_acquire_owned() else {
-            tracing::warn!(%address, "{CONNECTIONS_MAX} connections are open; another one was refused");
+            tracing::warn!(%address, "{CONNECTIONS_MAX} connections are open; another one was rejected");
             continue;
         };
         let (acceptor, router, cancel) = (acceptor.clone(), router.clone(), cancel.clone());
-        let strangers = strangers.clone();
+        let foreign_log = foreign_log.clone();
         tokio::spawn(async move {
             let _slot = slot;
-            match tokio::time::timeout(PATIENCE, handshake(&acceptor, stream, address, site)).await {
+            match tokio::time::timeout(CONNECTION_TIMEOUT, handshake(&acceptor, stream, address, site)).await {
                 Ok(Ok((stream, peer))) if stream.get_ref().1.alpn_protocol() == Some(HTTP_2) => {
-                    many_at_once(stream, peer, router, cancel).await;
+                    http2_connection(stream, peer, router, cancel).await;
                 }
                 Ok(Ok((stream, peer))) => connection(stream, peer, router, cancel).await,
-                Ok(Err(error)) if is_of_another_authority(&error) => strangers.tell(address),
+                Ok(Err(error)) if is_foreign_certificate(&error) => foreign_log.log(address),
                 Ok(Err(error)) => tracing::debug!(%address, %error, "TLS handshake failed"),
-                Err(_) => tracing::debug!(%address, "TLS handshake took too long"),
+                Err(_) => tracing::debug!(%address, "TLS handshake timed out"),
             }
         });
     }
 }
 
-/// A certificate was shown, and this site's authority did not sign it.
-fn is_of_another_authority(error: &io::Error) -> bool {
+/// Whether the client presented a certificate that this site's CA did not sign.
+fn is_foreign_certificate(error: &io::Error) -> bool {
     let tls = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());
     matches!(
         tls,
@@ -140,28 +141,29 @@ fn is_of_another_authority(error: &io::Error) -> bool {
     )
 }
 
-/// Says that hosts of other clusters knock: not for each knock, because anybody can make a certificate.
+/// Logs connections from hosts of other clusters. It is rate-limited, because any client can create a certificate.
 #[derive(Default)]
-struct Strangers {
-    last_told: Mutex<Option<Instant>>,
+struct ForeignCertificateLog {
+    last_logged: Mutex<Option<Instant>>,
 }
 
-impl Strangers {
-    fn tell(&self, address: SocketAddr) {
-        let mut last = self.last_told.lock().unwrap_or_else(PoisonError::into_inner);
-        if last.is_some_and(|last| last.elapsed() < STRANGERS_TOLD_EVERY) {
+impl ForeignCertificateLog {
+    fn log(&self, address: SocketAddr) {
+        let mut last = self.last_logged.lock().unwrap_or_else(PoisonError::into_inner);
+        if last.is_some_and(|last| last.elapsed() < FOREIGN_LOG_INTERVAL) {
             return;
         }
         *last = Some(Instant::now());
         tracing::warn!(
             %address,
-            "refused a machine whose certificate is not of this site's authority: it belongs to another cluster, or to a former \
-             life of this one; to move it here, run `quorate leave` there, then `quorate join TOKEN` with a token of this site"
+            "rejected a machine whose certificate is not signed by this site's CA: it belongs to another cluster, or \
+             to an earlier installation of this one; to move it here, run `quorate leave` there, then `quorate join \
+             TOKEN` with a token of this site"
         );
     }
 }
 
-/// The next accepted connection; `None` when cancelled.
+/// The next accepted connection; `None` when canceled.
 async fn next<T, F>(cancel: &CancellationToken, accept: impl Fn() -> F) -> Option<T>
 where
     F: Future<Output = io::Result<T>>,
@@ -175,7 +177,7 @@ where
             Ok(connection) => return Some(connection),
             Err(error) => {
                 tracing::warn!(%error, "a connection could not be accepted");
-                tokio::time::sleep(ACCEPT_PAUSE).await;
+                tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
             }
         }
     }
@@ -207,11 +209,11 @@ where
 {
     let service = hyper::service::service_fn(move |mut request: hyper::Request<Incoming>| {
         request.extensions_mut().insert(peer);
-        answer(router.clone(), request)
+        handle(router.clone(), request)
     });
     let serving = hyper::server::conn::http1::Builder::new()
         .timer(TokioTimer::new())
-        .header_read_timeout(PATIENCE)
+        .header_read_timeout(CONNECTION_TIMEOUT)
         .serve_connection(TokioIo::new(stream), service)
         .with_upgrades();
     tokio::pin!(serving);
@@ -223,30 +225,30 @@ where
         }
     };
     if let Err(error) = served {
-        tracing::debug!(%error, ?peer, "a connection ended badly");
+        tracing::debug!(%error, ?peer, "a connection ended with an error");
     }
 }
 
-/// The same over HTTP/2. Between its requests a connection may be quiet for as long as one of HTTP/1.1 before it is closed.
-async fn many_at_once<I>(stream: I, peer: Peer, router: Router, cancel: CancellationToken)
+/// Like [`connection`], for HTTP/2. An idle connection is closed, as with HTTP/1.1.
+async fn http2_connection<I>(stream: I, peer: Peer, router: Router, cancel: CancellationToken)
 where
     I: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
-    let under_way = TaskTracker::new();
+    let in_flight = TaskTracker::new();
     let service = {
-        let under_way = under_way.clone();
+        let in_flight = in_flight.clone();
         hyper::service::service_fn(move |mut request: hyper::Request<Incoming>| {
             request.extensions_mut().insert(peer);
-            let (answered, token) = (answer(router.clone(), request), under_way.token());
-            async move { answered.await.map(|response| response.map(|body| Counted { body, _token: token })) }
+            let (pending, token) = (handle(router.clone(), request), in_flight.token());
+            async move { pending.await.map(|response| response.map(|body| Counted { body, _token: token })) }
         })
     };
     let serving = hyper::server::conn::http2::Builder::new(TokioExecutor::new())
         .timer(TokioTimer::new())
         .max_concurrent_streams(REQUESTS_MAX)
         .max_header_list_size(HEADERS_MAX_BYTES)
-        .keep_alive_interval(PATIENCE)
-        .keep_alive_timeout(PATIENCE)
+        .keep_alive_interval(CONNECTION_TIMEOUT)
+        .keep_alive_timeout(CONNECTION_TIMEOUT)
         .serve_connection(TokioIo::new(stream), service);
     tokio::pin!(serving);
     let mut was_idle = false;
@@ -257,8 +259,8 @@ where
                 serving.as_mut().graceful_shutdown();
                 break serving.await;
             }
-            () = tokio::time::sleep(PATIENCE) => {
-                let is_idle = under_way.is_empty();
+            () = tokio::time::sleep(CONNECTION_TIMEOUT) => {
+                let is_idle = in_flight.is_empty();
                 if is_idle && was_idle {
                     serving.as_mut().graceful_shutdown();
                 }
@@ -267,11 +269,11 @@ where
         }
     };
     if let Err(error) = served {
-        tracing::debug!(%error, ?peer, "a connection ended badly");
+        tracing::debug!(%error, ?peer, "a connection ended with an error");
     }
 }
 
-/// A request is under way until the last byte of its answer.
+/// A response body that counts its request as in flight until the last byte is sent.
 struct Counted {
     body: Body,
     _token: TaskTrackerToken,
@@ -297,6 +299,6 @@ impl hyper::body::Body for Counted {
     }
 }
 
-async fn answer(router: Router, request: hyper::Request<Incoming>) -> Result<Response, Infallible> {
+async fn handle(router: Router, request: hyper::Request<Incoming>) -> Result<Response, Infallible> {
     router.oneshot(request.map(Body::new)).await
 }

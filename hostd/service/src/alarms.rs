@@ -1,4 +1,4 @@
-//! What is wrong now, and what to do, in sentences: for `quorate status`, for the journal, and for `systemctl status`.
+//! The active alarms of a host, each with a next step: for `quorate status`, the journal and `systemctl status`.
 
 use std::path::Path;
 
@@ -11,18 +11,18 @@ use crate::host::Host;
 use crate::member::Member;
 use crate::protection;
 
-/// Ends in a row after which a guest is a matter for a person.
-const SETBACKS_ALARM: u32 = 3;
+/// Consecutive guest exits, or failed webhook deliveries, that raise an alarm.
+const FAILURES_BEFORE_ALARM: u32 = 3;
 const GUESTS_SHOWN: usize = 10;
-/// Less than this, and less than a tenth, is little for logs and snapshots.
-const ROOM_ALARM_MIB: u64 = 2048;
+/// Free space for logs and snapshots raises an alarm when it is below both this and a tenth of the disk.
+const LOW_SPACE_MIB: u64 = 2048;
 
-/// The sentences.
+/// The alarm texts.
 pub fn of(host: &Host) -> Vec<String> {
     messages(host).into_iter().map(|alarm| alarm.text).collect()
 }
 
-/// With a code and what they name, for other languages.
+/// The alarms with their codes and parameters, for translation.
 pub fn messages(host: &Host) -> Vec<Message> {
     let mut alarms = Vec::new();
     let member = &host.member;
@@ -39,13 +39,13 @@ pub fn messages(host: &Host) -> Vec<Message> {
     } else if !raft.has_leader {
         let port = member.configured().1.rsplit(':').next().unwrap_or_default();
         let text = format!(
-            "no leader is known: writes wait until a majority of the voters is up and connected; if they are, see that udp port {port} is open \
-             between the hosts in both directions"
+            "no leader is known: writes wait until a majority of the voters is up and connected; if they are, check \
+             that udp port {port} is open between the hosts in both directions"
         );
         alarms.push(Message::new("no-leader", [("port", port.to_owned())], text));
     }
-    alarms.extend(short_of_room(member.data_dir()));
-    alarms.extend(unlike_the_log(member, &fold));
+    alarms.extend(low_disk_space(member.data_dir()));
+    alarms.extend(config_mismatches(member, &fold));
     let others = fold.state.hosts.iter().map(|(id, _)| *id).filter(|id| *id != own);
     alarms.extend(others.filter_map(|id| address_report::alarm(member, &fold.state, id)).take(GUESTS_SHOWN));
     alarms.extend(lost_hosts(&fold));
@@ -53,40 +53,42 @@ pub fn messages(host: &Host) -> Vec<Message> {
     alarms.extend(protection::alarms(&fold.state, &voters));
     alarms.extend(host.checks.alarms(&fold.state).into_iter().take(GUESTS_SHOWN));
     alarms.extend(host.storage.alarms(&fold.state).into_iter().take(GUESTS_SHOWN));
-    alarms.extend(setbacks(&fold));
+    alarms.extend(crash_loops(&fold));
     alarms.extend(stuck_webhooks(host, &fold));
     alarms.extend(reservations(&fold));
     let waiting = host.duties.waiting(&fold).into_iter().take(GUESTS_SHOWN);
     alarms.extend(waiting.map(|(vm, why)| {
-        let text = format!("{why}; it starts by itself when one can");
+        let text = format!("{why}; it starts automatically when a host can run it");
         Message::new("vm-waits", [("vm", vm), ("why", why)], text)
     }));
     if let Some(why) = host.able.impediment().filter(|_| !is_witness) {
-        let text = format!("this host can run no guest: {why}");
+        let text = format!("this host cannot run guests: {why}");
         alarms.push(Message::new("host-runs-no-guest", [("why", why)], text));
     }
-    alarms.extend(unwell(&raft));
+    alarms.extend(consensus_alarms(&raft));
     alarms.extend(member.certificates().alarms(member.now_ms()));
     if voters.contains(&own) && !is_witness && !member.authority().has_key() {
-        let text = "this voter does not have the authority's key yet; while it leads, nobody can join";
+        let text = "this voter does not have the CA key yet; no host can join while it is the leader";
         alarms.push(Message::new("no-authority-key", [], text));
     }
     alarms
 }
 
-/// What the consensus core found wrong with this host or its network.
-fn unwell(raft: &NodeMetrics) -> Vec<Message> {
+/// Alarms for problems that the consensus core detected with this host or its network.
+fn consensus_alarms(raft: &NodeMetrics) -> Vec<Message> {
     let mut alarms = Vec::new();
     if let Some(why) = &raft.stopped {
         let text = format!("the consensus core of this host stopped ({why}); restart hostd, and see its log");
         alarms.push(Message::new("consensus-stopped", [("why", why.clone())], text));
     }
     if raft.guard.is_gray {
-        let text = "the disk or the apply of this leader hangs; it hands over the lead: check the disk under data_dir";
+        let text = "this leader's disk or state machine is stalled, so it is transferring leadership; check the disk under \
+             data_dir";
         alarms.push(Message::new("leader-hangs", [], text));
     }
     if raft.guard.is_refused {
-        let text = "this leader is not obeyed although its peers answer; it gives up the lead: check clocks and load of the hosts";
+        let text = "this leader's peers are reachable but reject its requests, so it is stepping down; check the clocks and \
+             load of the hosts";
         alarms.push(Message::new("leader-refused", [], text));
     }
     if raft.guard.heartbeat_too_short {
@@ -101,39 +103,46 @@ fn unwell(raft: &NodeMetrics) -> Vec<Message> {
     alarms
 }
 
-/// Where `hostd.toml` and the site call this host by different names: nothing changes by itself.
-fn unlike_the_log(member: &Member, fold: &Fold) -> Vec<Message> {
+/// Alarms for a name or address that differs between `hostd.toml` and the log. Neither is updated automatically.
+fn config_mismatches(member: &Member, fold: &Fold) -> Vec<Message> {
     let Some(known) = fold.state.hosts.get(&member.own()) else { return Vec::new() };
     let (name, address) = member.configured();
     let pairs = [("name", name, &known.name), ("address", address, &known.address)];
-    let unlike = pairs.into_iter().filter(|(_, configured, logged)| configured != logged);
-    let alarms = unlike.map(|(key, configured, logged)| {
+    let mismatches = pairs.into_iter().filter(|(_, configured, logged)| configured != logged);
+    let alarms = mismatches.map(|(key, configured, logged)| {
         let name = &known.name;
         let text = format!(
-            "hostd.toml has {key} = \"{configured}\", the site knows {logged}; make it so with `quorate host set {name} --{key} {configured}` on \
-             any host that answers, or write the old one back"
+            "hostd.toml has {key} = \"{configured}\", but the site has {logged}; run `quorate host set {name} \
+             --{key} {configured}` on any reachable host, or restore the old value"
         );
-        let params =
-            [("host", name.clone()), ("key", key.to_owned()), ("configured", configured.clone()), ("known", logged.clone())];
+        let params = [
+            ("host", name.clone()),
+            ("key", key.to_owned()),
+            ("configured", configured.clone()),
+            ("known", logged.clone()),
+        ];
         Message::new("host-misnamed", params, text)
     });
     alarms.collect()
 }
 
-/// A log that cannot be written ends hostd, so it is told while there is time.
-fn short_of_room(data_dir: &Path) -> Option<Message> {
+/// hostd exits if it cannot write its log, so warn before the disk is full.
+fn low_disk_space(data_dir: &Path) -> Option<Message> {
     let disk = rustix::fs::statvfs(data_dir).ok()?;
     let mib = |blocks: u64| blocks.saturating_mul(disk.f_frsize) >> 20;
     let (free, all) = (mib(disk.f_bavail), mib(disk.f_blocks));
     let dir = data_dir.display();
-    (free < ROOM_ALARM_MIB && free < all / 10).then(|| {
-        let text = format!("the disk of {dir} has {free} of {all} MiB left, and hostd stops when it is full; delete what is not needed there: `du -xh {dir} | sort -h`");
+    (free < LOW_SPACE_MIB && free < all / 10).then(|| {
+        let text = format!(
+            "the disk of {dir} has {free} of {all} MiB left, and hostd stops when it is full; find files to delete \
+             with `du -xh {dir} | sort -h`"
+        );
         let params = [("directory", dir.to_string()), ("free_mib", free.to_string()), ("total_mib", all.to_string())];
         Message::new("disk-nearly-full", params, text)
     })
 }
 
-/// Hosts that do not answer while guests wait for them, and whether anything is done about such hosts.
+/// Alarms for unreachable hosts that have guests, and for disarmed fencing.
 fn lost_hosts(fold: &Fold) -> Vec<Message> {
     let state = &fold.state;
     let lost = state.losses.iter().filter_map(|(id, _)| Some((id, state.hosts.get(id)?)));
@@ -145,14 +154,15 @@ fn lost_hosts(fold: &Fold) -> Vec<Message> {
     });
     let disarmed = state.disarmed.values().map(|since| {
         let text = format!(
-            "fencing is disarmed since seq {since}: guests of lost hosts wait; when the work is done: `quorate fencing arm`"
+            "fencing is disarmed since seq {since}: guests of unreachable hosts do not fail over; when the work is \
+             done, run `quorate fencing arm`"
         );
         Message::new("fencing-disarmed", [("seq", since.to_string())], text)
     });
     alarms.take(GUESTS_SHOWN).chain(disarmed).collect()
 }
 
-/// Clusters that are to have room for the guests of a lost host, and have not.
+/// Alarms for clusters with an HA reservation that lack the capacity for a host failure.
 fn reservations(fold: &Fold) -> Vec<Message> {
     let state = &fold.state;
     let kept = state.cluster_options.iter().filter(|(_, options)| options.ha_reservation);
@@ -160,7 +170,8 @@ fn reservations(fold: &Fold) -> Vec<Message> {
         let (cluster, short) = (state.clusters.get(id)?, scheduler::shortage(state, *id)?);
         let host = &state.hosts.get(&short.host)?.name;
         let text = format!(
-            "cluster {} has no room for {} if host {host} were lost; see which: `quorate rehearse host-loss {host}`",
+            "cluster {} has no capacity for {} if host {host} fails; run `quorate simulate host-failure {host}` for \
+             details",
             cluster.name,
             fencing::guests(short.vms as usize)
         );
@@ -170,34 +181,37 @@ fn reservations(fold: &Fold) -> Vec<Message> {
     alarms.collect()
 }
 
-/// Receivers that have not taken an event for a while.
+/// Alarms for webhooks whose deliveries fail repeatedly.
 fn stuck_webhooks(host: &Host, fold: &Fold) -> Vec<Message> {
     let names = fold.state.webhooks.iter().map(|(name, _)| name);
-    let stuck =
-        names.filter_map(|name| Some((name, host.webhooks.stuck(name).filter(|stuck| stuck.tries >= SETBACKS_ALARM)?)));
+    let stuck = names.filter_map(|name| {
+        Some((name, host.webhooks.stuck(name).filter(|stuck| stuck.tries >= FAILURES_BEFORE_ALARM)?))
+    });
     let alarms = stuck.map(|(name, stuck)| {
         let why = &stuck.why;
         let text = format!(
-            "webhook {name} takes no events: {why}; they wait, and are sent when it does: `quorate webhook list`"
+            "cannot deliver events to webhook {name}: {why}; they are sent when the receiver recovers; see `quorate \
+             webhook list`"
         );
         Message::new("webhook-stuck", [("webhook", name.clone()), ("why", why.clone())], text)
     });
     alarms.collect()
 }
 
-/// Guests that fail again and again.
-fn setbacks(fold: &Fold) -> Vec<Message> {
-    let failing = fold.state.setbacks.iter().filter(|(_, setback)| setback.count >= SETBACKS_ALARM);
-    let alarms = failing.filter_map(|(vm, setback)| {
+/// Alarms for guests in a crash loop.
+fn crash_loops(fold: &Fold) -> Vec<Message> {
+    let failing = fold.state.setbacks.iter().filter(|(_, backoff)| backoff.count >= FAILURES_BEFORE_ALARM);
+    let alarms = failing.filter_map(|(vm, backoff)| {
         let known = fold.state.vms.get(vm)?;
         let why = known.last_exit.as_ref().map(|exit| exit.detail.as_str()).filter(|detail| !detail.is_empty());
         let because = why.map(|detail| format!(": {detail}")).unwrap_or_default();
         let name = &known.name;
         let text = format!(
-            "vm {name} ends again and again{because}; it is started less and less often until that is put right: `quorate vm show {name}`"
+            "vm {name} exits repeatedly{because}; it is restarted with increasing delay until the cause is fixed; \
+             see `quorate vm show {name}`"
         );
         let why = why.unwrap_or_default().to_owned();
-        let params = [("vm", name.clone()), ("why", why), ("count", setback.count.to_string())];
+        let params = [("vm", name.clone()), ("why", why), ("count", backoff.count.to_string())];
         Some(Message::new("vm-ends-again", params, text))
     });
     alarms.take(GUESTS_SHOWN).collect()

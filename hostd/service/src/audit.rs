@@ -1,7 +1,7 @@
 //! Writes failed requests and sign-ins to the event log at a bounded rate.
 //!
-//! Anybody who reaches the API can cause failures, so each host admits a fixed number of records a minute and only
-//! counts the rest. A background task writes them: a failed request never waits for the log.
+//! Any client that reaches the API can cause failures, so each host admits a fixed number of records a minute and only
+//! counts the others. A background task writes them: a failed request never waits for the log.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -20,7 +20,7 @@ const SOURCE_MAX: u32 = 20;
 /// The least time between two log batches for anonymous callers. Retention counts batches, so a batch for each failure
 /// would let them displace the site's history.
 const ANONYMOUS_INTERVAL: Duration = Duration::from_secs(10);
-/// How often the writer looks for records, or a count of dropped ones, that have become due.
+/// How often the writer checks for records, or a count of dropped ones, that have become due.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Each class has its own limit, so that a flood of one does not displace the others.

@@ -1,7 +1,7 @@
-//! A host of a site: its [`Member`], and all that runs because it is one: guests, leases, the leader's duties.
+//! A host of a site: its [`Member`], and the tasks that run on it for guests, leases and the leader role.
 //!
-//! They know each other through channels that are made here: the lease names the agent's guests in its heartbeats, and the
-//! agent acts on the lease's grants.
+//! The channels that connect these tasks are created here: lease heartbeats list the agent's guests, and the agent acts
+//! on the lease's grants.
 
 use std::path::PathBuf;
 use std::sync::{Arc, Weak};
@@ -62,37 +62,37 @@ pub enum HostError {
 
 pub struct Host {
     pub member: Arc<Member>,
-    /// The log as its readers get it.
+    /// The event log, rendered for subscribers.
     pub events: Arc<Rendered<LogSource>>,
-    /// The site as those see it who look.
+    /// The live rows for user interfaces.
     pub rows: Live,
     pub agent: Arc<AgentHandle>,
     pub storage: Arc<Storage>,
     pub drain: Arc<Drain>,
-    /// What guests need of this host.
+    /// Preflight checks of whether this host can run a guest.
     pub able: Arc<Able>,
     pub lease: LeaseHandle,
     pub grants: Arc<Grants>,
     pub duties: DutiesHandle,
-    /// Guests from other hosts that are on their way in.
+    /// Incoming migrations.
     pub incoming: Arc<Incoming>,
-    /// Who may sign in from a browser.
+    /// Pending sign-in links and sign-in rate limits.
     pub sign_ins: SignIns,
-    /// Who is sent events, and does not take them.
+    /// The status of failing webhook deliveries.
     pub webhooks: Arc<Webhooks>,
-    /// What fence devices said last.
+    /// The latest fence device test results.
     pub checks: Arc<Checks>,
-    /// The newest of what this host measured, and where the rest is.
+    /// This host's latest sample. Older samples are in `samples_directory`.
     pub samples: samples::Latest,
     pub samples_directory: PathBuf,
-    /// Who knows what is older.
+    /// The client for usage history that is older than the samples.
     pub warehouse: Warehouse,
-    /// What watches over the leases of this host.
+    /// The status of the watchdog that enforces this host's leases.
     pub watchdog: watch::Receiver<::watchdog::Word>,
 }
 
 impl Host {
-    /// Starts all of it, and answers other hosts from here on.
+    /// Starts all tasks, and starts serving requests from other hosts.
     pub async fn start(config: &Config, member: Arc<Member>) -> Result<Host, HostError> {
         let cluster: Arc<dyn Cluster> = Arc::new(member.node().clone());
         let grants = Grants::spawn(grants::keeper::Timers::from(config), cluster.clone());
@@ -198,7 +198,8 @@ impl Host {
     }
 }
 
-/// Who answers which request of other hosts. The node holds this, so nothing here may hold the member.
+/// Routes requests from other hosts to their handlers. The node owns the router, so handlers must not hold a strong
+/// reference to the member.
 fn router(config: &Config, member: &Arc<Member>, grants: &Arc<Grants>, able: &Arc<Able>) -> Router {
     let weak: Weak<Member> = Arc::downgrade(member);
     let heartbeats: Arc<dyn PeerHandler> = Arc::new(grants::HeartbeatHandler(grants.clone()));

@@ -12,7 +12,8 @@ use statemachine::{HostId, State, fencing};
 const ALARMS_MAX: usize = 10;
 const NAMES_MAX: usize = 3;
 
-/// For one VM. The release class `storage` has a warning of its own, also for a VM that is not highly available.
+/// Warnings for one VM. The release class `storage` has a separate warning, which also applies to VMs that are not
+/// highly available.
 pub(crate) fn warnings(state: &State, voters: &[HostId], vm: &Vm) -> Vec<Message> {
     if !vm.spec.highly_available {
         return Vec::new();
@@ -22,20 +23,20 @@ pub(crate) fn warnings(state: &State, voters: &[HostId], vm: &Vm) -> Vec<Message
         Gap::StorageClass => None,
         Gap::LocalDisk { disk, host } => {
             let text = format!(
-                "{name} will not start elsewhere when {host} is lost, for disk {disk} is on that host's own storage; move \
-                 it to a shared domain: `quorate disk move {disk} DOMAIN`"
+                "{name} will not restart elsewhere if {host} fails, because disk {disk} is on that host's local \
+                 storage; move it to a shared domain with `quorate disk move {disk} DOMAIN`"
             );
             Some(Message::new("ha-on-local-disk", [("disk", disk), ("host", host)], text))
         }
         gap => {
-            let text = format!("vm {name} would not restart after the loss of its host: {gap}");
+            let text = format!("VM {name} would not restart after the loss of its host: {gap}");
             Some(Message::new("ha-unprotected", [("vm", name.clone()), ("why", gap.to_string())], text))
         }
     });
     warnings.chain(protection.single_voter().map(single_voter)).collect()
 }
 
-/// One alarm for each host and cause, then those for voters and watchdogs. Disarmed fencing has an alarm of its own.
+/// One alarm for each host and cause, then those for voters and watchdogs. Disarmed fencing has a separate alarm.
 pub(crate) fn alarms(state: &State, voters: &[HostId]) -> Vec<Message> {
     let protection = Protection::new(state, voters);
     let mut groups: BTreeMap<(HostId, String), Vec<&str>> = BTreeMap::new();
@@ -60,7 +61,7 @@ pub(crate) fn alarms(state: &State, voters: &[HostId]) -> Vec<Message> {
     alarms.chain(lost_voters(state, voters)).chain(enforcing_watchdogs(state)).collect()
 }
 
-/// A lost voter has no other alarm if it runs no guests, as a witness never does.
+/// An unreachable voter raises no other alarm if it has no guests, which is always true of a witness.
 fn lost_voters(state: &State, voters: &[HostId]) -> Vec<Message> {
     let (up, all) = (remaining_voters(state, voters, &[]), voters.len());
     let lost = voters.iter().filter_map(|id| state.hosts.get(id)).filter(|host| host.liveness == Liveness::Unreachable);

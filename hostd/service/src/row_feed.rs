@@ -17,10 +17,10 @@ use crate::alarms;
 use crate::host::Host;
 use crate::rows::{Latest, Live, passed, waits};
 
-/// Changes that come within this go out together. One that comes after a pause does not wait.
-const GATHER: Duration = Duration::from_millis(100);
-/// Alarms depend on time, and on what this host alone knows.
-const LOOK_EVERY: Duration = Duration::from_secs(2);
+/// Changes within this interval are sent together. The first change after an idle period is sent immediately.
+const COALESCE_INTERVAL: Duration = Duration::from_millis(100);
+/// Alarms are polled, because they depend on time and on host-local state.
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 impl Live {
     pub fn subscribe(host: &Arc<Host>) -> watch::Receiver<Latest> {
@@ -28,74 +28,74 @@ impl Live {
         if let Some(latest) = following.as_ref() {
             return latest.subscribe();
         }
-        let looked = Looked::at(host);
-        let scene = scene(host, host.member.fold(), &looked, &BTreeMap::new(), Times::default());
+        let polled = Polled::at(host);
+        let scene = scene(host, host.member.fold(), &polled, &BTreeMap::new(), Times::default());
         let (latest, reader) = watch::channel(Latest::of(scene));
         let latest = Arc::new(latest);
         *following = Some(latest.clone());
         let updates =
-            host.member.cancel().clone().run_until_cancelled_owned(follow(Arc::downgrade(host), latest, looked));
+            host.member.cancel().clone().run_until_cancelled_owned(follow(Arc::downgrade(host), latest, polled));
         tasks::spawn_job("rows", async move { updates.await.unwrap_or_default() });
         reader
     }
 
-    /// True when nobody is left; who comes next is the first again.
-    fn is_over(&self, latest: &watch::Sender<Latest>) -> bool {
+    /// Returns true and clears the subscription if no subscriber is left, so that the next one starts a new task.
+    fn close_if_unused(&self, latest: &watch::Sender<Latest>) -> bool {
         let mut following = self.following();
-        let is_over = latest.receiver_count() == 0;
-        if is_over {
+        let close_if_unused = latest.receiver_count() == 0;
+        if close_if_unused {
             *following = None;
         }
-        is_over
+        close_if_unused
     }
 }
 
-/// What is looked at now and then.
+/// The row inputs that are polled periodically.
 #[derive(Default)]
-struct Looked {
+struct Polled {
     alarms: Vec<AlarmRow>,
     hosts: BTreeMap<HostId, Message>,
 }
 
-impl Looked {
-    fn at(host: &Host) -> Looked {
+impl Polled {
+    fn at(host: &Host) -> Polled {
         let fold = host.member.fold();
-        Looked {
+        Polled {
             alarms: alarms::messages(host).into_iter().map(AlarmRow::from).collect(),
             hosts: notice::of_hosts(&fold.state),
         }
     }
 }
 
-fn scene(host: &Host, fold: Arc<Fold>, looked: &Looked, waits: &BTreeMap<VmId, Message>, times: Times) -> Scene {
+fn scene(host: &Host, fold: Arc<Fold>, polled: &Polled, waits: &BTreeMap<VmId, Message>, times: Times) -> Scene {
     let raft = host.member.raft();
     let beside = Beside {
         leader: raft.leader,
         can_write: host.member.node().metrics().has_leader,
         voters: raft.voters.into_iter().collect(),
-        alarms: looked.alarms.clone(),
+        alarms: polled.alarms.clone(),
         times,
         vm_notices: waits.clone(),
-        host_notices: looked.hosts.clone(),
+        host_notices: polled.hosts.clone(),
     };
     Scene { fold, beside: Arc::new(beside) }
 }
 
-async fn follow(host: Weak<Host>, latest: Arc<watch::Sender<Latest>>, mut looked: Looked) {
+async fn follow(host: Weak<Host>, latest: Arc<watch::Sender<Latest>>, mut polled: Polled) {
     let Some(member) = host.upgrade().map(|host| host.member.clone()) else { return };
     let (mut fold, mut leadership) = (member.node().watch_fold(), member.node().leadership());
-    let (tell, mut waits) = watch::channel(BTreeMap::new());
+    let (waits_tx, mut waits) = watch::channel(BTreeMap::new());
     let _waits = AbortOnDropHandle::new(tasks::spawn_job(
         "rows-waiting-vms",
-        waits::keep(Arc::new(member.node().clone()), tell),
+        waits::keep(Arc::new(member.node().clone()), waits_tx),
     ));
     let (mut known, mut times) = (latest.borrow().scene.fold.clone(), Times::default());
     let passed = passed::look_up(member.node().events().clone(), times.missing(&known.state));
     let (mut passed, mut is_looked_up) = (AbortOnDropHandle::new(tokio::spawn(passed)), false);
-    let mut look = tokio::time::interval(LOOK_EVERY);
-    look.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut poll = tokio::time::interval(POLL_INTERVAL);
+    poll.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
-        let mut is_time = false;
+        let mut is_poll_due = false;
         tokio::select! {
             changed = fold.changed() => if changed.is_err() { return },
             changed = leadership.changed() => if changed.is_err() { return },
@@ -104,24 +104,24 @@ async fn follow(host: Weak<Host>, latest: Arc<watch::Sender<Latest>>, mut looked
                 is_looked_up = true;
                 times.learn(&known.state, &found.unwrap_or_default());
             }
-            _ = look.tick() => is_time = true,
+            _ = poll.tick() => is_poll_due = true,
         }
         let Some(host) = host.upgrade() else { return };
-        if host.rows.is_over(&latest) {
+        if host.rows.close_if_unused(&latest) {
             return;
         }
-        if is_time {
-            looked = Looked::at(&host);
+        if is_poll_due {
+            polled = Polled::at(&host);
         }
-        let began = Instant::now();
+        let started = Instant::now();
         let now = fold.borrow_and_update().clone();
         times.go_on(&known, &now);
         known = now.clone();
-        let scene = scene(&host, now, &looked, &waits.borrow_and_update(), times.clone());
+        let scene = scene(&host, now, &polled, &waits.borrow_and_update(), times.clone());
         drop(host);
         if latest.send_if_modified(|latest| latest.go_on(scene)) {
             member.metrics.rows_changes.inc();
         }
-        tokio::time::sleep_until(began + GATHER).await;
+        tokio::time::sleep_until(started + COALESCE_INTERVAL).await;
     }
 }

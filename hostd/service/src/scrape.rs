@@ -1,4 +1,4 @@
-//! `/metrics` at this moment: gauges are read from the host, counters have been raised where things happen.
+//! Renders `/metrics`. Gauges are read from the host at scrape time; counters are incremented where the events occur.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -65,7 +65,7 @@ fn set_peers(metrics: &Metrics, raft: &NodeMetrics) {
     }
 }
 
-/// What agent, lease, grants and duties counted for themselves.
+/// Copies the counters that the agent, the lease, the grants and the leader tasks maintain.
 fn set_services(metrics: &Metrics, host: &Host) {
     let (grants, lease, duties) = (host.grants.counters(), host.lease.counters(), host.duties.counters());
     count(&metrics.lease_granted, &grants.granted);
@@ -157,7 +157,8 @@ fn set_hosts(metrics: &Metrics, own: HostId, state: &State) {
     metrics.host_vcpus.with_label_values(&["used"]).set(i64::from(host.usage.vcpus));
 }
 
-/// Counts labels. Those that nobody has any more disappear, rather than stay at their last number.
+/// Sets the gauge to the count of each label. Labels that no longer occur are removed rather than left at their last
+/// value.
 fn set_all(gauge: &IntGaugeVec, labels: impl Iterator<Item = String>) {
     let mut counts: BTreeMap<String, i64> = BTreeMap::new();
     for label in labels {
@@ -179,7 +180,7 @@ fn phase_name(phase: &Phase) -> &'static str {
     }
 }
 
-/// Brings a counter to a total that is kept elsewhere and only rises.
+/// Raises a counter to a monotonic total that is maintained elsewhere.
 fn count(counter: &IntCounter, total: &AtomicU64) {
     counter.inc_by(total.load(Ordering::Relaxed).saturating_sub(counter.get()));
 }

@@ -1,6 +1,7 @@
-//! Who may sign in from a browser: links that root asked for, and how often somebody may try.
+//! Pending sign-in links that root requested, and the rate limit for sign-in attempts.
 //!
-//! Both are known to this host alone, until it stops: a link names the host that made it. A browser that was let in is in the log.
+//! Both are local to this host and lost when it stops, so a link names the host that created it. Established sessions
+//! are in the log.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};
@@ -9,17 +10,18 @@ use std::time::{Duration, Instant};
 
 use crate::audit::AuditQueue;
 
-/// For a link to be opened.
+/// How long a link is valid.
 pub const LINK_LASTS: Duration = Duration::from_secs(5 * 60);
-/// Above it the oldest is worth nothing.
+/// Beyond this many links, the oldest is invalidated.
 const LINKS_MAX: usize = 64;
 
-/// Failed and unfinished attempts of one address in [`TRIES_IN`]. The limit slows password guessing.
+/// Failed and unfinished attempts of one address in [`RATE_WINDOW`]. The limit slows password guessing.
 const TRIES_MAX: u32 = 10;
-/// Attempts that were no wrong guess; each may be a log entry. A proxy or NAT gateway has many users behind one address.
+/// Limit for attempts that were not wrong guesses; each may be a log entry. A proxy or NAT gateway has many users
+/// behind one address.
 const REFUNDS_MAX: u32 = 300;
-const TRIES_IN: Duration = Duration::from_secs(60);
-/// Above it all are counted anew, so that strangers cannot fill the memory or lock others out.
+const RATE_WINDOW: Duration = Duration::from_secs(60);
+/// At this many addresses all counts are reset, so that anonymous clients cannot exhaust memory or lock others out.
 const ADDRESSES_MAX: usize = 10_000;
 
 #[derive(Debug, Default)]
@@ -31,7 +33,7 @@ pub struct SignIns {
 
 #[derive(Debug, Default)]
 struct Known {
-    /// By the hash of the secret: until when it is good.
+    /// The expiry of each link, by the hash of its secret.
     links: BTreeMap<[u8; 32], Instant>,
     tries: BTreeMap<IpAddr, Tries>,
 }
@@ -48,7 +50,7 @@ impl SignIns {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whoever shows the secret of this hash until then is let in, once.
+    /// Registers a single-use link with this secret hash, valid until `until`.
     pub fn expect(&self, secret_hash: [u8; 32], until: Instant) {
         let links = &mut self.known().links;
         let oldest = links.iter().min_by_key(|(_, until)| **until).map(|(hash, _)| *hash);
@@ -58,23 +60,23 @@ impl SignIns {
         links.insert(secret_hash, until);
     }
 
-    /// Until when somebody with this secret was expected; no more from here on.
+    /// Consumes the link with this secret hash. Returns its expiry if it was valid.
     pub fn take(&self, secret_hash: &[u8; 32], now: Instant) -> Option<Instant> {
         self.known().links.remove(secret_hash).filter(|until| *until > now)
     }
 
-    /// Counts a try; or how long to wait before the next one.
+    /// Counts an attempt, or returns how long to wait before the next one.
     pub fn try_once(&self, address: IpAddr, now: Instant) -> Result<(), Duration> {
         let tries = &mut self.known().tries;
         if tries.len() >= ADDRESSES_MAX {
             tries.clear();
         }
         let tries = tries.entry(network(address)).or_insert(Tries { since: now, count: 0, refunds: 0 });
-        if now.duration_since(tries.since) >= TRIES_IN {
+        if now.duration_since(tries.since) >= RATE_WINDOW {
             *tries = Tries { since: now, count: 0, refunds: 0 };
         }
         if tries.count >= TRIES_MAX || tries.refunds >= REFUNDS_MAX {
-            return Err(TRIES_IN.saturating_sub(now.duration_since(tries.since)));
+            return Err(RATE_WINDOW.saturating_sub(now.duration_since(tries.since)));
         }
         tries.count += 1;
         Ok(())
@@ -89,7 +91,7 @@ impl SignIns {
     }
 }
 
-/// A machine has one address of IPv4, and 2^64 of IPv6.
+/// The rate-limit key of an address: a machine has one IPv4 address, but a /64 of IPv6.
 pub(crate) fn network(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() & !u128::from(u64::MAX)).into(),
@@ -102,19 +104,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_link_is_good_once_and_for_five_minutes() {
+    fn a_link_is_valid_once_and_for_five_minutes() {
         let (sign_ins, now) = (SignIns::default(), Instant::now());
         let until = now + LINK_LASTS;
         sign_ins.expect([1; 32], until);
         sign_ins.expect([2; 32], until);
         assert_eq!(sign_ins.take(&[1; 32], now + LINK_LASTS / 2), Some(until));
-        assert_eq!(sign_ins.take(&[1; 32], now + LINK_LASTS / 2), None, "it was used");
-        assert_eq!(sign_ins.take(&[2; 32], until), None, "it is over");
-        assert_eq!(sign_ins.take(&[3; 32], now), None, "nobody made it");
+        assert_eq!(sign_ins.take(&[1; 32], now + LINK_LASTS / 2), None, "already used");
+        assert_eq!(sign_ins.take(&[2; 32], until), None, "expired");
+        assert_eq!(sign_ins.take(&[3; 32], now), None, "unknown link");
     }
 
     #[test]
-    fn links_without_end_push_out_the_oldest() {
+    fn too_many_links_evict_the_oldest() {
         let (sign_ins, now) = (SignIns::default(), Instant::now());
         for number in 0..=LINKS_MAX {
             sign_ins.expect([number as u8; 32], now + Duration::from_secs(1 + number as u64));
@@ -134,8 +136,12 @@ mod tests {
         assert_eq!(wait, Duration::from_secs(40));
         assert_eq!(tries("192.0.2.2", now), 10);
         assert_eq!(tries("2001:db8::1", now), 10);
-        assert_eq!((tries("2001:db8::2", now), tries("2001:db8:0:1::1", now)), (0, 10), "a network of IPv6 is one");
-        assert_eq!(tries("192.0.2.1", now + TRIES_IN), 10);
+        assert_eq!(
+            (tries("2001:db8::2", now), tries("2001:db8:0:1::1", now)),
+            (0, 10),
+            "an IPv6 /64 counts as one address"
+        );
+        assert_eq!(tries("192.0.2.1", now + RATE_WINDOW), 10);
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! TLS to servers that are no hosts of the site: receivers of events, directories.
+//! TLS clients for servers outside the site: webhook receivers and directories.
 
 use std::time::Duration;
 
@@ -6,9 +6,9 @@ use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use rustls::{ClientConfig, RootCertStore};
 
-const ANSWER_WITHIN: Duration = Duration::from_secs(10);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Trusts the authorities in this PEM text; without one, whom this host trusts.
+/// Trusts the CAs in this PEM text, or this host's system CAs if it is empty.
 pub fn tls(ca: &str) -> Result<ClientConfig, String> {
     let mut roots = RootCertStore::empty();
     if ca.is_empty() {
@@ -18,7 +18,7 @@ pub fn tls(ca: &str) -> Result<ClientConfig, String> {
         roots.add_parsable_certificates(CertificateDer::pem_slice_iter(lines.as_bytes()).map_while(Result::ok));
         if roots.is_empty() || ca.contains("PRIVATE KEY") {
             return Err(
-                "its authority has to be certificates in PEM, without a key; `openssl x509 -in FILE` prints one"
+                "its CA file must contain PEM certificates and no private key; `openssl x509 -in FILE` prints one"
                     .to_owned(),
             );
         }
@@ -26,16 +26,16 @@ pub fn tls(ca: &str) -> Result<ClientConfig, String> {
     Ok(ClientConfig::builder().with_root_certificates(roots).with_no_client_auth())
 }
 
-/// Goes only where it was sent.
+/// An HTTPS client that does not follow redirects.
 pub fn https(tls: ClientConfig) -> Result<reqwest::Client, String> {
-    let builder = reqwest::Client::builder().use_preconfigured_tls(tls).timeout(ANSWER_WITHIN);
+    let builder = reqwest::Client::builder().use_preconfigured_tls(tls).timeout(REQUEST_TIMEOUT);
     builder.redirect(reqwest::redirect::Policy::none()).build().map_err(|error| error.to_string())
 }
 
-/// Why a directory was not reached, with what to do about the commonest reason.
+/// Replaces the most common cause of a failed directory connection with a message that has a next step.
 pub fn unreached(why: String) -> String {
     match why.contains("UnknownIssuer") {
-        true => "its certificate is of an authority that is not trusted; name that with --ca-file".to_owned(),
+        true => "its certificate is signed by an untrusted CA; specify that CA with --ca-file".to_owned(),
         false => why,
     }
 }

@@ -1,4 +1,4 @@
-//! `quorate init`: a site begins.
+//! `quorate init`: creates a new site.
 
 use std::path::{Path, PathBuf};
 
@@ -18,14 +18,14 @@ pub const FIRST_HOST: HostId = HostId(1);
 /// Present from the moment that the identity is decided until the site's first batch is committed.
 const GENESIS_FILE: &str = "genesis";
 
-/// A site that is about to begin.
+/// A site that is prepared but not yet started.
 pub struct NewSite {
     pub identity: Identity,
     pub genesis: Request,
 }
 
-/// Makes authority, identity and first command, and writes them down: a host that loses power from here on begins the
-/// same site at its next start.
+/// Creates and stores the CA, the identity and the first command. A host that loses power after this creates the same
+/// site at its next start.
 pub fn prepare(config: &Config, name: &str, now_ms: u64) -> Result<NewSite, BootstrapError> {
     let site = SiteId(uuid::Uuid::new_v4());
     let ca = ClusterCa::create(site, now_ms)?;
@@ -40,7 +40,7 @@ pub fn prepare(config: &Config, name: &str, now_ms: u64) -> Result<NewSite, Boot
     };
     let command = Command::SiteInit { site, name: name.to_owned(), ca: ca.fingerprint(), first_host };
     let genesis = Request { actor: Actor::Root(FIRST_HOST), origin: FIRST_HOST, idempotency: None, command };
-    // A name that the rules refuse must leave nothing behind.
+    // Validate first, so that a rejected name leaves no files behind.
     if let Decision::Rejected(rejection) = Fold::default().decide(&genesis, now_ms) {
         return Err(Problem::from(&rejection).into());
     }
@@ -51,7 +51,7 @@ pub fn prepare(config: &Config, name: &str, now_ms: u64) -> Result<NewSite, Boot
     Ok(NewSite { identity, genesis })
 }
 
-/// The first command of a site that was begun here and is not known to be committed.
+/// The first command of a site that was prepared here and is not known to be committed.
 pub fn unfinished(config: &Config) -> Result<Option<Request>, BootstrapError> {
     let path = genesis_path(&config.identity_dir());
     match std::fs::read(&path) {
@@ -64,7 +64,7 @@ pub fn unfinished(config: &Config) -> Result<Option<Request>, BootstrapError> {
     }
 }
 
-/// What the log must know of the certificate that the first host made for itself.
+/// The command that records the first host's self-issued certificate in the log.
 pub fn first_certificate(identity: &Identity) -> Result<Command, BootstrapError> {
     let unreadable = |why: String| PkiError::BadCertificate { why };
     let (_, pem) = x509_parser::pem::parse_x509_pem(identity.certificate_pem().as_bytes())
@@ -78,7 +78,7 @@ pub fn first_certificate(identity: &Identity) -> Result<Command, BootstrapError>
     })
 }
 
-/// The site's first batch is committed.
+/// Records that the site's first batch is committed.
 pub fn finish(config: &Config) -> Result<(), BootstrapError> {
     let path = genesis_path(&config.identity_dir());
     match std::fs::remove_file(&path) {

@@ -1,4 +1,4 @@
-//! `quorate join TOKEN`: this machine asks to belong.
+//! `quorate join TOKEN`: the joining machine's side of a join.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,24 +18,24 @@ use crate::config::Config;
 use crate::facts;
 use consensus::causes::in_full;
 
-/// For all addresses and repetitions together.
-const PATIENCE: Duration = Duration::from_secs(20);
-const CONNECT_WITHIN: Duration = Duration::from_secs(3);
-const PAUSE: Duration = Duration::from_millis(300);
+/// Total timeout for all addresses and retries.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(20);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+const RETRY_DELAY: Duration = Duration::from_millis(300);
 
-/// What came of one address.
+/// The result of contacting one address.
 enum Attempt {
-    Answered(HostJoinAnswer),
-    /// No answer, or one that says "ask again".
-    Later(String),
-    Refused(Problem),
+    Accepted(HostJoinAnswer),
+    /// No response, or a transient error.
+    Transient(String),
+    Rejected(Problem),
     OtherSite,
-    /// The certificate that it showed is not good by the clock of this host.
+    /// The server's certificate is not valid by this host's clock.
     WrongTime(WrongTime),
 }
 
-/// Asks the site, and writes the identity that it gives. Repeats with the same key pair are answered again, so a lost
-/// answer or power cut costs nothing.
+/// Sends the join request and stores the resulting identity. A retry with the same key pair gets the same response, so
+/// a lost response or a power failure is harmless.
 pub async fn ask_site(config: &Config, clock: &Arc<dyn Clock>, text: &SecretText) -> Result<Identity, BootstrapError> {
     let token = JoinToken::from_text(text.expose())?;
     let key = key_pair(config)?;
@@ -49,10 +49,10 @@ pub async fn ask_site(config: &Config, clock: &Arc<dyn Clock>, text: &SecretText
             facts: facts::collect(config, None)?,
         },
     };
-    let answer = ask_all(&token, clock, &request).await?;
-    let identity = accept(&token, &key, &answer)?;
-    // Before the identity, which says that the join is done.
-    known_peers::keep(&config.identity_dir(), &answer.peers)?;
+    let reply = try_all_addresses(&token, clock, &request).await?;
+    let identity = accept(&token, &key, &reply)?;
+    // Store the peers before the identity, whose presence marks the join as complete.
+    known_peers::keep(&config.identity_dir(), &reply.peers)?;
     identity.save(&config.identity_dir())?;
     Ok(identity)
 }
@@ -73,7 +73,7 @@ pub(crate) fn set_witness(config: &Config, is_witness: bool) -> Result<(), Boots
     }
 }
 
-/// The key of an earlier try, or a new one that is kept before it is shown to anybody.
+/// The key of an earlier attempt, or a new one that is stored before it is used.
 fn key_pair(config: &Config) -> Result<HostKey, BootstrapError> {
     let directory = config.identity_dir();
     let failed = |operation, path: &std::path::Path| {
@@ -93,21 +93,21 @@ fn key_pair(config: &Config) -> Result<HostKey, BootstrapError> {
     }
 }
 
-async fn ask_all(
+async fn try_all_addresses(
     token: &JoinToken,
     clock: &Arc<dyn Clock>,
     request: &HostJoinRequest,
 ) -> Result<HostJoinAnswer, BootstrapError> {
-    let asking = client(token, clock, Calendar::Kept)?;
-    let deadline = Instant::now() + PATIENCE;
+    let http = client(token, clock, Calendar::Kept)?;
+    let deadline = Instant::now() + JOIN_TIMEOUT;
     loop {
         let mut tried = Vec::new();
         let (mut others, mut wrong_time) = (0, None);
         for address in &token.addresses {
-            match ask(&asking, address, request).await {
-                Attempt::Answered(answer) => return Ok(answer),
-                Attempt::Refused(problem) => return Err(problem.into()),
-                Attempt::Later(why) => tried.push(format!("{address}: {why}")),
+            match try_address(&http, address, request).await {
+                Attempt::Accepted(reply) => return Ok(reply),
+                Attempt::Rejected(problem) => return Err(problem.into()),
+                Attempt::Transient(why) => tried.push(format!("{address}: {why}")),
                 Attempt::OtherSite => {
                     others += 1;
                     tried.push(format!("{address}: {}", pin::OTHER_AUTHORITY));
@@ -118,7 +118,7 @@ async fn ask_all(
                 }
             }
         }
-        // Asking again moves no clock.
+        // A retry cannot fix a wrong clock.
         if let Some((address, wrong)) = wrong_time {
             let there = time_at(&client(token, clock, Calendar::Ignored)?, &address).await;
             return Err(BootstrapError::Clock { address, wrong, there });
@@ -126,7 +126,7 @@ async fn ask_all(
         if others == token.addresses.len() || Instant::now() >= deadline {
             return Err(BootstrapError::NobodyAnswers { tried: tried.join("; ") });
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(RETRY_DELAY).await;
     }
 }
 
@@ -136,20 +136,20 @@ fn client(token: &JoinToken, clock: &Arc<dyn Clock>, calendar: Calendar) -> Resu
         .use_preconfigured_tls(tls)
         .http1_only()
         .no_proxy()
-        .connect_timeout(CONNECT_WITHIN)
+        .connect_timeout(CONNECT_TIMEOUT)
         .timeout(Duration::from_secs(12))
         .build()
         .map_err(|error| BootstrapError::NobodyAnswers { tried: in_full(&error) })
 }
 
-/// What the clock there says, as every HTTP answer tells it.
+/// The server's time, from the `Date` header of its response.
 async fn time_at(client: &reqwest::Client, address: &str) -> Option<Timestamp> {
-    let answer = client.get(format!("https://{address}/healthz")).send().await.ok()?;
-    let date = answer.headers().get("date")?.to_str().ok()?;
+    let reply = client.get(format!("https://{address}/healthz")).send().await.ok()?;
+    let date = reply.headers().get("date")?.to_str().ok()?;
     Some(jiff::fmt::rfc2822::parse(date).ok()?.timestamp())
 }
 
-async fn ask(client: &reqwest::Client, address: &str, request: &HostJoinRequest) -> Attempt {
+async fn try_address(client: &reqwest::Client, address: &str, request: &HostJoinRequest) -> Attempt {
     let response = match client.post(format!("https://{address}/v1/hosts/join")).json(request).send().await {
         Ok(response) => response,
         Err(error) => {
@@ -157,34 +157,34 @@ async fn ask(client: &reqwest::Client, address: &str, request: &HostJoinRequest)
                 return Attempt::WrongTime(wrong);
             }
             let why = in_full(&error);
-            return if why.contains(pin::OTHER_AUTHORITY) { Attempt::OtherSite } else { Attempt::Later(why) };
+            return if why.contains(pin::OTHER_AUTHORITY) { Attempt::OtherSite } else { Attempt::Transient(why) };
         }
     };
     let status = response.status();
     if status.is_success() {
         return match response.json().await {
-            Ok(answer) => Attempt::Answered(answer),
-            Err(error) => Attempt::Later(in_full(&error)),
+            Ok(reply) => Attempt::Accepted(reply),
+            Err(error) => Attempt::Transient(in_full(&error)),
         };
     }
     match response.json::<Problem>().await {
-        Ok(problem) if problem.is_transient() => Attempt::Later(problem.sentence()),
-        Ok(problem) => Attempt::Refused(problem),
-        Err(_) => Attempt::Later(format!("it answered {status} without saying why")),
+        Ok(problem) if problem.is_transient() => Attempt::Transient(problem.sentence()),
+        Ok(problem) => Attempt::Rejected(problem),
+        Err(_) => Attempt::Transient(format!("it returned {status} without an error description")),
     }
 }
 
-/// The answer must be of the authority that the token pins, and for our key.
-fn accept(token: &JoinToken, key: &HostKey, answer: &HostJoinAnswer) -> Result<Identity, BootstrapError> {
+/// Verifies that the response is from the CA that the token pins, and for this host's key.
+fn accept(token: &JoinToken, key: &HostKey, reply: &HostJoinAnswer) -> Result<Identity, BootstrapError> {
     let bad = |why| Err(BootstrapError::BadAnswer { why });
-    if certificate_key_fingerprint(&answer.ca_certificate)? != token.ca {
-        return bad("its authority is not the one that the token names");
+    if certificate_key_fingerprint(&reply.ca_certificate)? != token.ca {
+        return bad("its CA is not the one that the token pins");
     }
-    if certificate_key_fingerprint(&answer.certificate)? != key.fingerprint() {
+    if certificate_key_fingerprint(&reply.certificate)? != key.fingerprint() {
         return bad("its certificate is for another key");
     }
-    let identity = Identity::new(&answer.ca_certificate, &answer.certificate, &key.to_pem())?;
-    if identity.site() != token.site || identity.host() != answer.host {
+    let identity = Identity::new(&reply.ca_certificate, &reply.certificate, &key.to_pem())?;
+    if identity.site() != token.site || identity.host() != reply.host {
         return bad("its certificate names another host or site");
     }
     Ok(identity)

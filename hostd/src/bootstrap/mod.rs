@@ -1,13 +1,13 @@
-//! How a machine becomes a host: the first one by `init`, all others by a token.
+//! How a machine becomes a host: the first one by `init`, all others with a join token.
 //!
-//! - [`init`]: authority, identity and first command of a new site.
-//! - [`pin`], [`join`]: the joining side. The token names the authority's key; nothing else is trusted.
-//! - [`admit`]: the leader's side: the token is spent, the key certified.
-//! - [`known_peers`]: whom a host dials first.
-//! - [`authority`]: the authority's key, a file on voters only.
+//! - [`init`]: the CA, identity and first command of a new site.
+//! - [`pin`], [`join`]: the joining side. The token pins the CA's key; nothing else is trusted.
+//! - [`admit`]: the leader's side, which consumes the token and certifies the key.
+//! - [`known_peers`]: the peers that a host connects to first.
+//! - [`authority`]: the CA's key, a file on voters only.
 //!
-//! Both ways end in an [`consensus::pki::Identity`] on disk, which is what makes a machine a host at its next start. A
-//! machine that loses power half-way asks again with the same key pair and gets the same answer.
+//! Both paths store a [`consensus::pki::Identity`] on disk, which makes the machine a host at its next start. A machine
+//! that loses power during a join retries with the same key pair and gets the same response.
 
 pub mod init;
 pub mod join;
@@ -48,43 +48,43 @@ pub enum BootstrapError {
     Serve(#[from] ServeError),
     #[error(transparent)]
     Host(#[from] HostError),
-    /// The site, or a rule of the log, said no.
+    /// The site, or a rule of the log, rejected the request.
     #[error("{}", .0.sentence())]
     Refused(Box<Problem>),
     #[error(
-        "no host of the site answers ({tried}); check that one of them runs and that this host reaches it, or ask for a new token there"
+        "no host of the site responds ({tried}); check that one of them is running and reachable from this host, or \
+         create a new token there"
     )]
     NobodyAnswers { tried: String },
-    #[error("{}", clock_words(.address, .wrong, .there.as_ref()))]
+    #[error("{}", clock_message(.address, .wrong, .there.as_ref()))]
     Clock { address: String, wrong: WrongTime, there: Option<Timestamp> },
-    #[error(
-        "the answer of the site is not acceptable: {why}; nothing was kept, ask for a new token on a host that you trust"
-    )]
+    #[error("invalid response from the site: {why}; nothing was stored; create a new token on a host that you trust")]
     BadAnswer { why: &'static str },
-    #[error("{path} is there: a recovery of this host was begun and not carried through; run `quorate recover` again", path = path.display())]
+    #[error("{path} exists: a recovery of this host was started but not completed; run `quorate recover` again", path = path.display())]
     HalfRecovered { path: std::path::PathBuf },
     #[error(transparent)]
     Recover(#[from] consensus::recover::RecoverError),
     #[error(transparent)]
     Machine(#[from] consensus::machine::MachineError),
     #[error(
-        "this host joined as host {host}, but heard nothing of the site within {after_s} s; it goes on trying: check that udp port {port} is open between the hosts"
+        "this host joined as host {host}, but received nothing from the site within {after_s} s; it keeps trying: \
+         check that udp port {port} is open between the hosts"
     )]
     NotHeard { host: u64, after_s: u64, port: u16 },
 }
 
-/// A certificate of the site that is not good by the clock of this host: whose clock is it?
-fn clock_words(address: &str, wrong: &WrongTime, there: Option<&Timestamp>) -> String {
-    const AGAIN: &str = "then run `quorate join` again with the same token";
+/// The message for a site certificate that is invalid by this host's clock. `there` is the site's time, if known.
+fn clock_message(address: &str, wrong: &WrongTime, there: Option<&Timestamp>) -> String {
+    const NEXT_STEP: &str = "then run `quorate join` again with the same token";
     match there {
         Some(there) if there.duration_since(wrong.now()).abs() > SignedDuration::from_hours(1) => format!(
             "the clock of this host or that of the site is wrong: it is {} here and {there} at {address}; \
-             set the wrong one (`timedatectl set-ntp true`), {AGAIN}",
+             set the wrong one (`timedatectl set-ntp true`), {NEXT_STEP}",
             wrong.now()
         ),
         _ => format!(
-            "{address} shows a certificate that is not good now: {wrong}; if that clock is wrong, set it (`timedatectl set-ntp true`), \
-             else give the host a minute to renew it, {AGAIN}"
+            "{address} presents a certificate that is not valid now: {wrong}; if that clock is wrong, set it \
+             (`timedatectl set-ntp true`), otherwise give the host a minute to renew it, {NEXT_STEP}"
         ),
     }
 }

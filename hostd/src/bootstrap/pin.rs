@@ -1,4 +1,4 @@
-//! TLS towards a site that is known by the fingerprint of its authority alone.
+//! TLS to a site that is known only by the fingerprint of its CA.
 
 use std::fmt;
 use std::sync::Arc;
@@ -15,16 +15,16 @@ use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, Error, RootC
 use statemachine::SiteId;
 use statemachine::state::Fingerprint;
 
-/// Words of a failed pin, searched for in a connection's error to tell it from a broken network.
+/// The message of a failed pin. A connection error is searched for it to distinguish that from a network failure.
 pub const OTHER_AUTHORITY: &str = "the server is not of the site that the token names";
 
-/// Whether a certificate must be good now.
+/// Whether a certificate's validity period is checked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Calendar {
-    /// Before a token is shown. A joining host knows no log, so it cannot know that the host which answers was removed from the site:
-    /// the end of its certificate must do.
+    /// Required before a token is sent. A joining host has no log, so it cannot know that the server was removed from
+    /// the site; certificate expiry is its only protection.
     Kept,
-    /// To ask what nobody need keep secret.
+    /// Only for requests that contain no secret.
     Ignored,
 }
 
@@ -32,11 +32,11 @@ pub enum Calendar {
 pub fn client_config(
     site: SiteId,
     authority: Fingerprint,
-    calendar: Calendar,
+    validity_check: Calendar,
     clock: Arc<dyn Clock>,
 ) -> Result<ClientConfig, Error> {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let verifier = PinnedAuthority { site, authority, calendar, provider: provider.clone() };
+    let verifier = PinnedAuthority { site, authority, validity_check, provider: provider.clone() };
     let mut config = ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&rustls::version::TLS13])?
         .dangerous()
@@ -61,12 +61,12 @@ impl TimeProvider for ClockOfHost {
     }
 }
 
-/// Accepts a chain that ends in the authority with this key, and a host's name of this site.
+/// Accepts a chain that ends in the CA with this key, for a host name of this site.
 #[derive(Debug)]
 struct PinnedAuthority {
     site: SiteId,
     authority: Fingerprint,
-    calendar: Calendar,
+    validity_check: Calendar,
     provider: Arc<CryptoProvider>,
 }
 
@@ -90,13 +90,13 @@ impl ServerCertVerifier for PinnedAuthority {
         let authority = intermediates.iter().find(|certificate| self.is_pinned(certificate)).ok_or_else(other)?;
         let mut roots = RootCertStore::empty();
         roots.add(authority.clone().into_owned())?;
-        // An address may be any host's: the name in the certificate says which, and the authority vouches for it.
+        // The address may belong to any host. The certificate names the host, and the CA vouches for that name.
         let name = PeerName::of_certificate(end_entity).ok().filter(|name| name.site == self.site).ok_or_else(other)?;
         let expected = ServerName::try_from(server_name(name.site, name.host)).map_err(|_| other())?;
         let verifier = WebPkiServerVerifier::builder_with_provider(roots.into(), self.provider.clone())
             .build()
             .map_err(|_| Error::InvalidCertificate(CertificateError::UnknownIssuer))?;
-        let now = match self.calendar {
+        let now = match self.validity_check {
             Calendar::Kept => now,
             Calendar::Ignored => Validity::of_der(end_entity).map_or(now, |validity| validity.nearest_time(now)),
         };
@@ -109,7 +109,7 @@ impl ServerCertVerifier for PinnedAuthority {
         _certificate: &CertificateDer<'_>,
         _signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        Err(Error::General("TLS 1.2 is not spoken here".to_owned()))
+        Err(Error::General("TLS 1.2 is not supported".to_owned()))
     }
 
     fn verify_tls13_signature(
@@ -139,7 +139,7 @@ mod tests {
 
     const NOW_MS: u64 = 1_763_000_000_000;
 
-    /// An authority, and the chain that its host 1 shows.
+    /// A CA, and the chain that its host 1 presents.
     fn site(number: u128) -> (SiteId, ClusterCa, Vec<CertificateDer<'static>>) {
         let site = SiteId(Uuid::from_u128(number));
         let ca = ClusterCa::create(site, NOW_MS).unwrap();
@@ -157,18 +157,18 @@ mod tests {
     fn verify_at(
         (site, authority): (SiteId, Fingerprint),
         chain: &[CertificateDer<'static>],
-        calendar: Calendar,
+        validity_check: Calendar,
         now_ms: u64,
     ) -> Result<(), Error> {
         let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let verifier = PinnedAuthority { site, authority, calendar, provider };
+        let verifier = PinnedAuthority { site, authority, validity_check, provider };
         let dialled = ServerName::try_from("192.0.2.9").unwrap();
         let now = UnixTime::since_unix_epoch(std::time::Duration::from_millis(now_ms));
         verifier.verify_server_cert(&chain[0], &chain[1..], &dialled, &[], now).map(|_| ())
     }
 
     #[test]
-    fn a_token_is_shown_to_a_certificate_of_today_only() {
+    fn a_token_is_sent_only_to_a_currently_valid_certificate() {
         const YEAR_MS: u64 = consensus::pki::HOST_LIFETIME_MS;
         let (site, ca, chain) = site(1);
         let pinned = (site, ca.fingerprint());
@@ -191,9 +191,9 @@ mod tests {
         verify((ours, ca.fingerprint()), &other_chain).unwrap_err();
         verify((ours, other_ca.fingerprint()), &chain).unwrap_err();
         verify((theirs, ca.fingerprint()), &chain).unwrap_err();
-        // The right authority, shown beside a certificate that it never signed.
+        // The right CA, presented with a certificate that it never signed.
         verify((ours, ca.fingerprint()), &[other_chain[0].clone(), chain[1].clone()]).unwrap_err();
-        // Without the authority in the chain nothing can be checked.
+        // Without the CA in the chain, nothing can be verified.
         verify((ours, ca.fingerprint()), &chain[..1]).unwrap_err();
     }
 }

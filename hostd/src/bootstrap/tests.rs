@@ -1,4 +1,4 @@
-//! Joins between real hosts over TLS and QUIC on loopback: who is let in, and what the others are told.
+//! Joins between real hosts over TLS and QUIC on loopback: which machines are admitted, and the errors for the others.
 
 use axum::http::{Method, StatusCode};
 use hostd_api::{JoinToken, Secret};
@@ -9,7 +9,7 @@ use crate::test_host::{DEADLINE, TestHost, root, sentence};
 
 const HOUR_MS: u64 = 60 * 60 * 1000;
 
-/// Asks until it is so.
+/// Polls until the condition holds.
 async fn until(what: &str, mut holds: impl AsyncFnMut() -> bool) {
     let deadline = tokio::time::Instant::now() + DEADLINE;
     while !holds().await {
@@ -28,7 +28,7 @@ async fn a_host_joins_with_one_token_and_sees_what_the_site_sees() {
     assert_eq!((membership["site_name"].as_str(), membership["host_name"].as_str()), (Some("lab"), Some("h2")));
     for host in [&first, &second] {
         let record = host.daemon.config().identity_dir().join("machine");
-        assert!(record.exists(), "a clone of {} could not be told from it", host.address());
+        assert!(record.exists(), "a clone of {} could not be detected", host.address());
     }
 
     // A write through the new host, read on the other.
@@ -37,7 +37,7 @@ async fn a_host_joins_with_one_token_and_sees_what_the_site_sees() {
     let (status, _) = first.get(&format!("/v1/vms/web1?min_seq={}", created["seq"])).await;
     assert_eq!(status, StatusCode::OK);
 
-    until("both answer with the same digest at one seq", async || {
+    until("both report the same digest at one seq", async || {
         let (_, digests) = second.get("/v1/state/digest").await;
         let hosts = digests["hosts"].as_array().unwrap();
         assert_eq!(hosts.len(), 2);
@@ -50,7 +50,7 @@ async fn a_host_joins_with_one_token_and_sees_what_the_site_sees() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_token_that_is_used_expired_revoked_altered_or_foreign_is_refused_in_one_sentence() {
+async fn a_used_expired_revoked_altered_or_foreign_token_is_rejected() {
     let first = TestHost::first("h1").await;
     let used = first.token("join", HOUR_MS).await;
     let second = TestHost::bare("h2");
@@ -69,12 +69,12 @@ async fn a_token_that_is_used_expired_revoked_altered_or_foreign_is_refused_in_o
     let mut forged = JoinToken::from_text(&used).unwrap();
     forged.secret = Secret::from_bytes([7; 32]);
 
-    // A token of another site whose hosts are said to be ours: the pinned authority does not fit.
+    // A token of another site with this site's addresses: the pinned CA does not match.
     let elsewhere = TestHost::first("x1").await;
     let mut misdirected = JoinToken::from_text(&elsewhere.token("join", HOUR_MS).await).unwrap();
     misdirected.addresses = vec![first.address()];
 
-    for (token, words) in [
+    for (token, expected) in [
         (used.as_str(), "used by another host"),
         (&expired, "expired"),
         (&revoked, "revoked"),
@@ -84,19 +84,22 @@ async fn a_token_that_is_used_expired_revoked_altered_or_foreign_is_refused_in_o
         (misdirected.to_text().expose(), "not of the site that the token names"),
         ("hello", "not a token"),
     ] {
-        let refused = third.join(token).await;
-        assert!(refused.0.is_client_error() || refused.0.is_server_error());
-        let sentence = sentence(&refused);
-        assert!(sentence.contains(words), "{words}: {sentence}");
-        assert!(sentence.contains("token") && !sentence.contains(token), "says what to do, not the secret: {sentence}");
+        let rejected = third.join(token).await;
+        assert!(rejected.0.is_client_error() || rejected.0.is_server_error());
+        let sentence = sentence(&rejected);
+        assert!(sentence.contains(expected), "{expected}: {sentence}");
+        assert!(
+            sentence.contains("token") && !sentence.contains(token),
+            "must have a next step, but not the secret: {sentence}"
+        );
     }
     assert!(third.daemon.member().is_none());
-    // And the refused machine is let in with a good one.
+    // The rejected machine can still join with a valid token.
     assert_eq!(third.join(&first.token("join", HOUR_MS).await).await.0, StatusCode::OK);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_token_of_another_site_is_told_apart_by_the_site_that_receives_it() {
+async fn the_receiving_site_detects_a_foreign_token() {
     let (ours, theirs) = (TestHost::first("h1").await, TestHost::first("x1").await);
     let token = theirs.token("join", HOUR_MS).await;
     let key = consensus::pki::HostKey::generate().unwrap();
@@ -111,13 +114,13 @@ async fn a_token_of_another_site_is_told_apart_by_the_site_that_receives_it() {
         },
     });
     let stranger = crate::test_host::stranger();
-    let refused = ours.ask(stranger, Method::POST, "/v1/hosts/join", &[], &request.to_string()).await;
-    assert_eq!(refused.0, StatusCode::FORBIDDEN);
-    assert!(sentence(&refused).contains("ask for a token on a host of this site"));
+    let rejected = ours.ask(stranger, Method::POST, "/v1/hosts/join", &[], &request.to_string()).await;
+    assert_eq!(rejected.0, StatusCode::FORBIDDEN);
+    assert!(sentence(&rejected).contains("create a token on a host of this site"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_lost_answer_costs_nothing_because_the_same_key_is_answered_again() {
+async fn a_join_can_be_retried_with_the_same_key() {
     let first = TestHost::first("h1").await;
     let second = TestHost::bare("h2");
     let token = hostd_api::SecretText::new(first.token("join", HOUR_MS).await);
@@ -130,7 +133,7 @@ async fn a_lost_answer_costs_nothing_because_the_same_key_is_answered_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_removed_host_with_a_valid_certificate_is_refused_by_name() {
+async fn a_removed_host_is_rejected_despite_a_valid_certificate() {
     let first = TestHost::first("h1").await;
     let second = TestHost::bare("h2");
     let token = first.token("join", HOUR_MS).await;
@@ -142,9 +145,9 @@ async fn a_removed_host_with_a_valid_certificate_is_refused_by_name() {
     assert_eq!(first.post("/v1/hosts/h2/maintenance", "").await.0, StatusCode::OK);
     let (status, removed) = first.delete("/v1/hosts/h2").await;
     assert_eq!(status, StatusCode::OK, "{removed}");
-    let refused = first.ask(certified, Method::GET, "/v1/vms", &[], "").await;
-    assert_eq!(refused.0, StatusCode::FORBIDDEN);
-    let sentence = sentence(&refused);
+    let rejected = first.ask(certified, Method::GET, "/v1/vms", &[], "").await;
+    assert_eq!(rejected.0, StatusCode::FORBIDDEN);
+    let sentence = sentence(&rejected);
     assert!(sentence.contains("was removed from this site at seq") && sentence.contains("new token"), "{sentence}");
 
     // Over its own TLS connection, too.
@@ -156,18 +159,19 @@ async fn a_removed_host_with_a_valid_certificate_is_refused_by_name() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_host_that_leaves_is_bare_again_and_may_join_anew() {
+async fn a_host_that_leaves_can_join_again() {
     let first = TestHost::first("h1").await;
     let second = TestHost::bare("h2");
     assert_eq!(second.join(&first.token("join", HOUR_MS).await).await.0, StatusCode::OK);
-    let refused = second.ask(root(), Method::POST, "/v1/leave", &[], "").await;
-    assert!(sentence(&refused).contains("maintenance first"));
+    let rejected = second.ask(root(), Method::POST, "/v1/leave", &[], "").await;
+    assert!(sentence(&rejected).contains("maintenance first"));
     second.post("/v1/hosts/h2/maintenance", "").await;
-    let (status, answer) = second.post("/v1/leave", "").await;
-    assert_eq!(status, StatusCode::OK, "{answer}");
+    let (status, response) = second.post("/v1/leave", "").await;
+    assert_eq!(status, StatusCode::OK, "{response}");
     assert!(second.daemon.member().is_none());
     assert!(!second.daemon.config().identity_dir().exists());
-    until("the site forgets it", async || first.get("/v1/hosts/h2").await.0 == StatusCode::NOT_FOUND).await;
+    until("the host is removed from the site", async || first.get("/v1/hosts/h2").await.0 == StatusCode::NOT_FOUND)
+        .await;
     let (status, again) = second.join(&first.token("join", HOUR_MS).await).await;
     assert_eq!(status, StatusCode::OK, "{again}");
 }

@@ -11,29 +11,29 @@ use crate::test_site::sample;
 const WEB1: &str = r#"{"name":"web1","spec":{"kernel":"/images/vmlinuz"}}"#;
 
 #[tokio::test]
-async fn a_bare_host_says_how_to_begin_and_takes_orders_from_its_own_root_only() {
+async fn an_uninitialized_host_suggests_init_and_accepts_only_local_root() {
     let host = TestHost::bare("h1");
-    let (status, answer) = host.get("/v1/status").await;
-    assert_eq!((status, &answer["member"]), (StatusCode::OK, &serde_json::Value::Null));
-    let refused = host.get("/v1/vms").await;
-    assert_eq!(refused.0, StatusCode::CONFLICT);
-    assert!(sentence(&refused).contains("quorate init"));
+    let (status, body) = host.get("/v1/status").await;
+    assert_eq!((status, &body["member"]), (StatusCode::OK, &serde_json::Value::Null));
+    let rejected = host.get("/v1/vms").await;
+    assert_eq!(rejected.0, StatusCode::CONFLICT);
+    assert!(sentence(&rejected).contains("quorate init"));
     for path in ["/v1/init", "/v1/join", "/v1/join-witness", "/v1/leave"] {
-        let refused = host.ask(stranger(), Method::POST, path, &[], "{}").await;
-        assert_eq!(refused.0, StatusCode::FORBIDDEN, "{path}");
-        assert!(sentence(&refused).contains("Unix socket"));
+        let rejected = host.ask(stranger(), Method::POST, path, &[], "{}").await;
+        assert_eq!(rejected.0, StatusCode::FORBIDDEN, "{path}");
+        assert!(sentence(&rejected).contains("Unix socket"));
     }
-    let refused = host.post("/v1/init", r#"{"name":"No such Name"}"#).await;
-    assert_eq!(refused.0, StatusCode::UNPROCESSABLE_ENTITY);
-    assert!(!host.daemon.config().identity_dir().exists(), "a refused init leaves nothing behind");
+    let rejected = host.post("/v1/init", r#"{"name":"No such Name"}"#).await;
+    assert_eq!(rejected.0, StatusCode::UNPROCESSABLE_ENTITY);
+    assert!(!host.daemon.config().identity_dir().exists(), "a rejected init leaves nothing behind");
 }
 
 #[tokio::test]
-async fn a_host_that_still_reads_its_log_does_not_ask_for_a_new_site() {
+async fn a_starting_host_does_not_suggest_init() {
     let host = TestHost::bare("h1");
     crate::bootstrap::init::prepare(host.daemon.config(), "lab", 1_800_000_000_000).unwrap();
-    let refused = host.get("/v1/vms").await;
-    assert_eq!((refused.0, sentence(&refused).contains("is starting")), (StatusCode::SERVICE_UNAVAILABLE, true));
+    let rejected = host.get("/v1/vms").await;
+    assert_eq!((rejected.0, sentence(&rejected).contains("is starting")), (StatusCode::SERVICE_UNAVAILABLE, true));
 }
 
 #[tokio::test]
@@ -61,7 +61,7 @@ async fn a_vm_is_defined_read_changed_and_deleted() {
 }
 
 #[tokio::test]
-async fn a_repeated_key_is_answered_again_and_another_body_under_it_is_refused() {
+async fn a_repeated_key_is_idempotent_and_a_different_body_is_rejected() {
     let host = TestHost::first("h1").await;
     let key = [("idempotency-key", "k-1")];
     let create = async |body: &str| host.ask(root(), Method::POST, "/v1/vms", &key, body).await;
@@ -73,31 +73,31 @@ async fn a_repeated_key_is_answered_again_and_another_body_under_it_is_refused()
     assert!(sentence(&other).contains("idempotency key"));
     // Without a key the same request is a new one.
     let again = host.post("/v1/vms", WEB1).await;
-    assert_eq!((again.0, sentence(&again).contains("exists already")), (StatusCode::CONFLICT, true));
+    assert_eq!((again.0, sentence(&again).contains("already exists")), (StatusCode::CONFLICT, true));
 }
 
 #[tokio::test]
-async fn a_token_does_what_its_purpose_says_until_it_is_revoked() {
+async fn a_token_has_the_permissions_of_its_purpose_until_revoked() {
     let host = TestHost::first("h1").await;
     let (admin, viewer) = (host.token("admin", 60_000).await, host.token("viewer", 60_000).await);
-    let ask = async |token: &str, method: Method, path: &str, body: &str| {
+    let call_with = async |token: &str, method: Method, path: &str, body: &str| {
         let bearer = format!("Bearer {token}");
         host.ask(stranger(), method, path, &[("authorization", &bearer)], body).await
     };
-    assert_eq!(ask(&viewer, Method::GET, "/v1/vms", "").await.0, StatusCode::OK);
-    let refused = ask(&viewer, Method::POST, "/v1/vms", WEB1).await;
-    assert_eq!((refused.0, sentence(&refused).contains("may only look")), (StatusCode::FORBIDDEN, true));
-    assert_eq!(ask(&admin, Method::POST, "/v1/vms", WEB1).await.0, StatusCode::OK);
+    assert_eq!(call_with(&viewer, Method::GET, "/v1/vms", "").await.0, StatusCode::OK);
+    let rejected = call_with(&viewer, Method::POST, "/v1/vms", WEB1).await;
+    assert_eq!((rejected.0, sentence(&rejected).contains("is read-only")), (StatusCode::FORBIDDEN, true));
+    assert_eq!(call_with(&admin, Method::POST, "/v1/vms", WEB1).await.0, StatusCode::OK);
 
     let (_, tokens) = host.get("/v1/tokens").await;
     let id = &tokens["items"][0]["id"];
     assert_eq!(host.delete(&format!("/v1/tokens/{id}")).await.0, StatusCode::OK);
-    let refused = ask(&admin, Method::GET, "/v1/vms", "").await;
-    assert_eq!((refused.0, sentence(&refused).contains("revoked")), (StatusCode::UNAUTHORIZED, true));
+    let rejected = call_with(&admin, Method::GET, "/v1/vms", "").await;
+    assert_eq!((rejected.0, sentence(&rejected).contains("revoked")), (StatusCode::UNAUTHORIZED, true));
 }
 
 #[tokio::test]
-async fn a_stranger_is_told_what_to_send() {
+async fn an_anonymous_client_gets_an_authentication_challenge() {
     let host = TestHost::first("h1").await;
     for path in ["/v1/status", "/v1/vms", "/v1/events", "/v1/rows", "/metrics", "/v1/tokens", "/v1/vms/web1/console"] {
         let request = Request::builder().uri(path).body(Body::empty()).unwrap();
@@ -110,14 +110,14 @@ async fn a_stranger_is_told_what_to_send() {
 }
 
 #[tokio::test]
-async fn a_bad_request_is_refused_in_words() {
+async fn a_bad_request_gets_a_descriptive_error() {
     let host = TestHost::first("h1").await;
     let huge = format!(r#"{{"name":"{}"}}"#, "x".repeat(hostd_api::MAX_BODY_BYTES));
-    for (method, path, body, status, words) in [
+    for (method, path, body, status, expected) in [
         (Method::GET, "/v1/vms?colour=blue", "", 400, "colour"),
         (Method::GET, "/v1/events?colour=blue", "", 400, "colour"),
         (Method::GET, "/v1/events?kind=NoSuchKind", "", 400, "NoSuchKind"),
-        (Method::GET, "/v1/events?after=qrc1.xyz", "", 400, "not a cursor"),
+        (Method::GET, "/v1/events?after=qrc1.xyz", "", 400, "cursor is invalid"),
         (Method::GET, "/v1/vms?min_seq=many", "", 400, ""),
         (Method::GET, "/v1/vms/web1/console", "", 426, "Upgrade"),
         (Method::POST, "/v1/vms", "{", 400, "line 1"),
@@ -129,16 +129,16 @@ async fn a_bad_request_is_refused_in_words() {
         (Method::GET, "/v1/cats", "", 404, "openapi.json"),
         (Method::PUT, "/v1/vms", "", 405, "openapi.json"),
     ] {
-        let answered = host.ask(root(), method.clone(), path, &[], body).await;
-        assert_eq!(answered.0.as_u16(), status, "{method} {path}: {}", answered.1);
-        assert!(sentence(&answered).contains(words), "{method} {path}: {}", answered.1);
+        let response = host.ask(root(), method.clone(), path, &[], body).await;
+        assert_eq!(response.0.as_u16(), status, "{method} {path}: {}", response.1);
+        assert!(sentence(&response).contains(expected), "{method} {path}: {}", response.1);
     }
     let (_, problem) = host.get("/v1/events?colour=blue").await;
     assert_eq!(problem["type"], "urn:quorate:problem:unknown-parameter");
 }
 
 #[tokio::test]
-async fn who_must_upgrade_is_told_to_what() {
+async fn a_426_names_the_protocol() {
     let host = TestHost::first("h1").await;
     let request = Request::builder().uri("/v1/vms/web1/console").body(Body::empty()).unwrap();
     let response = host.send(root(), request).await;
@@ -157,7 +157,7 @@ async fn everything_that_the_description_lists_is_served() {
     for (path, methods) in paths {
         for method in methods.as_object().unwrap().keys() {
             let method: Method = method.to_uppercase().parse().unwrap();
-            // Nobody in particular, so nothing is done; an unknown path or method would answer before it asks who that is.
+            // Anonymous, so nothing is changed. An unknown path or method would fail before authentication.
             let path = path.replace(['{', '}'], "");
             let (status, problem) = host.ask(stranger(), method.clone(), &path, &[], "").await;
             let unknown = status == StatusCode::NOT_FOUND || status == StatusCode::METHOD_NOT_ALLOWED;
@@ -210,7 +210,7 @@ async fn a_scrape_shows_this_host() {
 }
 
 #[tokio::test]
-async fn what_a_host_measured_can_be_asked_of_any_other() {
+async fn samples_can_be_read_through_any_host() {
     let first = TestHost::first("h1").await;
     let second = TestHost::bare("h2");
     assert_eq!(second.join(&first.token("join", 60_000).await).await.0, StatusCode::OK);
@@ -220,9 +220,9 @@ async fn what_a_host_measured_can_be_asked_of_any_other() {
         ring.append(&mut sample(uptime_ms)).unwrap();
     }
     let ids = async |host: &TestHost, query: &str| {
-        let (status, answer) = host.get(&format!("/v1/hosts/h2/samples{query}")).await;
-        assert_eq!(status, StatusCode::OK, "{answer}");
-        let samples = answer["samples"].as_array().unwrap().iter();
+        let (status, body) = host.get(&format!("/v1/hosts/h2/samples{query}")).await;
+        assert_eq!(status, StatusCode::OK, "{body}");
+        let samples = body["samples"].as_array().unwrap().iter();
         samples.map(|sample| sample["id"].as_u64().unwrap()).collect::<Vec<_>>()
     };
     for host in [&first, &second] {
@@ -230,8 +230,8 @@ async fn what_a_host_measured_can_be_asked_of_any_other() {
         assert_eq!(all[..3], [1000, 2000, 3000]);
         assert_eq!(ids(host, "?after=1000&limit=1").await, [2000]);
     }
-    let refused = first.get("/v1/hosts/h2/samples?afer=1").await;
-    assert!(sentence(&refused).contains("afer"), "{refused:?}");
+    let rejected = first.get("/v1/hosts/h2/samples?afer=1").await;
+    assert!(sentence(&rejected).contains("afer"), "{rejected:?}");
     assert_eq!(first.get("/v1/hosts/h3/samples").await.0, StatusCode::NOT_FOUND);
 }
 
@@ -259,7 +259,7 @@ async fn no_secret_reaches_the_log_the_stream_or_the_snapshot() {
 }
 
 #[tokio::test]
-async fn rows_follow_what_is_done_and_cost_nothing_when_nobody_looks() {
+async fn rows_follow_changes() {
     let host = TestHost::first("h1").await;
     let request = Request::builder().uri("/v1/rows").body(Body::empty()).unwrap();
     let response = host.send(root(), request).await;
@@ -268,8 +268,11 @@ async fn rows_follow_what_is_done_and_cost_nothing_when_nobody_looks() {
     let mut text = String::new();
     let mut read_until = async |what: &str| {
         while !text.contains(what) {
-            let more =
-                tokio::time::timeout(DEADLINE, body.next()).await.expect("a frame").expect("it goes on").unwrap();
+            let more = tokio::time::timeout(DEADLINE, body.next())
+                .await
+                .expect("a frame")
+                .expect("the stream continues")
+                .unwrap();
             text.push_str(std::str::from_utf8(&more).unwrap());
         }
         std::mem::take(&mut text)
@@ -279,8 +282,8 @@ async fn rows_follow_what_is_done_and_cost_nothing_when_nobody_looks() {
     assert_eq!(host.post("/v1/vms", WEB1).await.0, StatusCode::OK);
     let change = read_until("web1").await;
     assert!(change.contains("event: rows") && !change.contains(r#""site""#), "{change}");
-    let refused = host.get("/v1/rows?colour=blue").await;
-    assert_eq!((refused.0, sentence(&refused).contains("colour")), (StatusCode::BAD_REQUEST, true));
+    let rejected = host.get("/v1/rows?colour=blue").await;
+    assert_eq!((rejected.0, sentence(&rejected).contains("colour")), (StatusCode::BAD_REQUEST, true));
 }
 
 #[tokio::test]
@@ -298,12 +301,12 @@ async fn rows_of_a_past_moment_end_with_it() {
     let (then, later) = (read(created["seq"].as_u64().unwrap()).await, read(deleted["seq"].as_u64().unwrap()).await);
     assert!(then.contains("web1") && !later.contains("web1"), "{then}{later}");
     assert!(then.lines().rev().any(|line| line == "event: synced"), "{then}");
-    let refused = host.get("/v1/rows?at=999999").await;
-    assert_eq!(refused.0, StatusCode::BAD_REQUEST, "{}", refused.1);
+    let rejected = host.get("/v1/rows?at=999999").await;
+    assert_eq!(rejected.0, StatusCode::BAD_REQUEST, "{}", rejected.1);
 }
 
 #[tokio::test]
-async fn what_can_be_done_is_told_to_each_by_their_own_rights() {
+async fn actions_depend_on_the_callers_permissions() {
     let host = TestHost::first("h1").await;
     assert_eq!(host.post("/v1/vms", WEB1).await.0, StatusCode::OK);
     let (_, root) = host.get("/v1/vms/web1/actions").await;
@@ -313,9 +316,9 @@ async fn what_can_be_done_is_told_to_each_by_their_own_rights() {
     let viewer = host.token("viewer", 60_000).await;
     let bearer = format!("Bearer {viewer}");
     for path in ["/v1/vms/web1/actions", "/v1/hosts/h1/actions"] {
-        let (status, told) = host.ask(stranger(), Method::GET, path, &[("authorization", &bearer)], "").await;
-        assert_eq!(status, StatusCode::OK, "{told}");
-        let all = told["item"].as_object().unwrap();
-        assert!(all.values().all(|it| it["refused"]["status"] == 403), "{told}");
+        let (status, actions) = host.ask(stranger(), Method::GET, path, &[("authorization", &bearer)], "").await;
+        assert_eq!(status, StatusCode::OK, "{actions}");
+        let all = actions["item"].as_object().unwrap();
+        assert!(all.values().all(|it| it["refused"]["status"] == 403), "{actions}");
     }
 }

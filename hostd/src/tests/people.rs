@@ -1,4 +1,4 @@
-//! Users over a real single-host site. Directories are real ones too, in `portal/tests/people.test.ts`.
+//! Users on a real single-host site. `portal/tests/people.test.ts` tests real directories.
 
 use axum::body::Body;
 use axum::http::{Method, Request, StatusCode};
@@ -24,25 +24,25 @@ async fn site(role: &str) -> (TestHost, String) {
     (host, format!("Bearer {}", created["token"].as_str().unwrap()))
 }
 
-async fn ask((host, bearer): &(TestHost, String), method: Method, path: &str, body: &str) -> Answered {
+async fn call_as_ann((host, bearer): &(TestHost, String), method: Method, path: &str, body: &str) -> Answered {
     host.ask(stranger(), method, path, &[("authorization", bearer)], body).await
 }
 
 #[tokio::test]
-async fn of_all_operations_none_serves_the_owner_of_one_vm_what_is_not_hers() {
+async fn no_operation_exposes_other_objects_to_the_owner_of_one_vm() {
     let site = site("admin").await;
     let (_, description) = site.0.get("/v1/openapi.json").await;
-    let mut not_refused = Vec::new();
+    let mut not_denied = Vec::new();
     for (path, item) in description["paths"].as_object().unwrap() {
         for method in item.as_object().unwrap().keys().filter(|_| !path.starts_with("/v1/session")) {
-            let asked = path.replace("{vm}", "theirs").replace("{host}", "h1").replace(['{', '}'], "");
-            let asked = asked.replace("/rows", "/rows?at=1");
+            let target = path.replace("{vm}", "theirs").replace("{host}", "h1").replace(['{', '}'], "");
+            let target = target.replace("/rows", "/rows?at=1");
             let body = if path.ends_with("log-level") { r#"{"level":"info","seconds":1}"# } else { "{}" };
-            let answered = ask(&site, method.to_uppercase().parse().unwrap(), &asked, body).await;
+            let result = call_as_ann(&site, method.to_uppercase().parse().unwrap(), &target, body).await;
             if path.contains("{vm}") {
-                assert!(sentence(&answered).starts_with("no vm is called theirs"), "{method} {path}: {answered:?}");
-            } else if answered.0 != StatusCode::FORBIDDEN {
-                not_refused.push(format!("{method} {path}"));
+                assert!(sentence(&result).starts_with("vm theirs does not exist"), "{method} {path}: {result:?}");
+            } else if result.0 != StatusCode::FORBIDDEN {
+                not_denied.push(format!("{method} {path}"));
             }
         }
     }
@@ -66,34 +66,34 @@ async fn of_all_operations_none_serves_the_owner_of_one_vm_what_is_not_hers() {
         "get /v1/vms",
         "post /v1/vms",
     ];
-    assert_eq!(not_refused, open);
+    assert_eq!(not_denied, open);
     let job = format!("/v1/jobs/{}", site.0.post("/v1/disks", r#"{"name":"theirs","bytes":1048576}"#).await.1["seq"]);
     assert_eq!(site.0.get(&job).await.0, StatusCode::OK);
-    assert_eq!(ask(&site, Method::GET, &job, "").await.0, StatusCode::NOT_FOUND);
+    assert_eq!(call_as_ann(&site, Method::GET, &job, "").await.0, StatusCode::NOT_FOUND);
     for list in ["/v1/clusters", "/v1/disks", "/v1/jobs", "/v1/pools", "/v1/storage", "/v1/templates"] {
-        assert_eq!(ask(&site, Method::GET, list, "").await.1["items"], json!([]), "{list}");
+        assert_eq!(call_as_ann(&site, Method::GET, list, "").await.1["items"], json!([]), "{list}");
     }
     // The response must not depend on whether the name exists.
     for name in ["theirs", "nothing"] {
-        assert_eq!(ask(&site, Method::GET, &format!("/v1/disks/{name}"), "").await.0, StatusCode::NOT_FOUND);
+        assert_eq!(call_as_ann(&site, Method::GET, &format!("/v1/disks/{name}"), "").await.0, StatusCode::NOT_FOUND);
         for (method, path, body) in [
             (Method::POST, "/v1/clones".to_owned(), json!({"name": "a", "from": {"vm": name}})),
             (Method::POST, "/v1/disks".to_owned(), json!({"name": "a", "copy_of": name})),
             (Method::POST, format!("/v1/disks/{name}/resize"), json!({"bytes": 2_097_152})),
             (Method::DELETE, format!("/v1/disks/{name}"), json!({})),
         ] {
-            let response = ask(&site, method, &path, &body.to_string()).await;
+            let response = call_as_ann(&site, method, &path, &body.to_string()).await;
             assert_eq!(response.0, StatusCode::FORBIDDEN, "{path}: {response:?}");
         }
     }
-    let created = ask(&site, Method::POST, "/v1/vms", r#"{"name":"a","spec":{"kernel":"/k"}}"#).await;
+    let created = call_as_ann(&site, Method::POST, "/v1/vms", r#"{"name":"a","spec":{"kernel":"/k"}}"#).await;
     assert!(sentence(&created).contains("admin on the cluster"), "{created:?}");
     let request = Request::get("/v1/rows").header("authorization", &site.1).body(Body::empty()).unwrap();
     let (mut frames, mut rows) = (site.0.send(stranger(), request).await.into_body().into_data_stream(), String::new());
     while !rows.contains("event: synced") {
         rows += str::from_utf8(&frames.next().await.unwrap().unwrap()).unwrap();
     }
-    for shown in [rows, ask(&site, Method::GET, "/v1/vms", "").await.1.to_string()] {
+    for shown in [rows, call_as_ann(&site, Method::GET, "/v1/vms", "").await.1.to_string()] {
         assert!(shown.contains("mine") && !shown.contains("theirs") && !shown.contains(&site.0.address()), "{shown}");
     }
 }
@@ -103,9 +103,12 @@ async fn the_owner_of_a_vm_changes_it_under_her_name_and_is_not_shown_its_past()
     let site = site("admin").await;
     let then = site.0.get("/v1/vms").await.1["applied_seq"].clone();
     site.0.delete("/v1/vms/theirs").await;
-    assert_eq!(ask(&site, Method::PATCH, "/v1/vms/mine", r#"{"name":"theirs"}"#).await.0, StatusCode::OK);
-    assert_eq!(ask(&site, Method::GET, "/v1/vms/theirs", "").await.0, StatusCode::OK);
-    assert_eq!(ask(&site, Method::GET, &format!("/v1/vms/theirs?at={then}"), "").await.0, StatusCode::FORBIDDEN);
+    assert_eq!(call_as_ann(&site, Method::PATCH, "/v1/vms/mine", r#"{"name":"theirs"}"#).await.0, StatusCode::OK);
+    assert_eq!(call_as_ann(&site, Method::GET, "/v1/vms/theirs", "").await.0, StatusCode::OK);
+    assert_eq!(
+        call_as_ann(&site, Method::GET, &format!("/v1/vms/theirs?at={then}"), "").await.0,
+        StatusCode::FORBIDDEN
+    );
     let (_, events) = site.0.get("/v1/events?follow=false&from=oldest&actor=user/Ann").await;
     assert!(
         events.as_str().unwrap().contains("VmRenamed") && events.as_str().unwrap().contains("192.0.2.1"),
@@ -114,7 +117,7 @@ async fn the_owner_of_a_vm_changes_it_under_her_name_and_is_not_shown_its_past()
 }
 
 #[tokio::test]
-async fn who_may_look_at_a_vm_neither_sits_at_it_nor_runs_programs_in_it() {
+async fn a_vm_viewer_has_no_console_or_exec_access() {
     let site = site("viewer").await;
     for (method, path, body, role) in [
         (Method::GET, "console", "", "operator"),
@@ -123,13 +126,13 @@ async fn who_may_look_at_a_vm_neither_sits_at_it_nor_runs_programs_in_it() {
         (Method::POST, "agent/reboot", "{}", "operator"),
         (Method::POST, "agent/exec", r#"{"path":"/bin/id"}"#, "admin"),
     ] {
-        let refused = ask(&site, method, &format!("/v1/vms/mine/{path}"), body).await;
-        assert!(sentence(&refused).contains(&format!("the role {role} on the VM")), "{path}: {refused:?}");
+        let rejected = call_as_ann(&site, method, &format!("/v1/vms/mine/{path}"), body).await;
+        assert!(sentence(&rejected).contains(&format!("the role {role} on the VM")), "{path}: {rejected:?}");
     }
 }
 
 #[tokio::test]
-async fn nothing_that_is_shown_or_remembered_helps_to_guess_a_password() {
+async fn no_exposed_or_stored_hash_helps_to_guess_a_password() {
     let host = TestHost::first("h1").await;
     for (key, password) in [("1", "the first password"), ("2", "the second password")] {
         let body = json!({ "password": password }).to_string();
@@ -164,15 +167,15 @@ async fn audit_events(host: &TestHost, kind: &str) -> Vec<String> {
 async fn failed_writes_and_sign_ins_are_audited_without_secrets() {
     let site = site("viewer").await;
     let host = &site.0;
-    assert_eq!(ask(&site, Method::POST, "/v1/vms/mine/start", "").await.0, StatusCode::FORBIDDEN);
-    assert_eq!(ask(&site, Method::GET, "/v1/hosts", "").await.0, StatusCode::FORBIDDEN);
+    assert_eq!(call_as_ann(&site, Method::POST, "/v1/vms/mine/start", "").await.0, StatusCode::FORBIDDEN);
+    assert_eq!(call_as_ann(&site, Method::GET, "/v1/hosts", "").await.0, StatusCode::FORBIDDEN);
     assert_eq!(host.post("/v1/vms/nothing/start", r#"{"dry_run":true}"#).await.0, StatusCode::NOT_FOUND);
     let quoted = host.ask(root(), Method::PATCH, "/v1/users/ann", &[], r#"{"disabled":"hunter2"}"#).await;
     assert!(sentence(&quoted).contains("hunter2"), "{quoted:?}");
     for user in ["hunter2", "ann"] {
         let body = json!({"directory": "local", "user": user, "password": "hunter2"}).to_string();
-        let answered = host.ask(stranger(), Method::POST, "/v1/session/password", &[], &body).await;
-        assert_eq!(answered.0, StatusCode::UNAUTHORIZED);
+        let result = host.ask(stranger(), Method::POST, "/v1/session/password", &[], &body).await;
+        assert_eq!(result.0, StatusCode::UNAUTHORIZED);
     }
     host.delete("/v1/vms/last-request").await;
 
@@ -188,7 +191,7 @@ async fn failed_writes_and_sign_ins_are_audited_without_secrets() {
     for (event, parts) in events.iter().zip(expected) {
         assert!(parts.iter().all(|part| event.contains(*part)) && !event.contains("hunter2"), "{parts:?}: {event}");
     }
-    assert_eq!(ask(&site, Method::GET, "/v1/events?follow=false", "").await.0, StatusCode::FORBIDDEN);
+    assert_eq!(call_as_ann(&site, Method::GET, "/v1/events?follow=false", "").await.0, StatusCode::FORBIDDEN);
 }
 
 #[tokio::test]

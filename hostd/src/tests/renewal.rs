@@ -1,4 +1,4 @@
-//! Sites on a clock that is moved: years pass, clocks are wrong, and hosts go on.
+//! Certificate renewal on sites with an adjustable clock: years pass and clocks are wrong, but hosts keep working.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -16,21 +16,21 @@ const HOUR_MS: i64 = 60 * 60 * 1000;
 const DAY_MS: i64 = 24 * HOUR_MS;
 const YEAR_MS: i64 = 365 * DAY_MS;
 
-/// The machine's clock, moved.
+/// The machine's clock with an adjustable offset.
 #[derive(Default)]
-struct Moved(AtomicI64);
+struct OffsetClock(AtomicI64);
 
-impl Moved {
-    fn by(ms: i64) -> Arc<Moved> {
-        Arc::new(Moved(AtomicI64::new(ms)))
+impl OffsetClock {
+    fn by(ms: i64) -> Arc<OffsetClock> {
+        Arc::new(OffsetClock(AtomicI64::new(ms)))
     }
 
-    fn go(&self, ms: i64) {
+    fn advance(&self, ms: i64) {
         self.0.fetch_add(ms, Ordering::SeqCst);
     }
 }
 
-impl Clock for Moved {
+impl Clock for OffsetClock {
     fn wall_ms(&self) -> u64 {
         RealClock.wall_ms().saturating_add_signed(self.0.load(Ordering::SeqCst))
     }
@@ -40,12 +40,12 @@ impl Clock for Moved {
     }
 }
 
-fn host(name: &str, clock: &Arc<Moved>) -> TestHost {
+fn host(name: &str, clock: &Arc<OffsetClock>) -> TestHost {
     TestHost::bare_on(name, Platform { clock: clock.clone(), ..Platform::real() })
 }
 
 /// A site of hosts with these clocks.
-async fn site<const N: usize>(clocks: [&Arc<Moved>; N]) -> [TestHost; N] {
+async fn site<const N: usize>(clocks: [&Arc<OffsetClock>; N]) -> [TestHost; N] {
     let mut number = 0;
     let hosts = clocks.map(|clock| {
         number += 1;
@@ -53,13 +53,13 @@ async fn site<const N: usize>(clocks: [&Arc<Moved>; N]) -> [TestHost; N] {
     });
     hosts[0].daemon.init("lab").await.unwrap();
     for joining in &hosts[1..] {
-        let (status, answer) = joining.join(&hosts[0].token("join", HOUR_MS as u64).await).await;
-        assert_eq!(status, StatusCode::OK, "{answer}");
+        let (status, response) = joining.join(&hosts[0].token("join", HOUR_MS as u64).await).await;
+        assert_eq!(status, StatusCode::OK, "{response}");
     }
     hosts
 }
 
-/// Asks until the host has looked; a leader may be missing for a moment.
+/// Runs the renewal check, and retries while a leader is missing.
 async fn renew(host: &TestHost) {
     let host = host.daemon.host().unwrap();
     let deadline = tokio::time::Instant::now() + DEADLINE;
@@ -73,14 +73,14 @@ fn certificate(host: &TestHost) -> Validity {
     host.daemon.member().unwrap().certificates().identity().validity().unwrap()
 }
 
-/// Those about clocks and certificates.
+/// The alarms about clocks and certificates.
 fn alarms(host: &TestHost) -> String {
     let mut alarms = alarms::of(&host.daemon.host().unwrap());
     alarms.retain(|alarm| alarm.contains("clock") || alarm.contains("certificate"));
     alarms.join("\n")
 }
 
-/// The certificate that the port of the API shows.
+/// The fingerprint of the certificate that the API port presents.
 async fn shown(host: &TestHost) -> Fingerprint {
     let identity = host.daemon.member().unwrap().identity().clone();
     let tls = Arc::new(identity.client_config(&[b"http/1.1"]).unwrap());
@@ -92,14 +92,14 @@ async fn shown(host: &TestHost) -> Fingerprint {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn certificates_are_renewed_at_two_thirds_without_a_restart_and_the_log_knows() {
-    let clock = Moved::by(0);
+    let clock = OffsetClock::by(0);
     let hosts = site([&clock, &clock, &clock]).await;
     let first = shown(&hosts[1]).await;
-    clock.go(YEAR_MS * 2 / 3 - 2 * DAY_MS);
+    clock.advance(YEAR_MS * 2 / 3 - 2 * DAY_MS);
     renew(&hosts[1]).await;
-    assert_eq!(shown(&hosts[1]).await, first, "not before its time");
+    assert_eq!(shown(&hosts[1]).await, first, "not renewed early");
 
-    clock.go(3 * DAY_MS);
+    clock.advance(3 * DAY_MS);
     for host in &hosts {
         renew(host).await;
         let end_ms = certificate(host).not_after_ms;
@@ -111,7 +111,7 @@ async fn certificates_are_renewed_at_two_thirds_without_a_restart_and_the_log_kn
         assert_eq!(alarms(host), "");
     }
     assert_ne!(shown(&hosts[1]).await, first);
-    // What is on the disk is what is shown, and is not renewed again.
+    // The stored certificate is the one that is presented, and is not renewed again.
     let saved = consensus::pki::Identity::load(&hosts[1].daemon.config().identity_dir()).unwrap();
     assert_eq!(saved.validity().unwrap(), certificate(&hosts[1]));
     let newest = shown(&hosts[1]).await;
@@ -120,18 +120,18 @@ async fn certificates_are_renewed_at_two_thirds_without_a_restart_and_the_log_kn
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_authority_is_renewed_in_its_last_third_and_every_host_has_it() {
-    let clock = Moved::by(0);
+async fn the_ca_is_renewed_in_its_last_third_and_every_host_has_it() {
+    let clock = OffsetClock::by(0);
     let hosts = site([&clock, &clock, &clock]).await;
     let authority = |host: &TestHost| host.daemon.member().unwrap().certificates().identity().ca_pem().to_owned();
     let first = authority(&hosts[0]);
-    clock.go(13 * YEAR_MS);
+    clock.advance(13 * YEAR_MS);
     for host in &hosts {
         renew(host).await;
-        assert_eq!(authority(host), first, "not before its time");
+        assert_eq!(authority(host), first, "not renewed early");
     }
-    clock.go(YEAR_MS);
-    // The leader first, wherever that is; then all have what it made.
+    clock.advance(YEAR_MS);
+    // Two rounds: the leader renews the CA in the first, and all hosts have it after the second.
     for host in hosts.iter().chain(&hosts) {
         renew(host).await;
     }
@@ -143,61 +143,61 @@ async fn the_authority_is_renewed_in_its_last_third_and_every_host_has_it() {
     assert!(clock.wall_ms().abs_diff(end_ms - CA_LIFETIME_MS) < 60_000, "twenty years from now");
     // Tokens pin the key, which is the same.
     let late = host("h4", &clock);
-    let (status, answer) = late.join(&hosts[1].token("join", HOUR_MS as u64).await).await;
-    assert_eq!(status, StatusCode::OK, "{answer}");
+    let (status, response) = late.join(&hosts[1].token("join", HOUR_MS as u64).await).await;
+    assert_eq!(status, StatusCode::OK, "{response}");
     assert_eq!(authority(&late), authority(&hosts[0]));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_site_begun_by_a_wrong_clock_works_once_the_clock_is_right() {
     for wrong_ms in [10 * YEAR_MS, -40 * YEAR_MS] {
-        let clock = Moved::by(wrong_ms);
+        let clock = OffsetClock::by(wrong_ms);
         let [first] = site([&clock]).await;
         let wrong = certificate(&first);
-        clock.go(-wrong_ms);
-        assert!(alarms(&first).contains("the certificate of this host is not good now"), "{}", alarms(&first));
+        clock.advance(-wrong_ms);
+        assert!(alarms(&first).contains("the certificate of this host is not valid"), "{}", alarms(&first));
         renew(&first).await;
         assert!(wrong.check(clock.wall_ms()).is_err() && certificate(&first).check(clock.wall_ms()).is_ok());
         assert_eq!(alarms(&first), "");
         let identity = first.daemon.member().unwrap().certificates().identity();
         assert!(Validity::of_pem(identity.ca_pem()).unwrap().check(clock.wall_ms()).is_ok());
 
-        // A token of an hour ends after an hour, whatever the log's own time says.
+        // A one-hour token expires after an hour, regardless of the log's time.
         let second = host("h2", &clock);
         let token = first.token("join", HOUR_MS as u64).await;
         let late = first.token("join", HOUR_MS as u64).await;
         assert_eq!(second.join(&token).await.0, StatusCode::OK);
-        clock.go(2 * HOUR_MS);
-        let refused = host("h3", &clock).join(&late).await;
-        assert!(sentence(&refused).contains("expired"), "{}", sentence(&refused));
-        assert!(sentence(&refused).contains("the leader's clock says"), "{}", sentence(&refused));
+        clock.advance(2 * HOUR_MS);
+        let rejected = host("h3", &clock).join(&late).await;
+        assert!(sentence(&rejected).contains("expired"), "{}", sentence(&rejected));
+        assert!(sentence(&rejected).contains("the leader's clock reads"), "{}", sentence(&rejected));
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_host_whose_clock_is_hours_off_joins_and_is_told_and_one_that_is_years_off_is_told_first() {
-    let right = Moved::by(0);
+async fn a_clock_hours_off_raises_an_alarm_and_one_years_off_fails_the_join() {
+    let right = OffsetClock::by(0);
     let [first] = site([&right]).await;
     for (name, off_ms) in [("behind", -9 * HOUR_MS), ("ahead", 9 * HOUR_MS)] {
-        let wrong = Moved::by(off_ms);
+        let wrong = OffsetClock::by(off_ms);
         let joined = host(name, &wrong);
-        let (status, answer) = joined.join(&first.token("join", HOUR_MS as u64).await).await;
-        assert_eq!(status, StatusCode::OK, "{answer}");
+        let (status, response) = joined.join(&first.token("join", HOUR_MS as u64).await).await;
+        assert_eq!(status, StatusCode::OK, "{response}");
         renew(&joined).await;
         assert!(alarms(&joined).contains("the clock of this host is "), "{}", alarms(&joined));
-        wrong.go(-off_ms);
+        wrong.advance(-off_ms);
         renew(&joined).await;
         assert!(!alarms(&joined).contains("clock"), "{}", alarms(&joined));
     }
     for off_ms in [-30 * YEAR_MS, 30 * YEAR_MS] {
-        let wrong = Moved::by(off_ms);
+        let wrong = OffsetClock::by(off_ms);
         let lost = host("lost", &wrong);
         let token = first.token("join", HOUR_MS as u64).await;
-        let refused = sentence(&lost.join(&token).await);
-        let now = |clock: &Moved| hostd_api::time::of_ms(clock.wall_ms()).to_string()[..7].to_owned();
-        assert!(refused.contains("clock") && refused.contains("set the wrong one"), "{refused}");
-        assert!(refused.contains(&now(&wrong)) && refused.contains(&now(&right)), "both times: {refused}");
-        wrong.go(-off_ms);
+        let rejected = sentence(&lost.join(&token).await);
+        let now = |clock: &OffsetClock| hostd_api::time::of_ms(clock.wall_ms()).to_string()[..7].to_owned();
+        assert!(rejected.contains("clock") && rejected.contains("set the wrong one"), "{rejected}");
+        assert!(rejected.contains(&now(&wrong)) && rejected.contains(&now(&right)), "both times: {rejected}");
+        wrong.advance(-off_ms);
         if off_ms > 0 {
             assert_eq!(lost.join(&token).await.0, StatusCode::OK, "the same token is good once the clock is right");
         }
@@ -206,18 +206,18 @@ async fn a_host_whose_clock_is_hours_off_joins_and_is_told_and_one_that_is_years
 
 #[tokio::test(flavor = "multi_thread")]
 async fn clocks_that_contradict_each_other_make_no_certificate() {
-    let (right, wrong) = (Moved::by(0), Moved::by(0));
+    let (right, wrong) = (OffsetClock::by(0), OffsetClock::by(0));
     let hosts = site([&right, &wrong]).await;
     let before = shown(&hosts[1]).await;
-    wrong.go(3 * YEAR_MS);
-    right.go(YEAR_MS);
+    wrong.advance(3 * YEAR_MS);
+    right.advance(YEAR_MS);
     let host = hosts[1].daemon.host().unwrap();
     let problem = look(&host.member, &host.grants).await.unwrap_err().sentence();
     assert!(problem.contains("clocks"), "{problem}");
-    let told = alarms(&hosts[1]);
-    assert!(told.contains("ahead of that of the leader h1") && told.contains("is not good now"), "{told}");
+    let active = alarms(&hosts[1]);
+    assert!(active.contains("ahead of the leader h1") && active.contains("is not valid"), "{active}");
     assert_eq!(shown(&hosts[1]).await, before);
-    wrong.go(-2 * YEAR_MS);
+    wrong.advance(-2 * YEAR_MS);
     renew(&hosts[1]).await;
     assert_ne!(shown(&hosts[1]).await, before);
     assert_eq!(alarms(&hosts[1]), "");

@@ -13,7 +13,7 @@ use tokio_rustls::client::TlsStream;
 use crate::serve::ALPN;
 use crate::test_host::{DEADLINE, TestHost};
 
-/// As a client that offers these protocols, with the certificate of the host itself.
+/// Connects as a client that offers these protocols, with the host's own certificate.
 async fn connect(host: &TestHost, alpn: &[&[u8]]) -> TlsStream<TcpStream> {
     let identity = host.daemon.member().unwrap().identity().clone();
     let tls = Arc::new(identity.client_config(alpn).unwrap());
@@ -37,8 +37,8 @@ async fn a_browser_has_more_streams_open_than_it_makes_connections() {
             .version(Version::HTTP_2)
             .uri(format!("https://{}/v1/rows", host.address()))
             .header("authorization", format!("Bearer {token}"));
-        let answered = requests.clone().send_request(request.body(Body::empty()).unwrap());
-        let response = tokio::time::timeout(DEADLINE, answered).await.expect("an answer").unwrap();
+        let pending = requests.clone().send_request(request.body(Body::empty()).unwrap());
+        let response = tokio::time::timeout(DEADLINE, pending).await.expect("a response").unwrap();
         assert_eq!(response.status(), StatusCode::OK);
         let mut body = Body::new(response.into_body()).into_data_stream();
         let first = tokio::time::timeout(DEADLINE, body.next()).await.expect("rows").unwrap().unwrap();
@@ -55,8 +55,8 @@ async fn clients_of_earlier_releases_speak_as_they_did() {
         let mut stream = connect(&host, alpn).await;
         assert_eq!(stream.get_ref().1.alpn_protocol(), alpn.first().copied());
         stream.write_all(b"GET /healthz HTTP/1.1\r\nhost: h1\r\nconnection: close\r\n\r\n").await.unwrap();
-        let mut answer = String::new();
-        tokio::time::timeout(DEADLINE, stream.read_to_string(&mut answer)).await.expect("an answer").unwrap();
-        assert!(answer.starts_with("HTTP/1.1 200 OK"), "{answer}");
+        let mut reply = String::new();
+        tokio::time::timeout(DEADLINE, stream.read_to_string(&mut reply)).await.expect("a response").unwrap();
+        assert!(reply.starts_with("HTTP/1.1 200 OK"), "{reply}");
     }
 }

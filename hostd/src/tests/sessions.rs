@@ -9,7 +9,7 @@ use crate::test_host::{Answered, TestHost, root, sentence, stranger};
 const OWN_PAGE: (&str, &str) = ("sec-fetch-site", "same-origin");
 const JSON: (&str, &str) = ("content-type", "application/json");
 
-/// What the portal's page does: it sends what it was given, and answers with the cookie.
+/// Signs in as the portal does, and returns the session cookie.
 async fn sign_in(host: &TestHost, secret: &str) -> Result<String, Answered> {
     let body = serde_json::json!({ "secret": secret }).to_string();
     let request = Request::post("/v1/session").header(OWN_PAGE.0, OWN_PAGE.1).header(JSON.0, JSON.1);
@@ -33,7 +33,7 @@ fn pair(cookie: &str) -> &str {
     cookie.split(';').next().unwrap()
 }
 
-async fn ask(host: &TestHost, cookie: &str, method: Method, path: &str, body: &str) -> Answered {
+async fn call_with_cookie(host: &TestHost, cookie: &str, method: Method, path: &str, body: &str) -> Answered {
     host.ask(stranger(), method, path, &[OWN_PAGE, JSON, ("cookie", pair(cookie))], body).await
 }
 
@@ -45,27 +45,31 @@ async fn a_link_signs_one_browser_in_until_it_signs_out() {
     let expected = "Path=/; Max-Age=43";
     assert!(cookie.starts_with("__Host-quorate=qra1.") && cookie.contains(expected), "{cookie}");
     assert!(cookie.ends_with("; Secure; HttpOnly; SameSite=Strict"), "{cookie}");
-    let refused = sign_in(&host, &secret).await.unwrap_err();
-    assert_eq!((refused.0, sentence(&refused).contains("quorate web")), (StatusCode::UNAUTHORIZED, true));
+    let rejected = sign_in(&host, &secret).await.unwrap_err();
+    assert_eq!((rejected.0, sentence(&rejected).contains("quorate web")), (StatusCode::UNAUTHORIZED, true));
 
-    let (_, session) = ask(&host, &cookie, Method::GET, "/v1/session", "").await;
+    let (_, session) = call_with_cookie(&host, &cookie, Method::GET, "/v1/session", "").await;
     assert_eq!((&session["name"], &session["purpose"]), (&"root on h1".into(), &"admin".into()));
     assert_eq!(session["can_sign_out"], true);
     let (status, created) =
-        ask(&host, &cookie, Method::POST, "/v1/vms", r#"{"name":"a","spec":{"kernel":"/images/k"}}"#).await;
+        call_with_cookie(&host, &cookie, Method::POST, "/v1/vms", r#"{"name":"a","spec":{"kernel":"/images/k"}}"#)
+            .await;
     assert_eq!(status, StatusCode::OK, "{created}");
     let (_, events) = host.get("/v1/events?follow=false&from=oldest&kind=VmDefined,SignedIn").await;
     let events = events.as_str().unwrap();
-    let said = |text: &str| events.lines().filter(|line| line.contains(text)).count();
+    let count_lines = |text: &str| events.lines().filter(|line| line.contains(text)).count();
     let (_, tokens) = host.get("/v1/tokens").await;
     let token = &tokens["items"][0];
-    assert_eq!((said(&format!(r#""actor":"token/{}""#, token["id"])), said(r#""address":"192.0.2.1""#)), (1, 1));
-    assert_eq!((said(r#""actor":"root@host/1""#), said("secret")), (1, 0), "{events}");
+    assert_eq!(
+        (count_lines(&format!(r#""actor":"token/{}""#, token["id"])), count_lines(r#""address":"192.0.2.1""#)),
+        (1, 1)
+    );
+    assert_eq!((count_lines(r#""actor":"root@host/1""#), count_lines("secret")), (1, 0), "{events}");
     assert_eq!(token["signed_in_by"], serde_json::json!({ "root": 1 }));
 
-    assert_eq!(ask(&host, &cookie, Method::DELETE, "/v1/session", "").await.0, StatusCode::NO_CONTENT);
-    let refused = ask(&host, &cookie, Method::GET, "/v1/session", "").await;
-    assert_eq!((refused.0, sentence(&refused).contains("sign in again")), (StatusCode::UNAUTHORIZED, true));
+    assert_eq!(call_with_cookie(&host, &cookie, Method::DELETE, "/v1/session", "").await.0, StatusCode::NO_CONTENT);
+    let rejected = call_with_cookie(&host, &cookie, Method::GET, "/v1/session", "").await;
+    assert_eq!((rejected.0, sentence(&rejected).contains("sign in again")), (StatusCode::UNAUTHORIZED, true));
 }
 
 #[tokio::test]
@@ -73,23 +77,23 @@ async fn an_api_token_signs_in_and_takes_its_browsers_with_it() {
     let host = TestHost::first("h1").await;
     let viewer = host.token("viewer", 60_000).await;
     let [one, other] = [sign_in(&host, &viewer).await.unwrap(), sign_in(&host, &format!(" {viewer}\n")).await.unwrap()];
-    assert_eq!(ask(&host, &one, Method::GET, "/v1/vms", "").await.0, StatusCode::OK);
-    assert_eq!(ask(&host, &one, Method::DELETE, "/v1/vms/a", "").await.0, StatusCode::FORBIDDEN);
-    assert_eq!(ask(&host, &one, Method::DELETE, "/v1/session", "").await.0, StatusCode::NO_CONTENT);
-    assert_eq!(ask(&host, &one, Method::GET, "/v1/vms", "").await.0, StatusCode::UNAUTHORIZED);
-    assert_eq!(ask(&host, &other, Method::GET, "/v1/vms", "").await.0, StatusCode::OK);
+    assert_eq!(call_with_cookie(&host, &one, Method::GET, "/v1/vms", "").await.0, StatusCode::OK);
+    assert_eq!(call_with_cookie(&host, &one, Method::DELETE, "/v1/vms/a", "").await.0, StatusCode::FORBIDDEN);
+    assert_eq!(call_with_cookie(&host, &one, Method::DELETE, "/v1/session", "").await.0, StatusCode::NO_CONTENT);
+    assert_eq!(call_with_cookie(&host, &one, Method::GET, "/v1/vms", "").await.0, StatusCode::UNAUTHORIZED);
+    assert_eq!(call_with_cookie(&host, &other, Method::GET, "/v1/vms", "").await.0, StatusCode::OK);
 
     let (_, tokens) = host.get("/v1/tokens").await;
     host.delete(&format!("/v1/tokens/{}", tokens["items"][0]["id"])).await;
-    assert_eq!(ask(&host, &other, Method::GET, "/v1/vms", "").await.0, StatusCode::UNAUTHORIZED);
-    let refused = sign_in(&host, &viewer).await.unwrap_err();
-    assert!(sentence(&refused).contains("revoked"), "{refused:?}");
+    assert_eq!(call_with_cookie(&host, &other, Method::GET, "/v1/vms", "").await.0, StatusCode::UNAUTHORIZED);
+    let rejected = sign_in(&host, &viewer).await.unwrap_err();
+    assert!(sentence(&rejected).contains("revoked"), "{rejected:?}");
     let join = host.token("join", 60_000).await;
     assert!(sentence(&sign_in(&host, &join).await.unwrap_err()).contains("join token"));
 }
 
 #[tokio::test]
-async fn whoever_lets_others_in_is_told_from_them() {
+async fn root_and_token_callers_are_not_browser_sessions() {
     let host = TestHost::first("h1").await;
     let (_, own) = host.get("/v1/session").await;
     assert_eq!(own, serde_json::json!({ "name": "root on h1", "purpose": "admin", "can_sign_out": false }));
@@ -98,24 +102,24 @@ async fn whoever_lets_others_in_is_told_from_them() {
     let (_, shown) = host.ask(stranger(), Method::GET, "/v1/session", &by_token, "").await;
     assert_eq!((&shown["purpose"], &shown["can_sign_out"]), (&"viewer".into(), &false.into()));
     for (peer, headers) in [(stranger(), &by_token[..]), (root(), &[])] {
-        let refused = host.ask(peer, Method::DELETE, "/v1/session", headers, "").await;
-        assert!(sentence(&refused).contains("nobody is signed in here"), "{refused:?}");
+        let rejected = host.ask(peer, Method::DELETE, "/v1/session", headers, "").await;
+        assert!(sentence(&rejected).contains("the caller has no browser session"), "{rejected:?}");
     }
-    let refused = host.ask(stranger(), Method::POST, "/v1/session/link", &by_token, "").await;
-    assert_eq!(refused.0, StatusCode::FORBIDDEN, "links are root's");
+    let rejected = host.ask(stranger(), Method::POST, "/v1/session/link", &by_token, "").await;
+    assert_eq!(rejected.0, StatusCode::FORBIDDEN, "only root may create links");
 }
 
 #[tokio::test]
-async fn somebody_who_guesses_has_to_wait() {
+async fn repeated_guesses_are_rate_limited() {
     let host = TestHost::first("h1").await;
     for _ in 0..10 {
         assert_eq!(sign_in(&host, "guess").await.unwrap_err().0, StatusCode::UNAUTHORIZED);
     }
-    let refused = sign_in(&host, &link(&host).await).await.unwrap_err();
-    assert_eq!((refused.0, sentence(&refused).contains("wait ")), (StatusCode::TOO_MANY_REQUESTS, true));
+    let rejected = sign_in(&host, &link(&host).await).await.unwrap_err();
+    assert_eq!((rejected.0, sentence(&rejected).contains("wait ")), (StatusCode::TOO_MANY_REQUESTS, true));
 }
 
-/// Each operation that may change something, as the API describes itself: method, path.
+/// The method and path of each write operation in the OpenAPI document.
 async fn changes(host: &TestHost) -> Vec<(Method, String)> {
     let (_, description) = host.get("/v1/openapi.json").await;
     let paths = description["paths"].as_object().unwrap().iter();
@@ -126,7 +130,7 @@ async fn changes(host: &TestHost) -> Vec<(Method, String)> {
 }
 
 #[tokio::test]
-async fn no_page_of_elsewhere_changes_anything() {
+async fn cross_site_writes_are_rejected() {
     let host = TestHost::first("h1").await;
     let cookie = sign_in(&host, &link(&host).await).await.unwrap();
     let changes = changes(&host).await;
@@ -140,10 +144,13 @@ async fn no_page_of_elsewhere_changes_anything() {
     ];
     for (method, path) in &changes {
         for (peer, headers) in &elsewhere {
-            let refused = host.ask(*peer, method.clone(), path, &[&headers[..], &[JSON]].concat(), "{}").await;
-            assert_eq!(refused.1["type"], "urn:quorate:problem:cross-site", "{method} {path} {headers:?}: {refused:?}");
+            let rejected = host.ask(*peer, method.clone(), path, &[&headers[..], &[JSON]].concat(), "{}").await;
+            assert_eq!(
+                rejected.1["type"], "urn:quorate:problem:cross-site",
+                "{method} {path} {headers:?}: {rejected:?}"
+            );
         }
-        // Nobody in particular, so that nothing happens: it is not this that keeps the portal's own page out.
+        // Anonymous, so nothing is changed. The CSRF check must not reject the portal's own page.
         let own = host.ask(stranger(), method.clone(), path, &[OWN_PAGE, JSON], "{}").await;
         assert_ne!(own.1["type"], "urn:quorate:problem:cross-site", "{method} {path}");
         let form = host.ask(stranger(), method.clone(), path, &[OWN_PAGE, signed_in], "{}").await;
@@ -152,7 +159,7 @@ async fn no_page_of_elsewhere_changes_anything() {
 }
 
 #[tokio::test]
-async fn another_page_is_shown_nothing() {
+async fn cross_site_reads_are_rejected() {
     let host = TestHost::first("h1").await;
     let cookie = sign_in(&host, &link(&host).await).await.unwrap();
     for (peer, headers) in [
@@ -161,10 +168,10 @@ async fn another_page_is_shown_nothing() {
         (root(), vec![("host", "evil.example:8080"), ("accept-language", "en")]),
     ] {
         for path in ["/v1/vms", "/v1/events", "/v1/session", "/v1/status", "/metrics"] {
-            let refused = host.ask(peer, Method::GET, path, &headers, "").await;
-            assert_eq!(refused.1["type"], "urn:quorate:problem:cross-site", "{path} {headers:?}: {refused:?}");
+            let rejected = host.ask(peer, Method::GET, path, &headers, "").await;
+            assert_eq!(rejected.1["type"], "urn:quorate:problem:cross-site", "{path} {headers:?}: {rejected:?}");
         }
     }
     let (status, _): (_, Value) = host.ask(root(), Method::GET, "/v1/vms", &[("host", "hostd")], "").await;
-    assert_eq!(status, StatusCode::OK, "programs are asked nothing");
+    assert_eq!(status, StatusCode::OK, "API clients are not subject to the CSRF check");
 }

@@ -10,11 +10,11 @@ use futures::StreamExt;
 use crate::test_host::{TestHost, stranger};
 
 #[tokio::test]
-async fn a_refusal_comes_behind_the_end_of_a_small_body() {
+async fn an_error_response_follows_the_end_of_a_small_body() {
     let (host, was_read) = (TestHost::first("h1").await, Arc::new(AtomicBool::new(false)));
     let mark = was_read.clone();
     let body = futures::stream::iter([std::io::Result::Ok("{}")]).inspect(move |_| mark.store(true, Ordering::Relaxed));
     let request = Request::patch("/v1/vms/web").version(Version::HTTP_2).header(header::CONTENT_LENGTH, 2);
-    let answer = host.send(stranger(), request.body(Body::from_stream(body)).unwrap()).await;
-    assert_eq!((answer.status().as_u16(), was_read.load(Ordering::Relaxed)), (401, true));
+    let response = host.send(stranger(), request.body(Body::from_stream(body)).unwrap()).await;
+    assert_eq!((response.status().as_u16(), was_read.load(Ordering::Relaxed)), (401, true));
 }

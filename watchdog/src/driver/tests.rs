@@ -124,5 +124,5 @@ fn a_pretimeout_that_stays_on_rejects_the_device_before_its_timeout_is_shortened
 #[test]
 fn a_device_that_rounds_the_timeout_up_is_rejected() {
     let driver = Model { min_timeout: 60, ..Model::new("Other", Pretimeout::Unknown, 0) };
-    assert_eq!(driver.configure().unwrap_err(), "/dev/watchdog0 takes 60 s for a timeout, and not 10 s");
+    assert_eq!(driver.configure().unwrap_err(), "/dev/watchdog0 set a timeout of 60 s instead of 10 s");
 }

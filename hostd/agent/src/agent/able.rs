@@ -1,4 +1,5 @@
-//! Can this host run a VM? Looked at anew for each question, with the code that starts guests: nothing is said twice in two ways.
+//! Preflight checks: whether this host can run a VM. They run on every request and use the code that starts guests, so
+//! the two cannot disagree.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -20,7 +21,7 @@ use crate::lease::clock::Boottime;
 use crate::network::tap;
 use crate::placing::Question;
 
-/// What an answer depends on.
+/// The host configuration that preflight checks depend on.
 #[derive(Debug, Clone)]
 pub struct Able {
     kvm: PathBuf,
@@ -43,53 +44,54 @@ impl From<&AgentConfig> for Able {
 }
 
 impl Able {
-    /// Why no guest at all can run here.
+    /// Why this host cannot run any guest.
     pub fn impediment(&self) -> Option<String> {
         if let Err(error) = fs::OpenOptions::new().read(true).write(true).open(&self.kvm) {
             return Some(format!(
-                "{} cannot be opened: {error}; turn virtualization on in the firmware, and load kvm_intel or kvm_amd",
+                "cannot open {}: {error}; enable virtualization in the firmware, and load kvm_intel or kvm_amd",
                 self.kvm.display()
             ));
         }
         let vmm = self.vmm.display();
-        fs::metadata(&self.vmm).err().map(|error| format!("{vmm} is not there: {error}; `vmm` in hostd.toml names it"))
+        fs::metadata(&self.vmm).err().map(|error| format!("cannot find {vmm}: {error}; check `vmm` in hostd.toml"))
     }
 
-    /// What this host has against the guest; `None`: it could be started here now. Blocks on the storage of its files.
-    pub fn objection(&self, question: &Question) -> Option<String> {
+    /// The first failed preflight check, or `None` if the guest could start here now. Blocks on the storage of its
+    /// files.
+    pub fn objection(&self, request: &Question) -> Option<String> {
         self.impediment()
-            .or_else(|| self.check_files(question).err().map(|error| error.to_string()))
-            .or_else(|| question.spec.nics.iter().find_map(|nic| tap::find(&nic.bridge).err()).map(|e| e.to_string()))
-            .or_else(|| short_of_huge_pages(Path::new("/sys/kernel/mm/hugepages"), &question.spec))
+            .or_else(|| self.check_files(request).err().map(|error| error.to_string()))
+            .or_else(|| request.spec.nics.iter().find_map(|nic| tap::find(&nic.bridge).err()).map(|e| e.to_string()))
+            .or_else(|| short_of_huge_pages(Path::new("/sys/kernel/mm/hugepages"), &request.spec))
     }
 
-    /// Where the files of guests may be.
+    /// The paths under which guest files are allowed.
     pub fn allowed_paths(&self) -> &[PathBuf] {
         &self.allowed_paths
     }
 
-    /// With the files that this host has for its stored disks. Blocks on their storage.
+    /// Resolves stored disks to this host's files. Blocks on their storage.
     pub fn resolve(&self, spec: &VmSpec) -> Result<Resolved, guest_files::GuestFilesError> {
         self.stored.resolve(spec, &self.allowed_paths)
     }
 
-    fn check_files(&self, question: &Question) -> Result<(), guest_files::GuestFilesError> {
+    fn check_files(&self, request: &Question) -> Result<(), guest_files::GuestFilesError> {
         let identity = GuestIdentity {
-            vm: question.vm,
-            name: question.name.clone(),
+            vm: request.vm,
+            name: request.name.clone(),
             epoch: Epoch(1),
-            release: question.spec.release_class(),
+            release: request.spec.release_class(),
             deadline: Boottime::from_ms(1),
-            incoming: question.incoming.then_some(MigrationId(1)),
-            // Whoever asks leaves out what the guest can do without.
+            incoming: request.incoming.then_some(MigrationId(1)),
+            // The requester already omits the media that the guest can do without.
             goes_on: false,
-            // The start itself looks for what the guest has kept.
+            // Existing UEFI variables are checked by the start itself.
             has_run: false,
         };
         let places = GuestPlaces { run_dir: self.vms_dir.clone(), mark: self.vms_dir.join("mark") };
-        let mut here = self.stored.look(&question.spec, &self.allowed_paths)?;
-        // Variables that the migration will copy are left out of the question. Any file can stand in for them here.
-        if question.incoming && here.spec.machine.has_variables() && here.spec.uefi_variables.is_none() {
+        let mut here = self.stored.look(&request.spec, &self.allowed_paths)?;
+        // The request omits UEFI variables that the migration will copy. Any file can stand in for them here.
+        if request.incoming && here.spec.machine.has_variables() && here.spec.uefi_variables.is_none() {
             here.spec.uefi_variables = Some(self.vmm.display().to_string());
             here.allowed.push(self.vmm.clone());
         }
@@ -97,25 +99,25 @@ impl Able {
     }
 }
 
-/// Answers for this host.
+/// Handles preflight requests for this host.
 pub struct AbleHandler(pub Arc<Able>);
 
 impl PeerHandler for AbleHandler {
     fn call(&self, _: HostId, _: PeerKind, body: Bytes) -> BoxFuture<'static, Result<Bytes, Refusal>> {
         let host = self.0.clone();
         async move {
-            let question = codec::decode::<Question>(&body).map_err(|error| Refusal::new(error.to_string()))?;
-            let looked = tokio::task::spawn_blocking(move || host.objection(&question)).await;
-            let objection = looked.map_err(|_| Refusal::new("this hostd ends"))?;
-            Ok(Bytes::from(codec::encode(&objection)))
+            let request = codec::decode::<Question>(&body).map_err(|error| Refusal::new(error.to_string()))?;
+            let result = tokio::task::spawn_blocking(move || host.objection(&request)).await;
+            let failure = result.map_err(|_| Refusal::new("hostd is stopping"))?;
+            Ok(Bytes::from(codec::encode(&failure)))
         }
         .boxed()
     }
 }
 
-/// Huge pages that nobody has taken, as the kernel counts them below `root`.
+/// An error message if the kernel's counters below `root` show too few free huge pages.
 fn short_of_huge_pages(root: &Path, spec: &VmSpec) -> Option<String> {
-    let (kib, words) = match spec.pages {
+    let (kib, page_size) = match spec.pages {
         MemoryPages::Any => return None,
         MemoryPages::Mib2 => (2 << 10, "2 MiB"),
         MemoryPages::Gib1 => (1 << 20, "1 GiB"),
@@ -124,7 +126,8 @@ fn short_of_huge_pages(root: &Path, spec: &VmSpec) -> Option<String> {
     let free: u64 = fs::read_to_string(free).ok().and_then(|text| text.trim().parse().ok()).unwrap_or(0);
     let wanted = (spec.memory_mib << 10).div_ceil(kib);
     (free < wanted).then(|| {
-        format!("{wanted} huge pages of {words} wanted, {free} free; set more aside with vm.nr_hugepages or hugepages= at boot")
+        format!("{wanted} huge pages of {page_size} needed, {free} free; reserve more with vm.nr_hugepages or hugepages= at \
+             boot")
     })
 }
 
@@ -142,35 +145,35 @@ mod tests {
         Able { kvm, vmm, vms_dir: dir.to_owned(), allowed_paths: vec![dir.to_owned()], stored: Resolver::default() }
     }
 
-    fn question(dir: &Path) -> Question {
+    fn request(dir: &Path) -> Question {
         let kernel = dir.join("kernel").display().to_string();
         let spec = VmSpec { kernel, initrd: None, disks: Vec::new(), ..spec(ReleaseClass::Operator) };
         Question { vm: VmId::default(), name: "web".to_owned(), spec: spec.into(), incoming: false }
     }
 
-    fn with(question: Question, change: impl FnOnce(&mut VmSpec)) -> Question {
-        let mut spec = VmSpec::clone(&question.spec);
+    fn with(request: Question, change: impl FnOnce(&mut VmSpec)) -> Question {
+        let mut spec = VmSpec::clone(&request.spec);
         change(&mut spec);
-        Question { spec: spec.into(), ..question }
+        Question { spec: spec.into(), ..request }
     }
 
     #[test]
-    fn a_host_says_what_it_lacks_and_no_more_once_it_has_it() {
+    fn a_preflight_check_fails_only_while_something_is_missing() {
         let dir = tempfile::tempdir().unwrap();
         let (path, host) = (dir.path(), host(dir.path()));
-        assert_eq!(host.objection(&question(path)), None);
-        let missing = with(question(path), |spec| spec.kernel = path.join("none").display().to_string());
-        assert!(host.objection(&missing).unwrap().contains("none"), "a start and a migration ask alike");
+        assert_eq!(host.objection(&request(path)), None);
+        let missing = with(request(path), |spec| spec.kernel = path.join("none").display().to_string());
+        assert!(host.objection(&missing).unwrap().contains("none"), "starts and migrations have the same checks");
         assert!(host.objection(&Question { incoming: true, ..missing.clone() }).is_some());
         fs::write(path.join("none"), "k").unwrap();
         assert_eq!(host.objection(&missing), None);
 
         let bridge = Nic::new("lan", "qnobridge");
-        let unplugged = with(question(path), |spec| spec.nics = vec![bridge]);
+        let unplugged = with(request(path), |spec| spec.nics = vec![bridge]);
         assert!(host.objection(&unplugged).unwrap().contains("qnobridge"));
 
         fs::remove_file(path.join("kvm")).unwrap();
-        assert!(host.objection(&question(path)).unwrap().contains("kvm_amd"));
+        assert!(host.objection(&request(path)).unwrap().contains("kvm_amd"));
     }
 
     #[test]
@@ -183,8 +186,8 @@ mod tests {
         assert_eq!(short_of_huge_pages(dir.path(), &spec(MemoryPages::Mib2)), None);
         assert_eq!(short_of_huge_pages(dir.path(), &spec(MemoryPages::Any)), None);
         set("255\n");
-        let words = short_of_huge_pages(dir.path(), &spec(MemoryPages::Mib2)).unwrap();
-        assert!(words.contains("256") && words.contains("255"), "{words}");
+        let message = short_of_huge_pages(dir.path(), &spec(MemoryPages::Mib2)).unwrap();
+        assert!(message.contains("256") && message.contains("255"), "{message}");
         assert!(short_of_huge_pages(dir.path(), &spec(MemoryPages::Gib1)).is_some());
     }
 }

@@ -1,5 +1,5 @@
-//! What became of a VM that this process did not start, or lost sight of: the lock says whether it lives, then the exit report
-//! and the mark say how it ended. Blocking.
+//! Determines the state of a VM that this process did not start or lost contact with. The lock shows whether its VMM is
+//! alive; the exit report and the mark show how it ended. Blocking.
 
 use statemachine::ids::{Epoch, MigrationId, VmId};
 use statemachine::state::{ExitReason, ReleaseClass};
@@ -12,13 +12,13 @@ use crate::text;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Found {
-    /// Nothing of this VM was ever here, or all of it was cleared.
+    /// The VM never ran here, or its files were cleaned up.
     Nothing,
-    /// Its process lives. Whoever listens on the control socket will say who it is.
+    /// The VMM is alive. Its identity is confirmed later over the control socket.
     Alive {
         epoch: Epoch,
         release: ReleaseClass,
-        /// It takes in the guest of this migration, or took it in and has not said so yet.
+        /// The VMM is receiving this migration, or has received it and that is not recorded yet.
         incoming: Option<MigrationId>,
     },
     Gone {
@@ -26,16 +26,16 @@ pub enum Found {
         release: ReleaseClass,
         ended: Ended,
     },
-    /// A configuration was written, and no guest ever ran by it.
+    /// A configuration was written, but no guest ever ran with it.
     NeverRan {
         epoch: Epoch,
         words: String,
     },
-    /// It cannot be told now.
+    /// The state cannot be determined now.
     Unclear(String),
 }
 
-/// Looks at a VM's run directory, lock, control group, report and mark.
+/// Inspects a VM's run directory, lock, cgroup, exit report and mark.
 pub fn inspect(launcher: &Launcher, vm: VmId) -> Found {
     let run_dir = RunDir::of(&launcher.vms_dir, vm);
     let locked = match run_dir.is_locked() {
@@ -48,13 +48,13 @@ pub fn inspect(launcher: &Launcher, vm: VmId) -> Found {
             Some(config) => {
                 Found::Alive { epoch: Epoch(config.epoch), release: config.release, incoming: run_dir.incoming() }
             }
-            None => Found::Unclear("a process holds the VM's lock and its configuration cannot be read".to_owned()),
+            None => Found::Unclear("a process holds the VM's lock, but its configuration cannot be read".to_owned()),
         };
     }
     match launcher.groups.of(vm).is_empty() {
         Ok(true) => {}
-        Ok(false) => return Found::Unclear("the VM's control group still holds a process".to_owned()),
-        Err(error) => return Found::Unclear(format!("the VM's control group cannot be read: {error}")),
+        Ok(false) => return Found::Unclear("the VM's cgroup still contains a process".to_owned()),
+        Err(error) => return Found::Unclear(format!("cannot read the VM's cgroup: {error}")),
     }
     let Some(config) = config else { return Found::Nothing };
     let (epoch, release) = (Epoch(config.epoch), config.release);
@@ -65,34 +65,34 @@ pub fn inspect(launcher: &Launcher, vm: VmId) -> Found {
     match report {
         Some(report) => Found::Gone { epoch, release, ended: ended(&report) },
         None if launcher.marks.contains(vm, epoch) => {
-            let words = run_dir.last_words();
-            Found::Gone { epoch, release, ended: lost(&words) }
+            let output = run_dir.last_words();
+            Found::Gone { epoch, release, ended: lost(&output) }
         }
         None => Found::NeverRan { epoch, words: run_dir.last_words() },
     }
 }
 
-/// The end of a guest whose process left no report.
-pub fn lost(words: &str) -> Ended {
-    let detail = match words.is_empty() {
-        true => "its process is gone and left no report".to_owned(),
-        false => format!("its process is gone and left no report; its last words: {words}"),
+/// The exit of a guest whose VMM left no exit report.
+pub fn lost(output: &str) -> Ended {
+    let detail = match output.is_empty() {
+        true => "the VMM exited without a report".to_owned(),
+        false => format!("the VMM exited without a report; last output: {output}"),
     };
     Ended { reason: ExitReason::Lost, detail: text::detail(&detail) }
 }
 
-pub fn start_failed(words: &str) -> Ended {
-    Ended { reason: ExitReason::StartFailed, detail: text::detail(words) }
+pub fn start_failed(output: &str) -> Ended {
+    Ended { reason: ExitReason::StartFailed, detail: text::detail(output) }
 }
 
 fn ended(report: &ExitReport) -> Ended {
     let reason = match report.reason {
         vmm_control::ExitReason::PoweredOff if report.by_signal => {
-            return Ended { reason: ExitReason::Lost, detail: "its process was ended by a signal".to_owned() };
+            return Ended { reason: ExitReason::Lost, detail: "the VMM was terminated by a signal".to_owned() };
         }
         vmm_control::ExitReason::GuestPoweredOff => ExitReason::GuestPoweredOff,
         vmm_control::ExitReason::PoweredOff => ExitReason::PoweredOff,
-        // The vmm found its epoch used: how that use ended is not known.
+        // The VMM found its epoch already used, and how that earlier run ended is unknown.
         vmm_control::ExitReason::AlreadyStarted => ExitReason::Lost,
         vmm_control::ExitReason::GuestFault
         | vmm_control::ExitReason::GuestPanicked

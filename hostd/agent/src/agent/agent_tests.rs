@@ -23,9 +23,9 @@ use crate::lease::{self, LeaseConfig, LeaseHandle};
 use crate::migration::{Channel, DialError, Stream};
 use crate::test_site::{Site, TestCluster, boot, facts, spec};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// No guest of these tests goes anywhere.
+/// These tests never migrate a guest.
 struct Unreachable;
 
 impl Dialer for Unreachable {
@@ -44,7 +44,7 @@ impl Dialer for Unreachable {
     }
 }
 
-/// One host that leads its site, with hostd's lease and agent on it.
+/// A single host that is the leader of its site and runs hostd's lease task and agent.
 struct Host {
     dir: tempfile::TempDir,
     site: Arc<Site>,
@@ -98,7 +98,7 @@ impl Host {
         self.hostd = Some(Hostd { agent: Arc::new(agent), lease, _facts: sender });
     }
 
-    /// Ends hostd and leaves its guests; what its threads were doing goes on, as after a kill of the process.
+    /// Stops hostd and leaves its guests running. Work on its blocking threads continues, much as after a kill.
     async fn stop_hostd(&mut self) {
         let Some(hostd) = self.hostd.take() else { return };
         hostd.lease.shutdown();
@@ -114,12 +114,12 @@ impl Host {
         (vm, self.site.start(vm, self.id()))
     }
 
-    async fn until(&self, what: &str, is_so: impl Fn(&Fold) -> bool) {
+    async fn until(&self, what: &str, condition: impl Fn(&Fold) -> bool) {
         let mut fold = self.site.watch();
-        let reached = tokio::time::timeout(PATIENCE, fold.wait_for(|fold| is_so(fold))).await.is_ok();
+        let reached = tokio::time::timeout(TIMEOUT, fold.wait_for(|fold| condition(fold))).await.is_ok();
         let guests = self.hostd.as_ref().map(|hostd| hostd.agent.running());
         let vms = self.site.now().state.vms;
-        assert!(reached, "{what} within {} s; guests: {guests:?}; vms: {vms:?}", PATIENCE.as_secs());
+        assert!(reached, "{what} within {} s; guests: {guests:?}; vms: {vms:?}", TIMEOUT.as_secs());
     }
 
     async fn until_up(&self, vm: VmId, epoch: Epoch) {
@@ -143,7 +143,7 @@ impl Host {
         text.lines().map(str::to_owned).collect()
     }
 
-    /// Epoch and process of every start.
+    /// The epoch and pid of every start.
     fn starts(&self, vm: VmId) -> Vec<(u64, i32)> {
         let start = |line: &String| {
             let (epoch, pid) = line.strip_prefix("start ")?.split_once(' ')?;
@@ -154,14 +154,14 @@ impl Host {
 }
 
 impl Drop for Host {
-    /// Guests outlive hostd; those of a test do not outlive the test.
+    /// Kills the guests, which would otherwise outlive the test.
     fn drop(&mut self) {
         self.grants.shutdown();
         for (vm, _) in self.site.now().state.vms.iter() {
             for (_, pid) in self.starts(*vm) {
                 kill(pid);
             }
-            // A group can be removed a moment after its last process is gone.
+            // A cgroup can be removed only shortly after its last process has exited.
             let group = Groups::detect().of(*vm);
             let until = std::time::Instant::now() + Duration::from_secs(5);
             while !group.is_empty().unwrap_or(true) && std::time::Instant::now() < until {
@@ -183,22 +183,22 @@ fn kill(pid: i32) {
 }
 
 #[tokio::test]
-async fn a_permit_becomes_a_guest_and_a_shutdown_gives_it_back() {
-    let victims = |process: &str| PathBuf::from(format!("/proc/{process}/oom_score_adj"));
-    std::fs::write(victims("self"), "300").unwrap();
+async fn a_permit_starts_a_guest_and_a_shutdown_releases_it() {
+    let oom_score_file = |process: &str| PathBuf::from(format!("/proc/{process}/oom_score_adj"));
+    std::fs::write(oom_score_file("self"), "300").unwrap();
     let host = Host::new().await;
     let (vm, epoch) = host.start("web", ReleaseClass::Operator);
     host.until_up(vm, epoch).await;
-    let place = std::fs::read_to_string(victims(&host.starts(vm)[0].1.to_string())).unwrap();
-    assert_eq!(place, "0\n", "a guest has its own place among those whom the kernel kills when memory runs out");
+    let adjustment = std::fs::read_to_string(oom_score_file(&host.starts(vm)[0].1.to_string())).unwrap();
+    assert_eq!(adjustment, "0\n", "a guest does not inherit hostd's OOM score adjustment");
     let agent = &host.hostd.as_ref().unwrap().agent;
     assert_eq!(agent.control_socket(vm), Some(host.run_dir(vm).join("vmm/control.sock")));
     assert_eq!(agent.running().len(), 1);
     host.site.root(Command::VmStop { vm, mode: StopMode::Shutdown });
     assert_eq!(host.until_ended(vm, epoch).await.0, ExitReason::GuestPoweredOff);
     let mut guests = agent.watch();
-    let none_left = tokio::time::timeout(PATIENCE, guests.wait_for(|guests| guests.is_empty())).await;
-    none_left.expect("what it left is cleared").unwrap();
+    let none_left = tokio::time::timeout(TIMEOUT, guests.wait_for(|guests| guests.is_empty())).await;
+    none_left.expect("the guest is cleaned up").unwrap();
     assert!(!host.run_dir(vm).join("config.json").exists());
     let again = host.site.start(vm, host.id());
     host.until_up(vm, again).await;
@@ -216,10 +216,10 @@ async fn a_new_hostd_adopts_the_guest_and_reports_its_end() {
     host.start_hostd().await;
     let mut guests = host.hostd.as_ref().unwrap().agent.watch();
     let alive = |guests: &Arc<Vec<GuestView>>| guests.iter().any(|it| matches!(it.phase, Phase::Alive { .. }));
-    tokio::time::timeout(PATIENCE, guests.wait_for(alive)).await.expect("it is adopted").unwrap();
+    tokio::time::timeout(TIMEOUT, guests.wait_for(alive)).await.expect("it is adopted").unwrap();
     let [(started, pid)] = host.starts(vm)[..] else { panic!("{:?}", host.journal(vm)) };
     assert_eq!((started, guests.borrow()[0].pid), (epoch.0, Some(pid)));
-    assert_eq!(host.site.now().head.seq, seq, "an adoption is no news for the log");
+    assert_eq!(host.site.now().head.seq, seq, "an adoption writes nothing to the log");
     kill(pid);
     let (reason, detail) = host.until_ended(vm, epoch).await;
     assert_eq!(reason, ExitReason::Lost, "{detail}");
@@ -244,7 +244,7 @@ async fn a_lease_guest_is_confirmed_by_each_grant_and_by_nothing_without_a_major
     host.until_up(vm, epoch).await;
     let confirmed = || host.journal(vm).iter().filter(|line| line.starts_with("Confirm")).count();
     let reach = async |count: usize| {
-        let until = Instant::now() + PATIENCE;
+        let until = Instant::now() + TIMEOUT;
         while confirmed() < count {
             assert!(Instant::now() < until, "{count} confirmations");
             tokio::time::sleep(Duration::from_millis(20)).await;
@@ -252,23 +252,23 @@ async fn a_lease_guest_is_confirmed_by_each_grant_and_by_nothing_without_a_major
     };
     reach(3).await;
     host.cluster.has_majority.store(false, std::sync::atomic::Ordering::SeqCst);
-    let refused = || host.hostd.as_ref().unwrap().lease.counters().refused.load(std::sync::atomic::Ordering::Relaxed);
-    while refused() < 2 {
+    let rejected = || host.hostd.as_ref().unwrap().lease.counters().refused.load(std::sync::atomic::Ordering::Relaxed);
+    while rejected() < 2 {
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
-    // The last confirmation may still be on its way to the journal.
+    // The last confirmation may not be in the journal yet.
     let granted = host.hostd.as_ref().unwrap().lease.counters().granted.load(std::sync::atomic::Ordering::Relaxed);
-    while refused() < 6 {
+    while rejected() < 6 {
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
-    assert!(confirmed() as u64 <= granted, "a confirmation a grant, at most");
+    assert!(confirmed() as u64 <= granted, "at most one confirmation per grant");
     let last = confirmed();
     host.cluster.has_majority.store(true, std::sync::atomic::Ordering::SeqCst);
     reach(last + 1).await;
 }
 
 #[tokio::test]
-async fn a_guest_that_cannot_be_started_is_reported_in_words_and_its_epoch_is_used_up() {
+async fn a_failed_start_is_reported_with_its_cause_and_consumes_the_epoch() {
     let host = Host::new().await;
     let mut wrong = host.spec(ReleaseClass::Operator);
     wrong.kernel = "/etc/hostname".to_owned();
@@ -280,7 +280,7 @@ async fn a_guest_that_cannot_be_started_is_reported_in_words_and_its_epoch_is_us
     assert!(host.dir.path().join("marks").join(vm.to_string()).join(epoch.to_string()).exists());
 }
 
-/// R1 on one host: whatever the moment at which hostd dies, no epoch has two processes and no VM has two.
+/// R1 on one host: whenever hostd dies, no epoch and no VM has two processes.
 #[tokio::test]
 async fn hostd_may_die_at_any_moment_of_a_start() {
     let mut host = Host::new().await;
@@ -303,9 +303,9 @@ async fn hostd_may_die_at_any_moment_of_a_start() {
     assert!(starts.values().all(|count| *count == 1), "{starts:?}");
 }
 
-/// No other host is there: guests shut down, and are wanted still.
+/// With no other host, guests shut down but their desired state remains running.
 #[tokio::test]
-async fn a_host_that_shuts_down_is_empty_in_the_end_and_its_guests_are_still_wanted() {
+async fn a_host_shutdown_stops_its_guests_and_keeps_their_desired_state() {
     let host = Host::new().await;
     let (web, epoch) = host.start("web", ReleaseClass::Operator);
     host.until_up(web, epoch).await;
@@ -314,13 +314,13 @@ async fn a_host_that_shuts_down_is_empty_in_the_end_and_its_guests_are_still_wan
     let left = drain.begin().await.guests;
     assert_eq!(left.iter().map(|guest| guest.name.as_str()).collect::<Vec<_>>(), ["web"]);
     assert_eq!(host.until_ended(web, epoch).await.0, ExitReason::GuestPoweredOff);
-    host.until("nothing is left", |fold| of(fold, web).is_some_and(|vm| vm.permit.is_none())).await;
+    host.until("the permit is released", |fold| of(fold, web).is_some_and(|vm| vm.permit.is_none())).await;
     let state = host.site.now().state;
     assert_eq!(state.vms.get(&web).unwrap().desired, Desired::Running);
     assert!(state.shutdowns.contains(&host.id()));
-    let until = Instant::now() + PATIENCE;
+    let until = Instant::now() + TIMEOUT;
     while !drain.begin().await.guests.is_empty() {
-        assert!(Instant::now() < until, "the drain says so");
+        assert!(Instant::now() < until, "the drain reports no guests");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }

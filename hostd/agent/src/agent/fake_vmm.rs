@@ -1,7 +1,8 @@
-//! A vmm without a guest, for the agent's tests: a real process with the real lock, mark, control socket and exit report.
+//! A fake VMM for the agent's tests: a real process with the real lock, mark, control socket and exit report, but no
+//! guest.
 //!
-//! It is this very test binary: a small script, in the place of the vmm program, runs the ignored test [`process`], with the
-//! command line in [`ARGUMENTS`].
+//! The process is this test binary. A small script in place of the `vmm` binary runs the ignored test [`process`], with
+//! the command line in [`ARGUMENTS`].
 
 use std::fs::OpenOptions;
 use std::io::{BufRead, BufReader, Write};
@@ -14,36 +15,36 @@ use vmm_control::{Call, ExitReason, ExitReport, Hello, Message, Reply, Request, 
 
 const ARGUMENTS: &str = "QUORATE_FAKE_VMM";
 
-/// One line a process: `start EPOCH PID`, then what it was told.
+/// A file with one `start EPOCH PID` line per process, followed by the calls that it received.
 pub const JOURNAL: &str = "journal";
 
-/// Writes the script that stands for the vmm program.
+/// Writes the script that replaces the `vmm` binary.
 pub fn install(dir: &Path) -> PathBuf {
     let path = dir.join("vmm");
-    let binary = std::env::current_exe().expect("a test knows its binary");
+    let binary = std::env::current_exe().expect("the path of the test binary");
     let test = "agent::fake_vmm::process";
     let script = format!(
         "#!/bin/sh\n{ARGUMENTS}=\"$*\" exec {} --exact {test} --ignored --nocapture --test-threads=1\n",
         binary.display()
     );
     std::fs::write(&path, script).expect("the script is written");
-    std::fs::set_permissions(&path, PermissionsExt::from_mode(0o755)).expect("the script is made a program");
+    std::fs::set_permissions(&path, PermissionsExt::from_mode(0o755)).expect("the script is made executable");
     path
 }
 
 #[test]
-#[ignore = "the agent's tests run it as a process of its own"]
+#[ignore = "the agent's tests run it as a separate process"]
 fn process() {
     let Ok(arguments) = std::env::var(ARGUMENTS) else { return };
-    let words: Vec<&str> = arguments.split(' ').collect();
-    let ["run", "--config", config, "--control", control, "--lock-fd", _lock, "--sandbox", ..] = words[..] else {
-        panic!("not how a vmm is started: {arguments}")
+    let args: Vec<&str> = arguments.split(' ').collect();
+    let ["run", "--config", config, "--control", control, "--lock-fd", _lock, "--sandbox", ..] = args[..] else {
+        panic!("unexpected VMM command line: {arguments}")
     };
-    let config = VmmConfig::load(Path::new(config)).expect("a configuration that reads");
+    let config = VmmConfig::load(Path::new(config)).expect("a valid configuration");
     if OpenOptions::new().write(true).create_new(true).open(&config.started_marker).is_err() {
-        leave(&config, ExitReason::AlreadyStarted, false);
+        exit_with(&config, ExitReason::AlreadyStarted, false);
     }
-    note(&config, &format!("start {} {}", config.epoch, std::process::id()));
+    log_line(&config, &format!("start {} {}", config.epoch, std::process::id()));
     let listener = UnixListener::bind(control).expect("a control socket");
     for client in listener.incoming() {
         let config = config.clone();
@@ -51,13 +52,13 @@ fn process() {
     }
 }
 
-fn note(config: &VmmConfig, line: &str) {
+fn log_line(config: &VmmConfig, line: &str) {
     let journal = config.run_dir.join(JOURNAL);
     let mut file = OpenOptions::new().create(true).append(true).open(journal).expect("a journal");
     file.write_all(format!("{line}\n").as_bytes()).expect("a line");
 }
 
-fn leave(config: &VmmConfig, reason: ExitReason, ran: bool) -> ! {
+fn exit_with(config: &VmmConfig, reason: ExitReason, ran: bool) -> ! {
     let report = ExitReport {
         vm: config.vm,
         epoch: config.epoch,
@@ -73,7 +74,7 @@ fn leave(config: &VmmConfig, reason: ExitReason, ran: bool) -> ! {
 }
 
 fn serve(config: &VmmConfig, client: UnixStream) {
-    let mut answers = client.try_clone().expect("a second handle");
+    let mut responses = client.try_clone().expect("a second handle");
     for line in BufReader::new(client).split(b'\n') {
         let Ok(Request { id, call }) = Request::decode(&line.unwrap_or_default()) else { return };
         let reply = match call.clone() {
@@ -83,14 +84,14 @@ fn serve(config: &VmmConfig, client: UnixStream) {
             }
             Call::Status => Reply::ok(id, status(config)),
             call => {
-                note(config, &format!("{call:?}"));
+                log_line(config, &format!("{call:?}"));
                 Reply::ok(id, json!({}))
             }
         };
-        let _ = answers.write_all(&Message::Reply(reply).encode());
+        let _ = responses.write_all(&Message::Reply(reply).encode());
         match call {
-            Call::PowerButton => leave(config, ExitReason::GuestPoweredOff, true),
-            Call::PowerOff => leave(config, ExitReason::PoweredOff, true),
+            Call::PowerButton => exit_with(config, ExitReason::GuestPoweredOff, true),
+            Call::PowerOff => exit_with(config, ExitReason::PoweredOff, true),
             _ => {}
         }
     }

@@ -1,4 +1,5 @@
-//! A guest's first boot: the seed's disk, from the VM's definition. The same on every host, because a migration's target makes it anew.
+//! Builds the cloud-init seed disk from a VM's definition. The result must be identical on every host, because a
+//! migration's target rebuilds it.
 
 use seed::SeedError;
 use statemachine::first_boot;
@@ -9,25 +10,26 @@ use vmm_control::DiskConfig;
 
 use super::run_dir::RunDir;
 
-/// What the guest sees as the disk's serial, and its vmm as its name; no device of a definition has a capital letter.
+/// The disk's serial in the guest and its id in the VMM. It cannot collide, because device ids in a definition have no
+/// capital letters.
 pub const DISK: &str = "CIDATA";
 
 #[derive(Debug, Error)]
 pub enum FirstBootError {
-    /// Of a definition that an earlier release took: today's are made a seed of before they are kept.
-    #[error("first boot: {0}; `quorate vm change --help` lists what can be changed")]
+    /// Only for a definition that an earlier release accepted. New definitions are validated by building their seed.
+    #[error("cloud-init: {0}; see `quorate vm set --help` for how to change it")]
     Definition(#[from] first_boot::FirstBootError),
-    #[error("first boot: {0}")]
+    #[error("cloud-init: {0}")]
     Seed(#[from] SeedError),
 }
 
-/// The disk's bytes.
+/// The seed disk image.
 pub fn image(vm: VmId, spec: &VmSpec, first_boot: &FirstBoot) -> Result<Vec<u8>, FirstBootError> {
     let seed = first_boot::seed(first_boot, vm, &spec.nics)?;
     Ok(seed::image_in(first_boot::form(spec), &seed)?)
 }
 
-/// Where the guest finds it.
+/// The VMM configuration of the seed disk.
 pub fn disk(run_dir: &RunDir) -> DiskConfig {
     DiskConfig {
         id: DISK.to_owned(),
@@ -71,17 +73,17 @@ mod tests {
         VmSpec { nics: vec![Nic { mac, ..Nic::new("lan", "br0") }], ..VmSpec::default() }
     }
 
-    fn made(vm: u128, first_boot: &FirstBoot) -> Result<Vec<u8>, FirstBootError> {
+    fn build(vm: u128, first_boot: &FirstBoot) -> Result<Vec<u8>, FirstBootError> {
         image(VmId(Uuid::from_u128(vm)), &spec(), first_boot)
     }
 
-    fn holds(image: &[u8], text: &str) -> bool {
+    fn contains(image: &[u8], text: &str) -> bool {
         image.windows(text.len()).any(|bytes| bytes == text.as_bytes())
     }
 
     #[test]
-    fn the_seed_tells_the_guest_what_its_definition_says() {
-        let image = made(7, &first_boot()).unwrap();
+    fn the_seed_contains_the_settings_of_the_definition() {
+        let image = build(7, &first_boot()).unwrap();
         for text in [
             "web1",
             "ssh-ed25519 AAAA",
@@ -92,36 +94,36 @@ mod tests {
             "192.0.2.53",
             "exit 0",
         ] {
-            assert!(holds(&image, text), "{text}");
+            assert!(contains(&image, text), "{text}");
         }
-        assert!(holds(&image, &VmId(Uuid::from_u128(7)).to_string()), "applied once for each VM");
-        assert_eq!(made(7, &first_boot()).unwrap(), image, "a migration's target makes the same");
-        assert_ne!(made(8, &first_boot()).unwrap(), image);
+        assert!(contains(&image, &VmId(Uuid::from_u128(7)).to_string()), "applied once for each VM");
+        assert_eq!(build(7, &first_boot()).unwrap(), image, "a migration's target builds the same image");
+        assert_ne!(build(8, &first_boot()).unwrap(), image);
     }
 
     #[test]
-    fn a_card_without_addresses_asks_for_one() {
+    fn a_nic_without_addresses_uses_dhcp() {
         let mut by_dhcp = first_boot();
         by_dhcp.interfaces[0].addresses.clear();
         by_dhcp.interfaces[0].gateway = None;
-        let image = made(7, &by_dhcp).unwrap();
-        assert!(holds(&image, "dhcp4") && !holds(&image, "192.0.2.5/"));
+        let image = build(7, &by_dhcp).unwrap();
+        assert!(contains(&image, "dhcp4") && !contains(&image, "192.0.2.5/"));
     }
 
     #[test]
-    fn what_an_earlier_release_took_and_no_guest_can_be_told_is_refused_in_words() {
+    fn invalid_settings_from_an_earlier_release_are_rejected_with_the_cause() {
         let mut wrong = first_boot();
         wrong.interfaces[0].addresses = vec!["192.0.2.5/33".to_owned()];
-        assert!(made(7, &wrong).unwrap_err().to_string().contains("192.0.2.5/33"));
+        assert!(build(7, &wrong).unwrap_err().to_string().contains("192.0.2.5/33"));
         let wrong = FirstBoot { host_name: "10.0.0.5".to_owned(), ..first_boot() };
-        let why = made(7, &wrong).unwrap_err().to_string();
-        assert!(why.contains("10.0.0.5") && why.contains("vm change"), "{why}");
+        let why = build(7, &wrong).unwrap_err().to_string();
+        assert!(why.contains("10.0.0.5") && why.contains("vm set"), "{why}");
     }
 
     #[test]
     fn a_guest_of_an_earlier_release_keeps_its_disk() {
         let named = VmSpec { names_cards: true, ..spec() };
         let named = image(VmId(Uuid::from_u128(7)), &named, &first_boot()).unwrap();
-        assert!(holds(&named, "set-name") && !holds(&made(7, &first_boot()).unwrap(), "set-name"));
+        assert!(contains(&named, "set-name") && !contains(&build(7, &first_boot()).unwrap(), "set-name"));
     }
 }

@@ -1,8 +1,9 @@
-//! This host's folders, and who gets into them.
+//! hostd's directories and their permissions.
 //!
-//! hostd is root, and the process of each guest a user of its own ([`super::user`]) that writes below `<run_dir>/vm/<vm>` and
-//! `<data_dir>/marks/<vm>`. It passes the folders on the way there and reads none of them; all else in them is root's alone. That holds
-//! whatever the umask is, and whoever made a folder first: systemd, an earlier release, an administrator.
+//! hostd runs as root. Each VMM runs as a separate user ([`super::user`]) that writes below `<run_dir>/vm/<vm>` and
+//! `<data_dir>/marks/<vm>`. That user may traverse the parent directories but not list them, and everything else in
+//! them is accessible only to root. This holds regardless of the umask and of whether systemd, an earlier release or an
+//! administrator created a directory.
 
 use std::fs::{self, Permissions};
 use std::io;
@@ -14,84 +15,84 @@ use rustix::process::umask;
 
 use crate::config::Config;
 
-/// Everybody passes, only the owner looks around.
-const PASSAGE: u32 = 0o711;
-const OTHERS_PASS: u32 = 0o011;
+/// All users may traverse the directory; only the owner may list it.
+const TRAVERSE_MODE: u32 = 0o711;
+const OTHERS_TRAVERSE: u32 = 0o011;
 const OTHERS_READ_OR_WRITE: u32 = 0o066;
 const OWNER: u32 = 0o700;
 
-/// Before hostd makes anything else: what it makes from then on is root's alone where nothing else is said.
+/// Must run before hostd creates any other file. From then on, new files are private to root by default.
 pub fn prepare(config: &Config) -> io::Result<()> {
     umask(Mode::RWXG | Mode::RWXO);
     make_passage(&config.marks_dir())?;
-    open(&config.data_dir)?;
+    make_traversable(&config.data_dir)?;
     let vms = config.vms_run_dir();
-    make_folder(&vms)?;
-    for entry in fs::read_dir(&vms).map_err(named("list", &vms))? {
-        let path = entry.map_err(named("list", &vms))?.path();
+    create_dirs(&vms)?;
+    for entry in fs::read_dir(&vms).map_err(with_context("list", &vms))? {
+        let path = entry.map_err(with_context("list", &vms))?.path();
         if path.is_dir() {
-            close_inside(&path)?;
+            restrict_entries(&path)?;
         }
     }
     make_passage(&vms)?;
-    open(&config.run_dir)?;
+    make_traversable(&config.run_dir)?;
     for dir in [&config.data_dir, &config.run_dir] {
-        tell_of_closed_parents(dir);
+        check_parents(dir);
     }
     Ok(())
 }
 
-/// Makes a folder of hostd's own that guests pass, or gives one that is there its mode.
+/// Creates a hostd directory that VMMs may traverse, or corrects the mode of an existing one.
 pub fn make_passage(dir: &Path) -> io::Result<()> {
-    make_folder(dir)?;
-    if mode(dir)? != PASSAGE {
-        set_mode(dir, PASSAGE)?;
+    create_dirs(dir)?;
+    if mode(dir)? != TRAVERSE_MODE {
+        set_mode(dir, TRAVERSE_MODE)?;
     }
     Ok(())
 }
 
-/// With all above it that are missing. These may be passed, too.
-fn make_folder(dir: &Path) -> io::Result<()> {
+/// Creates a directory and its missing parents, all traversable.
+fn create_dirs(dir: &Path) -> io::Result<()> {
     if dir.is_dir() {
         return Ok(());
     }
     if let Some(parent) = dir.parent() {
-        make_folder(parent)?;
+        create_dirs(parent)?;
     }
     match fs::create_dir(dir) {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists && dir.is_dir() => Ok(()),
-        Err(error) => Err(named("create", dir)(error)),
-        Ok(()) => set_mode(dir, PASSAGE),
+        Err(error) => Err(with_context("create", dir)(error)),
+        Ok(()) => set_mode(dir, TRAVERSE_MODE),
     }
 }
 
-/// Lets guests pass a folder that an administrator chose. What it hid stays hidden.
-fn open(dir: &Path) -> io::Result<()> {
+/// Makes a directory that an administrator chose traversable, without exposing its contents.
+fn make_traversable(dir: &Path) -> io::Result<()> {
     let mode = mode(dir)?;
-    if mode & OTHERS_PASS == OTHERS_PASS {
+    if mode & OTHERS_TRAVERSE == OTHERS_TRAVERSE {
         return Ok(());
     }
-    close_inside(dir)?;
-    set_mode(dir, mode | OTHERS_PASS)
+    restrict_entries(dir)?;
+    set_mode(dir, mode | OTHERS_TRAVERSE)
 }
 
-/// Takes away what others could read or write of the things in a folder, were they let into it.
-fn close_inside(dir: &Path) -> io::Result<()> {
-    let device = fs::metadata(dir).map_err(named("look at", dir))?.dev();
-    for entry in fs::read_dir(dir).map_err(named("list", dir))? {
-        let path = entry.map_err(named("list", dir))?.path();
+/// Removes group and other permissions from the entries of a directory, which would be exposed once it is traversable.
+fn restrict_entries(dir: &Path) -> io::Result<()> {
+    let device = fs::metadata(dir).map_err(with_context("stat", dir))?.dev();
+    for entry in fs::read_dir(dir).map_err(with_context("list", dir))? {
+        let path = entry.map_err(with_context("list", dir))?.path();
         let metadata = match fs::symlink_metadata(&path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
-            metadata => metadata.map_err(named("look at", &path))?,
+            metadata => metadata.map_err(with_context("stat", &path))?,
         };
         let mode = metadata.permissions().mode() & 0o7777;
         if metadata.is_symlink() || mode & OTHERS_READ_OR_WRITE == 0 {
             continue;
         }
-        // Other machines may use the same file system, and its modes are for them as well.
+        // Leave mount points alone, because other machines may share the file system and depend on its modes.
         if metadata.dev() != device {
             tracing::warn!(
-                "others can read {0}, a file system of its own, through {1}; run `chmod 700 {0}` if they should not",
+                "other users can read the mounted file system {0} through {1}; run `chmod 700 {0}` to prevent that",
                 path.display(),
                 dir.display()
             );
@@ -102,14 +103,15 @@ fn close_inside(dir: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Folders above those of hostd are not its own to open.
-fn tell_of_closed_parents(dir: &Path) {
+/// Only logs an error, because hostd must not change directories above its own.
+fn check_parents(dir: &Path) {
     let is_closed = |above: &&Path| mode(above).is_ok_and(|mode| mode & 0o001 == 0);
     if rustix::process::geteuid().is_root()
         && let Some(closed) = dir.ancestors().skip(1).find(is_closed)
     {
         tracing::error!(
-            "no guest can start here: its process is a user of its own and cannot pass {0} to {1}; run `chmod o+x {0}`",
+            "no guest can start on this host: the unprivileged VMM user cannot traverse {0} to reach {1}; run `chmod \
+             o+x {0}`",
             closed.display(),
             dir.display()
         );
@@ -117,14 +119,14 @@ fn tell_of_closed_parents(dir: &Path) {
 }
 
 fn mode(path: &Path) -> io::Result<u32> {
-    Ok(fs::metadata(path).map_err(named("look at", path))?.permissions().mode() & 0o7777)
+    Ok(fs::metadata(path).map_err(with_context("stat", path))?.permissions().mode() & 0o7777)
 }
 
 fn set_mode(path: &Path, mode: u32) -> io::Result<()> {
-    fs::set_permissions(path, Permissions::from_mode(mode)).map_err(named("set the mode of", path))
+    fs::set_permissions(path, Permissions::from_mode(mode)).map_err(with_context("set the mode of", path))
 }
 
-fn named<'a>(operation: &'static str, path: &'a Path) -> impl FnOnce(io::Error) -> io::Error + 'a {
+fn with_context<'a>(operation: &'static str, path: &'a Path) -> impl FnOnce(io::Error) -> io::Error + 'a {
     move |error| io::Error::new(error.kind(), format!("cannot {operation} {}: {error}", path.display()))
 }
 
@@ -158,17 +160,17 @@ mod tests {
             Host { root, config }
         }
 
-        /// A file with its folder, in the given modes.
-        fn has(&self, path: &str, folder: u32, file: u32) -> PathBuf {
+        /// Creates a file and its directory with the given modes.
+        fn has(&self, path: &str, dir_mode: u32, file: u32) -> PathBuf {
             let path = self.root.path().join(path);
             fs::create_dir_all(path.parent().unwrap()).unwrap();
             fs::write(&path, "secret").unwrap();
             set_mode(&path, file).unwrap();
-            set_mode(path.parent().unwrap(), folder).unwrap();
+            set_mode(path.parent().unwrap(), dir_mode).unwrap();
             path
         }
 
-        /// Starts a guest's worth of folders, and has a process of its user write its files.
+        /// Creates a guest's directories and writes its files as its user.
         fn guest_writes(&self) {
             let vm = VmId(uuid::Uuid::from_u128(7));
             let user = GuestUser::of(vm);
@@ -178,11 +180,11 @@ mod tests {
             let marks = Marks::at(self.config.marks_dir());
             marks.prepare_for(vm, user).unwrap();
             for file in [run_dir.control_socket(), marks.path(vm, Epoch(41))] {
-                assert!(self.guest(&["touch", file.to_str().unwrap()]), "{} cannot be made", file.display());
+                assert!(self.guest(&["touch", file.to_str().unwrap()]), "cannot create {}", file.display());
             }
         }
 
-        /// Does the command end well as the guest's user?
+        /// Whether the command succeeds as the guest's user.
         fn guest(&self, command: &[&str]) -> bool {
             let mut process = Command::new(command[0]);
             if let Some(user) = GuestUser::of(VmId(uuid::Uuid::from_u128(7))) {
@@ -204,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn folders_that_were_closed_are_opened_and_what_they_hid_stays_hidden() {
+    fn private_directories_become_traversable_without_exposing_their_contents() {
         let host = Host::new();
         let hidden = [
             host.has("lib/quorate/raft/log", 0o755, 0o644),
@@ -224,14 +226,14 @@ mod tests {
             }
             assert!(!host.guest(&["ls", host.config.data_dir.to_str().unwrap()]));
         }
-        // systemd closes it again at each start where an older unit says so.
+        // An older systemd unit resets the mode at each start.
         set_mode(&host.config.data_dir, 0o700).unwrap();
         prepare(&host.config).unwrap();
         host.guest_writes();
     }
 
     #[test]
-    fn what_an_administrator_opened_stays_open() {
+    fn permissions_that_an_administrator_granted_are_kept() {
         let host = Host::new();
         prepare(&host.config).unwrap();
         host.has("lib/quorate/images/public.raw", 0o755, 0o644);

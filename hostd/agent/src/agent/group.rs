@@ -1,10 +1,10 @@
-//! The control group of a guest: all of its processes, and nothing else. An exit is reported only when it is empty
-//! (docs/design/hazards.md, *second vmm*).
+//! The cgroup of a guest, which contains all of its processes and nothing else. An exit is reported only when it is
+//! empty (docs/design/hazards.md, *second vmm*).
 //!
-//! Where systemd rules, each guest is a scope of its own in `quorate.slice`; elsewhere a directory `quorate/<vm>` of the
-//! cgroup v2 tree. A kernel without cgroup v2 leaves the lock alone to tell.
+//! Under systemd, each guest is a scope in `quorate.slice`. Otherwise it is the directory `quorate/<vm>` of the cgroup
+//! v2 tree. Without cgroup v2, only the lock shows whether a guest is alive.
 //!
-//! The group also bounds what a guest takes: its number of threads, its memory, and by [`CpuShares`] its part of the processors.
+//! The cgroup also limits a guest's threads, its memory and, through [`CpuShares`], its CPU time.
 
 use std::fs;
 use std::io::{self, Write};
@@ -13,20 +13,23 @@ use std::path::{Path, PathBuf};
 use statemachine::ids::VmId;
 use thiserror::Error;
 
-/// Threads of a vmm beside its vCPUs, and those that the kernel starts for its I/O: far more than they are, far fewer than a host bears.
+/// Limit on the VMM's non-vCPU threads and its kernel I/O threads: far more than it needs, and far fewer than a host
+/// can handle.
 const OTHER_TASKS_MAX: u32 = 1024;
-/// Of `cpu.max`, in microseconds: the kernel's own default.
+/// The period of `cpu.max` in microseconds. This is the kernel's default.
 const CPU_PERIOD_US: u64 = 100_000;
 
-/// Beyond guest RAM: the vmm itself, and what the kernel keeps for it. Page cache counts too, and is given back where the limit is near.
-const MEMORY_ROOM_MIB: u64 = 512;
-/// And this part of guest RAM: KVM's page tables take up to 20 per mille of it, where guests run guests of their own, the host's own 4.
-const MEMORY_ROOM_SHARE: u64 = 32;
+/// Fixed overhead beyond guest RAM, for the VMM and its kernel memory. Page cache counts too, and is reclaimed near the
+/// limit.
+const MEMORY_OVERHEAD_MIB: u64 = 512;
+/// Divisor for the overhead that grows with guest RAM. KVM's page tables take up to 2% of it with nested
+/// virtualization, and the host's 0.4%.
+const MEMORY_OVERHEAD_DIVISOR: u64 = 32;
 
-/// Controllers that hold a guest in its bounds. A kernel may lack one.
+/// The controllers that enforce a guest's limits. A kernel may lack some.
 const CONTROLLERS: [&str; 3] = ["+cpu", "+pids", "+memory"];
 
-/// A guest's part of its host's processors.
+/// A guest's CPU weight and cap.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CpuShares {
     weight: u16,
@@ -35,17 +38,18 @@ pub struct CpuShares {
 
 #[derive(Debug, Error, PartialEq, Eq)]
 pub enum CpuSharesError {
-    #[error("a weight of {0} is not between 1 and 10000; 100 is that of a guest whose definition names none")]
+    #[error("CPU weight {0} is not between 1 and 10000; the default is 100")]
     Weight(u16),
-    #[error("a cap of 0 percent would stop the guest; leave it out for none, 100 is one processor")]
+    #[error("a CPU cap of 0 percent would stop the guest; omit it for no cap, or use 100 for one CPU")]
     Cap,
 }
 
 impl CpuShares {
-    /// As much as any other guest whose definition names none.
+    /// The default weight.
     pub const EQUAL_WEIGHT: u16 = 100;
 
-    /// `weight`, 1 to 10000, is set against those of the other guests when processors are short; `cap_percent` of one processor is never passed.
+    /// `weight`, 1 to 10000, is relative to other guests under CPU contention. `cap_percent` is a hard limit in percent
+    /// of one CPU.
     pub fn new(weight: u16, cap_percent: Option<u32>) -> Result<CpuShares, CpuSharesError> {
         if !(1..=10_000).contains(&weight) {
             return Err(CpuSharesError::Weight(weight));
@@ -56,7 +60,7 @@ impl CpuShares {
         Ok(CpuShares { weight, cap_percent })
     }
 
-    /// As `cpu.max` takes it: microseconds in each period.
+    /// The value for `cpu.max`: quota and period in microseconds.
     fn cpu_max(self) -> String {
         match self.cap_percent {
             Some(percent) => format!("{} {CPU_PERIOD_US}", u64::from(percent) * CPU_PERIOD_US / 100),
@@ -65,7 +69,7 @@ impl CpuShares {
     }
 }
 
-/// What a guest may take of its host.
+/// A guest's resource limits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Bounds {
     pub vcpus: u32,
@@ -78,23 +82,23 @@ impl Bounds {
         self.vcpus.saturating_add(OTHER_TASKS_MAX)
     }
 
-    /// Guest RAM in huge pages is not counted by most kernels. Those that count it must have room for it.
+    /// Always includes guest RAM. Most kernels do not charge huge pages to the cgroup, but some do.
     fn memory_max_bytes(self) -> u64 {
-        let room = MEMORY_ROOM_MIB + self.memory_mib / MEMORY_ROOM_SHARE;
-        self.memory_mib.saturating_add(room).saturating_mul(1 << 20)
+        let overhead = MEMORY_OVERHEAD_MIB + self.memory_mib / MEMORY_OVERHEAD_DIVISOR;
+        self.memory_mib.saturating_add(overhead).saturating_mul(1 << 20)
     }
 }
 
-/// Who puts a guest's process into its group.
+/// The component that creates a guest's cgroup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Manager {
     /// `systemd-run --scope`.
     Systemd,
-    /// hostd, by a directory of its own.
+    /// hostd, which creates the cgroup directory itself.
     Hostd,
 }
 
-/// Where guests' groups are on this host.
+/// The location of the guests' cgroups on this host.
 #[derive(Debug, Clone)]
 pub struct Groups {
     /// Mount point of cgroup v2.
@@ -130,16 +134,16 @@ pub struct Group {
 }
 
 impl Group {
-    /// What goes before the vmm's own command line. systemd tells people of the guest by its name.
+    /// The arguments that precede the VMM's command line. `name` appears in the systemd unit's description.
     pub fn launch_prefix(&self, name: &str, bounds: Bounds) -> Vec<String> {
         match self.manager {
             Manager::Hostd => Vec::new(),
             Manager::Systemd => {
                 let unit = format!("--unit={}", self.unit);
                 let fixed = ["systemd-run", "--scope", "--collect", "--quiet", "--slice=quorate.slice"];
-                let mut prefix: Vec<String> = fixed.iter().map(|word| (*word).to_owned()).collect();
+                let mut prefix: Vec<String> = fixed.iter().map(|arg| (*arg).to_owned()).collect();
                 prefix.push(unit);
-                // At a shutdown the guest is there until its host was emptied.
+                // At host shutdown, the guest must keep running until the host has been drained.
                 prefix.push("--property=Before=quorate-guests.service".to_owned());
                 prefix.push(format!("--description=Quorate guest {name}"));
                 prefix.push(format!("--property=TasksMax={}", bounds.tasks_max()));
@@ -152,29 +156,29 @@ impl Group {
         }
     }
 
-    /// Makes the group where hostd makes it; the file into which the new process writes itself. A kernel that lends no controller to it
-    /// leaves the guest without bounds, which is said.
+    /// Creates the cgroup if hostd manages it, and returns the `cgroup.procs` file that the new process writes itself
+    /// into. If a controller is unavailable, logs a warning and the guest runs without that limit.
     pub fn prepare(&self, bounds: Bounds) -> io::Result<Option<PathBuf>> {
         let (Some(dir), Manager::Hostd) = (&self.dir, self.manager) else { return Ok(None) };
         fs::create_dir_all(dir)?;
         let bounded = [
-            self.lend_controllers(dir),
+            self.enable_controllers(dir),
             set(dir, "pids.max", &bounds.tasks_max().to_string()),
             set(dir, "memory.max", &bounds.memory_max_bytes().to_string()),
             self.share_cpu(bounds.cpu),
         ];
         for error in bounded.into_iter().filter_map(Result::err) {
-            tracing::warn!(group = %dir.display(), "a guest starts without one of its bounds: {error}");
+            tracing::warn!(group = %dir.display(), "cannot apply a cgroup limit; the guest starts without it: {error}");
         }
         Ok(Some(dir.join("cgroup.procs")))
     }
 
-    /// From the root of the tree down to the directory of all guests.
-    fn lend_controllers(&self, dir: &Path) -> io::Result<()> {
+    /// Enables the controllers from the cgroup root down to the parent of all guests.
+    fn enable_controllers(&self, dir: &Path) -> io::Result<()> {
         let above: Vec<&Path> = dir.ancestors().skip(1).take(2).collect();
-        let lend =
+        let enable =
             |controller: &str| above.iter().rev().try_for_each(|dir| set(dir, "cgroup.subtree_control", controller));
-        CONTROLLERS.map(lend).into_iter().collect()
+        CONTROLLERS.map(enable).into_iter().collect()
     }
 
     fn share_cpu(&self, shares: CpuShares) -> io::Result<()> {
@@ -183,7 +187,7 @@ impl Group {
         set(dir, "cpu.max", &shares.cpu_max())
     }
 
-    /// No process is left, as far as the kernel tells. A group that is not there is empty.
+    /// Whether the cgroup has no processes. A missing cgroup is empty.
     pub fn is_empty(&self) -> io::Result<bool> {
         let Some(dir) = &self.dir else { return Ok(true) };
         match fs::read_to_string(dir.join("cgroup.events")) {
@@ -196,7 +200,7 @@ impl Group {
         }
     }
 
-    /// Kills every process of the group. False where this kernel has no group to kill.
+    /// Kills every process in the cgroup. Returns false if there is no cgroup or no `cgroup.kill`.
     pub fn kill(&self) -> io::Result<bool> {
         let Some(dir) = &self.dir else { return Ok(false) };
         match fs::write(dir.join("cgroup.kill"), "1") {
@@ -206,17 +210,17 @@ impl Group {
         }
     }
 
-    /// Removes an empty group that hostd made.
+    /// Removes an empty cgroup that hostd created.
     pub fn remove(&self) {
         if let (Some(dir), Manager::Hostd) = (&self.dir, self.manager) {
-            // It may be gone, or never made; a group that is not empty cannot be removed.
+            // Errors are ignored: the cgroup may not exist, and one that is not empty cannot be removed.
             let _ = fs::remove_dir(dir);
         }
     }
 }
 
 fn set(dir: &Path, file: &str, value: &str) -> io::Result<()> {
-    // Not created: where the kernel has not made it, it has no such controller.
+    // Never create the file. If it is missing, the kernel lacks that controller.
     let written =
         fs::OpenOptions::new().write(true).open(dir.join(file)).and_then(|mut file| file.write_all(value.as_bytes()));
     written.map_err(|error| io::Error::new(error.kind(), format!("{file}: {error}")))
@@ -226,7 +230,7 @@ fn set(dir: &Path, file: &str, value: &str) -> io::Result<()> {
 mod tests {
     use super::*;
 
-    /// A directory with the files that the kernel makes in a group.
+    /// A directory with the files that the kernel creates in a cgroup.
     fn group(files: &[&str]) -> (tempfile::TempDir, Group) {
         let root = tempfile::tempdir().unwrap();
         let dir = root.path().join("quorate").join("vm");
@@ -245,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn a_guest_is_held_in_its_bounds_and_they_can_change() {
+    fn limits_are_applied_and_can_change() {
         let (root, group) = group(&["pids.max", "memory.max", "cpu.weight", "cpu.max"]);
         let dir = root.path().join("quorate").join("vm");
         let read = |file: &str| fs::read_to_string(dir.join(file)).unwrap();
@@ -256,7 +260,8 @@ mod tests {
         );
         assert_eq!(read("memory.max"), ((4096u64 + 128 + 512) << 20).to_string());
         for above in [root.path(), dir.parent().unwrap()] {
-            // The kernel adds what is written to what it lends; a file keeps the longest word here, from its first byte on.
+            // The kernel would accumulate the controllers. This plain file is overwritten from the start, so the
+            // longest value remains.
             assert_eq!(fs::read_to_string(above.join("cgroup.subtree_control")).unwrap(), "+memory");
         }
         fs::write(dir.join("cpu.weight"), "").unwrap();
@@ -275,20 +280,20 @@ mod tests {
     }
 
     #[test]
-    fn systemd_is_told_the_same_bounds() {
+    fn systemd_gets_the_same_limits() {
         let group = Group { dir: None, manager: Manager::Systemd, unit: "quorate-vm.scope".to_owned() };
         let prefix = group.launch_prefix("web1", bounds(7, Some(50)));
         let memory = format!("--property=MemoryMax={}", (4096u64 + 128 + 512) << 20);
-        let words = ["--property=TasksMax=1028", "--property=CPUWeight=7", "--property=CPUQuota=50%", &memory];
-        for word in words.into_iter().chain(["--description=Quorate guest web1"]) {
-            assert!(prefix.iter().any(|said| said == word), "{prefix:?}");
+        let expected = ["--property=TasksMax=1028", "--property=CPUWeight=7", "--property=CPUQuota=50%", &memory];
+        for arg in expected.into_iter().chain(["--description=Quorate guest web1"]) {
+            assert!(prefix.iter().any(|actual| actual == arg), "{prefix:?}");
         }
         assert_eq!(prefix.last().map(String::as_str), Some("--"));
-        assert!(!group.launch_prefix("web1", bounds(7, None)).iter().any(|said| said.contains("CPUQuota")));
+        assert!(!group.launch_prefix("web1", bounds(7, None)).iter().any(|actual| actual.contains("CPUQuota")));
     }
 
     #[test]
-    fn shares_that_the_kernel_would_refuse_are_refused_in_words() {
+    fn invalid_cpu_shares_are_rejected() {
         assert_eq!(CpuShares::new(0, None), Err(CpuSharesError::Weight(0)));
         assert_eq!(CpuShares::new(10_001, None), Err(CpuSharesError::Weight(10_001)));
         assert_eq!(CpuShares::new(1, Some(0)), Err(CpuSharesError::Cap));

@@ -1,5 +1,5 @@
-//! The task beside one guest: keeps a connection to its vmm, carries orders there, tells what it sees, and tells its end only
-//! when the lock is free and the control group empty.
+//! The monitor task of one guest. It stays connected to the VMM, sends it orders and reports its status. It reports an
+//! exit only when the lock is free and the cgroup is empty.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::fd::OwnedFd;
@@ -27,12 +27,12 @@ use crate::guest_agent::task::{AgentOrders, Attendant};
 use crate::lease::clock::Boottime;
 use crate::text;
 
-/// Orders under way to one guest.
+/// Capacity of a guest's order queue.
 pub const ORDERS_MAX: usize = 16;
-const LOOK_EVERY: Duration = Duration::from_secs(1);
-const RECONNECT_EVERY: Duration = Duration::from_millis(100);
+const STATUS_POLL_INTERVAL: Duration = Duration::from_secs(1);
+const RECONNECT_DELAY: Duration = Duration::from_millis(100);
 
-/// A guest whose process lives.
+/// Identifies a guest whose VMM is alive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Attended {
     pub vm: VmId,
@@ -42,27 +42,27 @@ pub struct Attended {
     pub incoming: Option<MigrationId>,
 }
 
-/// What the task tells.
+/// An event about a guest, sent to the agent's loop.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Told {
     Seen(Seen),
-    /// What its agent says of the guest, when that is worth an event.
+    /// Facts from the guest agent that changed enough to be logged.
     Facts(Arc<GuestFacts>),
-    /// The guest that this process took in runs, under this permit; from here on it goes by that.
+    /// The incoming guest now runs under this permit, whose epoch identifies it from here on.
     RunsAs(Epoch),
-    /// It did not get away by this migration; the words say why.
+    /// The outgoing migration failed, with the error.
     NotCarried(MigrationId, String),
-    /// It is written down, in so many bytes; or the words say why not.
+    /// The result of a suspend: the size of the state file in bytes, or the error.
     Saved(MigrationId, Result<u64, String>),
-    /// The process that is to take it in does not get its file.
+    /// The state file could not be sent to the VMM that resumes the guest.
     NotFed(String),
-    /// Why one of its devices is not as it should be.
+    /// A device id and its error.
     Device(String, String),
-    /// Its process was asked to take a device, and has answered; the words say why it does not, if so.
+    /// The VMM responded to a hot plug request, with the error if it failed.
     PlugAnswered(String, Option<String>),
-    /// The files of a disk are with its process; or the words say why not.
+    /// The files of a disk were passed to the VMM, with the error if that failed.
     FilesHanded(String, Option<String>),
-    /// This image is in a drive, or the words say why it is not. An empty one: the drive is empty.
+    /// The result of a medium change. An empty `image` means that the drive was to be emptied.
     MediumAnswered {
         drive: String,
         image: String,
@@ -72,7 +72,7 @@ pub enum Told {
     Undone(Order),
     Gone {
         ended: Ended,
-        /// The epochs of its VM that are marked, read when nothing of it was left.
+        /// The VM's marked epochs, read after all of its processes had exited.
         marked: Vec<Epoch>,
     },
     /// The process was started without a lease and has one now, which must be extended from here on.
@@ -81,7 +81,7 @@ pub enum Told {
     LeaseWatched,
 }
 
-/// A guest as its vmm describes it.
+/// A guest's status as its VMM reports it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Seen {
     pub status: GuestStatus,
@@ -89,27 +89,27 @@ pub struct Seen {
     pub deadline_ns: Option<u64>,
     pub pid: Option<i32>,
     pub overhead_bytes: Option<u64>,
-    /// The error of a disk that holds it.
+    /// The disk error that has paused the guest.
     pub fault: Option<DiskFault>,
-    /// Of a process that takes in a guest: whether it has all of it.
+    /// For an incoming guest: whether its whole state has been loaded.
     pub loaded: Option<bool>,
-    /// The migration for which it was sent, or was to be: it may stand still for that, and waits to hear what became of it.
+    /// The migration whose transfer has finished or failed. The guest may stay paused until the outcome is known.
     pub stands_for: Option<MigrationId>,
-    /// How far that is.
+    /// Progress of the outgoing transfer.
     pub progress: Option<MigrationProgress>,
     pub devices: BTreeMap<String, DeviceState>,
-    /// The disks whose files it wants.
+    /// The disks whose files the VMM needs.
     pub files_wanted: BTreeSet<String>,
-    /// What was put into its CD-ROM drives last.
+    /// The medium last inserted into each CD-ROM drive.
     pub media: BTreeMap<String, Option<String>>,
-    /// Those of them that it has emptied.
+    /// The drives whose medium the guest has ejected.
     pub ejected: BTreeSet<String>,
 }
 
 impl Seen {
     fn of(status: &Status, pid: Option<i32>) -> Seen {
         let seen = match status.run {
-            // Its disks may turn out to be none.
+            // Opening its disks may still fail.
             RunState::Running if status.starting => GuestStatus::PoweringUp,
             RunState::Running => GuestStatus::Up,
             RunState::Paused { reason: PauseReason::LeaseExpired } => GuestStatus::PausedLease,
@@ -117,7 +117,7 @@ impl Seen {
             // Policies that no definition can choose yet.
             RunState::Paused { reason: PauseReason::GuestPanicked | PauseReason::Watchdog } => GuestStatus::PausedUser,
             RunState::Paused { reason: PauseReason::IoError } => GuestStatus::PausedIo,
-            // For the moment in which it goes over; the log says that it moves.
+            // Only paused briefly for the switchover; the log already shows the migration.
             RunState::Paused { reason: PauseReason::Saved } => GuestStatus::Up,
             RunState::Paused { reason: PauseReason::Incoming } => GuestStatus::PoweringUp,
             RunState::ShuttingDown => GuestStatus::PoweringDown,
@@ -159,44 +159,44 @@ fn progress(saving: &SaveStatus) -> MigrationProgress {
     }
 }
 
-/// As the log takes it: short, and without what moves a terminal's cursor.
+/// Sanitizes a disk error for the log: bounded length, no control characters.
 fn disk_fault(fault: &vmm_control::DiskFault) -> DiskFault {
-    let what = text::one_line(&fault.what, DiskFault::MAX_WORDS);
-    DiskFault { disk: fault.disk.clone(), what, no_space: fault.no_space }
+    let event = text::one_line(&fault.what, DiskFault::MAX_WORDS);
+    DiskFault { disk: fault.disk.clone(), what: event, no_space: fault.no_space }
 }
 
 pub struct GuestTask {
     vm: VmId,
     epoch: Epoch,
     release: ReleaseClass,
-    /// It comes by this migration; then `epoch` is that number until it runs.
+    /// The incoming migration. Until the guest runs, `epoch` holds the migration id.
     incoming: Option<MigrationId>,
-    /// Its files name another permit or release class than the one that it runs under.
-    unsettled: bool,
+    /// Its `config.json` has a different permit or release class from the one that it runs under.
+    is_config_stale: bool,
     lease_watch: LeaseWatch,
-    /// The protocol version of its vmm; 0 until the first `hello`.
+    /// The protocol version of its VMM; 0 until the first `hello`.
     protocol: u32,
     warned_of_old_vmm: bool,
     launcher: Launcher,
     orders: mpsc::Receiver<Order>,
-    told: mpsc::Sender<(VmId, Epoch, Told)>,
+    events: mpsc::Sender<(VmId, Epoch, Told)>,
 }
 
-/// The agent is gone; the guest stays.
+/// The agent's loop has stopped. The guest keeps running.
 struct AgentGone;
 
-/// The way to the program in the guest that speaks for it: a task of its own talks with it, from the moment that the vmm says that
-/// its port is open, for as long as this lives.
-struct GuestAgentLine {
+/// The connection to the guest agent. A separate task serves it, from when the VMM reports the port as open until this
+/// value is dropped.
+struct GuestAgentLink {
     open: watch::Sender<bool>,
     facts: mpsc::Receiver<GuestFacts>,
     orders: AgentOrders,
-    stood: bool,
+    was_paused: bool,
     _entry: Entry,
 }
 
-impl GuestAgentLine {
-    fn open(vm: VmId, epoch: Epoch, socket: PathBuf, agents: &Agents) -> GuestAgentLine {
+impl GuestAgentLink {
+    fn open(vm: VmId, epoch: Epoch, socket: PathBuf, agents: &Agents) -> GuestAgentLink {
         let (open, is_open) = watch::channel(false);
         let connect = move || {
             let socket = socket.clone();
@@ -206,118 +206,118 @@ impl GuestAgentLine {
         // Not supervised: this task parses guest input, and a guest must not be able to end hostd.
         tokio::spawn(attendant.run());
         let entry = agents.enter(vm, epoch, ends.orders.clone(), ends.view);
-        GuestAgentLine { open, facts: ends.facts, orders: ends.orders, stood: false, _entry: entry }
+        GuestAgentLink { open, facts: ends.facts, orders: ends.orders, was_paused: false, _entry: entry }
     }
 
-    fn see(&mut self, status: &Status) {
+    fn update(&mut self, status: &Status) {
         self.open.send_if_modified(|open| std::mem::replace(open, status.agent_open) != status.agent_open);
-        let stands = matches!(status.run, RunState::Paused { .. });
-        if self.stood && !stands && status.agent_open {
-            // Its clock stood still with it.
+        let is_paused = matches!(status.run, RunState::Paused { .. });
+        if self.was_paused && !is_paused && status.agent_open {
+            // The guest's clock stopped during the pause.
             let orders = self.orders.clone();
             tokio::spawn(async move {
                 if let Err(error) = orders.set_time().await {
-                    tracing::debug!("a guest's clock was not set after its pause: {error}");
+                    tracing::debug!("cannot set the guest's clock after a pause: {error}");
                 }
             });
         }
-        self.stood = stands;
+        self.was_paused = is_paused;
     }
 
-    fn lost_sight(&self) {
+    fn disconnect(&self) {
         self.open.send_if_modified(|open| std::mem::replace(open, false));
     }
 }
 
-/// A process that is gone, or that cannot be asked: then the lock and the control group tell.
+/// Also true if the pidfd cannot be polled; the lock and the cgroup then decide.
 fn has_exited(process: &OwnedFd) -> bool {
-    let mut asked = [PollFd::new(process, PollFlags::IN)];
-    rustix::event::poll(&mut asked, Some(&Timespec { tv_sec: 0, tv_nsec: 0 })) != Ok(0)
+    let mut fds = [PollFd::new(process, PollFlags::IN)];
+    rustix::event::poll(&mut fds, Some(&Timespec { tv_sec: 0, tv_nsec: 0 })) != Ok(0)
 }
 
 impl GuestTask {
     pub fn new(
-        who: Attended,
+        identity: Attended,
         launcher: Launcher,
         orders: mpsc::Receiver<Order>,
-        told: mpsc::Sender<(VmId, Epoch, Told)>,
+        events: mpsc::Sender<(VmId, Epoch, Told)>,
     ) -> GuestTask {
-        let Attended { vm, epoch, release, incoming } = who;
+        let Attended { vm, epoch, release, incoming } = identity;
         GuestTask {
             vm,
             epoch,
             release,
             incoming,
-            unsettled: incoming.is_some(),
+            is_config_stale: incoming.is_some(),
             lease_watch: LeaseWatch::default(),
             protocol: 0,
             warned_of_old_vmm: false,
             launcher,
             orders,
-            told,
+            events,
         }
     }
 
     pub async fn run(mut self) {
-        let _ = self.attend().await;
+        let _ = self.monitor().await;
     }
 
-    async fn attend(&mut self) -> Result<(), AgentGone> {
+    async fn monitor(&mut self) -> Result<(), AgentGone> {
         let socket = RunDir::of(&self.launcher.vms_dir, self.vm).control_socket();
         let mut process: Option<OwnedFd> = None;
-        let mut line = GuestAgentLine::open(self.vm, self.epoch, socket.clone(), &self.launcher.agents);
+        let mut agent_link = GuestAgentLink::open(self.vm, self.epoch, socket.clone(), &self.launcher.agents);
         loop {
             if let Ok(mut client) = VmmClient::connect(&socket).await {
                 process =
                     client.pid().and_then(Pid::from_raw).and_then(|pid| pidfd_open(pid, PidfdFlags::empty()).ok());
-                let ended = self.converse(&mut client, process.as_ref(), &mut line).await?;
-                line.lost_sight();
+                let ended = self.serve_connection(&mut client, process.as_ref(), &mut agent_link).await?;
+                agent_link.disconnect();
                 match ended {
-                    // Refused: it is starting.
+                    // The VMM rejects calls while it is starting.
                     ClientError::Closed | ClientError::Refused(_) => {}
                     error => {
-                        tracing::warn!(vm = %self.vm, epoch = %self.epoch, "lost the vmm's control socket: {error}")
+                        tracing::warn!(vm = %self.vm, epoch = %self.epoch, "lost the connection to the VMM's control socket: {error}")
                     }
                 }
             }
             let exited = process.as_ref().is_none_or(has_exited);
-            if exited && let Some((ended, marked)) = self.look_for_end().await {
-                self.tell(Told::Gone { ended, marked }).await?;
+            if exited && let Some((ended, marked)) = self.check_exit().await {
+                self.send_event(Told::Gone { ended, marked }).await?;
                 return Ok(());
             }
             self.wait_unconnected(process.as_ref()).await?;
         }
     }
 
-    /// Talks until the connection ends; says how it ended.
-    async fn converse(
+    /// Serves the connection until it ends, and returns the cause.
+    async fn serve_connection(
         &mut self,
         client: &mut VmmClient,
         process: Option<&OwnedFd>,
-        line: &mut GuestAgentLine,
+        agent_link: &mut GuestAgentLink,
     ) -> Result<ClientError, AgentGone> {
-        if let Err(error) = self.recognise(client).await? {
+        if let Err(error) = self.verify_identity(client).await? {
             return Ok(error);
         }
-        let mut look = tokio::time::interval(LOOK_EVERY);
-        look.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut ticker = tokio::time::interval(STATUS_POLL_INTERVAL);
+        ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             let result = tokio::select! {
                 order = self.orders.recv() => match order {
-                    Some(order) => self.carry_out(client, order, process, line).await?,
+                    Some(order) => self.execute(client, order, process, agent_link).await?,
                     None => return Err(AgentGone),
                 },
-                // What the notice says is what the status says, a moment later and whole.
+                // Query the status after each notice, because it has the same information in full.
                 notice = client.notice() => match notice {
                     Ok(notice) => {
-                        self.pass_on(notice).await?;
-                        self.look(client, line).await?
+                        self.forward_notice(notice).await?;
+                        self.poll_status(client, agent_link).await?
                     }
                     Err(error) => Err(error),
                 },
-                _ = look.tick() => self.look(client, line).await?,
-                Some(facts) = line.facts.recv() => {
-                    self.tell(Told::Facts(Arc::new(facts))).await?;
+                _ = ticker.tick() => self.poll_status(client, agent_link).await?,
+                Some(facts) = agent_link.facts.recv() => {
+                    self.send_event(Told::Facts(Arc::new(facts))).await?;
                     Ok(())
                 }
             };
@@ -328,77 +328,78 @@ impl GuestTask {
         }
     }
 
-    /// What only a notice says.
-    async fn pass_on(&self, notice: Notice) -> Result<(), AgentGone> {
+    /// Forwards the notices whose information is not in the status.
+    async fn forward_notice(&self, notice: Notice) -> Result<(), AgentGone> {
         match notice {
-            Notice::PlugFailed { id, message } => self.tell(Told::Device(id, message)).await,
+            Notice::PlugFailed { id, message } => self.send_event(Told::Device(id, message)).await,
             Notice::Kept { id } => {
-                let words = "the guest does not give it up".to_owned();
-                self.tell(Told::Device(id, words)).await
+                let reason = "the guest does not release the device".to_owned();
+                self.send_event(Told::Device(id, reason)).await
             }
             _ => Ok(()),
         }
     }
 
-    /// Whether this is the process that was started for this guest; one that took the guest in may run it by now.
-    async fn recognise(&mut self, client: &mut VmmClient) -> Result<Result<(), ClientError>, AgentGone> {
+    /// Checks that this is the VMM that was started for this guest. One that received the guest may be running it under
+    /// a new epoch by now.
+    async fn verify_identity(&mut self, client: &mut VmmClient) -> Result<Result<(), ClientError>, AgentGone> {
         let hello = match client.hello().await {
             Ok(hello) => hello,
             Err(error) => return Ok(Err(error)),
         };
         let same = hello.epoch == self.epoch.0;
         if hello.vm != self.vm.0 || !same && self.incoming.is_none() {
-            let who = format!("it is vm {} epoch {}", hello.vm, hello.epoch);
-            return Ok(Err(ClientError::Nonsense(who)));
+            let identity = format!("it runs VM {} epoch {}", hello.vm, hello.epoch);
+            return Ok(Err(ClientError::Nonsense(identity)));
         }
         self.protocol = hello.protocol;
         if !same {
             let runs = Epoch(hello.epoch);
-            self.tell(Told::RunsAs(runs)).await?;
+            self.send_event(Told::RunsAs(runs)).await?;
             self.epoch = runs;
             self.incoming = None;
         }
         Ok(Ok(()))
     }
 
-    async fn look(
+    async fn poll_status(
         &mut self,
         client: &mut VmmClient,
-        line: &mut GuestAgentLine,
+        agent_link: &mut GuestAgentLink,
     ) -> Result<Result<(), ClientError>, AgentGone> {
         match client.status().await {
             Ok(status) => {
                 if self.incoming.is_some()
                     && status.incoming.is_none()
-                    && let Err(error) = self.recognise(client).await?
+                    && let Err(error) = self.verify_identity(client).await?
                 {
                     return Ok(Err(error));
                 }
                 // The status decides, not the response to `arm_lease`: an earlier hostd may have made that call.
                 if status.deadline_ns.is_some() && self.release != ReleaseClass::Lease {
                     self.release = ReleaseClass::Lease;
-                    self.unsettled = true;
-                    self.tell(Told::LeaseArmed).await?;
+                    self.is_config_stale = true;
+                    self.send_event(Told::LeaseArmed).await?;
                 }
                 self.settle(&status).await;
-                let recorded = status.deadline_ns.filter(|_| !self.unsettled).map(Boottime::from_ns);
+                let recorded = status.deadline_ns.filter(|_| !self.is_config_stale).map(Boottime::from_ns);
                 if recorded.is_some_and(|deadline| self.lease_watch.becomes_watched(deadline, Boottime::now())) {
-                    self.tell(Told::LeaseWatched).await?;
+                    self.send_event(Told::LeaseWatched).await?;
                 }
-                line.see(&status);
-                self.tell(Told::Seen(Seen::of(&status, client.pid()))).await?;
+                agent_link.update(&status);
+                self.send_event(Told::Seen(Seen::of(&status, client.pid()))).await?;
                 Ok(Ok(()))
             }
             Err(error) => Ok(Err(error)),
         }
     }
 
-    async fn carry_out(
+    async fn execute(
         &mut self,
         client: &mut VmmClient,
         order: Order,
         process: Option<&OwnedFd>,
-        line: &mut GuestAgentLine,
+        agent_link: &mut GuestAgentLink,
     ) -> Result<Result<(), ClientError>, AgentGone> {
         let call = match order {
             Order::Confirm { deadline } => Call::Confirm { epoch: self.epoch.0, deadline_ns: deadline.as_ns() },
@@ -406,7 +407,8 @@ impl GuestTask {
                 if !std::mem::replace(&mut self.warned_of_old_vmm, true) {
                     tracing::warn!(
                         vm = %self.vm,
-                        "cannot enable HA for the running guest: its vmm is too old; migrate the VM, or stop and start it"
+                        "cannot enable HA for the running guest: its VMM is too old; migrate the VM, or stop and \
+                         start it"
                     );
                 }
                 return Ok(Ok(()));
@@ -431,10 +433,10 @@ impl GuestTask {
         };
         let done = client.order(call).await;
         match &done {
-            Ok(()) => tracing::debug!(vm = %self.vm, epoch = %self.epoch, ?order, "carried out"),
+            Ok(()) => tracing::debug!(vm = %self.vm, epoch = %self.epoch, ?order, "order executed"),
             Err(error) => {
-                tracing::warn!(vm = %self.vm, epoch = %self.epoch, ?order, "not carried out: {error}");
-                self.tell(Told::Undone(order)).await?;
+                tracing::warn!(vm = %self.vm, epoch = %self.epoch, ?order, "order failed: {error}");
+                self.send_event(Told::Undone(order)).await?;
             }
         }
         if done.is_ok()
@@ -447,22 +449,23 @@ impl GuestTask {
                     | Order::GoOn { .. }
             )
         {
-            // It may run now, or no longer.
-            return self.look(client, line).await;
+            // These orders may change the run state.
+            return self.poll_status(client, agent_link).await;
         }
         Ok(done)
     }
 
-    /// Rewrites the configuration of a guest that was taken in, or got a lease, with its current permit and class.
+    /// Rewrites the configuration of a guest that migrated here, was resumed or got a lease, with its current permit
+    /// and class.
     async fn settle(&mut self, status: &Status) {
-        if !self.unsettled || self.incoming.is_some() {
+        if !self.is_config_stale || self.incoming.is_some() {
             return;
         }
         let (launcher, vm, epoch) = (self.launcher.clone(), self.vm, self.epoch);
         let deadline = status.deadline_ns.map(Boottime::from_ns);
         let settled = tokio::task::spawn_blocking(move || launcher.settle(vm, epoch, deadline)).await;
         match settled {
-            Ok(Ok(())) => self.unsettled = false,
+            Ok(Ok(())) => self.is_config_stale = false,
             Ok(Err(error)) => {
                 tracing::warn!(vm = %self.vm, "cannot update the configuration of the running guest: {error}")
             }
@@ -472,30 +475,30 @@ impl GuestTask {
         }
     }
 
-    /// Pulls the plug from outside. Its end is seen like any other.
+    /// Kills the VMM. Its exit is then detected as usual.
     fn kill(&self, process: Option<&OwnedFd>) {
-        tracing::warn!(vm = %self.vm, epoch = %self.epoch, "the vmm does not end by itself; its processes are killed");
+        tracing::warn!(vm = %self.vm, epoch = %self.epoch, "the VMM did not exit; killing its processes");
         match self.launcher.groups.of(self.vm).kill() {
             Ok(true) => return,
             Ok(false) => {}
-            Err(error) => tracing::warn!(vm = %self.vm, "its control group cannot be killed: {error}"),
+            Err(error) => tracing::warn!(vm = %self.vm, "cannot kill the VM's cgroup: {error}"),
         }
         let killed = process.map(|process| pidfd_send_signal(process, Signal::KILL));
         if let Some(Err(error)) = killed {
-            tracing::warn!(vm = %self.vm, "its process cannot be killed: {error}");
+            tracing::warn!(vm = %self.vm, "cannot kill the VMM: {error}");
         }
     }
 
-    /// Its end, if it has ended, and then what is marked.
-    async fn look_for_end(&self) -> Option<(Ended, Vec<Epoch>)> {
+    /// If the guest has exited, returns its exit and the VM's marked epochs.
+    async fn check_exit(&self) -> Option<(Ended, Vec<Epoch>)> {
         let (launcher, vm) = (self.launcher.clone(), self.vm);
-        let look = move || (adopt::inspect(&launcher, vm), launcher.marks.of(vm));
-        let (found, marked) = tokio::task::spawn_blocking(look).await.ok()?;
+        let inspect = move || (adopt::inspect(&launcher, vm), launcher.marks.of(vm));
+        let (found, marked) = tokio::task::spawn_blocking(inspect).await.ok()?;
         let ended = self.end_of(found)?;
         match marked {
             Ok(marked) => Some((ended, marked)),
             Err(error) => {
-                tracing::warn!(%vm, "a guest has ended, and it cannot be told which of its epochs were used: {error}");
+                tracing::warn!(%vm, "the guest has exited, but its used epochs cannot be read: {error}");
                 None
             }
         }
@@ -505,33 +508,33 @@ impl GuestTask {
         match found {
             Found::Alive { .. } => None,
             Found::Unclear(why) => {
-                tracing::debug!(vm = %self.vm, epoch = %self.epoch, "its end is not clear yet: {why}");
+                tracing::debug!(vm = %self.vm, epoch = %self.epoch, "cannot determine the guest's exit yet: {why}");
                 None
             }
             Found::Gone { epoch, ended, .. } if epoch == self.epoch => Some(ended),
-            Found::NeverRan { epoch, words } if epoch == self.epoch => {
-                let words = if words.is_empty() { "the vmm ended before it ran the guest" } else { &words };
-                Some(adopt::start_failed(words))
+            Found::NeverRan { epoch, words: reason } if epoch == self.epoch => {
+                let reason = if reason.is_empty() { "the VMM exited before it ran the guest" } else { &reason };
+                Some(adopt::start_failed(reason))
             }
             Found::Gone { .. } | Found::NeverRan { .. } | Found::Nothing => Some(adopt::lost("")),
         }
     }
 
     async fn wait_unconnected(&mut self, process: Option<&OwnedFd>) -> Result<(), AgentGone> {
-        let until = Instant::now() + RECONNECT_EVERY;
+        let until = Instant::now() + RECONNECT_DELAY;
         loop {
             tokio::select! {
                 () = tokio::time::sleep_until(until) => return Ok(()),
                 order = self.orders.recv() => match order {
                     Some(Order::Kill) => self.kill(process),
-                    Some(order) => self.tell(Told::Undone(order)).await?,
+                    Some(order) => self.send_event(Told::Undone(order)).await?,
                     None => return Err(AgentGone),
                 },
             }
         }
     }
 
-    async fn tell(&self, what: Told) -> Result<(), AgentGone> {
-        self.told.send((self.vm, self.epoch, what)).await.map_err(|_| AgentGone)
+    async fn send_event(&self, event: Told) -> Result<(), AgentGone> {
+        self.events.send((self.vm, self.epoch, event)).await.map_err(|_| AgentGone)
     }
 }

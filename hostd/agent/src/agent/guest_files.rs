@@ -1,5 +1,5 @@
-//! From a VM's definition to the configuration of its vmm: paths resolved and kept inside what this host's administrator
-//! allows, the epoch on the kernel's command line.
+//! Builds the VMM configuration from a VM's definition. Paths are resolved and confined to this host's allowed paths,
+//! and the epoch is added to the kernel command line.
 
 use std::io;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
@@ -19,7 +19,8 @@ use vmm_control::{
 use super::processor::for_vmm;
 use crate::lease::clock::Boottime;
 
-/// What a vmm calls the variables of UEFI; no device of a definition has a capital letter.
+/// The VMM's disk id for the UEFI variables. It cannot collide, because device ids in a definition have no capital
+/// letters.
 pub const VARIABLES: &str = "EFIVARS";
 
 #[derive(Debug, Error)]
@@ -32,7 +33,8 @@ pub enum GuestFilesError {
         source: io::Error,
     },
     #[error(
-        "{what} {path} leads to {target}, which is not under an allowed path of this host ({allowed}); move it, or add its directory to allowed_paths in hostd.toml"
+        "{what} {path} resolves to {target}, which is not under an allowed path of this host ({allowed}); move it, \
+         or add its directory to allowed_paths in hostd.toml"
     )]
     NotAllowed { what: String, path: PathBuf, target: PathBuf, allowed: String },
     #[error("{what} {path} is neither a regular file nor a block device")]
@@ -40,16 +42,17 @@ pub enum GuestFilesError {
     #[error("this host has no {path}, which the guest needs; install the package {package}")]
     NoFirmware { path: &'static str, package: &'static str },
     #[error(
-        "{VARIABLES_FILE} {path} is not there; if it stayed behind when the disk moved, move it there too; for new ones, which may not know what to boot: touch {path}"
+        "{VARIABLES_FILE} {path} does not exist; if the disk was moved without it, move it too; to start with empty \
+         variables, which may lack the boot entries, run: touch {path}"
     )]
     NoVariables { path: PathBuf },
     #[error("disk {disk} cannot be opened on this host: {why}")]
     Stored { disk: String, why: String },
-    #[error("the definition does not make a guest: {0}")]
+    #[error("invalid VM definition: {0}")]
     Definition(#[from] vmm_control::ConfigError),
 }
 
-/// What a launch knows of the guest.
+/// The parameters of one launch.
 #[derive(Debug, Clone)]
 pub struct GuestIdentity {
     pub vm: VmId,
@@ -58,23 +61,23 @@ pub struct GuestIdentity {
     pub release: ReleaseClass,
     /// First deadline of a `lease` guest that starts here.
     pub deadline: Boottime,
-    /// It comes by this migration, whose number is in the place of its epoch; its permit and deadline come when it may run.
+    /// The incoming migration, whose id stands in for the epoch. The permit and deadline follow when the guest may run.
     pub incoming: Option<MigrationId>,
-    /// It has run already, and an image that this host does not have must not hold it up: that drive is empty at first, and
-    /// [`media`](super::plan) tells the log why.
+    /// The guest is restarted, resumed or migrated, so a missing ISO image must not block it. That drive starts empty,
+    /// and [`media`](super::plan) reports the cause.
     pub goes_on: bool,
-    /// It may have UEFI variables from before.
+    /// The guest has run before and may have UEFI variables.
     pub has_run: bool,
 }
 
-/// Where the vmm of a guest writes.
+/// The paths that a guest's VMM writes to.
 #[derive(Debug, Clone)]
 pub struct GuestPlaces {
     pub run_dir: PathBuf,
     pub mark: PathBuf,
 }
 
-/// Makes and checks the configuration. Touches the files that the definition names, so it may block on their storage.
+/// Builds and validates the configuration. Accesses the files in the definition, so it may block on their storage.
 pub fn vmm_config(
     identity: &GuestIdentity,
     spec: &VmSpec,
@@ -86,11 +89,11 @@ pub fn vmm_config(
     for disk in &spec.disks {
         disks.push(disk_config(disk, allowed)?);
     }
-    // A guest from elsewhere keeps what it was offered there.
+    // An incoming guest keeps the disk features that it had on the source.
     if identity.incoming.is_none() {
         disks.iter_mut().for_each(ask_device);
         for disk in &disks {
-            // Only a word: the guest may have written these bytes itself.
+            // Only a warning, because the guest may have written these bytes itself.
             if let Err(error @ ImageError::IsQcow2 { .. }) = image::look(disk, false) {
                 tracing::warn!(vm = identity.name, disk = disk.id, "{error}");
             }
@@ -147,7 +150,7 @@ fn cdroms(identity: &GuestIdentity, spec: &VmSpec, allowed: &[PathBuf]) -> Resul
     for (id, image) in spec.drives() {
         let medium = match (!image.is_empty()).then(|| medium(image, allowed)).transpose() {
             Err(error) if identity.goes_on => {
-                tracing::warn!(vm = identity.name, drive = id, "the guest goes on without its medium: {error}");
+                tracing::warn!(vm = identity.name, drive = id, "the guest runs without its CD-ROM medium: {error}");
                 None
             }
             medium => medium?,
@@ -157,13 +160,13 @@ fn cdroms(identity: &GuestIdentity, spec: &VmSpec, allowed: &[PathBuf]) -> Resul
     Ok(cdroms)
 }
 
-/// An ISO image, by the path that the definition has.
+/// Resolves the path of an ISO image in a definition.
 pub fn medium(image: &str, allowed: &[PathBuf]) -> Result<MediumConfig, GuestFilesError> {
     let path = resolve("the ISO image", Path::new(image), allowed, true)?;
     Ok(MediumConfig { name: image.to_owned(), path })
 }
 
-/// Where distributions have it. A guest that starts here may have no variables yet.
+/// Finds the firmware at the paths that distributions use. A guest that starts here may have no UEFI variables yet.
 fn firmware(
     spec: &VmSpec,
     allowed: &[PathBuf],
@@ -179,15 +182,17 @@ fn firmware(
             let code = installed("/usr/share/seabios/bios-256k.bin", "seabios")?;
             let vga_bios = Some(PathBuf::from("/usr/share/seabios/vgabios-stdvga.bin")).filter(|path| path.exists());
             if vga_bios.is_none() {
-                // Better than no guest.
-                tracing::warn!("no guest with a BIOS shows text on its screen: the package seabios is not whole");
+                // Better to run without VGA output than not at all.
+                tracing::warn!(
+                    "BIOS guests show no text on the graphical console: the VGA BIOS of the package seabios is missing"
+                );
             }
             let network_boot = Some(PathBuf::from(NETWORK_BOOT)).filter(|path| path.exists());
             let (variables, first_variables, tpm, secure_boot) = (None, None, None, false);
             Some(FirmwareConfig { code, vga_bios, network_boot, variables, first_variables, tpm, secure_boot })
         }
         MachineType::QUefi1 => {
-            // The variables of the second have the keys by which systems are signed.
+            // The second variable template contains the Secure Boot keys.
             let [code, first_variables] = match spec.secure_boot {
                 false => ["/usr/share/OVMF/OVMF_CODE_4M.fd", "/usr/share/OVMF/OVMF_VARS_4M.fd"],
                 true => ["/usr/share/OVMF/OVMF_CODE_4M.secboot.fd", "/usr/share/OVMF/OVMF_VARS_4M.ms.fd"],
@@ -207,22 +212,22 @@ fn firmware(
     })
 }
 
-/// iPXE, from the package ipxe-qemu: few guests miss it.
+/// iPXE, from the package ipxe-qemu. It is optional, because few guests need it.
 const NETWORK_BOOT: &str = "/usr/lib/ipxe/qemu/pxe-virtio.rom";
-const VARIABLES_FILE: &str = "the file of the UEFI variables";
+const VARIABLES_FILE: &str = "the UEFI variables file";
 
-/// The variables of UEFI, as their vmm opens them.
+/// The disk configuration of the UEFI variables.
 fn variables(path: PathBuf) -> DiskConfig {
     DiskConfig { id: VARIABLES.to_owned(), path, shared: true, ..DiskConfig::default() }
 }
 
-/// Those of a guest that has them already.
+/// The UEFI variables of a guest that already has them.
 pub fn variables_of(spec: &VmSpec, allowed: &[PathBuf]) -> Result<DiskConfig, GuestFilesError> {
     let path = spec.uefi_variables.as_deref().unwrap_or_default();
     resolve(VARIABLES_FILE, Path::new(path), allowed, true).map(variables)
 }
 
-/// Every bound that the vmm checks again.
+/// Checks the same limits as the VMM.
 pub fn check(config: &VmmConfig, incoming: Option<MigrationId>) -> Result<(), GuestFilesError> {
     match incoming {
         Some(_) => config.check_incoming()?,
@@ -242,14 +247,14 @@ fn cpu_config(spec: &VmSpec) -> CpuConfig {
     }
 }
 
-/// Its MTU follows its bridge, which only its tap finds.
+/// The MTU is a default until the tap is created, which reads the bridge's MTU.
 pub fn nic_config(nic: &Nic, vm: VmId) -> NicConfig {
     NicConfig { id: nic.id.clone(), mac: nic.mac_of(vm), mtu: DEFAULT_MTU, slot: nic.slot }
 }
 
 pub fn disk_config(disk: &Disk, allowed: &[PathBuf]) -> Result<DiskConfig, GuestFilesError> {
     let what = format!("disk {}", disk.id);
-    // An image names the one below it by a path relative to its own, so an image of a chain keeps the path that the definition has.
+    // An overlay refers to its backing image by a relative path, so symlinks in a backing chain are not resolved.
     let chained = !disk.backing.is_empty();
     let place = |what: &str, path: &str| {
         let target = resolve(what, Path::new(path), allowed, true)?;
@@ -266,7 +271,7 @@ pub fn disk_config(disk: &Disk, allowed: &[PathBuf]) -> Result<DiskConfig, Guest
         read_only: disk.read_only,
         serial: disk.id.clone(),
         slot: disk.slot,
-        // Nothing here can know that no other host reaches the same storage.
+        // Assume shared storage, because this host cannot know that no other host reaches it.
         shared: true,
         format: disk.format,
         backing,
@@ -279,7 +284,8 @@ pub fn disk_config(disk: &Disk, allowed: &[PathBuf]) -> Result<DiskConfig, Guest
     })
 }
 
-/// A process of an older release may have the guest, and all that these ask of it is to stop.
+/// Maps the policies that hostd enforces to `Stop`. The VMM only has to pause for them, and one of an older release
+/// does not know them.
 fn on_error(policy: OnError) -> OnError {
     match policy {
         OnError::LeavePaused | OnError::Kill => OnError::Stop,
@@ -287,7 +293,8 @@ fn on_error(policy: OnError) -> OnError {
     }
 }
 
-/// Has the guest not offered what a block device cannot do. A vmm cannot ask: the answer is in /sys.
+/// Disables discard if the block device cannot write zeroes. The VMM cannot check this itself, because it requires
+/// /sys.
 pub fn ask_device(disk: &mut DiskConfig) {
     let device = disk.path.metadata().ok().filter(|metadata| metadata.file_type().is_block_device());
     let Some(device) = device.map(|metadata| metadata.rdev()) else { return };
@@ -299,8 +306,9 @@ pub fn ask_device(disk: &mut DiskConfig) {
     }
 }
 
-/// Of a guest that may have none yet. Beside its disk its storage is there; elsewhere a missing file can mean that a file system is not mounted, and
-/// the guest would find its boot entries gone.
+/// Resolves the UEFI variables of a guest that may have none yet. They are created only next to one of its disks, where
+/// the storage is known to be present. Elsewhere, a missing file may mean an unmounted file system, and the guest would
+/// lose its boot entries.
 fn resolve_new(spec: &VmSpec, has_run: bool, path: &Path, allowed: &[PathBuf]) -> Result<PathBuf, GuestFilesError> {
     let (Some(directory), Some(name), false) = (path.parent(), path.file_name(), path.exists()) else {
         return resolve(VARIABLES_FILE, path, allowed, true);
@@ -315,8 +323,8 @@ fn resolve_new(spec: &VmSpec, has_run: bool, path: &Path, allowed: &[PathBuf]) -
     }
 }
 
-/// The path with every link followed, if that ends under an allowed path. The vmm gets this one, so a link that changes
-/// later changes nothing.
+/// Canonicalizes a path and checks that it is under an allowed path. The VMM gets the canonical path, so a later change
+/// of a symlink has no effect.
 fn resolve(what: &str, path: &Path, allowed: &[PathBuf], device: bool) -> Result<PathBuf, GuestFilesError> {
     let target = inside(what, path, allowed)?;
     let missing = |source| GuestFilesError::Missing { what: what.to_owned(), path: path.to_owned(), source };
@@ -410,7 +418,7 @@ mod tests {
     }
 
     #[test]
-    fn an_image_of_a_chain_is_called_as_the_definition_calls_it_and_lies_where_it_may() {
+    fn a_backing_chain_keeps_its_paths_and_stays_within_the_allowed_paths() {
         let images = images();
         let kernel = images.allowed.join("vmlinuz");
         let (top, base) = (images.allowed.join("top.qcow2"), images.allowed.join("base.raw"));
@@ -438,11 +446,11 @@ mod tests {
         let outside = disk(chain(&images.outside.join("vmlinuz"))).unwrap_err();
         assert!(matches!(outside, GuestFilesError::NotAllowed { .. }), "{outside}");
         let [alone] = &disk(Disk { backing: Vec::new(), ..chain(&base) }).unwrap()[..] else { panic!("one disk") };
-        assert_eq!(alone.path, elsewhere.canonicalize().unwrap(), "nothing is below it, so its links are followed");
+        assert_eq!(alone.path, elsewhere.canonicalize().unwrap(), "without a backing chain, symlinks are resolved");
     }
 
     #[test]
-    fn a_path_that_leads_out_of_the_allowed_ones_is_refused_in_words() {
+    fn a_path_outside_the_allowed_paths_is_rejected() {
         let images = images();
         let link = images.allowed.join("link");
         symlink(images.outside.join("vmlinuz"), &link).unwrap();
@@ -457,7 +465,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_missing_or_no_file_is_refused() {
+    fn a_missing_file_or_a_directory_is_rejected() {
         let images = images();
         let missing = config(&images, &images.allowed.join("none"), ReleaseClass::Operator).unwrap_err();
         assert!(matches!(missing, GuestFilesError::Missing { .. }), "{missing}");
@@ -465,23 +473,24 @@ mod tests {
         assert!(matches!(directory, GuestFilesError::WrongKind { .. }), "{directory}");
     }
 
-    /// An installer's image that lay on one host must not keep a highly available guest from starting on another.
+    /// An installer image that exists on only one host must not prevent a highly available guest from starting on
+    /// another.
     #[test]
-    fn a_guest_that_goes_on_has_an_empty_drive_where_its_image_is_missing() {
+    fn a_restarted_guest_gets_an_empty_drive_for_a_missing_image() {
         let images = images();
         let image = |name: &str| images.allowed.join(name).display().to_string();
         let cdroms = vec![image("vmlinuz"), image("missing.iso"), images.outside.join("vmlinuz").display().to_string()];
         let spec = VmSpec { kernel: image("vmlinuz"), cdroms, ..crate::test_site::spec(ReleaseClass::Operator) };
         let first = identity(ReleaseClass::Operator);
         let again = GuestIdentity { goes_on: true, ..first.clone() };
-        let refused = config_of(&images, &spec, first).unwrap_err();
-        assert!(matches!(refused, GuestFilesError::Missing { .. }), "{refused}");
+        let error = config_of(&images, &spec, first).unwrap_err();
+        assert!(matches!(error, GuestFilesError::Missing { .. }), "{error}");
         let drives = config_of(&images, &spec, again).unwrap().cdroms;
         assert_eq!(drives.iter().map(|drive| drive.medium.is_some()).collect::<Vec<_>>(), [true, false, false]);
     }
 
     #[test]
-    fn variables_are_made_beside_a_disk_alone() {
+    fn uefi_variables_are_created_only_next_to_a_disk() {
         let images = images();
         let (disk, elsewhere) = (images.allowed.join("root"), images.allowed.join("mount"));
         std::fs::create_dir(&elsewhere).unwrap();
@@ -493,11 +502,11 @@ mod tests {
         let error = place(&unmounted).unwrap_err().to_string();
         assert!(error.contains(&format!("touch {}", unmounted.display())), "{error}");
         std::fs::write(&unmounted, "").unwrap();
-        place(&unmounted).expect("whoever made it empty wants new ones");
+        place(&unmounted).expect("an empty file requests new variables");
         let again = resolve_new(&spec, true, &beside, std::slice::from_ref(&images.allowed));
         assert!(
             matches!(again, Err(GuestFilesError::NoVariables { .. })),
-            "it had some, and would not find what to boot"
+            "the guest had variables and would lose its boot entries"
         );
     }
 

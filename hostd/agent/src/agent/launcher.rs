@@ -1,5 +1,5 @@
-//! Starts the vmm of one guest, so that it outlives hostd: own session, parent is init, own control group, and the VM's
-//! lock in its hands from the first moment (docs/design/hazards.md, *second vmm*). Blocking; called on a thread of the
+//! Starts the VMM of one guest so that it outlives hostd: in a new session, as a child of init, in a separate cgroup,
+//! and holding the VM's lock from the start (docs/design/hazards.md, *second vmm*). Blocking; called on a thread of the
 //! blocking pool.
 
 use std::fs::OpenOptions;
@@ -33,36 +33,36 @@ use crate::network::tap::Tap;
 
 #[derive(Debug, Error)]
 pub enum LaunchError {
-    /// Nothing was started because something of this VM lives: look again.
-    #[error("a process of this VM is still there")]
+    /// Nothing was started, because a process of this VM is alive. The caller should inspect it again.
+    #[error("a process of this VM is still running")]
     StillThere,
-    #[error("this epoch was used already; the VM needs a new permit")]
+    #[error("this epoch was already used; the VM needs a new permit")]
     Used,
     #[error(transparent)]
     Files(#[from] GuestFilesError),
     #[error(transparent)]
     RunDir(#[from] RunDirError),
-    #[error("the guest's part of the processors: {0}")]
+    #[error("invalid CPU shares: {0}")]
     CpuShares(#[from] CpuSharesError),
     #[error(transparent)]
     FirstBoot(#[from] FirstBootError),
     #[error(transparent)]
     Mark(#[from] MarkError),
-    #[error("network card {id}: {source}")]
+    #[error("NIC {id}: {source}")]
     Nic {
         id: String,
         #[source]
         source: NetworkError,
     },
-    #[error("cannot make {path} for the UEFI variables: {source}")]
+    #[error("cannot create {path} for the UEFI variables: {source}")]
     Variables {
         path: PathBuf,
         #[source]
         source: io::Error,
     },
-    #[error("cannot make the guest's control group: {0}")]
+    #[error("cannot create the guest's cgroup: {0}")]
     Group(#[source] io::Error),
-    #[error("cannot start {program}: {source}; is it installed, and does `vmm` in hostd.toml name it?")]
+    #[error("cannot start {program}: {source}; check that it is installed and that `vmm` in hostd.toml is correct")]
     Spawn {
         program: String,
         #[source]
@@ -70,39 +70,43 @@ pub enum LaunchError {
     },
 }
 
-/// A tap and the card that it belongs to.
-struct Cable {
+/// A tap device and the id of its NIC.
+struct NicTap {
     nic: String,
     tap: Tap,
 }
 
-impl Cable {
+impl NicTap {
     fn argument(&self) -> [String; 2] {
         ["--tap-fd".to_owned(), format!("{}={}", self.nic, self.tap.descriptor.as_raw_fd())]
     }
 }
 
-/// A tap for each card, in the bridge that the spec names; each card is told its bridge's MTU.
-fn plug_in(config: &mut VmmConfig, spec: &VmSpec, incoming: Option<MigrationId>) -> Result<Vec<Cable>, LaunchError> {
-    let mut cables = Vec::with_capacity(config.nics.len());
-    for (card, nic) in config.nics.iter_mut().zip(&spec.nics) {
+/// Creates a tap on the specified bridge for each NIC, and sets the NIC's MTU to that of the bridge.
+fn create_taps(
+    config: &mut VmmConfig,
+    spec: &VmSpec,
+    incoming: Option<MigrationId>,
+) -> Result<Vec<NicTap>, LaunchError> {
+    let mut taps = Vec::with_capacity(config.nics.len());
+    for (nic_config, nic) in config.nics.iter_mut().zip(&spec.nics) {
         let failed = |source| LaunchError::Nic { id: nic.id.clone(), source };
-        let tap = Tap::plug(&nic.bridge, card.mac).map_err(failed)?;
-        card.mtu = u16::try_from(tap.mtu).unwrap_or(MAX_MTU).min(MAX_MTU);
-        cables.push(Cable { nic: nic.id.clone(), tap });
+        let tap = Tap::plug(&nic.bridge, nic_config.mac).map_err(failed)?;
+        nic_config.mtu = u16::try_from(tap.mtu).unwrap_or(MAX_MTU).min(MAX_MTU);
+        taps.push(NicTap { nic: nic.id.clone(), tap });
     }
     guest_files::check(config, incoming)?;
-    Ok(cables)
+    Ok(taps)
 }
 
-/// What the guest may take of this host.
+/// The guest's resource limits.
 fn bounds(spec: &VmSpec) -> Result<Bounds, CpuSharesError> {
     let weight = spec.cpu.weight.map_or(CpuShares::EQUAL_WEIGHT, |weight| u16::try_from(weight).unwrap_or(u16::MAX));
     let cpu = CpuShares::new(weight, spec.cpu.cap_percent)?;
     Ok(Bounds { vcpus: spec.vcpus, memory_mib: spec.memory_mib, cpu })
 }
 
-/// What every launch on this host needs.
+/// The host-wide configuration for launching guests.
 #[derive(Clone)]
 pub struct Launcher {
     /// `<run_dir>/vm`.
@@ -113,14 +117,14 @@ pub struct Launcher {
     pub allowed_paths: Vec<PathBuf>,
     pub stored: Resolver,
     pub groups: Groups,
-    /// Those of the guests that run.
+    /// The guest agents of the running guests.
     pub agents: Agents,
-    /// To other hosts, for guests that leave.
+    /// Connects to other hosts for outgoing migrations.
     pub dialer: Arc<dyn Dialer>,
 }
 
 impl Launcher {
-    /// Starts the guest. When this returns, a process has the lock; whether the guest runs is told by its control socket.
+    /// Starts the VMM. On return a process holds the lock; its control socket shows whether the guest runs.
     pub fn launch(&self, identity: &GuestIdentity, spec: &VmSpec) -> Result<(), LaunchError> {
         let run_dir = RunDir::of(&self.vms_dir, identity.vm);
         let group = self.groups.of(identity.vm);
@@ -140,7 +144,7 @@ impl Launcher {
         let here = self.stored.resolve(spec, &self.allowed_paths)?;
         let mut config = guest_files::vmm_config(identity, &here.spec, &here.allowed, places)?;
         config.generation = self.stored.generation(identity.vm);
-        // A medium goes by what the definition calls it.
+        // A medium is identified by its name in the definition, not by the resolved path.
         for (drive, image) in config.cdroms.iter_mut().zip(&spec.cdroms) {
             drive.medium.iter_mut().for_each(|medium| medium.name.clone_from(image));
         }
@@ -152,13 +156,14 @@ impl Launcher {
             vmm_control::variables::provide(&variables.path)
                 .map_err(|source| LaunchError::Variables { path: variables.path.clone(), source })?;
         }
-        // Last, so that a definition that makes no guest moves no cable.
-        let taps = plug_in(&mut config, spec, identity.incoming)?;
+        // Create the taps last, so that an invalid definition does not touch the network.
+        let taps = create_taps(&mut config, spec, identity.incoming)?;
         run_dir.prepare(&lock, &config, identity.incoming)?;
         self.spawn(identity, &run_dir, user, (&group, bounds(spec)?), &lock, &taps)
     }
 
-    /// Records the permit and the lease of a guest that came from elsewhere, or got a lease while running, in its configuration.
+    /// Updates the configuration of an incoming guest that now runs, or of one that got a lease while running, with its
+    /// permit and lease.
     pub fn settle(&self, vm: VmId, epoch: Epoch, deadline: Option<Boottime>) -> Result<(), RunDirError> {
         let run_dir = RunDir::of(&self.vms_dir, vm);
         let Some(mut config) = run_dir.config() else {
@@ -182,17 +187,17 @@ impl Launcher {
         user: Option<GuestUser>,
         (group, bounds): (&Group, Bounds),
         lock: &Lock,
-        taps: &[Cable],
+        taps: &[NicTap],
     ) -> Result<(), LaunchError> {
-        let mut words = group.launch_prefix(&identity.name, bounds);
-        words.push(self.vmm.display().to_string());
-        let program = words.remove(0);
+        let mut args = group.launch_prefix(&identity.name, bounds);
+        args.push(self.vmm.display().to_string());
+        let program = args.remove(0);
         let failed = |source| LaunchError::Spawn { program: program.clone(), source };
         let log = run_dir.vmm_log();
         let log = OpenOptions::new().create(true).append(true).mode(0o600).open(log).map_err(failed)?;
         let mut command = Command::new(&program);
         command
-            .args(words)
+            .args(args)
             .arg("run")
             .arg("--config")
             .arg(run_dir.config_file())
@@ -200,7 +205,7 @@ impl Launcher {
             .arg(run_dir.control_socket())
             .arg("--lock-fd")
             .arg(lock.file.as_raw_fd().to_string())
-            .args(taps.iter().flat_map(Cable::argument))
+            .args(taps.iter().flat_map(NicTap::argument))
             .args(identity.incoming.map(|_| "--incoming"))
             .arg("--sandbox")
             .args(user.map(|user| format!("--user={}", user.id())))
@@ -208,27 +213,27 @@ impl Launcher {
             .stdin(Stdio::null())
             .stdout(log.try_clone().map_err(failed)?)
             .stderr(log);
-        // hostd's own standing with its service manager is not the guest's.
+        // The VMM must not inherit hostd's connection to systemd.
         for name in ["NOTIFY_SOCKET", "WATCHDOG_USEC", "WATCHDOG_PID", "LISTEN_FDS", "LISTEN_PID"] {
             command.env_remove(name);
         }
         let group_file = match group.prepare(bounds) {
             Ok(file) => file,
             Err(error) => {
-                tracing::warn!("no control group for this guest, its lock alone tells when it ends: {error}");
+                tracing::warn!("cannot create the guest's cgroup; only its lock will show when it exits: {error}");
                 None
             }
         };
         let group_file = group_file.map(|path| OpenOptions::new().write(true).open(path)).transpose();
         let group_file = group_file.map_err(LaunchError::Group)?;
-        let taps = taps.iter().map(|cable| cable.tap.descriptor.as_raw_fd());
+        let taps = taps.iter().map(|nic_tap| nic_tap.tap.descriptor.as_raw_fd());
         let inherited: Vec<i32> = std::iter::once(lock.file.as_raw_fd()).chain(taps).collect();
         let detach = move || detach(&inherited, group_file.as_ref());
         // SAFETY: between fork and exec only system calls run: setsid, fork, _exit, fcntl, open, close, and writes of constants.
         unsafe { command.pre_exec(detach) };
-        let mut middle = command.spawn().map_err(failed)?;
-        // The process in the middle ends at once, so that the vmm is a child of init and never a zombie of ours.
-        middle.wait().map_err(failed)?;
+        let mut intermediate = command.spawn().map_err(failed)?;
+        // The intermediate process exits immediately, so the VMM becomes a child of init and never a zombie of hostd.
+        intermediate.wait().map_err(failed)?;
         Ok(())
     }
 }
@@ -247,17 +252,18 @@ fn detach(inherited: &[i32], mut group: Option<&std::fs::File>) -> io::Result<()
             checked(libc::fcntl(*descriptor, libc::F_SETFD, flags & !libc::FD_CLOEXEC))?;
         }
     }
-    take_usual_place_among_victims();
+    reset_oom_score_adj();
     match &mut group {
         Some(file) => file.write_all(b"0"),
         None => Ok(()),
     }
 }
 
-/// Where memory runs out, hostd is spared (`OOMScoreAdjust` of its unit). A guest that inherited that would never be chosen, however much
-/// it has. Between fork and exec: system calls alone. Without /proc there is nothing to set.
-fn take_usual_place_among_victims() {
-    // SAFETY: text that ends, and a descriptor that nobody else has.
+/// hostd is protected from the OOM killer (`OOMScoreAdjust` in its unit). A VMM that inherited that would never be
+/// killed, however much memory it uses. Runs between fork and exec, so it uses only system calls. Does nothing without
+/// /proc.
+fn reset_oom_score_adj() {
+    // SAFETY: the strings are NUL-terminated, and no other code has this descriptor.
     unsafe {
         let file = libc::open(c"/proc/self/oom_score_adj".as_ptr(), libc::O_WRONLY | libc::O_CLOEXEC);
         if file >= 0 {

@@ -15,25 +15,26 @@ use storage::records;
 use storage::volumes::Volumes;
 use tokio::sync::watch;
 
-use super::write_ahead::RECORD_WITHIN;
+use super::write_ahead::METADATA_TIMEOUT;
 
-/// By a host that has no grant.
-pub(crate) const READ_EVERY: Duration = Duration::from_millis(500);
-/// By one that hears the leader, and so can only learn of another site or of a recovery.
-pub(crate) const READ_SELDOM: Duration = Duration::from_secs(5);
-/// For the old host to read a record. It can be declared off 2 s before its grant ends.
+/// Interval at which a host without a grant polls the leases on a domain.
+pub(crate) const LEASE_POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// The interval for a host with a grant, for which only another site or a recovery can revoke a lease.
+pub(crate) const SLOW_LEASE_POLL_INTERVAL: Duration = Duration::from_secs(5);
+/// Time for the previous host to read the lease record. It can be declared off 2 s before its grant ends.
 const GRACE: Duration = Duration::from_secs(4);
-/// For all hosts to read a record, those with a grant too.
-pub const READ_BY_ALL: Duration = READ_SELDOM.saturating_add(GRACE);
+/// Time for all hosts to read the lease record, including those with a grant.
+pub const READ_BY_ALL: Duration = SLOW_LEASE_POLL_INTERVAL.saturating_add(GRACE);
 
-/// The shared domains of the disks that its guest writes.
+/// The shared domains of the disks that the VM's guest writes.
 pub(crate) fn domains_of(state: &State, vm: &Vm) -> BTreeSet<DomainId> {
     let mut domains = state.domains_under(vm.granted_spec.as_deref().into_iter().flat_map(own_disks_of));
     domains.retain(|id| state.domains.get(id).is_some_and(|domain| domain.place.only_host().is_none()));
     domains
 }
 
-/// How long the last host of a VM gets to read that its lease is over; `None`: there is no doubt that it has stopped.
+/// How long the VM's previous host gets to notice that its lease is revoked. `None` if the guest is known to have
+/// stopped.
 fn grace(state: &State, vm: &Vm) -> Option<Duration> {
     let exit = vm.last_exit.as_ref()?;
     match (exit.reason, state.losses.get(&exit.host).and_then(|loss| loss.evidence)) {
@@ -46,8 +47,9 @@ fn grace(state: &State, vm: &Vm) -> Option<Duration> {
     }
 }
 
-/// Only an operator's confirmation says that the guest has stopped, and no host can revoke its lease on this domain.
-/// After power fencing the guest starts anyway: that evidence is verified, and no operator may be there to act.
+/// Whether an operator's confirmation is the only evidence that the guest has stopped, and no host can revoke its lease
+/// on this domain. After power fencing the guest starts anyway, because that evidence is verified and no operator may
+/// be available.
 fn lacks_revocation(state: &State, vm: &Vm, domain: DomainId) -> bool {
     let evidence = vm.last_exit.as_ref().and_then(|exit| state.losses.get(&exit.host)?.evidence);
     let owner = state.keeper(domain).and_then(|host| state.hosts.get(&host));
@@ -63,7 +65,7 @@ pub(crate) fn waiting_for_spm(state: &State) -> impl Iterator<Item = &Vm> {
     })
 }
 
-/// Before a start: blocks while the guest may still run on its last host. False: it must not start yet.
+/// Before a start: blocks while the guest may still run on its previous host. Returns false if it must not start yet.
 pub(super) fn take(volumes: &Volumes, folds: &watch::Receiver<Arc<Fold>>, vm: VmId) -> bool {
     let fold = &*folds.borrow().clone();
     let Some(vm) = fold.state.vms.get(&vm) else { return true };
@@ -71,13 +73,13 @@ pub(super) fn take(volumes: &Volumes, folds: &watch::Receiver<Arc<Fold>>, vm: Vm
     let Some((exit, grace)) = vm.last_exit.as_ref().zip(grace(&fold.state, vm)).filter(|_| !domains.is_empty()) else {
         return true;
     };
-    let (before, began) = (Position { seq: Seq(exit.at.0 - 1), ..Position::of(fold) }, Instant::now());
+    let (before, started) = (Position { seq: Seq(exit.at.0 - 1), ..Position::of(fold) }, Instant::now());
     let is_revoked = |domain: &DomainId| {
         let found = volumes.store(*domain).and_then(|store| records::leases_after(&store, before));
         matches!(found, Ok(Some((_, leases))) if leases.revoke(exit.epoch, before))
     };
-    while !domains.iter().all(is_revoked) && began.elapsed() < RECORD_WITHIN {
-        std::thread::sleep(READ_EVERY);
+    while !domains.iter().all(is_revoked) && started.elapsed() < METADATA_TIMEOUT {
+        std::thread::sleep(LEASE_POLL_INTERVAL);
     }
     // An SPM that was lost together with the guest's host is suspected by now.
     let now = folds.borrow().clone();

@@ -11,7 +11,7 @@ use vmm_control::MAX_LEASE_NS;
 
 use crate::lease::clock::Boottime;
 
-/// `FEED_EVERY` in `watchdog/src/watch.rs`.
+/// The watchdog's ping interval, from `watchdog/src/watch.rs`.
 const SCAN_INTERVAL_NS: u64 = 1_000_000_000;
 
 #[derive(Debug, Default)]
@@ -22,7 +22,7 @@ pub(super) struct LeaseWatch {
 }
 
 impl LeaseWatch {
-    /// Takes the vmm's current deadline, and must be called only while `config.json` has the class `lease`. Returns true
+    /// `deadline` is the VMM's current deadline. Call this only while `config.json` has the class `lease`. Returns true
     /// once: for the first deadline whose heartbeat was sent after the watchdog's scan.
     pub(super) fn becomes_watched(&mut self, deadline: Boottime, now: Boottime) -> bool {
         let scanned_ns = self.recorded_at.get_or_insert(now).as_ns() + SCAN_INTERVAL_NS;

@@ -1,4 +1,4 @@
-//! What this host is: its make, its system, its network cards, for people and reports.
+//! This host's inventory for users and reports: hardware model, operating system and NICs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -14,7 +14,7 @@ use crate::kernel;
 use crate::text::one_line;
 
 pub fn look() -> HostMachine {
-    let dmi = |name: &str| words(&format!("/sys/class/dmi/id/{name}"));
+    let dmi = |name: &str| read_line(&format!("/sys/class/dmi/id/{name}"));
     let (sockets, cores) = topology(Path::new("/sys/devices/system/cpu"));
     let host = kernel::host();
     HostMachine {
@@ -32,7 +32,7 @@ pub fn look() -> HostMachine {
     }
 }
 
-fn words(path: &str) -> String {
+fn read_line(path: &str) -> String {
     one_line(fs::read_to_string(path).unwrap_or_default().trim(), HostMachine::MAX_WORDS)
 }
 
@@ -41,7 +41,7 @@ fn os(release: &str) -> String {
     one_line(name.unwrap_or_default().trim_matches(['"', '\'']), HostMachine::MAX_WORDS)
 }
 
-/// Sockets, and the cores of all of them.
+/// The number of sockets and the total number of cores.
 fn topology(cpus: &Path) -> (u16, u16) {
     let (mut sockets, mut cores) = (BTreeSet::new(), BTreeSet::new());
     for cpu in fs::read_dir(cpus).into_iter().flatten().flatten() {
@@ -62,7 +62,7 @@ fn nics() -> BTreeSet<HostNic> {
         let path = format!("/sys/class/net/{name}");
         let master = fs::read_link(format!("{path}/master")).ok();
         HostNic {
-            mac: words(&format!("{path}/address")).parse().ok(),
+            mac: read_line(&format!("{path}/address")).parse().ok(),
             speed_mbps: counters.speed_mbps,
             master: master.and_then(|master| Some(master.file_name()?.to_string_lossy().into_owned())),
             addresses: addresses.get(&name).cloned().unwrap_or_default(),
@@ -72,7 +72,7 @@ fn nics() -> BTreeSet<HostNic> {
     nics.take(HostMachine::MAX_NICS).collect()
 }
 
-/// By card. Those that every card gives itself say nothing.
+/// The IP addresses of each NIC, except IPv6 link-local ones, which every NIC has.
 fn addresses() -> BTreeMap<String, BTreeSet<IpNet>> {
     let ip = |address: &SockaddrStorage| {
         let four = address.as_sockaddr_in().map(|it| IpAddr::from(it.ip()));
@@ -82,10 +82,10 @@ fn addresses() -> BTreeMap<String, BTreeSet<IpNet>> {
     for known in getifaddrs().into_iter().flatten() {
         let (address, mask) = (known.address.as_ref().and_then(ip), known.netmask.as_ref().and_then(ip));
         let net = address.zip(mask).and_then(|(address, mask)| IpNet::with_netmask(address, mask).ok());
-        let of_card = addresses.entry(known.interface_name).or_default();
-        let is_own = |net: &IpNet| matches!(net.addr(), IpAddr::V6(six) if six.is_unicast_link_local());
-        if let Some(net) = net.filter(|net| !is_own(net) && of_card.len() < HostMachine::MAX_ADDRESSES) {
-            of_card.insert(net);
+        let of_nic = addresses.entry(known.interface_name).or_default();
+        let is_link_local = |net: &IpNet| matches!(net.addr(), IpAddr::V6(six) if six.is_unicast_link_local());
+        if let Some(net) = net.filter(|net| !is_link_local(net) && of_nic.len() < HostMachine::MAX_ADDRESSES) {
+            of_nic.insert(net);
         }
     }
     addresses
@@ -96,7 +96,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn hyper_threads_are_no_cores_of_their_own() {
+    fn hyperthreads_do_not_count_as_cores() {
         let cpus = tempfile::tempdir().unwrap();
         for cpu in 0..8 {
             let topology = cpus.path().join(format!("cpu{cpu}/topology"));
@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn this_very_machine_is_told() {
+    fn the_inventory_of_this_machine_is_collected() {
         let machine = look();
         assert!(machine.sockets > 0 && machine.cores > 0 && !machine.kernel.is_empty(), "{machine:?}");
         assert_eq!(os("ID=debian\nPRETTY_NAME=\"Debian GNU/Linux 13 (trixie)\"\n"), "Debian GNU/Linux 13 (trixie)");

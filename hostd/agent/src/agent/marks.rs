@@ -1,7 +1,8 @@
 //! Marks of used epochs, `<data_dir>/marks/<vm>/<epoch>`, on a disk that survives a reboot.
 //!
-//! A mark says: this epoch was started on this host, or may have been, or its exit was reported. It is never started (again).
-//! The vmm makes it before the guest's first instruction; hostd makes it before it reports an exit that came without one.
+//! A mark means that the epoch was, or may have been, started on this host, or that its exit was reported. A marked
+//! epoch is never started. The VMM creates the mark before the guest's first instruction. If an exit has no mark, hostd
+//! creates one before reporting it.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File, OpenOptions};
@@ -14,8 +15,9 @@ use thiserror::Error;
 use super::folders;
 use super::user::GuestUser;
 
-/// Marks kept for a VM. Older epochs can never come back: each grant rests on a state in which they were released.
-const KEPT: usize = 8;
+/// Number of marks kept per VM. Older epochs cannot return, because every grant is based on a state in which they were
+/// released.
+const MARKS_PER_VM: usize = 8;
 
 #[derive(Debug, Error)]
 #[error("cannot {operation} {path}: {source}")]
@@ -46,7 +48,7 @@ impl Marks {
     }
 
     pub fn contains(&self, vm: VmId, epoch: Epoch) -> bool {
-        // Whoever makes it may be another user: what is there is not followed.
+        // Do not follow symlinks, because another user may have created the entry.
         self.path(vm, epoch).symlink_metadata().is_ok()
     }
 
@@ -64,7 +66,7 @@ impl Marks {
         names(&self.dir.join(vm.to_string()))
     }
 
-    /// Makes the directory in which the vmm will leave its mark, durably, and drops marks that are long over.
+    /// Durably creates the directory for the VMM's mark, and deletes old marks.
     pub fn prepare(&self, vm: VmId) -> Result<(), MarkError> {
         let dir = self.dir.join(vm.to_string());
         if !dir.exists() {
@@ -76,21 +78,21 @@ impl Marks {
         }
         let mut epochs = names::<Epoch>(&dir)?;
         epochs.sort_unstable();
-        for over in epochs.iter().rev().skip(KEPT) {
+        for over in epochs.iter().rev().skip(MARKS_PER_VM) {
             let path = self.path(vm, *over);
             fs::remove_file(&path).map_err(failed("remove", &path))?;
         }
         Ok(())
     }
 
-    /// Likewise, for a vmm that is this user.
+    /// Like [`Marks::prepare`], and makes `user` the owner of the directory.
     pub fn prepare_for(&self, vm: VmId, user: Option<GuestUser>) -> Result<(), MarkError> {
         self.prepare(vm)?;
         let dir = self.dir.join(vm.to_string());
         user.map_or(Ok(()), |user| user.own(&dir)).map_err(failed("change the owner of", &dir))
     }
 
-    /// Uses an epoch up. Durable when this returns.
+    /// Marks an epoch as used. Durable when this returns.
     pub fn burn(&self, vm: VmId, epoch: Epoch) -> Result<(), MarkError> {
         self.prepare(vm)?;
         let path = self.path(vm, epoch);
@@ -107,7 +109,7 @@ fn sync(dir: &Path) -> Result<(), MarkError> {
     File::open(dir).and_then(|dir| dir.sync_all()).map_err(failed("sync", dir))
 }
 
-/// Entries of a directory whose names read as `T`; none when it is not there.
+/// The entries of a directory whose names parse as `T`. Empty if the directory does not exist.
 fn names<T: std::str::FromStr>(dir: &Path) -> Result<Vec<T>, MarkError> {
     let entries = match fs::read_dir(dir) {
         Ok(entries) => entries,
@@ -133,7 +135,7 @@ mod tests {
         let elsewhere = dir.path().join("elsewhere");
         std::os::unix::fs::symlink(&elsewhere, marks.path(vm, Epoch(43))).unwrap();
         marks.burn(vm, Epoch(43)).unwrap();
-        assert!(marks.contains(vm, Epoch(43)) && !elsewhere.exists(), "a mark is not followed");
+        assert!(marks.contains(vm, Epoch(43)) && !elsewhere.exists(), "a symlink is not followed");
         std::fs::remove_file(marks.path(vm, Epoch(43))).unwrap();
         assert!(marks.contains(vm, Epoch(41)) && !marks.contains(vm, Epoch(42)));
         assert_eq!(marks.load().unwrap(), BTreeSet::from([(vm, Epoch(41))]));

@@ -1,18 +1,19 @@
-//! The agent: makes the guests of this host equal to the permits that it may act on (docs/design/permits.md).
+//! The agent: reconciles the guests of this host with the permits that it may act on (docs/design/permits.md).
 //!
-//! The path: applied state and a confirmed grant -> [`plan`] (pure) -> [`reconcile`] (the loop) -> [`work`] and [`guest`]
-//! (threads and tasks that touch files, processes and control sockets) -> [`reports`] back into the log.
+//! Data flow: applied state and a confirmed grant -> [`plan`] (pure) -> [`reconcile`] (the loop) -> [`work`] and
+//! [`guest`] (threads and tasks that touch files, processes and control sockets) -> [`reports`] back into the log.
 //!
-//! - [`plan`]: what is due, as a function of a view. The rules of R1 and R4 are there.
-//! - [`launcher`], [`run_dir`], [`marks`], [`group`]: one vmm a VM, started at most once an epoch, that outlives hostd.
-//! - [`adopt`]: what an earlier hostd left.
-//! - [`guest_files`]: definition -> configuration, inside the allowed paths.
+//! - [`plan`]: computes the due actions from a view. It holds the rules for R1 and R4.
+//! - [`launcher`], [`run_dir`], [`marks`], [`group`]: one VMM per VM, started at most once per epoch, that outlives
+//!   hostd.
+//! - [`adopt`]: discovers the guests of an earlier hostd process.
+//! - [`guest_files`]: VM definition -> VMM configuration, within the allowed paths.
 //! - [`resolve`]: stored disks -> files; it waits in [`lease_grace`] and [`write_ahead`] before a start.
-//! - [`suspended`]: guests that are files.
-//! - [`probes`]: guests that stop answering are reset.
-//! - [`able`]: what this host has against a VM, when it is asked before a placement.
+//! - [`suspended`]: the state files of suspended guests.
+//! - [`probes`]: liveness probes, which reset unresponsive guests.
+//! - [`able`]: the preflight checks that this host runs before a placement.
 //!
-//! Start reading at [`plan::plan`]; the product starts at [`spawn`].
+//! Start reading at [`plan::plan`]. The entry point is [`spawn`].
 
 pub mod able;
 pub mod adopt;
@@ -108,8 +109,9 @@ pub struct AgentHandle {
     task: tokio::sync::Mutex<Option<JoinHandle<()>>>,
 }
 
-/// Reads marks, looks for guests of an earlier hostd, and starts the loop. `guests` is published through a channel that the
-/// caller makes ([`guest_channel`]), because the lease names running epochs in its heartbeats and the agent acts on its grants.
+/// Reads the marks, discovers the guests of an earlier hostd, and starts the loop. The caller creates the `publish`
+/// channel ([`guest_channel`]) because of a cycle: heartbeats list the running epochs, and the agent acts on their
+/// grants.
 pub async fn spawn(
     config: AgentConfig,
     dialer: Arc<dyn Dialer>,
@@ -136,7 +138,7 @@ pub async fn spawn(
     Ok(AgentHandle { agents, ..handle })
 }
 
-/// The same over another machine's processes.
+/// Like [`spawn`], with a custom [`Processes`] implementation.
 pub async fn spawn_on(
     processes: Arc<dyn Processes>,
     vms_dir: PathBuf,
@@ -146,10 +148,10 @@ pub async fn spawn_on(
     grant: watch::Receiver<Option<ConfirmedGrant>>,
     publish: watch::Sender<Arc<Vec<GuestView>>>,
 ) -> Result<AgentHandle, AgentError> {
-    let looked = processes.look().await?;
+    let discovered = processes.look().await?;
     let shutdown = CancellationToken::new();
     let guests = publish.subscribe();
-    let (going_down, told) = watch::channel(Arc::default());
+    let (going_down, going_down_rx) = watch::channel(Arc::default());
     let reconciler = Reconciler {
         cluster,
         facts,
@@ -157,14 +159,14 @@ pub async fn spawn_on(
         stop_timers,
         grant,
         publish,
-        going_down: told,
+        going_down: going_down_rx,
         shutdown: shutdown.clone(),
     };
-    let task = tokio::sync::Mutex::new(Some(tasks::spawn_graceful("agent", &shutdown, reconciler.run(looked))));
+    let task = tokio::sync::Mutex::new(Some(tasks::spawn_graceful("agent", &shutdown, reconciler.run(discovered))));
     Ok(AgentHandle { vms_dir, guests, agents: Agents::default(), going_down, shutdown, task })
 }
 
-/// The guests of a moment.
+/// A snapshot of this host's guests.
 pub type Guests = Arc<Vec<GuestView>>;
 
 /// The channel on which the agent publishes its guests.
@@ -173,19 +175,19 @@ pub fn guest_channel() -> (watch::Sender<Guests>, watch::Receiver<Guests>) {
 }
 
 impl AgentHandle {
-    /// The control socket of a guest that lives here.
+    /// The control socket of a guest that has a VMM on this host.
     pub fn control_socket(&self, vm: VmId) -> Option<PathBuf> {
-        let lives = self.guests.borrow().iter().any(|guest| guest.vm == vm && guest.is_alive());
-        lives.then(|| RunDir::of(&self.vms_dir, vm).control_socket())
+        let is_alive = self.guests.borrow().iter().any(|guest| guest.vm == vm && guest.is_alive());
+        is_alive.then(|| RunDir::of(&self.vms_dir, vm).control_socket())
     }
 
-    /// The control socket of the process that takes in the guest of this migration.
+    /// The control socket of the VMM that receives this migration.
     pub fn incoming_socket(&self, vm: VmId, migration: MigrationId) -> Option<PathBuf> {
         let waits = |guest: &GuestView| guest.vm == vm && guest.incoming == Some(migration) && guest.is_alive();
         self.guests.borrow().iter().any(waits).then(|| RunDir::of(&self.vms_dir, vm).control_socket())
     }
 
-    /// The agent inside a guest that lives here.
+    /// The guest agent of a guest on this host.
     pub fn guest_agent(&self, vm: VmId) -> Option<Agent> {
         self.agents.of(vm)
     }
@@ -198,17 +200,17 @@ impl AgentHandle {
         self.guests.clone()
     }
 
-    /// These guests get their power button, and no others: the host shuts down.
+    /// Shuts down exactly these guests with their power button, because the host is shutting down.
     pub fn shut_down(&self, guests: BTreeSet<VmId>) {
         self.going_down.send_replace(Arc::new(guests));
     }
 
-    /// Those that were given it.
+    /// The guests last passed to [`AgentHandle::shut_down`].
     pub fn going_down(&self) -> Arc<BTreeSet<VmId>> {
         self.going_down.borrow().clone()
     }
 
-    /// Stops the agent and leaves the guests alone.
+    /// Stops the agent. Guests keep running.
     pub async fn shutdown(&self) {
         self.shutdown.cancel();
         if let Some(task) = self.task.lock().await.take() {

@@ -1,5 +1,5 @@
-//! Devices of a guest that runs: handed to its vmm, or asked back. The vmm opens nothing by itself, so taps and the files of disks are
-//! opened here and go with the line. Blocking; called on a thread of the blocking pool.
+//! Hot plug and unplug of devices. The VMM opens no files itself, so taps and disk files are opened here and passed as
+//! descriptors with the request. Blocking; called on a thread of the blocking pool.
 
 use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom};
 use std::os::fd::{AsFd, OwnedFd};
@@ -29,7 +29,7 @@ use crate::network::tap::Tap;
 pub enum PlugError {
     #[error(transparent)]
     Files(#[from] GuestFilesError),
-    #[error("network card {id}: {source}")]
+    #[error("NIC {id}: {source}")]
     Nic {
         id: String,
         #[source]
@@ -41,36 +41,36 @@ pub enum PlugError {
         #[source]
         source: io::Error,
     },
-    #[error("it wants the files of {0}, which is no disk of its guest")]
+    #[error("the VMM requested the files of {0}, which is not a disk of its guest")]
     NotItsDisk(String),
-    #[error("cannot talk to the vmm at {path}: {source}")]
+    #[error("cannot reach the VMM at {path}: {source}")]
     Socket {
         path: PathBuf,
         #[source]
         source: io::Error,
     },
-    #[error("the vmm refused: {0}")]
+    #[error("the VMM rejected the request: {0}")]
     Refused(#[source] Fault),
-    #[error("another process runs the VM by now, or none")]
+    #[error("the VM has stopped or runs in another VMM process")]
     Superseded,
-    #[error("the vmm said what this hostd does not understand: {0}")]
+    #[error("invalid response from the VMM: {0}")]
     Nonsense(String),
 }
 
-/// Gives the guest a device. When this returns, its vmm opens it, or never will: the answer is waited for without end, because a question
-/// that was given up could be carried out after all, when the disk belongs to somebody else (S2). Whether the guest gets the device, the
-/// vmm's status and notices say.
+/// Hot-plugs a device. On return, the VMM is opening it or never will. There is no timeout, because an abandoned
+/// request could still be executed after the disk has been attached to another VM (S2). The VMM's status and notices
+/// show whether the guest gets the device.
 pub fn plug(launcher: &Launcher, vm: VmId, epoch: Epoch, device: &Device) -> Result<(), PlugError> {
     match device {
         Device::Disk(disk) => {
-            // Its storage may hang for as long as it likes: only then is the guest looked for that it is for.
+            // Storage may hang indefinitely, so connect to the VMM and check its epoch only after the files are open.
             launcher.stored.wait_for_records([disk]);
             let mut config = launcher.stored.disk_config(disk, &launcher.allowed_paths)?;
             guest_files::ask_device(&mut config);
             let files = open(&config)?;
             let filled = fill_last_block(&config, &files);
             filled.map_err(|source| PlugError::Disk { id: disk.id.clone(), source })?;
-            // The files are claimed; a vmm of before does not know the word.
+            // The files are already locked, and an older VMM does not know this field.
             config.shareable = false;
             Line::to(launcher, vm, epoch)?.ask(Call::PlugDisk { config: Box::new(config) }, &files)
         }
@@ -78,19 +78,19 @@ pub fn plug(launcher: &Launcher, vm: VmId, epoch: Epoch, device: &Device) -> Res
     }
 }
 
-fn plug_nic(mut line: Line, vm: VmId, nic: &Nic) -> Result<(), PlugError> {
+fn plug_nic(mut connection: Line, vm: VmId, nic: &Nic) -> Result<(), PlugError> {
     let mut config = guest_files::nic_config(nic, vm);
     let failed = |source| PlugError::Nic { id: nic.id.clone(), source };
     let tap = Tap::plug(&nic.bridge, config.mac).map_err(failed)?;
     config.mtu = u16::try_from(tap.mtu).unwrap_or(MAX_MTU).min(MAX_MTU);
-    line.ask(Call::PlugNic { config: Box::new(config) }, &[tap.descriptor])
+    connection.ask(Call::PlugNic { config: Box::new(config) }, &[tap.descriptor])
 }
 
 fn open(disk: &DiskConfig) -> Result<Vec<OwnedFd>, PlugError> {
     open_files(disk, Access::Use).map_err(|source| PlugError::Disk { id: disk.id.clone(), source })
 }
 
-/// Gives the process of a guest the files of a disk that it wants. One that does not want them any more refuses them.
+/// Passes the files of a disk to the VMM that requested them. A VMM that no longer needs them rejects them.
 pub fn hand_files(launcher: &Launcher, vm: VmId, epoch: Epoch, disk: &str, spec: &VmSpec) -> Result<(), PlugError> {
     let config = match spec.disks.iter().find(|known| known.id == disk) {
         Some(known) => {
@@ -111,7 +111,7 @@ pub fn hand_files(launcher: &Launcher, vm: VmId, epoch: Epoch, disk: &str, spec:
     Line::to(launcher, vm, epoch)?.ask(Call::DiskFiles { epoch: epoch.0, disk: disk.to_owned() }, &files)
 }
 
-/// Changes what is in a CD-ROM drive; without an image it is emptied.
+/// Changes the medium of a CD-ROM drive. An empty `image` empties the drive.
 pub fn set_medium(launcher: &Launcher, vm: VmId, epoch: Epoch, drive: &str, image: &str) -> Result<(), PlugError> {
     let drive = drive.to_owned();
     let failed = |source| PlugError::Disk { id: drive.clone(), source };
@@ -127,7 +127,7 @@ pub fn set_medium(launcher: &Launcher, vm: VmId, epoch: Epoch, drive: &str, imag
     Line::to(launcher, vm, epoch)?.ask(Call::SetMedium { drive, name, bytes }, &files)
 }
 
-/// Asks the guest for a device. One that is gone already is what was wanted.
+/// Requests that the guest release a device. Succeeds if the device is already gone.
 pub fn unplug(launcher: &Launcher, vm: VmId, epoch: Epoch, device: &str) -> Result<(), PlugError> {
     match Line::to(launcher, vm, epoch)?.ask(Call::Unplug { id: device.to_owned(), force: false }, &[]) {
         Err(PlugError::Refused(fault)) if fault.code == ErrorCode::NotFound => Ok(()),
@@ -135,8 +135,8 @@ pub fn unplug(launcher: &Launcher, vm: VmId, epoch: Epoch, device: &str) -> Resu
     }
 }
 
-/// A connection of its own, because a descriptor may go with a question. It leads to the process that runs the guest of this epoch, for as long
-/// as it lives: what is asked over it reaches no other, which may not have the device (S2).
+/// A dedicated control connection, because requests may carry descriptors. It is bound to the VMM of one epoch, so its
+/// requests cannot reach a later VMM, which may have no right to the device (S2).
 pub struct Line {
     path: PathBuf,
     reader: BufReader<UnixStream>,
@@ -149,20 +149,20 @@ impl Line {
 
     pub fn at(path: PathBuf, vm: VmId, epoch: Epoch) -> Result<Line, PlugError> {
         let stream = UnixStream::connect(&path).map_err(|source| PlugError::Socket { path: path.clone(), source })?;
-        let mut line = Line { path, reader: BufReader::new(stream) };
-        let hello: Hello = line.answer(Call::Hello)?;
+        let mut connection = Line { path, reader: BufReader::new(stream) };
+        let hello: Hello = connection.answer(Call::Hello)?;
         match hello.vm == vm.0 && hello.epoch == epoch.0 {
-            true => Ok(line),
+            true => Ok(connection),
             false => Err(PlugError::Superseded),
         }
     }
 
     pub fn answer<T: DeserializeOwned>(&mut self, call: Call) -> Result<T, PlugError> {
-        let answer = self.call(call, &[])?.unwrap_or_default();
-        serde_json::from_value(answer).map_err(|error| PlugError::Nonsense(error.to_string()))
+        let response = self.call(call, &[])?.unwrap_or_default();
+        serde_json::from_value(response).map_err(|error| PlugError::Nonsense(error.to_string()))
     }
 
-    /// The bytes that the call turns this connection into.
+    /// Makes a call that turns this connection into a raw byte stream.
     pub fn into_stream(mut self, call: Call) -> Result<impl Read, PlugError> {
         self.ask(call, &[]).map(|()| self.reader)
     }
@@ -176,12 +176,12 @@ impl Line {
         let reply = reply.map_err(|source| PlugError::Socket { path: self.path.clone(), source })?;
         match Message::decode(&reply) {
             Ok(Message::Reply(reply)) => reply.error.map_or(Ok(reply.result), |fault| Err(PlugError::Refused(fault))),
-            Ok(Message::Notice(_)) => Err(PlugError::Nonsense("nothing but notices".to_owned())),
+            Ok(Message::Notice(_)) => Err(PlugError::Nonsense("too many notices and no response".to_owned())),
             Err(error) => Err(PlugError::Nonsense(error.to_string())),
         }
     }
 
-    /// The first line that is no notice; the last one where too many come.
+    /// Sends a request and returns the first line that is not a notice, or the last line if there are too many notices.
     fn exchange(&mut self, request: &[u8], descriptors: &[OwnedFd]) -> io::Result<Vec<u8>> {
         let descriptors: Vec<_> = descriptors.iter().map(OwnedFd::as_fd).collect();
         send_line(self.reader.get_ref(), request, &descriptors)?;
@@ -199,7 +199,7 @@ impl Line {
     }
 }
 
-/// That may come before the answer.
+/// Maximum number of notices before a response.
 const NOTICES_MAX: usize = 64;
 
 #[cfg(test)]
@@ -211,37 +211,37 @@ mod tests {
 
     use super::*;
 
-    /// A process that runs this epoch, and says how many lines it was sent.
+    /// A fake VMM that runs `epoch` and returns the number of lines that it received.
     fn process(path: &std::path::Path, vm: VmId, epoch: u64) -> std::thread::JoinHandle<usize> {
         let listener = UnixListener::bind(path).unwrap();
         std::thread::spawn(move || {
             let (stream, _) = listener.accept().unwrap();
-            let mut answers = stream.try_clone().unwrap();
+            let mut responses = stream.try_clone().unwrap();
             let mut lines = 0;
             for line in BufReader::new(stream).lines() {
                 let Ok(line) = line else { break };
                 lines += 1;
                 let id = Request::decode(line.as_bytes()).unwrap().id;
                 let hello = serde_json::json!({"protocol": 1, "vm": vm.0, "name": "web", "epoch": epoch, "pid": 1});
-                writeln!(answers, "{}", serde_json::json!({"id": id, "result": hello})).unwrap();
+                writeln!(responses, "{}", serde_json::json!({"id": id, "result": hello})).unwrap();
             }
             lines
         })
     }
 
     #[test]
-    fn a_device_goes_to_the_guest_that_it_was_given_to_and_to_no_later_one() {
-        // S2: the plug of an earlier epoch may have hung in its storage until the VM runs again, without the right to that disk.
+    fn a_request_never_reaches_the_vmm_of_a_later_epoch() {
+        // S2: a hot plug for an earlier epoch may hang on storage until the VM runs again, by then without that disk.
         let vm = VmId(Uuid::from_u128(7));
         let dir = tempfile::tempdir().unwrap();
-        let asked = |epoch: u64, name: &str| {
+        let unplug_as = |epoch: u64, name: &str| {
             let path = dir.path().join(name);
             let process = process(&path, vm, 42);
             let unplug = Call::Unplug { id: "data".to_owned(), force: false };
-            let said = Line::at(path, vm, Epoch(epoch)).and_then(|mut line| line.ask(unplug, &[]));
-            (said, process.join().unwrap())
+            let result = Line::at(path, vm, Epoch(epoch)).and_then(|mut line| line.ask(unplug, &[]));
+            (result, process.join().unwrap())
         };
-        assert!(matches!(asked(42, "same"), (Ok(()), 2)));
-        assert!(matches!(asked(41, "later"), (Err(PlugError::Superseded), 1)), "nothing but who it is was asked");
+        assert!(matches!(unplug_as(42, "same"), (Ok(()), 2)));
+        assert!(matches!(unplug_as(41, "later"), (Err(PlugError::Superseded), 1)), "only `hello` was sent");
     }
 }

@@ -1,4 +1,4 @@
-//! What this host's processor can be to guests, as its vmm says.
+//! The CPU models that this host can offer to guests, as `vmm processor` reports them.
 
 use std::io;
 use std::path::Path;
@@ -11,15 +11,15 @@ use crate::text;
 
 #[derive(Debug, Error)]
 pub enum ProcessorError {
-    #[error("cannot run {program} processor: {source}")]
+    #[error("cannot run `{program} processor`: {source}")]
     Run {
         program: String,
         #[source]
         source: io::Error,
     },
-    #[error("{program} processor ended with {status}: {words}")]
+    #[error("`{program} processor` failed with {status}: {words}")]
     Failed { program: String, status: String, words: String },
-    #[error("what {program} processor says is not understood: {source}")]
+    #[error("cannot parse the output of `{program} processor`: {source}")]
     Nonsense {
         program: String,
         #[source]
@@ -27,20 +27,21 @@ pub enum ProcessorError {
     },
 }
 
-/// Asks the vmm, which asks KVM. Blocking.
+/// Runs the VMM, which queries KVM. Blocking.
 pub fn look(vmm: &Path) -> Result<HostProcessor, ProcessorError> {
     let program = || vmm.display().to_string();
     let done = Command::new(vmm).arg("processor").stdin(Stdio::null()).output();
     let done = done.map_err(|source| ProcessorError::Run { program: program(), source })?;
     if !done.status.success() {
-        let words = text::detail(&String::from_utf8_lossy(&done.stderr));
-        return Err(ProcessorError::Failed { program: program(), status: done.status.to_string(), words });
+        let message = text::detail(&String::from_utf8_lossy(&done.stderr));
+        return Err(ProcessorError::Failed { program: program(), status: done.status.to_string(), words: message });
     }
-    let said = serde_json::from_slice(&done.stdout);
-    Ok(reported(said.map_err(|source| ProcessorError::Nonsense { program: program(), source })?))
+    let report = serde_json::from_slice(&done.stdout);
+    Ok(reported(report.map_err(|source| ProcessorError::Nonsense { program: program(), source })?))
 }
 
-/// As a guest's process is told. A model that was not settled when the guest got its permit is all of its host's.
+/// Converts a CPU model to the VMM's type. A cluster model that was unresolved when the guest got its permit becomes
+/// the host model.
 pub fn for_vmm(model: CpuModel) -> vmm_control::CpuModel {
     use vmm_control::CpuModel as Told;
     match model {
@@ -57,17 +58,17 @@ pub fn for_vmm(model: CpuModel) -> vmm_control::CpuModel {
     }
 }
 
-/// As the log takes it.
-fn reported(said: vmm_control::HostProcessor) -> HostProcessor {
+/// Converts the VMM's report to the form that the log stores.
+fn reported(report: vmm_control::HostProcessor) -> HostProcessor {
     let models = CpuModel::ALL.into_iter().filter(|model| model.is_reported());
-    let words = |text: &str| text::one_line(text, HostProcessor::MAX_WORDS);
+    let sanitize = |text: &str| text::one_line(text, HostProcessor::MAX_WORDS);
     HostProcessor {
-        vendor: words(&said.vendor),
-        model_name: words(&said.model_name),
-        models: models.filter(|model| said.models.contains(&for_vmm(*model))).collect(),
-        fingerprint: words(&said.fingerprint),
-        tsc_khz: said.tsc_khz,
-        scales_tsc: said.scales_tsc,
+        vendor: sanitize(&report.vendor),
+        model_name: sanitize(&report.model_name),
+        models: models.filter(|model| report.models.contains(&for_vmm(*model))).collect(),
+        fingerprint: sanitize(&report.fingerprint),
+        tsc_khz: report.tsc_khz,
+        scales_tsc: report.scales_tsc,
     }
 }
 
@@ -86,23 +87,23 @@ mod tests {
     }
 
     #[test]
-    fn what_the_vmm_says_is_what_the_log_is_told() {
-        let said = r#"{"vendor":"AuthenticAMD","model_name":"A","models":["host","x86-64-v2"],"fingerprint":"ab",
+    fn the_vmm_report_is_converted_for_the_log() {
+        let report = r#"{"vendor":"AuthenticAMD","model_name":"A","models":["host","x86-64-v2"],"fingerprint":"ab",
             "tsc_khz":2000000,"scales_tsc":true,"missing":{"x86-64-v3":["avx2"]},"huge_pages":{"mib2":4}}"#;
-        let (_dir, path) = vmm(&format!("[ \"$1\" = processor ] && cat <<'END'\n{said}\nEND"));
+        let (_dir, path) = vmm(&format!("[ \"$1\" = processor ] && cat <<'END'\n{report}\nEND"));
         let processor = look(&path).unwrap();
         assert_eq!((processor.models.as_slice(), processor.tsc_khz), ([CpuModel::V2].as_slice(), 2_000_000));
     }
 
     #[test]
-    fn both_sides_call_a_model_the_same() {
+    fn model_names_match_those_of_the_vmm() {
         for model in CpuModel::ALL.into_iter().filter(|model| *model != CpuModel::Cluster) {
             assert_eq!(for_vmm(model).as_str(), model.name());
         }
     }
 
     #[test]
-    fn a_vmm_that_cannot_say_is_an_error_in_words() {
+    fn a_failed_query_reports_its_cause() {
         let (_dir, path) = vmm("echo no KVM >&2; exit 3");
         assert!(look(&path).unwrap_err().to_string().contains("no KVM"));
         let (_dir, path) = vmm("echo nonsense");

@@ -1,5 +1,5 @@
-//! The agent's loop: wakes when applied state, the grant or a guest changes, plans, and has the plan carried out by tasks. It
-//! never blocks itself, so a grant reaches every guest whatever a disk does.
+//! The agent's loop. It wakes when the applied state, the grant or a guest changes, computes a plan, and spawns tasks
+//! to execute it. The loop itself never blocks, so a grant reaches every guest even while a disk hangs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -30,12 +30,12 @@ use crate::migration::source::{Transfer, limits};
 use crate::text;
 
 const TICK: Duration = Duration::from_millis(500);
-/// News of guests and of work that wait for the loop.
-const NEWS_MAX: usize = 1024;
-/// Progress of a migration is an event at most this often.
-const PROGRESS_EVERY_MS: u64 = 5_000;
-/// Cards come and go, and addresses with them.
-const MACHINE_EVERY_MS: u64 = 3_600_000;
+/// Capacity of the loop's queues for guest events and work results.
+const QUEUE_CAPACITY: usize = 1024;
+/// Minimum interval between progress events of a migration.
+const PROGRESS_INTERVAL_MS: u64 = 5_000;
+/// The inventory is refreshed because NICs and their addresses can change.
+const INVENTORY_INTERVAL_MS: u64 = 3_600_000;
 
 pub struct Reconciler {
     pub(super) cluster: Arc<dyn Cluster>,
@@ -48,12 +48,12 @@ pub struct Reconciler {
     pub(super) shutdown: CancellationToken,
 }
 
-/// A guest and the way to its task.
-struct Line {
+/// The handle to a guest's monitor task.
+struct Monitor {
     orders: mpsc::Sender<Order>,
     seen: Option<Seen>,
-    /// When the progress of its migration last became news.
-    progress_told: Option<Boottime>,
+    /// When migration progress was last reported.
+    progress_reported_at: Option<Boottime>,
     /// Set by [`guest::Told::LeaseWatched`].
     is_lease_watched: bool,
 }
@@ -63,49 +63,49 @@ struct Loop {
     guests: BTreeMap<VmId, Guest>,
     /// Epochs that were, or may have been, started on this host.
     marked: BTreeSet<(VmId, Epoch)>,
-    /// Files of guests that are suspended, or may, on this host.
+    /// The state files of suspended guests that exist, or may exist, on this host.
     suspended: BTreeSet<(VmId, MigrationId)>,
-    lines: BTreeMap<VmId, Line>,
-    /// Those who bring guests to other hosts, or to sleep.
+    monitors: BTreeMap<VmId, Monitor>,
+    /// The tasks of outgoing migrations and suspends.
     transfers: BTreeMap<VmId, (MigrationId, AbortHandle)>,
-    /// VMs whose files a thread is busy with.
+    /// VMs whose files a blocking thread is working on.
     busy: BTreeSet<VmId>,
-    /// Orders that did not take effect, to be planned again at the next tick.
+    /// VMs with orders that did not take effect, to be planned again at the next tick.
     undone: BTreeSet<VmId>,
     reports: Reports,
     load: Load,
-    /// When this host's machine was looked at last.
-    looked_at_machine: Option<Boottime>,
-    told: mpsc::Sender<(VmId, Epoch, guest::Told)>,
+    /// When this host's inventory was last collected.
+    inventory_at: Option<Boottime>,
+    events: mpsc::Sender<(VmId, Epoch, guest::Told)>,
     worked: mpsc::Sender<(VmId, Worked)>,
     reported: mpsc::Sender<(Subject, reports::Told)>,
 }
 
 impl Reconciler {
-    /// Runs until shutdown. `looked` is what was on the host when the agent started.
-    pub async fn run(self, looked: Looked) {
-        let (told, mut told_news) = mpsc::channel(NEWS_MAX);
-        let (worked, mut worked_news) = mpsc::channel(NEWS_MAX);
-        let (reported, mut reported_news) = mpsc::channel(4);
+    /// Runs until shutdown. `discovered` is what existed on the host when the agent started.
+    pub async fn run(self, discovered: Looked) {
+        let (events, mut event_rx) = mpsc::channel(QUEUE_CAPACITY);
+        let (worked, mut work_rx) = mpsc::channel(QUEUE_CAPACITY);
+        let (reported, mut report_rx) = mpsc::channel(4);
         let boot = self.facts.borrow().boot;
         let mut state = Loop {
             reports: Reports::new(self.cluster.host(), boot),
             load: Load::default(),
-            looked_at_machine: None,
+            inventory_at: None,
             guests: BTreeMap::new(),
-            marked: looked.marked,
-            suspended: looked.suspended,
-            lines: BTreeMap::new(),
+            marked: discovered.marked,
+            suspended: discovered.suspended,
+            monitors: BTreeMap::new(),
             transfers: BTreeMap::new(),
             busy: BTreeSet::new(),
             undone: BTreeSet::new(),
-            told,
+            events,
             worked,
             reported,
             own: self,
         };
-        for (vm, found) in looked.found {
-            state.take_in(vm, found);
+        for (vm, found) in discovered.found {
+            state.adopt(vm, found);
         }
         let mut processor = state.own.processes.processor().fuse();
         let mut fold = state.own.cluster.watch_fold();
@@ -127,13 +127,13 @@ impl Reconciler {
                 changed = facts.changed() => if changed.is_err() { return },
                 Ok(()) = going_down.changed() => {}
                 known = &mut processor => state.reports.processor = known,
-                Some((vm, epoch, news)) = told_news.recv() => state.hear(vm, epoch, news),
-                Some((vm, news)) = worked_news.recv() => state.work_done(vm, news),
-                Some((subject, news)) = reported_news.recv() => state.report_done(subject, &news),
+                Some((vm, epoch, news)) = event_rx.recv() => state.handle_event(vm, epoch, news),
+                Some((vm, news)) = work_rx.recv() => state.work_done(vm, news),
+                Some((subject, news)) = report_rx.recv() => state.report_done(subject, &news),
                 _ = tick.tick() => {
                     state.plan_undone_again();
-                    state.look_at_load();
-                    state.look_at_machine();
+                    state.sample_load();
+                    state.refresh_inventory();
                 }
             }
         }
@@ -145,23 +145,23 @@ impl Loop {
         Boottime::of(self.own.cluster.platform().clock.as_ref())
     }
 
-    fn look_at_load(&mut self) {
+    fn sample_load(&mut self) {
         let now = self.now();
         if let Some(times) = self.load.is_due(now).then(|| self.own.processes.cpu_times()).flatten() {
             self.reports.busy = self.load.see(now, times);
         }
     }
 
-    fn look_at_machine(&mut self) {
+    fn refresh_inventory(&mut self) {
         let now = self.now();
-        if self.looked_at_machine.is_none_or(|last| now.ms_since(last) >= MACHINE_EVERY_MS) {
-            self.looked_at_machine = Some(now);
+        if self.inventory_at.is_none_or(|last| now.ms_since(last) >= INVENTORY_INTERVAL_MS) {
+            self.inventory_at = Some(now);
             self.reports.machine = self.own.processes.machine();
         }
     }
 
     fn act(&mut self, fold: &Arc<Fold>, grant: Option<&ConfirmedGrant>) {
-        self.give_up_transfers(fold);
+        self.abort_canceled_transfers(fold);
         for (vm, guest) in &mut self.guests {
             let spec = fold.state.vms.get(vm).and_then(|known| known.granted_spec.as_ref());
             spec.into_iter().for_each(|spec| guest.want_media(spec, fold.state.plugs.get(vm)));
@@ -170,7 +170,7 @@ impl Loop {
         let facts = self.own.facts.borrow().clone();
         let going_down = self.own.going_down.borrow().clone();
         let host = self.own.cluster.host();
-        // Restoring a snapshot with memory makes such files too.
+        // Restoring a snapshot with memory also creates such files.
         let here = fold.state.suspensions.iter().filter(|(_, it)| it.host == host && !it.is_saving());
         self.suspended.extend(here.map(|(vm, suspension)| (*vm, suspension.id)));
         let logged = fold.state.hosts.get(&host).and_then(|host| host.facts.watchdog_timeout_ms);
@@ -205,15 +205,15 @@ impl Loop {
                 Action::Unplug { vm, epoch, device } => self.unplug(vm, epoch, device),
                 Action::SetMedium { vm, epoch, drive, image } => self.set_medium(vm, epoch, drive, image),
                 Action::HandFiles { vm, epoch, disk } => self.hand_files(fold, vm, epoch, disk),
-                Action::LookInto { vm, permit } => self.look_into(vm, permit),
+                Action::LookInto { vm, permit } => self.inspect(vm, permit),
                 Action::Renounce { vm, permit } => self.renounce(vm, permit),
                 Action::Order { vm, order, desired_at, .. } => self.order(vm, order, desired_at, now),
                 Action::Forget { vm, .. } => self.forget(vm, fold.state.vms.contains(&vm)),
-                // A guest whose files are being looked at is not reported on until that is done.
+                // Do not report on a guest while its files are being worked on.
                 Action::Report { vm, .. } if self.busy.contains(&vm) => {}
                 // Lease expiry proves nothing about a guest that the watchdog does not know.
                 Action::Report { vm, news: News::ReleaseClass(ReleaseClass::Lease), .. }
-                    if !self.lines.get(&vm).is_some_and(|line| line.is_lease_watched) => {}
+                    if !self.monitors.get(&vm).is_some_and(|monitor| monitor.is_lease_watched) => {}
                 Action::Report { vm, epoch, news } => owed.push(Owed { vm, epoch, news }),
             }
         }
@@ -228,7 +228,7 @@ impl Loop {
         if !self.busy.insert(vm) {
             return;
         }
-        tracing::info!(%vm, epoch = %permit.epoch, name = known.name, "the guest is started");
+        tracing::info!(%vm, epoch = %permit.epoch, name = known.name, "starting the guest");
         self.marked.insert((vm, permit.epoch));
         let mut guest = Guest::launching(permit.epoch, permit.release);
         guest.confirmed = Some(deadline);
@@ -254,8 +254,8 @@ impl Loop {
         if !self.busy.insert(vm) {
             return;
         }
-        // From another host, or from a file of this one.
-        tracing::info!(%vm, %migration, name = known.name, from = %permit.host, "a guest is on its way here");
+        // Either a migration or a resume from a local state file.
+        tracing::info!(%vm, %migration, name = known.name, from = %permit.host, "receiving a guest");
         let guest = Guest::coming(migration, permit.release);
         let spec = known.granted_spec.clone().unwrap_or_else(|| known.spec.clone());
         let identity = super::guest_files::GuestIdentity {
@@ -275,13 +275,13 @@ impl Loop {
     fn send(&mut self, vm: VmId, epoch: Epoch, transfer: Transfer) {
         let Some(guest) = self.guests.get_mut(&vm) else { return };
         let migration = transfer.migration;
-        tracing::info!(%vm, %epoch, %migration, to = %transfer.to, "the guest sets out for another host");
+        tracing::info!(%vm, %epoch, %migration, to = %transfer.to, "migrating the guest to another host");
         guest.outgoing = Some(Outgoing { migration, progress: None, saved_bytes: None, failure: None });
-        let (carried, told) = (self.own.processes.send(transfer), self.told.clone());
+        let (sending, events) = (self.own.processes.send(transfer), self.events.clone());
         let task = tasks::spawn_job("vm-migrate", async move {
-            if let Err(words) = carried.await {
-                tracing::warn!(%vm, %epoch, %migration, "the guest does not get away: {words}");
-                let _ = told.send((vm, epoch, guest::Told::NotCarried(migration, words))).await;
+            if let Err(error) = sending.await {
+                tracing::warn!(%vm, %epoch, %migration, "migration failed: {error}");
+                let _ = events.send((vm, epoch, guest::Told::NotCarried(migration, error))).await;
             }
         });
         self.transfers.insert(vm, (migration, task.abort_handle()));
@@ -289,13 +289,13 @@ impl Loop {
 
     fn suspend(&mut self, vm: VmId, epoch: Epoch, suspension: MigrationId) {
         let Some(guest) = self.guests.get_mut(&vm) else { return };
-        tracing::info!(%vm, %epoch, %suspension, "the guest is suspended");
+        tracing::info!(%vm, %epoch, %suspension, "suspending the guest");
         guest.outgoing = Some(Outgoing { migration: suspension, progress: None, saved_bytes: None, failure: None });
-        // From here on there may be a file, whether or not somebody lives to say so.
+        // From here on a file may exist, even if the task never reports back.
         self.suspended.insert((vm, suspension));
-        let (saved, told) = (self.own.processes.save(vm, suspension), self.told.clone());
+        let (saved, events) = (self.own.processes.save(vm, suspension), self.events.clone());
         let task = tasks::spawn_job("vm-suspend", async move {
-            let _ = told.send((vm, epoch, guest::Told::Saved(suspension, saved.await))).await;
+            let _ = events.send((vm, epoch, guest::Told::Saved(suspension, saved.await))).await;
         });
         self.transfers.insert(vm, (suspension, task.abort_handle()));
     }
@@ -303,23 +303,23 @@ impl Loop {
     fn feed(&mut self, vm: VmId, suspension: MigrationId) {
         let Some(guest) = self.guests.get_mut(&vm) else { return };
         guest.feeding = Some(Feeding::UnderWay);
-        let goes_by = guest.epoch;
-        let (fed, told) = (self.own.processes.feed(vm, suspension), self.told.clone());
+        let guest_epoch = guest.epoch;
+        let (fed, events) = (self.own.processes.feed(vm, suspension), self.events.clone());
         tasks::spawn_job("vm-resume", async move {
-            if let Err(words) = fed.await {
-                let _ = told.send((vm, goes_by, guest::Told::NotFed(words))).await;
+            if let Err(error) = fed.await {
+                let _ = events.send((vm, guest_epoch, guest::Told::NotFed(error))).await;
             }
         });
     }
 
-    /// Tried once: what is left of it is found again when hostd starts.
+    /// Tried only once. A leftover file is found again when hostd starts.
     fn discard(&mut self, vm: VmId, suspension: MigrationId) {
-        tracing::info!(%vm, %suspension, "the file of a guest that slept is removed");
+        tracing::info!(%vm, %suspension, "deleting the state file of a suspended guest");
         self.suspended.remove(&(vm, suspension));
         let discarded = self.own.processes.discard(vm, suspension);
         tasks::spawn_job("vm-discard-state", async move {
-            if let Err(words) = discarded.await {
-                tracing::warn!(%vm, %suspension, "the file of a guest that slept is still there: {words}");
+            if let Err(error) = discarded.await {
+                tracing::warn!(%vm, %suspension, "cannot delete the state file of a suspended guest: {error}");
             }
         });
     }
@@ -329,10 +329,10 @@ impl Loop {
         let Some(guest) = self.guests.get_mut(&vm) else { return };
         let id = device.id().to_owned();
         guest.begin_plug(&id, now);
-        let (plugged, told) = (self.own.processes.plug(vm, epoch, device), self.told.clone());
+        let (plugged, events) = (self.own.processes.plug(vm, epoch, device), self.events.clone());
         tasks::spawn_job("vm-plug", async move {
             let refusal = plugged.await.err();
-            let _ = told.send((vm, epoch, guest::Told::PlugAnswered(id, refusal))).await;
+            let _ = events.send((vm, epoch, guest::Told::PlugAnswered(id, refusal))).await;
         });
     }
 
@@ -341,11 +341,11 @@ impl Loop {
         let spec = fold.state.vms.get(&vm).and_then(|known| known.granted_spec.clone());
         let (Some(guest), Some(spec)) = (self.guests.get_mut(&vm), spec) else { return };
         guest.begin_handing(&disk, now);
-        let goes_by = guest.epoch;
-        let (handed, told) = (self.own.processes.hand_files(vm, epoch, disk.clone(), spec), self.told.clone());
+        let guest_epoch = guest.epoch;
+        let (handed, events) = (self.own.processes.hand_files(vm, epoch, disk.clone(), spec), self.events.clone());
         tasks::spawn_job("vm-open-disk", async move {
             let failure = handed.await.err();
-            let _ = told.send((vm, goes_by, guest::Told::FilesHanded(disk, failure))).await;
+            let _ = events.send((vm, guest_epoch, guest::Told::FilesHanded(disk, failure))).await;
         });
     }
 
@@ -353,11 +353,11 @@ impl Loop {
         let now = self.now();
         let Some(guest) = self.guests.get_mut(&vm) else { return };
         guest.drives.entry(drive.clone()).or_default().begin(&image, now);
-        let (changed, told) =
-            (self.own.processes.set_medium(vm, epoch, drive.clone(), image.clone()), self.told.clone());
+        let (changed, events) =
+            (self.own.processes.set_medium(vm, epoch, drive.clone(), image.clone()), self.events.clone());
         tasks::spawn_job("vm-change-medium", async move {
             let refusal = changed.await.err();
-            let _ = told.send((vm, epoch, guest::Told::MediumAnswered { drive, image, refusal })).await;
+            let _ = events.send((vm, epoch, guest::Told::MediumAnswered { drive, image, refusal })).await;
         });
     }
 
@@ -365,21 +365,21 @@ impl Loop {
         let now = self.now();
         let Some(guest) = self.guests.get_mut(&vm) else { return };
         guest.note_device(&device, now);
-        let (asked, told) = (self.own.processes.unplug(vm, epoch, device.clone()), self.told.clone());
+        let (unplugging, events) = (self.own.processes.unplug(vm, epoch, device.clone()), self.events.clone());
         tasks::spawn_job("vm-unplug", async move {
-            if let Err(words) = asked.await {
-                let _ = told.send((vm, epoch, guest::Told::Device(device, words))).await;
+            if let Err(error) = unplugging.await {
+                let _ = events.send((vm, epoch, guest::Told::Device(device, error))).await;
             }
         });
     }
 
-    /// What the log gave up is not carried on, though its target may not say so: the guest's process sees that nobody takes the rest,
-    /// and what it was held back by is gone.
-    fn give_up_transfers(&mut self, fold: &Fold) {
+    /// Aborts the transfers that the log has canceled, because the target may not close the connection. The VMM then
+    /// sees its stream close and stops throttling the guest.
+    fn abort_canceled_transfers(&mut self, fold: &Fold) {
         self.transfers.retain(|vm, (migration, task)| {
-            let moves = fold.state.moving(*vm).is_some_and(|moving| moving.id == *migration);
+            let is_migrating = fold.state.moving(*vm).is_some_and(|moving| moving.id == *migration);
             let suspension = fold.state.suspensions.get(vm);
-            let leaves = moves || suspension.is_some_and(|it| it.id == *migration && it.is_saving());
+            let leaves = is_migrating || suspension.is_some_and(|it| it.id == *migration && it.is_saving());
             if !leaves {
                 task.abort();
             }
@@ -387,7 +387,7 @@ impl Loop {
         });
     }
 
-    fn look_into(&mut self, vm: VmId, permit: Permit) {
+    fn inspect(&mut self, vm: VmId, permit: Permit) {
         if self.busy.insert(vm) {
             self.work(vm, self.own.processes.look_into(vm, permit));
         }
@@ -409,15 +409,15 @@ impl Loop {
     fn work(&self, vm: VmId, work: impl Future<Output = Worked> + Send + 'static) {
         let worked = self.worked.clone();
         tasks::spawn_job("vm-lifecycle", async move {
-            // A loop that has ended needs no news.
+            // The send fails only if the loop has stopped.
             let _ = worked.send((vm, work.await)).await;
         });
     }
 
     fn order(&mut self, vm: VmId, order: Order, desired_at: statemachine::ids::Seq, now: Boottime) {
-        let (Some(line), Some(guest)) = (self.lines.get(&vm), self.guests.get_mut(&vm)) else { return };
-        // A full line is a vmm that does not answer: the order is planned again.
-        if line.orders.try_send(order).is_ok() {
+        let (Some(monitor), Some(guest)) = (self.monitors.get(&vm), self.guests.get_mut(&vm)) else { return };
+        // A full queue means that the VMM is not responding. The order is planned again.
+        if monitor.orders.try_send(order).is_ok() {
             guest.note(order, desired_at, now);
             if let Order::Run { epoch, .. } = order {
                 self.marked.insert((vm, epoch));
@@ -429,42 +429,43 @@ impl Loop {
         let (cluster, reported) = (self.own.cluster.clone(), self.reported.clone());
         let burning = self.own.processes.burn_before(&request);
         tasks::spawn_job("vm-report", async move {
-            let told = match burning.await {
+            let result = match burning.await {
                 Ok(()) => reports::tell(cluster, request).await,
                 Err(error) => {
-                    tracing::error!("an exit cannot be reported before its epoch is marked as used: {error}");
+                    tracing::error!("cannot mark the epoch as used, so its exit is not reported yet: {error}");
                     reports::Told::Failed(error.to_string())
                 }
             };
-            let _ = reported.send((subject, told)).await;
+            let _ = reported.send((subject, result)).await;
         });
     }
 
-    fn report_done(&mut self, subject: Subject, told: &reports::Told) {
-        if let reports::Told::Failed(why) = told {
-            tracing::debug!(?subject, "a report was not taken yet: {why}");
+    fn report_done(&mut self, subject: Subject, result: &reports::Told) {
+        if let reports::Told::Failed(why) = result {
+            tracing::debug!(?subject, "report not accepted yet: {why}");
         }
         let now = self.now();
-        self.reports.settle(subject, told, now);
+        self.reports.settle(subject, result, now);
     }
 
-    /// Takes in what is on the host.
-    fn take_in(&mut self, vm: VmId, found: Found) {
+    /// Adopts a VM that was found on the host.
+    fn adopt(&mut self, vm: VmId, found: Found) {
         match found {
             Found::Alive { release, incoming: Some(migration), .. } => {
-                tracing::info!(%vm, %migration, "a guest on its way here is adopted");
+                tracing::info!(%vm, %migration, "adopted an incoming guest");
                 let mut guest = Guest::coming(migration, release);
-                // Unknown until its vmm reports. A vmm that counts as not loaded is ended if the migration is committed.
+                // Unknown until its VMM reports. A VMM that counts as not loaded is terminated if the migration is
+                // committed.
                 guest.phase = Phase::Launching;
                 let epoch = guest.epoch;
                 self.guests.insert(vm, guest);
-                self.attend(vm, epoch);
+                self.start_monitor(vm, epoch);
             }
             Found::Alive { epoch, release, incoming: None } => {
-                tracing::info!(%vm, %epoch, "a guest of an earlier hostd is adopted");
+                tracing::info!(%vm, %epoch, "adopted a guest of an earlier hostd process");
                 self.marked.insert((vm, epoch));
                 self.guests.insert(vm, Guest::launching(epoch, release));
-                self.attend(vm, epoch);
+                self.start_monitor(vm, epoch);
             }
             Found::Gone { epoch, release, ended } => {
                 self.marked.insert((vm, epoch));
@@ -473,7 +474,7 @@ impl Loop {
             // Nothing ran: the epoch may still be started.
             Found::NeverRan { .. } | Found::Nothing => {}
             Found::Unclear(why) => {
-                tracing::warn!(%vm, "what is left of this VM is not clear yet: {why}");
+                tracing::warn!(%vm, "cannot determine the state of this VM yet: {why}");
                 if self.busy.insert(vm) {
                     self.work(vm, self.own.processes.look_again(vm));
                 }
@@ -482,23 +483,24 @@ impl Loop {
     }
 
     fn set_gone(&mut self, vm: VmId, epoch: Epoch, release: ReleaseClass, ended: Ended) {
-        tracing::info!(%vm, %epoch, reason = ?ended.reason, "the guest has ended: {}", ended.detail);
-        self.lines.remove(&vm);
+        tracing::info!(%vm, %epoch, reason = ?ended.reason, "the guest has exited: {}", ended.detail);
+        self.monitors.remove(&vm);
         let mut guest = self.guests.remove(&vm).unwrap_or_else(|| Guest::launching(epoch, release));
         guest.epoch = epoch;
         guest.phase = Phase::Gone(ended);
         self.guests.insert(vm, guest);
     }
 
-    fn attend(&mut self, vm: VmId, epoch: Epoch) {
+    fn start_monitor(&mut self, vm: VmId, epoch: Epoch) {
         let Some(guest) = self.guests.get(&vm) else { return };
         let who = Attended { vm, epoch, release: guest.release, incoming: guest.incoming };
         let (sender, orders) = mpsc::channel(guest::ORDERS_MAX);
-        self.lines.insert(vm, Line { orders: sender, seen: None, progress_told: None, is_lease_watched: false });
-        tasks::spawn_job("vm-monitor", self.own.processes.attend(who, orders, self.told.clone()));
+        self.monitors
+            .insert(vm, Monitor { orders: sender, seen: None, progress_reported_at: None, is_lease_watched: false });
+        tasks::spawn_job("vm-monitor", self.own.processes.attend(who, orders, self.events.clone()));
     }
 
-    fn hear(&mut self, vm: VmId, epoch: Epoch, news: guest::Told) {
+    fn handle_event(&mut self, vm: VmId, epoch: Epoch, news: guest::Told) {
         let now = self.now();
         let Some(guest) = self.guests.get_mut(&vm).filter(|guest| guest.epoch == epoch) else { return };
         match news {
@@ -514,81 +516,83 @@ impl Loop {
                 }
                 if guest.fault != seen.fault {
                     if let Some(fault) = &seen.fault {
-                        tracing::warn!(%vm, %epoch, disk = fault.disk, "an error of a disk holds the guest: {}", fault.what);
+                        tracing::warn!(%vm, %epoch, disk = fault.disk, "the guest is paused by a disk error: {}", fault.what);
                     }
                     guest.fault.clone_from(&seen.fault);
                 }
                 if before != guest.phase && seen.loaded.is_none() {
-                    tracing::info!(%vm, %epoch, status = ?seen.status, quiesced = seen.quiesced, "the guest's status");
+                    tracing::info!(%vm, %epoch, status = ?seen.status, quiesced = seen.quiesced, "guest status changed");
                 }
                 guest.see_devices(seen.devices.clone());
                 guest.see_files_wanted(seen.files_wanted.clone());
-                // What a guest that arrives has in its drives is known when it has arrived.
+                // The media of an incoming guest are known only after it has arrived.
                 if seen.loaded.is_none() {
                     guest.see_media(seen.media.clone(), &seen.ejected);
                 }
-                let Some(line) = self.lines.get_mut(&vm) else { return };
-                let progress = seen
-                    .progress
-                    .filter(|_| line.progress_told.is_none_or(|last| now.ms_since(last) >= PROGRESS_EVERY_MS));
+                let Some(monitor) = self.monitors.get_mut(&vm) else { return };
+                let progress = seen.progress.filter(|_| {
+                    monitor.progress_reported_at.is_none_or(|last| now.ms_since(last) >= PROGRESS_INTERVAL_MS)
+                });
                 if let (Some(outgoing), Some(progress)) = (guest.outgoing.as_mut(), progress)
                     && outgoing.progress != Some(progress)
                 {
-                    line.progress_told = Some(now);
+                    monitor.progress_reported_at = Some(now);
                     outgoing.progress = Some(progress);
                 }
-                line.seen = Some(seen);
+                monitor.seen = Some(seen);
             }
             guest::Told::RunsAs(permitted) => {
-                tracing::info!(%vm, epoch = %permitted, migration = %epoch, "a guest from another host runs here");
+                tracing::info!(%vm, epoch = %permitted, migration = %epoch, "the incoming guest now runs on this host");
                 self.marked.insert((vm, permitted));
                 guest.runs_as(permitted);
             }
-            guest::Told::NotCarried(migration, words) => {
+            guest::Told::NotCarried(migration, error) => {
                 if let Some(outgoing) = guest.outgoing.as_mut().filter(|outgoing| outgoing.migration == migration) {
-                    outgoing.failure = Some(text::detail(&words));
+                    outgoing.failure = Some(text::detail(&error));
                 }
             }
             guest::Told::Saved(suspension, saved) => {
                 if let Some(outgoing) = guest.outgoing.as_mut().filter(|outgoing| outgoing.migration == suspension) {
                     match saved {
                         Ok(bytes) => {
-                            tracing::info!(%vm, %epoch, %suspension, bytes, "the guest is written down");
+                            tracing::info!(%vm, %epoch, %suspension, bytes, "saved the guest state");
                             outgoing.saved_bytes = Some(bytes);
                         }
-                        Err(words) => {
-                            tracing::warn!(%vm, %epoch, %suspension, "the guest cannot be written down: {words}");
-                            outgoing.failure = Some(text::detail(&words));
+                        Err(error) => {
+                            tracing::warn!(%vm, %epoch, %suspension, "cannot save the guest state: {error}");
+                            outgoing.failure = Some(text::detail(&error));
                         }
                     }
                 }
             }
-            guest::Told::NotFed(words) => {
-                tracing::warn!(%vm, "the guest does not resume: {words}");
-                guest.feeding = Some(Feeding::Failed(text::detail(&words)));
+            guest::Told::NotFed(error) => {
+                tracing::warn!(%vm, "cannot resume the guest: {error}");
+                guest.feeding = Some(Feeding::Failed(text::detail(&error)));
             }
-            guest::Told::Device(device, words) => {
-                tracing::warn!(%vm, %epoch, device, "a device is not as it should be: {words}");
-                guest.device_words.insert(device, text::one_line(&words, DeviceReport::MAX_WORDS));
+            guest::Told::Device(device, error) => {
+                tracing::warn!(%vm, %epoch, device, "hot plug or unplug failed: {error}");
+                guest.device_words.insert(device, text::one_line(&error, DeviceReport::MAX_WORDS));
             }
             guest::Told::PlugAnswered(device, refusal) => {
-                if let Some(words) = &refusal {
-                    tracing::warn!(%vm, %epoch, device, "the guest does not get a device: {words}");
+                if let Some(error) = &refusal {
+                    tracing::warn!(%vm, %epoch, device, "hot plug failed: {error}");
                 }
-                guest.plug_answered(&device, refusal.map(|words| text::one_line(&words, DeviceReport::MAX_WORDS)));
+                guest.plug_answered(&device, refusal.map(|error| text::one_line(&error, DeviceReport::MAX_WORDS)));
             }
             guest::Told::FilesHanded(disk, failure) => {
                 guest.handing.remove(&disk);
-                if let Some(words) = failure {
-                    tracing::warn!(%vm, %epoch, disk, "the guest waits for the files of a disk: {words}");
+                if let Some(error) = failure {
+                    tracing::warn!(%vm, %epoch, disk, "cannot pass the files of a disk to the VMM: {error}");
                 }
             }
             guest::Told::MediumAnswered { drive, image, refusal } => {
                 match &refusal {
-                    None => tracing::info!(%vm, %epoch, drive, image, "a CD-ROM drive has another medium"),
-                    Some(words) => tracing::warn!(%vm, %epoch, drive, image, "a medium does not get in: {words}"),
+                    None => tracing::info!(%vm, %epoch, drive, image, "changed the medium of a CD-ROM drive"),
+                    Some(error) => {
+                        tracing::warn!(%vm, %epoch, drive, image, "cannot change the medium of a CD-ROM drive: {error}")
+                    }
                 }
-                let refusal = refusal.map(|words| text::one_line(&words, DeviceReport::MAX_WORDS));
+                let refusal = refusal.map(|error| text::one_line(&error, DeviceReport::MAX_WORDS));
                 guest.drives.entry(drive).or_default().answered(image, refusal);
             }
             guest::Told::LeaseArmed => {
@@ -596,8 +600,8 @@ impl Loop {
                 guest.release = ReleaseClass::Lease;
             }
             guest::Told::LeaseWatched => {
-                if let Some(line) = self.lines.get_mut(&vm) {
-                    line.is_lease_watched = true;
+                if let Some(monitor) = self.monitors.get_mut(&vm) {
+                    monitor.is_lease_watched = true;
                 }
             }
             guest::Told::Facts(facts) => guest.facts = Some(facts),
@@ -607,7 +611,8 @@ impl Loop {
             guest::Told::Gone { ended, marked } => {
                 let release = guest.release;
                 if guest.incoming.is_some() {
-                    // What it was told to run it may not have run, and what an earlier hostd told it, it may: its marks know.
+                    // The VMM may not have executed this hostd's `Run`, or may have executed an earlier hostd's. Only
+                    // the marks show which.
                     self.marked.retain(|(other, _)| *other != vm);
                     self.marked.extend(marked.into_iter().map(|epoch| (vm, epoch)));
                 }
@@ -616,7 +621,7 @@ impl Loop {
         }
     }
 
-    /// Confirmations and resets that a vmm did not take are due again. Stops go on by their own timers.
+    /// Makes failed confirmations and resets due again. Stops are retried by separate timers.
     fn plan_undone_again(&mut self) {
         for vm in std::mem::take(&mut self.undone) {
             if let Some(guest) = self.guests.get_mut(&vm) {
@@ -630,7 +635,7 @@ impl Loop {
     fn work_done(&mut self, vm: VmId, worked: Worked) {
         self.busy.remove(&vm);
         match worked {
-            Worked::Started { epoch } => self.attend(vm, epoch),
+            Worked::Started { epoch } => self.start_monitor(vm, epoch),
             Worked::NotStarted { epoch } => {
                 self.guests.remove(&vm);
                 self.marked.remove(&(vm, epoch));
@@ -641,11 +646,11 @@ impl Loop {
                     self.guests.remove(&vm);
                     self.marked.remove(&(vm, epoch));
                 }
-                self.take_in(vm, found);
+                self.adopt(vm, found);
             }
             Worked::Forgotten => {
                 self.guests.remove(&vm);
-                self.lines.remove(&vm);
+                self.monitors.remove(&vm);
             }
             Worked::Again => {}
         }
@@ -653,8 +658,8 @@ impl Loop {
 
     fn publish(&self) {
         let view = |(vm, guest): (&VmId, &Guest)| {
-            let line = self.lines.get(vm);
-            let seen = line.and_then(|line| line.seen.as_ref());
+            let monitor = self.monitors.get(vm);
+            let seen = monitor.and_then(|monitor| monitor.seen.as_ref());
             GuestView {
                 vm: *vm,
                 epoch: guest.epoch,

@@ -1,5 +1,5 @@
-//! What this host owes the log, one report at a time. Level-triggered: a report that was lost is owed again; one that was decided
-//! is held back until applied state shows it.
+//! Sends this host's pending reports to the log, one at a time. Level-triggered: a lost report becomes pending again,
+//! and a committed one is suppressed until the applied state includes it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use crate::lease::clock::Boottime;
 const RETRY_MIN_MS: u64 = 200;
 const RETRY_MAX_MS: u64 = 5_000;
 
-/// What a report is about; at most one a subject is under way.
+/// The subject of a report. At most one report per subject is in flight.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Subject {
     Host,
@@ -27,7 +27,7 @@ pub enum Subject {
     Guest(VmId, NewsKind),
 }
 
-/// News of a guest for the log.
+/// A pending report about a guest.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Owed {
     pub vm: VmId,
@@ -61,31 +61,31 @@ impl Owed {
 }
 
 #[derive(Debug, Clone, Copy)]
-struct Held {
-    /// Decided: wait until applied state has reached this.
+struct Backoff {
+    /// After a commit: wait until the applied state has reached this seq.
     seq: Option<Seq>,
-    /// Failed: wait until then.
+    /// After a failure: wait until this time.
     until: Boottime,
     failures: u32,
 }
 
-/// Which reports may go now.
+/// Decides which report may be sent next.
 #[derive(Debug)]
 pub struct Reports {
     host: HostId,
     boot: BootId,
-    held: BTreeMap<Subject, Held>,
-    under_way: Option<Subject>,
+    held: BTreeMap<Subject, Backoff>,
+    in_flight: Option<Subject>,
     counter: u64,
-    /// What this host's processor can be to guests, once it was looked at.
+    /// This host's CPU capabilities, once queried.
     pub processor: Option<HostProcessor>,
-    /// What this host is, once it was looked at.
+    /// This host's inventory, once collected.
     pub machine: Option<HostMachine>,
-    /// Whether its processors have been busy for minutes, once that is known.
+    /// Whether the host is under sustained CPU load, once known.
     pub busy: Option<bool>,
 }
 
-/// How a report ended.
+/// The result of a report.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Told {
     Decided(Seq),
@@ -98,7 +98,7 @@ impl Reports {
             host,
             boot,
             held: BTreeMap::new(),
-            under_way: None,
+            in_flight: None,
             counter: 0,
             processor: None,
             machine: None,
@@ -106,10 +106,10 @@ impl Reports {
         }
     }
 
-    /// The next report, if one is owed and none is under way. The host's own word goes first: before it, the log takes this
-    /// boot's reports for another's.
+    /// The next pending report, unless one is in flight. The host's facts go first, because until then the log treats
+    /// this boot's reports as those of another boot.
     pub fn next(&mut self, facts: &HostFacts, fold: &Fold, owed: &[Owed], now: Boottime) -> Option<(Subject, Request)> {
-        if self.under_way.is_some() {
+        if self.in_flight.is_some() {
             return None;
         }
         self.held
@@ -124,25 +124,25 @@ impl Reports {
         let processor = self.processor.clone().filter(|_| level >= HostProcessor::FEATURE_LEVEL);
         let processor = processor.map(|own| own.at_level(level));
         if let Some(processor) = processor.filter(|own| fold.state.processors.get(&self.host) != Some(own)) {
-            let told =
+            let result =
                 self.take(Subject::Processor, fold, now, |report| Command::ReportProcessor { report, processor });
-            if told.is_some() {
-                return told;
+            if result.is_some() {
+                return result;
             }
         }
         let machine = self.machine.as_ref().filter(|_| level >= HostMachine::FEATURE_LEVEL);
         if let Some(machine) = machine.filter(|own| fold.state.machines.get(&self.host) != Some(own)) {
             let machine = Box::new(machine.clone());
-            let told = self.take(Subject::Machine, fold, now, |report| Command::ReportMachine { report, machine });
-            if told.is_some() {
-                return told;
+            let result = self.take(Subject::Machine, fold, now, |report| Command::ReportMachine { report, machine });
+            if result.is_some() {
+                return result;
             }
         }
         let busy = self.busy.filter(|_| level >= 5);
         if let Some(busy) = busy.filter(|busy| fold.state.busy_hosts.contains(&self.host) != *busy) {
-            let told = self.take(Subject::Load, fold, now, |report| Command::ReportLoad { report, busy });
-            if told.is_some() {
-                return told;
+            let result = self.take(Subject::Load, fold, now, |report| Command::ReportLoad { report, busy });
+            if result.is_some() {
+                return result;
             }
         }
         let mut owed: Vec<&Owed> = owed.iter().collect();
@@ -160,37 +160,37 @@ impl Reports {
         now: Boottime,
         command: impl FnOnce(ReportId) -> Command,
     ) -> Option<(Subject, Request)> {
-        let waits = |held: &Held| held.until > now || held.seq.is_some_and(|seq| fold.head.seq < seq);
+        let waits = |held: &Backoff| held.until > now || held.seq.is_some_and(|seq| fold.head.seq < seq);
         if self.held.get(&subject).is_some_and(waits) {
             return None;
         }
-        self.under_way = Some(subject);
-        // Rises within the boot, also over a restart of hostd: the clock does.
+        self.in_flight = Some(subject);
+        // Derived from the boot clock, so it increases within a boot even across restarts of hostd.
         self.counter = now.as_ns().max(self.counter + 1);
         let report = ReportId { host: self.host, boot: self.boot, counter: self.counter };
         let command = command(report);
         Some((subject, Request { actor: Actor::Host(self.host), origin: self.host, idempotency: None, command }))
     }
 
-    pub fn settle(&mut self, subject: Subject, told: &Told, now: Boottime) {
-        self.under_way = None;
-        match told {
+    pub fn settle(&mut self, subject: Subject, result: &Told, now: Boottime) {
+        self.in_flight = None;
+        match result {
             Told::Decided(seq) => {
-                self.held.insert(subject, Held { seq: Some(*seq), until: now, failures: 0 });
+                self.held.insert(subject, Backoff { seq: Some(*seq), until: now, failures: 0 });
             }
             Told::Failed(_) => {
                 let failures = self.held.get(&subject).map_or(0, |held| held.failures).saturating_add(1);
                 let wait_ms = (RETRY_MIN_MS << failures.min(6)).min(RETRY_MAX_MS);
-                self.held.insert(subject, Held { seq: None, until: now.plus_ms(wait_ms), failures });
+                self.held.insert(subject, Backoff { seq: None, until: now.plus_ms(wait_ms), failures });
             }
         }
     }
 }
 
-/// Has a report decided.
+/// Proposes a report.
 pub async fn tell(cluster: Arc<dyn Cluster>, request: Request) -> Told {
     match cluster.propose(request).await {
-        Ok(answer) => Told::Decided(answer.seq),
+        Ok(response) => Told::Decided(response.seq),
         Err(error @ (ProposeError::Rejected(_) | ProposeError::Retry { .. } | ProposeError::Busy { .. }))
         | Err(error @ (ProposeError::NoLeader | ProposeError::NotLeader { .. })) => Told::Failed(error.to_string()),
     }
@@ -203,7 +203,7 @@ mod tests {
     use statemachine::state::{CpuModel, GuestStatus, ReleaseClass};
 
     #[test]
-    fn a_host_speaks_of_itself_first_and_of_one_thing_at_a_time() {
+    fn the_host_report_goes_first_and_only_one_is_in_flight() {
         let site = Site::with_hosts(1);
         let host = site.hosts[0];
         let vm = site.define("web", spec(ReleaseClass::Operator));
@@ -213,11 +213,11 @@ mod tests {
         let mut reports = Reports::new(host, boot(9));
         let (subject, request) = reports.next(&facts(boot(9)), &site.now(), &owed, now).unwrap();
         assert_eq!(subject, Subject::Host);
-        assert_eq!(reports.next(&facts(boot(9)), &site.now(), &owed, now), None, "one is under way");
+        assert_eq!(reports.next(&facts(boot(9)), &site.now(), &owed, now), None, "one is in flight");
         let before = site.now();
         let seq = site.request(&request).unwrap().seq;
         reports.settle(subject, &Told::Decided(seq), now);
-        assert_eq!(reports.next(&facts(boot(9)), &before, &owed, now), None, "it waits until its own word is applied");
+        assert_eq!(reports.next(&facts(boot(9)), &before, &owed, now), None, "waits until the host report is applied");
         let mut reports = Reports::new(host, boot(1));
         let site = Site::with_hosts(1);
         let vm = site.define("web", spec(ReleaseClass::Operator));
@@ -229,11 +229,11 @@ mod tests {
     }
 
     #[test]
-    fn a_host_says_once_what_its_processor_can_be() {
+    fn cpu_capabilities_are_reported_once() {
         let site = Site::with_hosts(1);
         let processor = HostProcessor {
             vendor: "GenuineIntel".to_owned(),
-            model_name: "a processor".to_owned(),
+            model_name: "a CPU".to_owned(),
             models: vec![CpuModel::V2],
             fingerprint: "1".to_owned(),
             tsc_khz: 2_000_000,
@@ -251,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn a_report_that_failed_waits_a_moment_and_lets_others_pass() {
+    fn a_failed_report_backs_off_without_blocking_others() {
         let site = Site::with_hosts(1);
         let host = site.hosts[0];
         let status = |name| {

@@ -1,4 +1,4 @@
-//! From `disk:<id>` in a definition to the files that this host has for it now.
+//! Resolves `disk:<id>` in a definition to the disk's current files on this host.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -16,9 +16,10 @@ use super::guest_files::{self, GuestFilesError};
 use super::lease_grace;
 use super::write_ahead;
 
-/// A host that is asked about a disk may be a moment behind the log, or may have just started and be mounting its domain.
-const PATIENCE: Duration = Duration::from_millis(1500);
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+/// How long to retry a lookup. This host may lag behind the log, or may have just started and still be mounting the
+/// domain.
+const RESOLVE_TIMEOUT: Duration = Duration::from_millis(1500);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 type Chain = fn(&Volumes, &State, VolumeId) -> storage::Result<Vec<Layer>>;
 
@@ -28,17 +29,17 @@ pub(crate) trait Headroom: Send + Sync {
     fn extend(&self, disks: &[DiskId]) -> bool;
 }
 
-/// The default knows no stored disk.
+/// The default resolver knows no stored disks.
 #[derive(Debug, Clone, Default)]
 pub struct Resolver {
     site: Option<(Arc<Volumes>, watch::Receiver<Arc<Fold>>)>,
-    /// Between a guest's lease and its start.
+    /// The permits whose pre-start wait has finished and that have not started yet.
     leased: Arc<Mutex<BTreeMap<VmId, Epoch>>>,
     /// Extends thin volumes. Set later, because it is built from the agent, which has this resolver.
     pub(crate) storage: Arc<OnceLock<Weak<dyn Headroom>>>,
 }
 
-/// A definition with paths alone, and where they may lead.
+/// A definition that contains only paths, and the allowed paths for them.
 pub struct Resolved {
     pub spec: VmSpec,
     pub allowed: Vec<PathBuf>,
@@ -49,7 +50,7 @@ impl Resolver {
         Resolver { site: Some((volumes, fold)), ..Resolver::default() }
     }
 
-    /// After the wait for the metadata of these disks, which is also the wait for their domains to be connected.
+    /// Call this after the wait for the metadata of these disks, which also waits for their domains to be connected.
     fn add_headroom(&self, disks: &[DiskId]) {
         let Some(((volumes, fold), storage)) = self.site.as_ref().zip(self.storage.get().and_then(Weak::upgrade))
         else {
@@ -65,13 +66,14 @@ impl Resolver {
         self.leased.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Once for a permit ([`lease_grace::take`], [`write_ahead`]). True: that took long, and the start is to be judged again.
+    /// Runs the pre-start waits once per permit ([`lease_grace::take`], [`write_ahead`]). Returns true if they took so
+    /// long that the start must be planned again.
     pub fn take_lease(&self, vm: VmId, epoch: Epoch) -> bool {
         let Some((volumes, fold)) = &self.site else { return false };
         if self.leased().remove(&vm) == Some(epoch) {
             return false;
         }
-        let (folds, fold, began) = (fold, fold.borrow().clone(), Instant::now());
+        let (folds, fold, started) = (fold, fold.borrow().clone(), Instant::now());
         if !lease_grace::take(volumes, folds, vm) {
             return true;
         }
@@ -79,7 +81,7 @@ impl Resolver {
         let disks: Vec<_> = spec.into_iter().flat_map(write_ahead::written_by).collect();
         write_ahead::of_guest(volumes, &fold.state, &disks);
         self.add_headroom(&disks);
-        let has_waited = began.elapsed() > PATIENCE;
+        let has_waited = started.elapsed() > RESOLVE_TIMEOUT;
         self.leased().extend(has_waited.then_some((vm, epoch)));
         has_waited
     }
@@ -90,7 +92,7 @@ impl Resolver {
         fold.borrow().state.vm_generations.get(&vm).copied()
     }
 
-    /// Before a guest that runs gets these.
+    /// Waits for the domain metadata of disks that are about to be hot-plugged.
     pub fn wait_for_records<'a>(&self, disks: impl IntoIterator<Item = &'a Disk>) {
         let Some((volumes, fold)) = &self.site else { return };
         let stored: Vec<_> =
@@ -101,7 +103,8 @@ impl Resolver {
         self.add_headroom(&stored.iter().filter(|(_, read_only)| !read_only).map(|(id, _)| *id).collect::<Vec<_>>());
     }
 
-    /// Before a guest gets the files of a local disk again: they may be copies that its migration has just made current.
+    /// Waits for the metadata of a local disk before its files are reopened. They may be copies that a migration has
+    /// just made current.
     pub(crate) fn wait_for_local_record(&self, path: &str) {
         let Some((volumes, fold)) = &self.site else { return };
         let fold = fold.borrow().clone();
@@ -113,10 +116,10 @@ impl Resolver {
     fn layers(&self, id: DiskId, chain: Chain) -> Result<Vec<Layer>, GuestFilesError> {
         let unknown = || GuestFilesError::Stored {
             disk: id.to_string(),
-            why: "it is not made yet, or is not in this site".to_owned(),
+            why: "it has not been created yet, or does not belong to this site".to_owned(),
         };
         let (volumes, fold) = self.site.as_ref().ok_or_else(unknown)?;
-        let look = || {
+        let lookup = || {
             let fold = fold.borrow().clone();
             let (name, top) =
                 fold.state.disks.get(&id).and_then(|disk| Some((&disk.name, disk.top?))).ok_or_else(unknown)?;
@@ -126,21 +129,22 @@ impl Resolver {
             chain(volumes, &fold.state, fold.state.mirrored_top(id).filter(is_reachable).unwrap_or(top))
                 .map_err(|why| GuestFilesError::Stored { disk: name.clone(), why: why.to_string() })
         };
-        let began = Instant::now();
+        let started = Instant::now();
         loop {
-            match look() {
-                Err(_) if began.elapsed() < PATIENCE => std::thread::sleep(LOOK_EVERY),
+            match lookup() {
+                Err(_) if started.elapsed() < RESOLVE_TIMEOUT => std::thread::sleep(RETRY_DELAY),
                 found => return found,
             }
         }
     }
 
-    /// Blocks on storage. An ISO image that is out of reach is left as it is: a guest may be able to do without.
+    /// Blocks on storage. An unreachable ISO image is left unresolved, because the guest may be able to run without it.
     pub fn resolve(&self, spec: &VmSpec, allowed: &[PathBuf]) -> Result<Resolved, GuestFilesError> {
         self.resolve_by(Volumes::linked_chain, spec, allowed)
     }
 
-    /// The same for a question, which changes nothing on this host. No guest may get these paths.
+    /// Like [`Resolver::resolve`] for a preflight check, with no side effects on this host. No guest may use these
+    /// paths.
     pub fn look(&self, spec: &VmSpec, allowed: &[PathBuf]) -> Result<Resolved, GuestFilesError> {
         self.resolve_by(Volumes::unmapped, spec, allowed)
     }
@@ -157,7 +161,7 @@ impl Resolver {
             allowed.extend(layers.iter().map(|layer| layer.path.clone()));
             chains.push(layers);
         }
-        // Disks are the first places.
+        // `places_of` yields the disks first.
         for (disk, (top, under)) in
             spec.disks.iter_mut().zip(&chains).filter_map(|(disk, chain)| Some((disk, chain.split_first()?)))
         {

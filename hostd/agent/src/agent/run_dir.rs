@@ -1,9 +1,9 @@
-//! The run directory of one VM on this host, `<run_dir>/vm/<vm>`: `lock`, `config.json`, `vmm.log`, and `migration` while a guest is taken
-//! in. Below it, `vmm` is the process's own, which is another user: `control.sock`, `console.log`, `exit.json`. Nothing that root opens
-//! to write lies there.
+//! The run directory of one VM on this host, `<run_dir>/vm/<vm>`. It holds `lock`, `config.json`, `vmm.log`, and
+//! `migration` while a guest is incoming. The subdirectory `vmm` belongs to the VMM's user and holds `control.sock`,
+//! `console.log` and `exit.json`. Root never opens a file there for writing.
 //!
-//! The lock file is the truth about life: its `flock` is held by the vmm from before it exists until after it is gone, through a
-//! descriptor that it inherits. So the file itself is never removed while somebody may hold it.
+//! The lock file is authoritative for whether the VMM is alive. Its `flock` is taken before the VMM starts and held
+//! until it exits, through an inherited descriptor. The file is therefore never removed while a process may hold it.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
@@ -33,7 +33,7 @@ fn failed<'a>(operation: &'static str, path: &'a Path) -> impl FnOnce(io::Error)
     move |source| RunDirError::Io { operation, path: path.to_owned(), source }
 }
 
-/// The VM's lock, held. Dropping it frees the lock unless a vmm has inherited it.
+/// The VM's held lock. Dropping it releases the lock unless a VMM has inherited it.
 #[derive(Debug)]
 pub struct Lock {
     pub file: File,
@@ -65,7 +65,7 @@ impl RunDir {
         &self.path
     }
 
-    /// Where the process writes.
+    /// The directory that the VMM writes to.
     pub fn of_process(&self) -> PathBuf {
         self.path.join("vmm")
     }
@@ -78,7 +78,7 @@ impl RunDir {
         self.path.join("config.json")
     }
 
-    /// The seed of the guest's first boot, as a disk.
+    /// The cloud-init seed disk.
     pub fn seed_file(&self) -> PathBuf {
         self.path.join("seed.img")
     }
@@ -95,12 +95,12 @@ impl RunDir {
         self.path.join("lock")
     }
 
-    /// Others may pass through it, to what is theirs.
+    /// Creates the directory. It is traversable, so that the VMM's user can reach its subdirectory.
     pub fn create(&self) -> Result<(), RunDirError> {
         folders::make_passage(&self.path).map_err(failed("create", &self.path))
     }
 
-    /// Makes the directory of the process, for the user that it will be.
+    /// Creates the VMM's subdirectory, owned by `user`.
     pub fn create_for(&self, user: Option<GuestUser>) -> Result<(), RunDirError> {
         let path = self.of_process();
         let mut builder = fs::DirBuilder::new();
@@ -121,7 +121,7 @@ impl RunDir {
         }
     }
 
-    /// Does a process hold the lock? A directory or file that is not there is held by nobody.
+    /// Whether a process holds the lock. False if the directory or file does not exist.
     pub fn is_locked(&self) -> Result<bool, RunDirError> {
         if !self.lock_file().exists() {
             return Ok(false);
@@ -129,17 +129,17 @@ impl RunDir {
         Ok(self.try_lock()?.is_none())
     }
 
-    /// Is there while the process here takes in a guest: it holds the migration's number.
+    /// Exists while the VMM is receiving a guest, and contains the migration id.
     fn migration_file(&self) -> PathBuf {
         self.path.join("migration")
     }
 
-    /// The migration by which the guest of the last vmm here comes, if it does not run yet as far as this directory knows.
+    /// The migration that the last VMM was started to receive, unless its guest is recorded as running.
     pub fn incoming(&self) -> Option<MigrationId> {
         fs::read_to_string(self.migration_file()).ok()?.trim().parse().ok()
     }
 
-    /// The configuration that the last vmm here was started with; `None` when there is none that can be read.
+    /// The configuration that the last VMM was started with. `None` if it is missing or invalid.
     pub fn config(&self) -> Option<VmmConfig> {
         let path = self.config_file();
         match self.incoming() {
@@ -148,7 +148,7 @@ impl RunDir {
         }
     }
 
-    /// Writes the configuration, whole or not at all, over what an earlier epoch left. Under the lock.
+    /// Atomically writes the configuration and removes the files of an earlier epoch. Requires the lock.
     pub fn prepare(&self, _lock: &Lock, config: &VmmConfig, incoming: Option<MigrationId>) -> Result<(), RunDirError> {
         for stale in [self.control_socket(), self.exit_report(), self.migration_file()] {
             remove(&stale)?;
@@ -160,13 +160,13 @@ impl RunDir {
         self.write_config(config)
     }
 
-    /// Writes the seed of a first boot, before the configuration that names it. Under the lock.
+    /// Writes the cloud-init seed, before the configuration that refers to it. Requires the lock.
     pub fn write_seed(&self, _lock: &Lock, image: &[u8]) -> Result<(), RunDirError> {
         let path = self.seed_file();
         write(&path, image).map_err(failed("write", &path))
     }
 
-    /// The guest that was taken in runs: the configuration names its permit.
+    /// Records that the incoming guest now runs under the permit in `config`.
     pub fn settle(&self, config: &VmmConfig) -> Result<(), RunDirError> {
         self.write_config(config)?;
         remove(&self.migration_file())
@@ -181,8 +181,7 @@ impl RunDir {
         fs::rename(&new, &path).map_err(failed("rename", &path))
     }
 
-    /// Clears what an epoch left, so that the directory names no epoch any more. Logs stay for whoever wants to read them,
-    /// unless the VM itself is gone.
+    /// Removes the files of the last epoch. Logs are kept unless the VM has been deleted.
     pub fn clear(&self, _lock: &Lock, vm_exists: bool) -> Result<(), RunDirError> {
         for left in
             [self.control_socket(), self.config_file(), self.exit_report(), self.migration_file(), self.seed_file()]
@@ -195,7 +194,7 @@ impl RunDir {
         }
     }
 
-    /// The last words of the vmm's own log, for a process that ended without a report.
+    /// The last line of the VMM's log, for a process that exited without a report.
     pub fn last_words(&self) -> String {
         let text = fs::read(self.vmm_log()).unwrap_or_default();
         let tail = &text[text.len().saturating_sub(1024)..];
@@ -204,7 +203,7 @@ impl RunDir {
     }
 }
 
-/// For root alone: a seed holds passwords, and others pass the directory.
+/// Readable only by root, because a seed contains passwords and other users can traverse the directory.
 fn write(path: &Path, content: &[u8]) -> io::Result<()> {
     let mut options = OpenOptions::new();
     options.create(true).truncate(true).write(true).mode(0o600).open(path)?.write_all(content)

@@ -1,7 +1,7 @@
-//! Guests that are suspended, as files of this host: `<data_dir>/asleep/<vm>.<suspension>`.
+//! The state files of the guests that are suspended on this host: `<data_dir>/asleep/<vm>.<suspension>`.
 //!
-//! A file has its name only when it is whole and on the disk; what an earlier hostd began is cleared when this one starts. What the log does
-//! not know any more is discarded by plan ([`super::plan`]), so nobody resumes from a past.
+//! A file gets its final name only when it is complete and synced. Partial files are deleted when hostd starts. Files
+//! that the log no longer refers to are discarded by [`super::plan`], so no guest resumes from stale state.
 
 use std::collections::BTreeSet;
 use std::os::unix::fs::DirBuilderExt;
@@ -19,19 +19,19 @@ use vmm_control::Call;
 use super::vmm_client::{ClientError, raw_stream};
 use crate::migration::source::{TransferError, sent_whole};
 
-/// In one piece from the vmm to the file.
+/// Buffer size for copies between the VMM and the file.
 const BUFFER_BYTES: usize = 1 << 20;
-/// Most that a vmm says while it takes a guest in.
-const ANSWERS_MAX: u64 = 64 << 10;
-/// A process that was just started listens within this time.
-const READY_EVERY: Duration = Duration::from_millis(100);
-const READY_TRIES: usize = 300;
-/// Of a file that is not whole.
+/// Maximum number of bytes read from the VMM during a resume.
+const RESPONSE_MAX_BYTES: u64 = 64 << 10;
+/// Retry delay and attempts while waiting for a new VMM to listen.
+const CONNECT_RETRY_DELAY: Duration = Duration::from_millis(100);
+const CONNECT_ATTEMPTS: usize = 300;
+/// The extension of a partial file.
 const PART: &str = "part";
 
 #[derive(Debug, Error)]
 pub enum SuspendError {
-    #[error("cannot write {path}: {source}; is there space?")]
+    #[error("cannot write {path}: {source}; check the free space")]
     Write {
         path: PathBuf,
         #[source]
@@ -49,7 +49,7 @@ pub enum SuspendError {
     NotHandedOver(#[from] TransferError),
 }
 
-/// The directory. Only root gets into it: a guest's memory is in its files.
+/// The directory of state files. Only root has access, because the files contain guest memory.
 #[derive(Debug, Clone)]
 pub struct SuspendedGuests {
     dir: PathBuf,
@@ -68,7 +68,7 @@ impl SuspendedGuests {
         self.dir.join(format!("{vm}.{suspension}.{PART}"))
     }
 
-    /// The guests that are suspended here; what is not whole is cleared away. Blocking.
+    /// Lists the suspended guests and deletes partial files. Blocking.
     pub fn look(&self) -> io::Result<BTreeSet<(VmId, MigrationId)>> {
         let entries = match fs::read_dir(&self.dir) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(BTreeSet::new()),
@@ -77,22 +77,22 @@ impl SuspendedGuests {
         let mut known = BTreeSet::new();
         for entry in entries {
             let path = entry?.path();
-            match named(&path) {
-                Some(sleeper) => {
-                    known.insert(sleeper);
+            match parse_name(&path) {
+                Some(key) => {
+                    known.insert(key);
                 }
                 None if path.extension().is_some_and(|extension| extension == PART) => {
                     if let Err(error) = fs::remove_file(&path) {
-                        tracing::warn!("{} is not whole and cannot be removed: {error}", path.display());
+                        tracing::warn!("cannot delete the partial state file {}: {error}", path.display());
                     }
                 }
-                None => tracing::warn!("{} is no suspended guest, and is left alone", path.display()),
+                None => tracing::warn!("ignoring {}, which is not a state file", path.display()),
             }
         }
         Ok(known)
     }
 
-    /// Has the guest of this control socket written down, and stand still. Returns the bytes of its file.
+    /// Saves the guest behind this control socket and leaves it paused. Returns the file size in bytes.
     pub async fn save(&self, socket: &Path, vm: VmId, suspension: MigrationId) -> Result<u64, SuspendError> {
         let whole = self.path(vm, suspension);
         let part = self.part(vm, suspension);
@@ -105,14 +105,14 @@ impl SuspendedGuests {
                 Ok(bytes)
             }
             Err(error) => {
-                // What is left is cleared at the next start.
+                // If this fails, the next start of hostd deletes the file.
                 let _ = tokio::fs::remove_file(&part).await;
                 Err(error)
             }
         }
     }
 
-    /// The directory, and its name in the one above, as lasting as what will lie in it.
+    /// Creates the directory and syncs its parent, so that it is as durable as its files.
     pub fn make(&self) -> io::Result<()> {
         fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.dir)?;
         self.dir.parent().map_or(Ok(()), |above| fs::File::open(above)?.sync_all())
@@ -133,21 +133,22 @@ impl SuspendedGuests {
         Ok(bytes)
     }
 
-    /// Has the process of this control socket take the guest in. It says itself, by its status or its end, what became of that.
+    /// Sends the state file to the VMM behind this control socket. The VMM's status or exit shows the result.
     pub async fn resume(&self, socket: &Path, vm: VmId, suspension: MigrationId) -> Result<(), SuspendError> {
         let path = self.path(vm, suspension);
         let failed = |source| SuspendError::Read { path: path.clone(), source };
         let mut file = BufReader::with_capacity(BUFFER_BYTES, File::open(&path).await.map_err(failed)?);
         let attach = || raw_stream(socket, Call::RestoreAttach);
-        let patience = ConstantBuilder::default().with_delay(READY_EVERY).with_max_times(READY_TRIES);
-        let mut guest = attach.retry(patience).when(|error| matches!(error, ClientError::Connect { .. })).await?;
+        let backoff = ConstantBuilder::default().with_delay(CONNECT_RETRY_DELAY).with_max_times(CONNECT_ATTEMPTS);
+        let mut guest = attach.retry(backoff).when(|error| matches!(error, ClientError::Connect { .. })).await?;
         copy_buf(&mut file, &mut guest).await.map_err(failed)?;
         guest.shutdown().await.map_err(failed)?;
-        copy(&mut guest.take(ANSWERS_MAX), &mut sink()).await.map_err(failed)?;
+        copy(&mut guest.take(RESPONSE_MAX_BYTES), &mut sink()).await.map_err(failed)?;
         Ok(())
     }
 
-    /// Also of a file that is being written: first under its first name, so that it has the other one by then, or never gets it. Blocking.
+    /// Deletes a state file, even one that is being written. The partial name goes first, so that a concurrent rename
+    /// has either finished or fails. Blocking.
     pub fn discard(&self, vm: VmId, suspension: MigrationId) -> io::Result<()> {
         for path in [self.part(vm, suspension), self.path(vm, suspension)] {
             match fs::remove_file(path) {
@@ -159,8 +160,8 @@ impl SuspendedGuests {
     }
 }
 
-/// `<vm>.<suspension>`.
-fn named(path: &Path) -> Option<(VmId, MigrationId)> {
+/// Parses `<vm>.<suspension>`.
+fn parse_name(path: &Path) -> Option<(VmId, MigrationId)> {
     let (vm, suspension) = path.file_name()?.to_str()?.split_once('.')?;
     Some((vm.parse().ok()?, suspension.parse().ok()?))
 }
@@ -170,10 +171,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn files_that_are_whole_are_found_and_the_rest_is_cleared() {
+    fn complete_files_are_listed_and_partial_ones_deleted() {
         let dir = tempfile::tempdir().unwrap();
         let suspended = SuspendedGuests::at(dir.path().join("asleep"));
-        assert_eq!(suspended.look().unwrap(), BTreeSet::new(), "nobody slept here yet");
+        assert_eq!(suspended.look().unwrap(), BTreeSet::new(), "no guest has been suspended yet");
         fs::create_dir(dir.path().join("asleep")).unwrap();
         let (vm, suspension) = (VmId::default(), MigrationId(17));
         let (whole, part) = (suspended.path(vm, suspension), dir.path().join(format!("asleep/{vm}.18.part")));

@@ -1,9 +1,9 @@
-//! Who a guest's process is on its host: a user and a group of each VM's own, which nobody else has. What gets out of one guest meets the
-//! files and processes of another as a stranger.
+//! The uid and gid of a guest's VMM. Each VM has a dedicated pair, so code that escapes from one guest has no access to
+//! the files and processes of another.
 //!
-//! The number follows from the VM's id, so that nothing has to be handed out, remembered or given back. It lies above all ranges that
-//! systemd's documentation of users and groups gives away; two VMs of one host have the same once in 134 million pairs, and then
-//! have one wall less between them.
+//! The id is derived from the VM's id, so nothing has to be allocated, stored or freed. It is above all ranges that
+//! systemd's documentation of users and groups assigns. Two VMs on a host collide with a probability of 1 in 134
+//! million, and then lose one layer of isolation.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -18,7 +18,7 @@ const BITS: u32 = 27;
 pub struct GuestUser(u32);
 
 impl GuestUser {
-    /// `None` when this hostd is not root, and so cannot be anybody else.
+    /// `None` if hostd is not root and so cannot switch users.
     pub fn of(vm: VmId) -> Option<GuestUser> {
         rustix::process::geteuid().is_root().then(|| GuestUser::numbered(vm))
     }
@@ -33,7 +33,7 @@ impl GuestUser {
         self.0
     }
 
-    /// Makes a directory the guest's process's own. What is in it stays whose it is.
+    /// Makes this user the owner of a directory, but not of its contents.
     pub fn own(self, dir: &Path) -> io::Result<()> {
         if fs::symlink_metadata(dir)?.uid() == self.0 {
             return Ok(());
@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_vm_has_its_own_user_in_a_range_that_nobody_has() {
+    fn each_vm_has_a_distinct_uid_in_an_unassigned_range() {
         let ids = (0..1000).map(|n| GuestUser::numbered(VmId(Uuid::from_u128(n))).id());
         let ids: BTreeSet<u32> = ids.collect();
         assert_eq!(ids.len(), 1000);

@@ -1,6 +1,7 @@
-//! The agent's work on files and processes, each piece on a thread of the blocking pool, at most one a VM at a time.
+//! The agent's operations on files and processes. Each runs on a thread of the blocking pool, at most one per VM at a
+//! time.
 //!
-//! [`Processes`] is all that the agent asks of the machine; the product's is [`Launcher`].
+//! [`Processes`] is the agent's whole interface to the machine. [`Launcher`] is the production implementation.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -26,30 +27,30 @@ use super::{machine, plug, processor};
 use crate::kernel;
 use crate::migration::source::{self, Transfer};
 
-/// Before something that could not be told, or was in the way, is looked at again.
-const AGAIN: Duration = Duration::from_secs(1);
+/// Delay before retrying an operation that was blocked or inconclusive.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Error)]
 pub enum AgentError {
-    /// Without them an epoch could be started twice.
-    #[error("the marks of started guests cannot be read; guests are left as they are")]
+    /// Without the marks, an epoch could be started twice.
+    #[error("cannot read the marks of started guests; guests are left unchanged")]
     Marks(#[from] MarkError),
-    #[error("the run directories of guests cannot be read; guests are left as they are")]
+    #[error("cannot read the run directories of guests; guests are left unchanged")]
     RunDirs(#[from] RunDirError),
-    #[error("the files of suspended guests cannot be read: {0}; guests are left as they are")]
+    #[error("cannot read the state files of suspended guests: {0}; guests are left unchanged")]
     Suspended(#[source] std::io::Error),
     #[error("hostd is stopping")]
     Stopping,
 }
 
-/// How a piece of work ended.
+/// The result of an operation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Worked {
-    /// A process has the lock; attend to it.
+    /// A VMM holds the lock and must be monitored.
     Started {
         epoch: Epoch,
     },
-    /// Nothing was started and nothing is left: the epoch is as good as before.
+    /// Nothing was started, and the epoch is still unused.
     NotStarted {
         epoch: Epoch,
     },
@@ -58,17 +59,17 @@ pub enum Worked {
         release: ReleaseClass,
         ended: Ended,
     },
-    /// What is there now, in place of the epoch that was to be started.
+    /// The VM's current state, which replaces the epoch that was to be started, if any.
     Found {
         instead_of: Option<Epoch>,
         found: Found,
     },
     Forgotten,
-    /// Nothing came of it; it will be planned again.
+    /// The operation had no effect and will be planned again.
     Again,
 }
 
-/// What is on a host when hostd starts: epochs that were used, and what is left of each VM.
+/// What exists on a host when hostd starts: the used epochs and the state of each VM.
 #[derive(Debug, Default)]
 pub struct Looked {
     pub marked: BTreeSet<(VmId, Epoch)>,
@@ -77,22 +78,23 @@ pub struct Looked {
     pub found: Vec<(VmId, Found)>,
 }
 
-/// News of a guest on their way to the agent's loop.
+/// The channel for guest events to the agent's loop.
 pub type News = mpsc::Sender<(VmId, Epoch, Told)>;
 
-/// Guests as processes of this host. Each piece of work says how it ended; a failure is never taken for an end.
+/// Manages guests as processes of this host. Every operation returns its result, and a failure is never mistaken for a
+/// guest's exit.
 pub trait Processes: Send + Sync + 'static {
     fn look(&self) -> BoxFuture<'static, Result<Looked, AgentError>>;
 
-    /// What this host's processor can be to guests; `None` when nothing of that is known.
+    /// This host's CPU capabilities, or `None` if they are unknown.
     fn processor(&self) -> BoxFuture<'static, Option<HostProcessor>>;
 
-    /// What its processors have done so far; `None` when that is not known.
+    /// This host's cumulative CPU times, or `None` if they are unknown.
     fn cpu_times(&self) -> Option<CpuTimes> {
         None
     }
 
-    /// What this host is; `None` when nobody asks.
+    /// This host's inventory, or `None` if the implementation reports none.
     fn machine(&self) -> Option<HostMachine> {
         None
     }
@@ -100,25 +102,25 @@ pub trait Processes: Send + Sync + 'static {
     /// Starts the process of a permit whose epoch was never used.
     fn start(&self, identity: GuestIdentity, spec: Arc<VmSpec>) -> BoxFuture<'static, Worked>;
 
-    /// Starts a process that takes in the guest of `identity.incoming`, and runs nothing.
+    /// Starts a VMM that receives the guest of `identity.incoming` without running it.
     fn receive(&self, identity: GuestIdentity, spec: Arc<VmSpec>) -> BoxFuture<'static, Worked>;
 
-    /// Brings a guest of this host to its new one. Returns when its stream has ended; the words say why not all of it went.
+    /// Sends a guest to its migration target. Returns when the stream has ended.
     fn send(&self, transfer: Transfer) -> BoxFuture<'static, Result<(), String>>;
 
-    /// Writes a guest of this host down. Returns the bytes of its file; from then on it stands. The words say why there is none.
+    /// Saves a guest to a state file and leaves it paused. Returns the file size in bytes.
     fn save(&self, vm: VmId, suspension: MigrationId) -> BoxFuture<'static, Result<u64, String>>;
 
-    /// Gives a file to the process that waits for the guest in it. Returns when that process has taken it, or not.
+    /// Sends a state file to the VMM that waits for it. Returns when the VMM has read it or failed.
     fn feed(&self, vm: VmId, suspension: MigrationId) -> BoxFuture<'static, Result<(), String>>;
 
-    /// Removes a file.
+    /// Deletes a state file.
     fn discard(&self, vm: VmId, suspension: MigrationId) -> BoxFuture<'static, Result<(), String>>;
 
-    /// Gives a running guest a device. Returns when its process has taken it on; the words say why it has not.
+    /// Hot-plugs a device. Returns when the VMM has accepted or rejected it.
     fn plug(&self, vm: VmId, epoch: Epoch, device: Device) -> BoxFuture<'static, Result<(), String>>;
 
-    /// Opens the files of one of a guest's disks and gives them to its process, which runs it under this permit and wants them.
+    /// Opens the files of a disk and passes them to the VMM of this epoch, which has requested them.
     fn hand_files(
         &self,
         vm: VmId,
@@ -127,7 +129,7 @@ pub trait Processes: Send + Sync + 'static {
         spec: Arc<VmSpec>,
     ) -> BoxFuture<'static, Result<(), String>>;
 
-    /// Changes what is in a CD-ROM drive of a running guest.
+    /// Changes the medium of a running guest's CD-ROM drive.
     fn set_medium(
         &self,
         vm: VmId,
@@ -136,40 +138,40 @@ pub trait Processes: Send + Sync + 'static {
         image: String,
     ) -> BoxFuture<'static, Result<(), String>>;
 
-    /// Asks a running guest for a device.
+    /// Requests that a running guest release a device.
     fn unplug(&self, vm: VmId, epoch: Epoch, device: String) -> BoxFuture<'static, Result<(), String>>;
 
-    /// An epoch that is marked, of which this hostd knows no guest.
+    /// Inspects a marked epoch for which this hostd knows no guest.
     fn look_into(&self, vm: VmId, permit: Permit) -> BoxFuture<'static, Worked>;
 
-    /// What could not be told a moment ago.
+    /// Inspects a VM again after an inconclusive result.
     fn look_again(&self, vm: VmId) -> BoxFuture<'static, Worked>;
 
-    /// Uses up an epoch that was never started.
+    /// Marks an epoch that was never started as used.
     fn renounce(&self, vm: VmId, permit: Permit) -> BoxFuture<'static, Worked>;
 
-    /// Clears what a guest left, once the log knows its end.
+    /// Cleans up after a guest, once the log has its exit.
     fn forget(&self, vm: VmId, vm_exists: bool) -> BoxFuture<'static, Worked>;
 
     /// Marks the epoch of an exit as used before the exit is reported: once the log has released it, a restarted hostd must
     /// not find it unused and start it.
     fn burn_before(&self, request: &Request) -> BoxFuture<'static, Result<(), MarkError>>;
 
-    /// Stays beside a guest: carries orders to it, and tells what becomes of it.
-    fn attend(&self, who: Attended, orders: mpsc::Receiver<Order>, told: News) -> BoxFuture<'static, ()>;
+    /// Monitors a guest: sends it orders and reports its events.
+    fn attend(&self, who: Attended, orders: mpsc::Receiver<Order>, events: News) -> BoxFuture<'static, ()>;
 }
 
 impl Processes for Launcher {
     fn look(&self) -> BoxFuture<'static, Result<Looked, AgentError>> {
         let launcher = self.clone();
-        let looking = blocking(move || -> Result<Looked, AgentError> {
+        let task = blocking(move || -> Result<Looked, AgentError> {
             let marked = launcher.marks.load()?;
             let vms = RunDir::list(&launcher.vms_dir)?;
             let found = vms.into_iter().map(|vm| (vm, adopt::inspect(&launcher, vm))).collect();
             let suspended = launcher.suspended.look().map_err(AgentError::Suspended)?;
             Ok(Looked { marked, suspended, found })
         });
-        async move { looking.await.unwrap_or(Err(AgentError::Stopping)) }.boxed()
+        async move { task.await.unwrap_or(Err(AgentError::Stopping)) }.boxed()
     }
 
     fn cpu_times(&self) -> Option<CpuTimes> {
@@ -182,17 +184,20 @@ impl Processes for Launcher {
 
     fn processor(&self) -> BoxFuture<'static, Option<HostProcessor>> {
         let vmm = self.vmm.clone();
-        let looking = blocking(move || processor::look(&vmm));
-        let said = async move {
-            match looking.await? {
+        let task = blocking(move || processor::look(&vmm));
+        let result = async move {
+            match task.await? {
                 Ok(processor) => Some(processor),
                 Err(error) => {
-                    tracing::warn!("guests with a processor of their cluster's model may not find this host: {error}");
+                    tracing::warn!(
+                        "cannot query the host's CPU models; VMs with the cluster's CPU model may not be placed \
+                         here: {error}"
+                    );
                     None
                 }
             }
         };
-        said.boxed()
+        result.boxed()
     }
 
     fn start(&self, identity: GuestIdentity, spec: Arc<VmSpec>) -> BoxFuture<'static, Worked> {
@@ -222,13 +227,13 @@ impl Processes for Launcher {
     fn discard(&self, vm: VmId, suspension: MigrationId) -> BoxFuture<'static, Result<(), String>> {
         let suspended = self.suspended.clone();
         let discarding = blocking(move || suspended.discard(vm, suspension).map_err(|error| error.to_string()));
-        async move { discarding.await.unwrap_or_else(|| Err("this hostd ends".to_owned())) }.boxed()
+        async move { discarding.await.unwrap_or_else(|| Err("hostd is stopping".to_owned())) }.boxed()
     }
 
     fn plug(&self, vm: VmId, epoch: Epoch, device: Device) -> BoxFuture<'static, Result<(), String>> {
         let launcher = self.clone();
         let plugging = blocking(move || plug::plug(&launcher, vm, epoch, &device).map_err(|error| error.to_string()));
-        async move { plugging.await.unwrap_or_else(|| Err("this hostd ends".to_owned())) }.boxed()
+        async move { plugging.await.unwrap_or_else(|| Err("hostd is stopping".to_owned())) }.boxed()
     }
 
     fn hand_files(
@@ -241,7 +246,7 @@ impl Processes for Launcher {
         let launcher = self.clone();
         let handing =
             blocking(move || plug::hand_files(&launcher, vm, epoch, &disk, &spec).map_err(|error| error.to_string()));
-        async move { handing.await.unwrap_or_else(|| Err("this hostd ends".to_owned())) }.boxed()
+        async move { handing.await.unwrap_or_else(|| Err("hostd is stopping".to_owned())) }.boxed()
     }
 
     fn set_medium(
@@ -254,13 +259,14 @@ impl Processes for Launcher {
         let launcher = self.clone();
         let changed = move || plug::set_medium(&launcher, vm, epoch, &drive, &image).map_err(|error| error.to_string());
         let changing = blocking(changed);
-        async move { changing.await.unwrap_or_else(|| Err("this hostd ends".to_owned())) }.boxed()
+        async move { changing.await.unwrap_or_else(|| Err("hostd is stopping".to_owned())) }.boxed()
     }
 
     fn unplug(&self, vm: VmId, epoch: Epoch, device: String) -> BoxFuture<'static, Result<(), String>> {
         let launcher = self.clone();
-        let asking = blocking(move || plug::unplug(&launcher, vm, epoch, &device).map_err(|error| error.to_string()));
-        async move { asking.await.unwrap_or_else(|| Err("this hostd ends".to_owned())) }.boxed()
+        let unplugging =
+            blocking(move || plug::unplug(&launcher, vm, epoch, &device).map_err(|error| error.to_string()));
+        async move { unplugging.await.unwrap_or_else(|| Err("hostd is stopping".to_owned())) }.boxed()
     }
 
     fn look_into(&self, vm: VmId, permit: Permit) -> BoxFuture<'static, Worked> {
@@ -286,15 +292,15 @@ impl Processes for Launcher {
         async move {
             match burning.await {
                 Some(burnt) => burnt,
-                // hostd is stopping: without a mark nothing is reported.
+                // hostd is stopping. The exit must not be reported without a mark.
                 None => std::future::pending().await,
             }
         }
         .boxed()
     }
 
-    fn attend(&self, who: Attended, orders: mpsc::Receiver<Order>, told: News) -> BoxFuture<'static, ()> {
-        GuestTask::new(who, self.clone(), orders, told).run().boxed()
+    fn attend(&self, who: Attended, orders: mpsc::Receiver<Order>, events: News) -> BoxFuture<'static, ()> {
+        GuestTask::new(who, self.clone(), orders, events).run().boxed()
     }
 }
 
@@ -322,15 +328,15 @@ async fn start(launcher: Launcher, identity: GuestIdentity, spec: Arc<VmSpec>) -
         None => Worked::NotStarted { epoch },
         Some(Ok(())) => Worked::Started { epoch },
         Some(Err(LaunchError::StillThere | LaunchError::Used)) => {
-            tracing::warn!(%vm, %epoch, "something of this VM is there already; nothing is started");
-            tokio::time::sleep(AGAIN).await;
+            tracing::warn!(%vm, %epoch, "not starting the guest: the VM still has a process, or its epoch was used");
+            tokio::time::sleep(RETRY_DELAY).await;
             match inspect(&launcher, vm).await {
                 Found::Nothing | Found::NeverRan { .. } => Worked::NotStarted { epoch },
                 found => Worked::Found { instead_of: Some(epoch), found },
             }
         }
         Some(Err(error)) => {
-            tracing::error!(%vm, %epoch, "the guest cannot be started: {error}");
+            tracing::error!(%vm, %epoch, "cannot start the guest: {error}");
             Worked::Ended { epoch, release, ended: adopt::start_failed(&error.to_string()) }
         }
     }
@@ -341,8 +347,8 @@ async fn look_into(launcher: Launcher, vm: VmId, permit: Permit) -> Worked {
         found @ Found::Alive { .. } => Worked::Found { instead_of: None, found },
         Found::Gone { epoch, release, ended } if epoch == permit.epoch => Worked::Ended { epoch, release, ended },
         Found::Unclear(why) => {
-            tracing::warn!(%vm, epoch = %permit.epoch, "what became of this guest is not clear yet: {why}");
-            tokio::time::sleep(AGAIN).await;
+            tracing::warn!(%vm, epoch = %permit.epoch, "cannot determine the state of this guest yet: {why}");
+            tokio::time::sleep(RETRY_DELAY).await;
             Worked::Again
         }
         Found::Gone { .. } | Found::NeverRan { .. } | Found::Nothing => {
@@ -352,7 +358,7 @@ async fn look_into(launcher: Launcher, vm: VmId, permit: Permit) -> Worked {
 }
 
 async fn look_again(launcher: Launcher, vm: VmId) -> Worked {
-    tokio::time::sleep(AGAIN).await;
+    tokio::time::sleep(RETRY_DELAY).await;
     Worked::Found { instead_of: None, found: inspect(&launcher, vm).await }
 }
 
@@ -376,8 +382,8 @@ async fn renounce(launcher: Launcher, vm: VmId, permit: Permit) -> Worked {
         }
         Some(Ok(false)) => Worked::Found { instead_of: None, found: inspect(&launcher, vm).await },
         Some(Err(error)) => {
-            tracing::error!(%vm, epoch = %permit.epoch, "a permit that is not wanted cannot be given back: {error}");
-            tokio::time::sleep(AGAIN).await;
+            tracing::error!(%vm, epoch = %permit.epoch, "cannot release an unneeded permit: {error}");
+            tokio::time::sleep(RETRY_DELAY).await;
             Worked::Again
         }
         None => Worked::Again,
@@ -389,7 +395,7 @@ async fn forget(launcher: Launcher, vm: VmId, vm_exists: bool) -> Worked {
         let run_dir = RunDir::of(&launcher.vms_dir, vm);
         run_dir.create()?;
         let Some(lock) = run_dir.try_lock()? else { return Ok(false) };
-        // Under the lock, or a start that is under way would find its group gone in its hands.
+        // Hold the lock, or this could remove the cgroup of a concurrent start.
         launcher.groups.of(vm).remove();
         run_dir.clear(&lock, vm_exists)?;
         Ok::<bool, super::run_dir::RunDirError>(true)
@@ -397,12 +403,12 @@ async fn forget(launcher: Launcher, vm: VmId, vm_exists: bool) -> Worked {
     match cleared.await {
         Some(Ok(true)) => Worked::Forgotten,
         Some(Ok(false)) => {
-            tokio::time::sleep(AGAIN).await;
+            tokio::time::sleep(RETRY_DELAY).await;
             Worked::Again
         }
         Some(Err(error)) => {
-            tracing::warn!(%vm, "what a guest left cannot be cleared: {error}");
-            tokio::time::sleep(AGAIN).await;
+            tracing::warn!(%vm, "cannot clean up after a guest: {error}");
+            tokio::time::sleep(RETRY_DELAY).await;
             Worked::Again
         }
         None => Worked::Again,

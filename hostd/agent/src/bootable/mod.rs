@@ -1,7 +1,8 @@
-//! Why firmware will find nothing to boot, by the first sectors of a VM's disks and ISO images. Firmware says it on a screen that nobody may look at,
-//! and the VM is `Up` all the same.
+//! Warns when the firmware will find nothing to boot, based on the first sectors of a VM's disks and ISO images. The
+//! firmware reports this only on the graphical console, while the VM is listed as `Up`.
 //!
-//! These are words and no refusals: an empty disk is right for a guest that boots from its network. What cannot be read here is not spoken of.
+//! These are warnings and not errors, because an empty disk is correct for a guest that boots from the network. Files
+//! that cannot be read on this host produce no warning.
 
 mod qcow2;
 #[cfg(test)]
@@ -18,13 +19,13 @@ use vmm_control::open::shell_word;
 
 use crate::agent::guest_files;
 
-/// They hold a partition table, and the first volume descriptor of an ISO image.
+/// Enough for a partition table and the first volume descriptor of an ISO image.
 const HEAD_BYTES: usize = 64 << 10;
 /// The type of an EFI system partition, as GPT stores it.
 const ESP: [u8; 16] = uuid::uuid!("c12a7328-f81f-11d2-ba4b-00a0c93ec93b").to_bytes_le();
-/// Types of partitions in an MBR in which UEFI looks: FAT, and its own.
+/// The MBR partition types that UEFI boots from: FAT and the EFI system partition.
 const FAT: [u8; 7] = [0x01, 0x04, 0x06, 0x0b, 0x0c, 0x0e, 0xef];
-/// How files begin that hold a disk, and are none themselves.
+/// Magic numbers of archives and of unsupported disk image formats.
 const WRAPPED: [(&[u8], &str); 9] = [
     (b"KDMV", "VMDK"),
     (b"# Disk DescriptorFile", "VMDK"),
@@ -37,12 +38,12 @@ const WRAPPED: [(&[u8], &str); 9] = [
     (b"PK\x03\x04", "zip"),
 ];
 
-/// Blocks on the storage of the VM's files.
+/// The boot warnings for a VM. Blocks on the storage of its files.
 pub fn doubts(name: &str, spec: &VmSpec, allowed: &[PathBuf]) -> Vec<Message> {
     doubts_as(name, spec, allowed, spec)
 }
 
-/// The same, where people know its disks as they are `called`, and not by their files.
+/// Like [`doubts`], but the messages use the disk names in `called` instead of file paths.
 pub fn doubts_as(name: &str, spec: &VmSpec, allowed: &[PathBuf], called: &VmSpec) -> Vec<Message> {
     let images: Vec<_> = spec.cdroms.iter().zip(&called.cdroms).filter(|(image, _)| !image.is_empty()).collect();
     let is_no_iso = |(image, _): &&(&String, &String)| {
@@ -51,12 +52,12 @@ pub fn doubts_as(name: &str, spec: &VmSpec, allowed: &[PathBuf], called: &VmSpec
     };
     let mut doubts: Vec<Message> = images.iter().filter(is_no_iso).map(|(_, image)| no_iso(name, image)).collect();
     if spec.machine.has_firmware() && doubts.len() == images.len() {
-        let of_each = spec.disks.iter().zip(&called.disks).map(|(disk, called)| {
+        let per_disk = spec.disks.iter().zip(&called.disks).map(|(disk, called)| {
             let head = head_of_disk(&guest_files::disk_config(disk, allowed).ok()?)?;
-            doubt_of_disk(name, spec.machine, &called.path, &head)
+            disk_warning(name, spec.machine, &called.path, &head)
         });
-        // One that may boot is enough, and of others the first is the one that was meant to.
-        doubts.extend(of_each.collect::<Option<Vec<_>>>().into_iter().flatten().next());
+        // One bootable disk is enough. Otherwise warn about the first disk, which is the intended boot disk.
+        doubts.extend(per_disk.collect::<Option<Vec<_>>>().into_iter().flatten().next());
     }
     doubts
 }
@@ -68,19 +69,19 @@ fn is_iso(head: &[u8]) -> bool {
 
 fn no_iso(vm: &str, path: &str) -> Message {
     let text = format!(
-        "{path} is no ISO image, so the guest will not read it; unpack it or download it again, or put another in: \
-         `quorate vm change {vm} --cdrom PATH`"
+        "{path} is not an ISO image, so the guest cannot read it; unpack it, download it again, or insert another: \
+         `quorate vm set {vm} --cdrom PATH`"
     );
     Message::new("no-iso", [("vm", vm.to_owned()), ("path", path.to_owned())], text)
 }
 
-fn doubt_of_disk(vm: &str, machine: MachineType, path: &str, head: &[u8]) -> Option<Message> {
+fn disk_warning(vm: &str, machine: MachineType, path: &str, head: &[u8]) -> Option<Message> {
     let about = |name: &str| [("vm", vm.to_owned()), ("path", path.to_owned()), ("name", name.to_owned())];
     if let Some((_, format)) = WRAPPED.iter().find(|(magic, _)| head.starts_with(magic)) {
-        let word = shell_word(Path::new(path));
+        let quoted = shell_word(Path::new(path));
         let text = format!(
-            "{path} is a {format} file, in which firmware finds no disk; unpack an archive, or convert an image: \
-             `qemu-img convert -O qcow2 {word} NEW.qcow2`"
+            "{path} is a {format} file, which the firmware cannot boot; unpack an archive, or convert an image: \
+             `qemu-img convert -O qcow2 {quoted} NEW.qcow2`"
         );
         return Some(Message::new("disk-is-wrapped", about(format), text));
     }
@@ -98,22 +99,22 @@ fn doubt_of_disk(vm: &str, machine: MachineType, path: &str, head: &[u8]) -> Opt
         (true, _) => None,
         (false, true) => {
             let text = format!(
-                "{path} has no {lacks}, and looks made for other firmware; `quorate vm change {vm} --firmware {other}`, \
-                 then power it off and start it"
+                "{path} has no {lacks} and appears to be built for other firmware; run `quorate vm set {vm} \
+                 --firmware {other}`, then power the VM off and start it"
             );
             Some(Message::new("other-firmware", about(other), text))
         }
         (false, false) => {
             let text = format!(
-                "{path} has no boot loader, so the guest boots from its network or not at all; take the image of a whole disk, \
-                 or install a system: `quorate vm change {vm} --cdrom PATH`"
+                "{path} has no boot loader, so the guest can only boot from the network; use an image of a whole \
+                 disk, or install an operating system: `quorate vm set {vm} --cdrom PATH`"
             );
             Some(Message::new("no-boot-loader", [("vm", vm.to_owned()), ("path", path.to_owned())], text))
         }
     }
 }
 
-/// As the guest reads it: each image over the one below it.
+/// The first bytes as the guest sees them, with each overlay applied over its backing image.
 fn head_of_disk(disk: &DiskConfig) -> Option<Vec<u8>> {
     let mut layers = disk.backing.iter().rev().map(|it| (&it.path, it.format)).chain([(&disk.path, disk.format)]);
     layers.try_fold(vec![0; HEAD_BYTES], |below, (path, format)| match format {

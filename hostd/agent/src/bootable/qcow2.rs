@@ -1,5 +1,5 @@
-//! The first bytes of a qcow2 image. The library that guests' disks go through trusts an image's tables, and so runs in the sandbox of a vmm alone;
-//! here root follows two pointers for each cluster, inside the one file.
+//! Reads the first bytes of a qcow2 image. The library used for guest disks trusts an image's tables, so it runs only
+//! in the VMM's sandbox. This code runs as root and only follows two pointers per cluster within one file.
 
 use std::fs::File;
 use std::io::{Read, Seek, SeekFrom};
@@ -13,7 +13,7 @@ const OFFSET: u64 = 0x00ff_ffff_ffff_fe00;
 const COMPRESSED: u64 = 1 << 62;
 const ZEROS: u64 = 1;
 
-/// `head`, with what this image has in its place. None of an image that cannot be read.
+/// Overlays this image's data on `head`. `None` if the image cannot be read.
 pub fn over(path: &Path, mut head: Vec<u8>) -> Option<Vec<u8>> {
     let (mut file, mut start) = (&File::open(path).ok()?, Vec::new());
     file.take(HEADER_REGION_BYTES as u64).read_to_end(&mut start).ok()?;
@@ -23,7 +23,7 @@ pub fn over(path: &Path, mut head: Vec<u8>) -> Option<Vec<u8>> {
         let table = entry(file, header.l1_offset, number / in_a_table)? & OFFSET;
         match if table == 0 { 0 } else { entry(file, table, number % in_a_table)? } {
             entry if entry & COMPRESSED != 0 => {
-                // The bits above count its sectors.
+                // The higher bits hold the sector count.
                 file.seek(SeekFrom::Start(entry & ((1 << (70 - header.cluster_bits)) - 1))).ok()?;
                 DeflateDecoder::new(file.take(2 * header.cluster_bytes())).read_exact(cluster).ok()?;
             }

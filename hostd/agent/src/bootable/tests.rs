@@ -1,4 +1,4 @@
-//! Images as `qemu-img`, `xorriso` and GRUB make them.
+//! Tests with images built by `qemu-img`, `xorriso` and GRUB.
 
 use std::process::Command;
 
@@ -20,14 +20,14 @@ const MAKE: &str = r"
     echo '<html>404</html>' >page.iso; xorriso -as mkisofs -o good.iso page.iso";
 
 fn images() -> TempDir {
-    let folder = TempDir::new().unwrap();
-    let made = Command::new("bash").args(["-ec", MAKE]).current_dir(&folder).output().unwrap();
+    let dir = TempDir::new().unwrap();
+    let made = Command::new("bash").args(["-ec", MAKE]).current_dir(&dir).output().unwrap();
     assert!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
-    folder
+    dir
 }
 
-fn codes(folder: &TempDir, machine: MachineType, files: &str) -> String {
-    let path = |name: &str| folder.path().join(name).display().to_string();
+fn codes(dir: &TempDir, machine: MachineType, files: &str) -> String {
+    let path = |name: &str| dir.path().join(name).display().to_string();
     let mut spec = VmSpec { machine, ..VmSpec::default() };
     for name in files.split(' ') {
         let format = if name.ends_with(".qcow2") { DiskFormat::Qcow2 } else { DiskFormat::Raw };
@@ -37,12 +37,12 @@ fn codes(folder: &TempDir, machine: MachineType, files: &str) -> String {
             false => spec.disks.push(Disk { format, backing: Vec::from_iter(backing), ..Disk::raw("d", &path(name)) }),
         }
     }
-    doubts("web", &spec, &[folder.path().to_owned()]).into_iter().map(|it| it.code).collect::<Vec<_>>().join(" ")
+    doubts("web", &spec, &[dir.path().to_owned()]).into_iter().map(|it| it.code).collect::<Vec<_>>().join(" ")
 }
 
 #[test]
-fn what_firmware_will_not_boot_is_said_and_nothing_else() {
-    let folder = images();
+fn only_unbootable_images_produce_warnings() {
+    let dir = images();
     for (files, by_bios, by_uefi) in [
         ("bios.raw", "", "other-firmware"),
         ("uefi.raw", "other-firmware", ""),
@@ -55,20 +55,20 @@ fn what_firmware_will_not_boot_is_said_and_nothing_else() {
         ("empty.raw good.iso", "", ""),
         ("bios.raw page.iso", "no-iso", "no-iso other-firmware"),
     ] {
-        let said = [MachineType::QBios1, MachineType::QUefi1].map(|machine| codes(&folder, machine, files));
-        assert_eq!(said, [by_bios, by_uefi], "{files}");
+        let warnings = [MachineType::QBios1, MachineType::QUefi1].map(|machine| codes(&dir, machine, files));
+        assert_eq!(warnings, [by_bios, by_uefi], "{files}");
     }
-    assert_eq!(codes(&folder, MachineType::QDirect1, "empty.raw"), "", "a kernel needs no boot loader");
+    assert_eq!(codes(&dir, MachineType::QDirect1, "empty.raw"), "", "a kernel needs no boot loader");
 }
 
 #[test]
-fn tables_that_point_anywhere_are_not_spoken_of() {
-    let folder = images();
-    let path = folder.path().join("cloud.qcow2");
+fn corrupt_tables_produce_no_warning() {
+    let dir = images();
+    let path = dir.path().join("cloud.qcow2");
     let good = std::fs::read(&path).unwrap();
-    // Its two tables are its fourth and fifth cluster.
+    // The L1 and L2 tables are the fourth and fifth clusters.
     for (at, entry) in [(3 << 16, u64::MAX), (4 << 16, u64::MAX), (4 << 16, 1 << 62), (4 << 16, 1 << 50)] {
         std::fs::write(&path, [&good[..at], &entry.to_be_bytes(), &good[at + 8..]].concat()).unwrap();
-        assert_eq!(codes(&folder, MachineType::QBios1, "cloud.qcow2"), "", "{entry:#x} at {at:#x}");
+        assert_eq!(codes(&dir, MachineType::QBios1, "cloud.qcow2"), "", "{entry:#x} at {at:#x}");
     }
 }

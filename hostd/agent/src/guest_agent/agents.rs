@@ -1,4 +1,4 @@
-//! The agents of this host's guests, for whoever asks over the API.
+//! The registry of this host's guest agents, used by the API.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -20,7 +20,7 @@ pub struct Agent {
 }
 
 impl Agent {
-    /// Freezes the guest's file systems until [`Agent::thaw`], and for `limit` at most; how many.
+    /// Freezes the guest's file systems until [`Agent::thaw`], for at most `limit`. Returns their number.
     pub async fn freeze(&self, limit: Duration) -> Result<u64, AgentError> {
         let guard = self.orders.freeze(limit).await?;
         let filesystems = guard.filesystems();
@@ -37,12 +37,12 @@ impl Agent {
     }
 }
 
-/// By VM; the epoch tells a guest from the one before it.
+/// Guest agents by VM. The epoch distinguishes a guest from its predecessor.
 #[derive(Debug, Clone, Default)]
 pub struct Agents(Arc<Mutex<BTreeMap<VmId, (Epoch, Agent)>>>);
 
 impl Agents {
-    /// Known until the entry is dropped.
+    /// Registers an agent until the returned entry is dropped.
     pub fn enter(&self, vm: VmId, epoch: Epoch, orders: AgentOrders, view: watch::Receiver<AgentView>) -> Entry {
         let agent = Agent { orders, view, frozen: Arc::default() };
         lock(&self.0).insert(vm, (epoch, agent));
@@ -54,7 +54,7 @@ impl Agents {
     }
 }
 
-/// An agent's place among the others.
+/// Unregisters an agent when dropped.
 #[derive(Debug)]
 pub struct Entry {
     agents: Agents,
@@ -71,7 +71,7 @@ impl Drop for Entry {
     }
 }
 
-/// What is behind these locks is whole after every statement, so a panic elsewhere spoils nothing.
+/// Poisoning is ignored, because the data behind these locks is consistent after every statement.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

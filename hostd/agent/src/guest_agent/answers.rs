@@ -1,6 +1,7 @@
-//! What the agent answers, read so that a guest decides neither how much is kept nor what a terminal does with it.
+//! Parses and sanitizes guest agent responses, so that a guest can neither exhaust memory nor inject terminal control
+//! sequences.
 //!
-//! The shapes are those of QEMU's `qga/qapi-schema.json`. Fields that are not named here are skipped while reading.
+//! The types follow QEMU's `qga/qapi-schema.json`. Fields that are not listed here are skipped.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -13,9 +14,9 @@ use serde::de::{IgnoredAny, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use statemachine::state::{GuestFacts, GuestFilesystem, GuestInterface, GuestOs, names_an_interface};
 
-/// A complaint of the guest's, in its own words.
+/// Maximum length of a guest's error message.
 pub const MAX_WORDS_BYTES: usize = 256;
-/// Commands that one agent offers; QEMU's has fewer than a hundred.
+/// Maximum number of commands read from `guest-info`. QEMU's agent has fewer than a hundred.
 const MAX_COMMANDS: usize = 512;
 
 /// The first `N` items of a list; the others are skipped without being built.
@@ -56,7 +57,7 @@ impl<'de, T: Deserialize<'de>, const N: usize> Deserialize<'de> for FirstOf<T, N
     }
 }
 
-/// A guest's text as people may see it: without what is not to be seen, at most `limit` bytes. `None` when nothing is left.
+/// Sanitizes a guest's text for display: no invisible characters, and at most `limit` bytes. `None` if nothing is left.
 pub fn text(raw: &str, limit: usize) -> Option<String> {
     let mut clean = String::new();
     for c in raw.trim().chars().filter(|c| GuestFacts::is_plain(*c)) {
@@ -65,7 +66,7 @@ pub fn text(raw: &str, limit: usize) -> Option<String> {
         }
         clean.push(c);
     }
-    // Cut or cleaned text may end in a blank, and would not be equal to itself told in full.
+    // Truncating or filtering may leave trailing whitespace, and sanitizing must be idempotent.
     let len = clean.trim_end().len();
     clean.truncate(len);
     (!clean.trim_start().is_empty()).then_some(clean)
@@ -130,7 +131,7 @@ impl RawOs {
     }
 }
 
-/// `guest-network-get-interfaces`. Some more than are kept, because not all of them are worth it.
+/// `guest-network-get-interfaces`. More are read than are kept, because some are filtered out.
 pub type RawInterfaces = FirstOf<RawInterface, { 4 * GuestFacts::MAX_INTERFACES }>;
 
 #[derive(Debug, Deserialize)]
@@ -157,7 +158,7 @@ impl RawAddress {
     }
 }
 
-/// In the guest's order, in which its network cards come before the bridges and ends of containers that come and go.
+/// Keeps the first interfaces in the guest's order, in which NICs precede transient container bridges and veths.
 pub fn clean_interfaces(raw: RawInterfaces) -> BTreeSet<GuestInterface> {
     let mut names = BTreeSet::new();
     let clean = raw.0.into_iter().filter_map(|raw| {
@@ -185,7 +186,7 @@ pub struct RawFilesystem {
     total_bytes: Option<u64>,
 }
 
-/// How full a file system is. A sample, which never enters the log.
+/// The usage of a file system. This is a sample and never enters the log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FilesystemUse {
     pub mountpoint: String,
@@ -219,7 +220,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn text_loses_what_is_not_to_be_seen() {
+    fn invisible_characters_are_removed() {
         assert_eq!(text(" web-1\n", 100).as_deref(), Some("web-1"));
         assert_eq!(text("\u{1b}[2Jweb\u{202e}1\0", 100).as_deref(), Some("[2Jweb1"));
         assert_eq!(text("höhe", 2).as_deref(), Some("h"), "cut between characters");
@@ -228,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn a_list_without_end_is_read_to_its_first_items() {
+    fn only_the_first_items_of_a_long_list_are_kept() {
         let list = format!("[{}1]", "1,".repeat(100_000));
         assert_eq!(serde_json::from_str::<FirstOf<u8, 3>>(&list).unwrap().0, [1, 1, 1]);
         assert_eq!(serde_json::from_str::<FirstOf<u8, 3>>("[1,2]").unwrap().0, [1, 2]);
@@ -261,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn a_mountpoint_is_listed_once_and_use_is_apart() {
+    fn a_mountpoint_is_listed_once_and_its_usage_separately() {
         let raw = json!([
             {"name": "sda1", "mountpoint": "/", "type": "ext4", "used-bytes": 5, "total-bytes": 10, "disk": []},
             {"name": "sda2", "mountpoint": "/", "type": "xfs", "disk": []},
@@ -275,7 +276,7 @@ mod tests {
     }
 
     proptest! {
-        /// Whatever a guest says, what is kept of it may enter the log.
+        /// Whatever a guest sends, the sanitized facts are valid for the log.
         #[test]
         fn what_is_kept_is_within_bounds(
             name in any::<String>(),

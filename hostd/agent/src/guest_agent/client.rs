@@ -1,5 +1,5 @@
-//! A conversation with the agent: one request at a time, each with a deadline, and a clean start before the next one whenever it is
-//! not certain that the last answer has been read.
+//! The request layer of the guest agent client: one request at a time, each with a deadline. It resyncs before a
+//! request unless the previous response is known to have been read.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -14,13 +14,13 @@ use super::commands::Command;
 use super::wire::{MARK, Received, WireError};
 use super::{AgentError, answers};
 
-/// Longest answer that is read. The longest honest one is the output of a program.
+/// Maximum response size. The largest legitimate response is the output of `guest-exec`.
 pub const MAX_ANSWER_BYTES: usize = 1 << 20;
-/// An answer to `guest-sync-delimited` is a number.
+/// The response to `guest-sync-delimited` is only a number.
 const MAX_SYNC_BYTES: usize = 256;
-/// An agent answers a sync at once, unless it is busy with an earlier request.
+/// An agent responds to a sync immediately, unless it is busy with an earlier request.
 pub const SYNC_WITHIN: Duration = Duration::from_secs(5);
-/// What JSON numbers of every agent hold.
+/// Every agent's JSON parser can represent 53-bit integers.
 const SYNC_ID_MASK: u64 = (1 << 53) - 1;
 
 /// The agent of one guest over one connection.
@@ -28,37 +28,37 @@ const SYNC_ID_MASK: u64 = (1 << 53) - 1;
 pub struct GuestAgent<S> {
     stream: S,
     received: Received,
-    /// The next byte from the guest begins the answer to the next request.
+    /// The next byte from the guest starts the response to the next request.
     synced: bool,
     next_sync: u64,
-    /// What it offers. Unknown before `guest-info`.
+    /// The supported commands. Unknown before `guest-info`.
     supported: Option<BTreeSet<Command>>,
 }
 
-/// One line from the agent. `T` bounds what of it is kept.
+/// One response line. `T` limits how much of it is kept.
 #[derive(Deserialize)]
-struct Answer<T> {
+struct Response<T> {
     #[serde(rename = "return")]
     value: Option<T>,
-    error: Option<Complaint>,
+    error: Option<ErrorResponse>,
 }
 
 #[derive(Deserialize)]
-struct Complaint {
+struct ErrorResponse {
     #[serde(default)]
     class: String,
     #[serde(default)]
     desc: String,
 }
 
-/// An answer without content. Whatever is in it is not read.
+/// A response whose content is ignored.
 #[derive(Debug, Deserialize)]
 pub struct Done {}
 
 impl<S: AsyncRead + AsyncWrite + Unpin> GuestAgent<S> {
-    /// Over a connection on which anything may have been said before.
+    /// `stream` may still contain data from earlier exchanges.
     pub fn new(stream: S) -> GuestAgent<S> {
-        // Not from one: the answer to a sync of an earlier hostd must not look like ours.
+        // Start at a random id, so that the response to an earlier hostd's sync does not match.
         let next_sync = rand::random::<u64>() & SYNC_ID_MASK;
         GuestAgent { stream, received: Received::default(), synced: false, next_sync, supported: None }
     }
@@ -71,7 +71,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> GuestAgent<S> {
         self.supported = Some(supported);
     }
 
-    /// Asks and waits for the answer. When it is cancelled or fails, the next request starts clean.
+    /// Sends a request and waits for the response. If it is canceled or fails, the next request resyncs.
     pub async fn ask<T: DeserializeOwned>(
         &mut self,
         command: Command,
@@ -82,32 +82,32 @@ impl<S: AsyncRead + AsyncWrite + Unpin> GuestAgent<S> {
             return Err(AgentError::Unsupported { command });
         }
         self.sync().await?;
-        // Until the answer has been read, nothing is certain.
+        // The stream is out of sync until the response has been read.
         self.synced = false;
         let exchange = async {
             self.send(command, arguments).await?;
-            self.answer(command).await
+            self.read_response(command).await
         };
         let line = timeout_at(Instant::now() + within, exchange).await;
         let line = line.map_err(|_| AgentError::Silent { command, within })??;
-        let nonsense = |why: String| AgentError::Nonsense { command, why };
-        let answer: Answer<T> = serde_json::from_slice(&line).map_err(|error| nonsense(error.to_string()))?;
-        match answer {
-            Answer { error: Some(Complaint { class, desc }), .. } => {
+        let invalid = |why: String| AgentError::Nonsense { command, why };
+        let response: Response<T> = serde_json::from_slice(&line).map_err(|error| invalid(error.to_string()))?;
+        match response {
+            Response { error: Some(ErrorResponse { class, desc }), .. } => {
                 self.synced = true;
-                let words = answers::text(&desc, answers::MAX_WORDS_BYTES);
-                let words = words.or_else(|| answers::text(&class, answers::MAX_WORDS_BYTES));
-                Err(AgentError::Refused { command, words: words.unwrap_or_else(|| "it does not say why".to_owned()) })
+                let message = answers::text(&desc, answers::MAX_WORDS_BYTES);
+                let message = message.or_else(|| answers::text(&class, answers::MAX_WORDS_BYTES));
+                Err(AgentError::Refused { command, words: message.unwrap_or_else(|| "no reason given".to_owned()) })
             }
-            Answer { value: Some(value), error: None } => {
+            Response { value: Some(value), error: None } => {
                 self.synced = true;
                 Ok(value)
             }
-            Answer { value: None, error: None } => Err(nonsense("neither a result nor an error".to_owned())),
+            Response { value: None, error: None } => Err(invalid("neither a result nor an error".to_owned())),
         }
     }
 
-    /// Starts clean, if that is not certain: whatever the agent still has to say of earlier requests is skipped.
+    /// Resyncs if needed, which discards any pending responses to earlier requests.
     pub async fn sync(&mut self) -> Result<(), AgentError> {
         if self.synced {
             return Ok(());
@@ -116,14 +116,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin> GuestAgent<S> {
         let id = self.next_sync;
         self.next_sync = (id + 1) & SYNC_ID_MASK;
         let exchange = async {
-            // Ends what the agent may have of an unfinished request: it drops it, and may complain, which is skipped.
+            // The marker makes the agent drop a partial request. Its error response, if any, is skipped.
             self.stream.write_all(&[MARK]).await.map_err(AgentError::Io)?;
             self.send(command, Some(json!({ "id": id }))).await?;
             loop {
                 let line = self.received.marked_line(&mut self.stream, MAX_SYNC_BYTES).await;
-                let line = line.map_err(|error| lost(error, command, MAX_SYNC_BYTES))?;
-                // Another number is the answer to an earlier sync; ours is still to come.
-                if serde_json::from_slice::<Answer<u64>>(&line).is_ok_and(|answer| answer.value == Some(id)) {
+                let line = line.map_err(|error| wire_error(error, command, MAX_SYNC_BYTES))?;
+                // Another id belongs to an earlier sync, so keep reading.
+                if serde_json::from_slice::<Response<u64>>(&line).is_ok_and(|response| response.value == Some(id)) {
                     return Ok(());
                 }
             }
@@ -147,10 +147,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> GuestAgent<S> {
         self.stream.flush().await.map_err(AgentError::Io)
     }
 
-    async fn answer(&mut self, command: Command) -> Result<Vec<u8>, AgentError> {
+    async fn read_response(&mut self, command: Command) -> Result<Vec<u8>, AgentError> {
         loop {
             let line = self.received.line(&mut self.stream, MAX_ANSWER_BYTES).await;
-            let line = line.map_err(|error| lost(error, command, MAX_ANSWER_BYTES))?;
+            let line = line.map_err(|error| wire_error(error, command, MAX_ANSWER_BYTES))?;
             if !line.trim_ascii().is_empty() {
                 return Ok(line);
             }
@@ -158,7 +158,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> GuestAgent<S> {
     }
 }
 
-fn lost(error: WireError, command: Command, limit: usize) -> AgentError {
+fn wire_error(error: WireError, command: Command, limit: usize) -> AgentError {
     match error {
         WireError::Closed => AgentError::Closed,
         WireError::Io(error) => AgentError::Io(error),

@@ -1,4 +1,4 @@
-//! The client against a guest that answers late, not at all, without end, or nonsense.
+//! Tests of the client against a guest whose responses are late, missing, endless or invalid.
 
 use serde_json::json;
 use tokio::io::DuplexStream;
@@ -15,7 +15,7 @@ fn agent() -> (GuestAgent<DuplexStream>, FakeGuest) {
     (GuestAgent::new(near), guest)
 }
 
-/// Runs a client's work beside a guest's script, to the end of both.
+/// Runs a client future and a guest script concurrently until both finish.
 macro_rules! together {
     ($work:expr, $script:expr) => {
         tokio::join!($work, $script).0
@@ -23,7 +23,7 @@ macro_rules! together {
 }
 
 #[tokio::test]
-async fn a_request_is_answered_after_one_sync() {
+async fn requests_need_only_one_sync() {
     let (mut agent, mut guest) = agent();
     let script = async {
         guest.sync_then("guest-get-host-name").await;
@@ -39,10 +39,10 @@ async fn a_request_is_answered_after_one_sync() {
 }
 
 #[tokio::test]
-async fn what_was_said_before_the_sync_is_skipped() {
+async fn data_before_the_sync_is_skipped() {
     let (mut agent, mut guest) = agent();
     let script = async {
-        // Half an answer, a complaint about our mark, marks among garbage, and an earlier sync's answer.
+        // A partial response, an error about the marker, markers among garbage, and an earlier sync's response.
         guest
             .say(b"turn\": {\"host-name\": \"old\"}}\n{\"error\": {\"class\": \"x\", \"desc\": \"Invalid JSON\"}}\n")
             .await;
@@ -60,11 +60,11 @@ async fn what_was_said_before_the_sync_is_skipped() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_late_answer_of_an_earlier_request_is_not_taken_for_the_next() {
+async fn a_late_response_is_not_matched_to_the_next_request() {
     let (mut agent, mut guest) = agent();
     let script = async {
         guest.sync_then("guest-get-host-name").await;
-        // The client gives up, and syncs before it asks again.
+        // The client times out and resyncs before its next request.
         let arguments = guest.expect("guest-sync-delimited").await;
         guest.answer(json!({"host-name": "late"})).await;
         guest.answer_sync(&arguments).await;
@@ -72,8 +72,8 @@ async fn the_late_answer_of_an_earlier_request_is_not_taken_for_the_next() {
         guest.answer(json!({"host-name": "now"})).await;
     };
     let work = async {
-        let silent = agent.host_name().await;
-        assert!(matches!(silent, Err(AgentError::Silent { command: Command::HostName, .. })), "{silent:?}");
+        let timed_out = agent.host_name().await;
+        assert!(matches!(timed_out, Err(AgentError::Silent { command: Command::HostName, .. })), "{timed_out:?}");
         assert_eq!(agent.host_name().await.unwrap().as_deref(), Some("now"));
     };
     together!(work, script);
@@ -102,12 +102,12 @@ async fn a_request_that_was_cancelled_leaves_nothing_behind() {
 #[tokio::test(start_paused = true)]
 async fn an_agent_that_hangs_costs_a_bounded_time() {
     let (mut agent, _guest) = agent();
-    let silent = agent.ping().await.unwrap_err();
-    assert!(matches!(silent, AgentError::Silent { command: Command::Sync, .. }), "{silent}");
+    let timed_out = agent.ping().await.unwrap_err();
+    assert!(matches!(timed_out, AgentError::Silent { command: Command::Sync, .. }), "{timed_out}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_guest_that_talks_without_end_costs_a_bounded_time() {
+async fn endless_output_times_out() {
     let (mut agent, mut guest) = agent();
     let script = async {
         let until = tokio::time::Instant::now() + std::time::Duration::from_secs(60);
@@ -123,7 +123,7 @@ async fn a_guest_that_talks_without_end_costs_a_bounded_time() {
 }
 
 #[tokio::test]
-async fn an_answer_in_pieces_is_one_answer() {
+async fn a_fragmented_response_is_reassembled() {
     let (mut agent, mut guest) = agent();
     let script = async {
         guest.sync_then("guest-get-host-name").await;
@@ -137,7 +137,7 @@ async fn an_answer_in_pieces_is_one_answer() {
 }
 
 #[tokio::test]
-async fn a_huge_answer_is_refused_and_skipped() {
+async fn an_oversized_response_is_rejected_and_skipped() {
     let (mut agent, mut guest) = agent();
     let script = async {
         guest.sync_then("guest-get-host-name").await;
@@ -156,7 +156,7 @@ async fn a_huge_answer_is_refused_and_skipped() {
 }
 
 #[tokio::test]
-async fn nonsense_is_an_error_and_the_next_request_starts_clean() {
+async fn an_invalid_response_is_an_error_and_causes_a_resync() {
     let (mut agent, mut guest) = agent();
     let deep = format!("{{\"return\": {}{}}}", "[".repeat(10_000), "]".repeat(10_000));
     let bad = ["hello", "{}", "{\"return\": {\"host-name\": 5}}", "{\"return\": null}", "[]", "\u{0}", &deep];
@@ -176,7 +176,7 @@ async fn nonsense_is_an_error_and_the_next_request_starts_clean() {
 }
 
 #[tokio::test]
-async fn a_refusal_is_told_in_the_guests_words_and_costs_no_sync() {
+async fn an_error_response_keeps_its_message_and_needs_no_resync() {
     let (mut agent, mut guest) = agent();
     let script = async {
         guest.sync_then("guest-get-host-name").await;
@@ -185,15 +185,17 @@ async fn a_refusal_is_told_in_the_guests_words_and_costs_no_sync() {
         guest.say(b"{\"error\": {}}\n").await;
     };
     let work = async {
-        let AgentError::Refused { words, .. } = agent.host_name().await.unwrap_err() else { panic!("refused") };
-        assert!(words.starts_with("no name xxx") && words.len() <= 256, "{words}");
+        let AgentError::Refused { words: message, .. } = agent.host_name().await.unwrap_err() else {
+            panic!("expected a rejection")
+        };
+        assert!(message.starts_with("no name xxx") && message.len() <= 256, "{message}");
         assert!(matches!(agent.ping().await, Err(AgentError::Refused { .. })));
     };
     together!(work, script);
 }
 
 #[tokio::test]
-async fn the_end_of_the_stream_is_the_end_of_the_conversation() {
+async fn the_end_of_the_stream_closes_the_connection() {
     let (mut agent, mut guest) = agent();
     let script = async {
         guest.sync_then("guest-ping").await;
@@ -206,7 +208,7 @@ async fn the_end_of_the_stream_is_the_end_of_the_conversation() {
 }
 
 #[tokio::test]
-async fn only_what_is_offered_and_allowed_is_asked() {
+async fn only_supported_and_enabled_commands_are_sent() {
     let (mut agent, mut guest) = agent();
     let script = async {
         guest.sync_then("guest-info").await;
@@ -225,8 +227,8 @@ async fn only_what_is_offered_and_allowed_is_asked() {
         assert_eq!(info.version.as_deref(), Some("8.2.0"));
         let offered = [Command::Sync, Command::Ping, Command::Info, Command::HostName];
         assert_eq!(info.supported, offered.into());
-        let refused = agent.exec(&ExecRequest { path: "/bin/true".into(), ..ExecRequest::default() }).await;
-        assert!(matches!(refused, Err(AgentError::Unsupported { command: Command::Exec })), "{refused:?}");
+        let result = agent.exec(&ExecRequest { path: "/bin/true".into(), ..ExecRequest::default() }).await;
+        assert!(matches!(result, Err(AgentError::Unsupported { command: Command::Exec })), "{result:?}");
         assert!(matches!(agent.os().await, Err(AgentError::Unsupported { .. })));
         agent.ping().await.unwrap();
     };
@@ -234,14 +236,14 @@ async fn only_what_is_offered_and_allowed_is_asked() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_guest_that_obeys_an_order_to_stop_says_nothing() {
-    for (mode, word) in
+async fn a_successful_shutdown_has_no_response() {
+    for (mode, wire_mode) in
         [(ShutdownMode::PowerOff, "powerdown"), (ShutdownMode::Reboot, "reboot"), (ShutdownMode::Halt, "halt")]
     {
         let (mut agent, mut guest) = agent();
         let script = async {
-            assert_eq!(guest.sync_then("guest-shutdown").await, json!({"mode": word}));
-            // The second guest is gone at once, the others while the client waits for a refusal.
+            assert_eq!(guest.sync_then("guest-shutdown").await, json!({"mode": wire_mode}));
+            // The second guest disconnects immediately, and the others while the client waits for an error.
             if mode == ShutdownMode::Reboot { None } else { Some(guest) }
         };
         together!(async { agent.shutdown(mode).await.unwrap() }, script);
@@ -251,15 +253,15 @@ async fn a_guest_that_obeys_an_order_to_stop_says_nothing() {
         guest.sync_then("guest-shutdown").await;
         guest.refuse("not allowed").await;
     };
-    let refused = together!(agent.shutdown(ShutdownMode::PowerOff), script);
-    assert!(matches!(refused, Err(AgentError::Refused { .. })), "{refused:?}");
+    let result = together!(agent.shutdown(ShutdownMode::PowerOff), script);
+    assert!(matches!(result, Err(AgentError::Refused { .. })), "{result:?}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_order_that_was_not_even_heard_is_an_error() {
+async fn a_shutdown_fails_if_the_sync_times_out() {
     let (mut agent, _guest) = agent();
-    let silent = agent.shutdown(ShutdownMode::PowerOff).await;
-    assert!(matches!(silent, Err(AgentError::Silent { command: Command::Sync, .. })), "{silent:?}");
+    let timed_out = agent.shutdown(ShutdownMode::PowerOff).await;
+    assert!(matches!(timed_out, Err(AgentError::Silent { command: Command::Sync, .. })), "{timed_out:?}");
 }
 
 #[tokio::test]
@@ -302,13 +304,15 @@ async fn a_program_runs_and_its_output_is_bounded() {
             environment: vec!["A=b".into()],
             input: b"in".to_vec(),
         };
-        let program = agent.exec(&request).await.unwrap();
-        assert_eq!(agent.exec_status(program).await.unwrap(), ExecStatus::Running);
-        let ExecStatus::Exited(outcome) = agent.exec_status(program).await.unwrap() else { panic!("it ended") };
+        let pid = agent.exec(&request).await.unwrap();
+        assert_eq!(agent.exec_status(pid).await.unwrap(), ExecStatus::Running);
+        let ExecStatus::Exited(outcome) = agent.exec_status(pid).await.unwrap() else {
+            panic!("the process should have exited")
+        };
         assert_eq!((outcome.code, outcome.signal), (Some(3), None));
         assert_eq!((outcome.output.bytes.len(), outcome.output.cut), (MAX_OUTPUT_BYTES, true));
         assert_eq!((&*outcome.errors.bytes, outcome.errors.cut), (&b"\xff\n"[..], true));
-        assert!(matches!(agent.exec_status(program).await, Err(AgentError::Nonsense { .. })));
+        assert!(matches!(agent.exec_status(pid).await, Err(AgentError::Nonsense { .. })));
     };
     together!(work, script);
 }
@@ -328,20 +332,20 @@ async fn a_command_without_bounds_never_reaches_the_guest() {
 }
 
 #[tokio::test]
-async fn a_guard_tells_when_what_it_guarded_was_thawed_behind_it() {
-    let answers = [Ok(2), Ok(1), Err(AgentError::Closed)];
+async fn a_guard_reports_an_early_thaw() {
+    let thaw_results = [Ok(2), Ok(1), Err(AgentError::Closed)];
     let mut results = Vec::new();
-    for answer in answers {
+    for thaw_result in thaw_results {
         let (guard, released) = FrozenGuard::new(2);
         assert_eq!(guard.filesystems(), 2);
         let task = async {
             let reply: super::freeze::ThawReply = released.await.unwrap();
-            reply.send(answer).unwrap();
+            reply.send(thaw_result).unwrap();
         };
         results.push(together!(guard.thaw(), task));
     }
     assert!(matches!(results[..], [Ok(()), Err(AgentError::ThawedEarly), Err(AgentError::Closed)]), "{results:?}");
     let (guard, released) = FrozenGuard::new(2);
     drop(released);
-    assert!(matches!(guard.thaw().await, Err(AgentError::ThawedEarly)), "its time was over");
+    assert!(matches!(guard.thaw().await, Err(AgentError::ThawedEarly)), "the freeze has timed out");
 }

@@ -1,4 +1,4 @@
-//! What the agent is asked, typed.
+//! Typed guest agent commands.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -12,11 +12,11 @@ use super::AgentError;
 use super::answers::{self, FilesystemUse};
 use super::client::{Done, GuestAgent};
 
-/// An agent that is well answers a question in milliseconds.
+/// A healthy agent responds in milliseconds.
 pub const ANSWER_WITHIN: Duration = Duration::from_secs(5);
-/// Freezing writes back what the guest has in memory, and runs its administrators' hooks.
+/// Freezing flushes the guest's dirty pages and runs its freeze hooks.
 pub const FREEZE_WITHIN: Duration = Duration::from_secs(60);
-/// An agent that refuses to shut down says so at once, and one that obeys says nothing.
+/// An agent rejects a shutdown immediately and sends no response on success, so silence for this long means success.
 pub const OBEYS_AFTER: Duration = Duration::from_secs(2);
 
 /// The commands of QEMU's guest agent that hostd uses.
@@ -90,68 +90,68 @@ impl fmt::Display for Command {
 pub enum ShutdownMode {
     PowerOff,
     Reboot,
-    /// Stops the guest's system and leaves its machine on.
+    /// Halts the guest's operating system without powering off.
     Halt,
 }
 
-/// What the agent says of itself.
+/// The agent's version and capabilities.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AgentInfo {
     pub version: Option<String>,
-    /// Offered, not forbidden by the guest's configuration, and known here.
+    /// The commands that the agent supports and enables, and that hostd knows.
     pub supported: BTreeSet<Command>,
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> GuestAgent<S> {
     pub async fn ping(&mut self) -> Result<(), AgentError> {
-        self.question::<Done>(Command::Ping).await.map(|_| ())
+        self.query::<Done>(Command::Ping).await.map(|_| ())
     }
 
-    /// Later requests that the agent does not offer are refused here, without a word to it.
+    /// Queries the agent's capabilities. Later requests for unsupported commands fail without being sent.
     pub async fn info(&mut self) -> Result<AgentInfo, AgentError> {
-        let raw: answers::RawInfo = self.question(Command::Info).await?;
+        let raw: answers::RawInfo = self.query(Command::Info).await?;
         let enabled = raw.supported_commands.0.iter().filter(|command| command.enabled);
         let mut supported: BTreeSet<Command> = enabled.filter_map(|command| Command::named(&command.name)).collect();
-        // They answered, whatever the list says.
+        // These two just succeeded, even if they are not listed.
         supported.extend([Command::Sync, Command::Info]);
         self.set_supported(supported.clone());
         Ok(AgentInfo { version: answers::text(&raw.version, 64), supported })
     }
 
     pub async fn host_name(&mut self) -> Result<Option<String>, AgentError> {
-        self.question(Command::HostName).await.map(answers::RawHostName::clean)
+        self.query(Command::HostName).await.map(answers::RawHostName::clean)
     }
 
     pub async fn os(&mut self) -> Result<GuestOs, AgentError> {
-        self.question(Command::OsInfo).await.map(answers::RawOs::clean)
+        self.query(Command::OsInfo).await.map(answers::RawOs::clean)
     }
 
     pub async fn interfaces(&mut self) -> Result<BTreeSet<GuestInterface>, AgentError> {
-        self.question(Command::Interfaces).await.map(answers::clean_interfaces)
+        self.query(Command::Interfaces).await.map(answers::clean_interfaces)
     }
 
     pub async fn filesystems(&mut self) -> Result<(BTreeSet<GuestFilesystem>, Vec<FilesystemUse>), AgentError> {
-        self.question(Command::Filesystems).await.map(answers::clean_filesystems)
+        self.query(Command::Filesystems).await.map(answers::clean_filesystems)
     }
 
-    /// Asks the guest to stop. That it does is seen by the vmm.
+    /// Requests a shutdown. Only the VMM's status shows whether it happens.
     pub async fn shutdown(&mut self, mode: ShutdownMode) -> Result<(), AgentError> {
         let mode = match mode {
             ShutdownMode::PowerOff => "powerdown",
             ShutdownMode::Reboot => "reboot",
             ShutdownMode::Halt => "halt",
         };
-        let told = self.ask::<Done>(Command::Shutdown, Some(json!({ "mode": mode })), OBEYS_AFTER).await;
-        match told {
-            // An agent that obeys does not answer, and may be gone before it could.
+        let result = self.ask::<Done>(Command::Shutdown, Some(json!({ "mode": mode })), OBEYS_AFTER).await;
+        match result {
+            // On success the agent sends no response and may close the connection.
             Ok(_) | Err(AgentError::Silent { command: Command::Shutdown, .. } | AgentError::Closed) => Ok(()),
             Err(error) => Err(error),
         }
     }
 
-    /// Whether file systems are frozen, by the agent's hand.
+    /// Whether the agent has frozen the file systems.
     pub async fn is_frozen(&mut self) -> Result<bool, AgentError> {
-        let status: String = self.question(Command::FreezeStatus).await?;
+        let status: String = self.query(Command::FreezeStatus).await?;
         match &*status {
             "frozen" => Ok(true),
             "thawed" => Ok(false),
@@ -162,24 +162,25 @@ impl<S: AsyncRead + AsyncWrite + Unpin> GuestAgent<S> {
         }
     }
 
-    /// Returns how many file systems were frozen. Whatever it returns, [`thaw`](Self::thaw) has to follow: some may be frozen.
+    /// Returns how many file systems were frozen. [`thaw`](Self::thaw) must follow even after an error, because some
+    /// may be frozen.
     pub(super) async fn freeze(&mut self) -> Result<u64, AgentError> {
         self.ask(Command::Freeze, None, FREEZE_WITHIN).await
     }
 
     /// Returns how many file systems were thawed; 0 when none was frozen any more.
     pub(super) async fn thaw(&mut self) -> Result<u64, AgentError> {
-        self.question(Command::Thaw).await
+        self.query(Command::Thaw).await
     }
 
-    /// Sets the guest's clock, which stood while the guest did. Its hardware clock follows.
+    /// Sets the guest's clock, which stops during a pause. The agent also updates the hardware clock.
     pub async fn set_time(&mut self, now: SystemTime) -> Result<(), AgentError> {
         let since = now.duration_since(UNIX_EPOCH).unwrap_or_default();
         let nanoseconds = i64::try_from(since.as_nanos()).unwrap_or(i64::MAX);
         self.ask::<Done>(Command::SetTime, Some(json!({ "time": nanoseconds })), ANSWER_WITHIN).await.map(|_| ())
     }
 
-    async fn question<T: serde::de::DeserializeOwned>(&mut self, command: Command) -> Result<T, AgentError> {
+    async fn query<T: serde::de::DeserializeOwned>(&mut self, command: Command) -> Result<T, AgentError> {
         self.ask(command, None::<Value>, ANSWER_WITHIN).await
     }
 }

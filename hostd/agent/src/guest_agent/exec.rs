@@ -1,5 +1,5 @@
-//! Programs that an administrator runs in a guest through its agent. Input, output and their number of words are bounded; a program
-//! that runs on is asked after until its time is over, and then left to the guest: the agent cannot end it.
+//! Runs an administrator's commands in a guest through its agent. Arguments, input and output have size limits. A
+//! running command is polled until its timeout and then left running, because the agent cannot kill it.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -11,23 +11,23 @@ use super::AgentError;
 use super::client::GuestAgent;
 use super::commands::{ANSWER_WITHIN, Command};
 
-/// Of the path, all arguments and the environment together.
-const MAX_WORDS_BYTES: usize = 32 << 10;
+/// Limit on the path, arguments and environment together.
+const MAX_ARGUMENT_BYTES: usize = 32 << 10;
 const MAX_INPUT_BYTES: usize = 64 << 10;
-/// Kept of each of the two outputs.
+/// Limit on each of stdout and stderr.
 pub const MAX_OUTPUT_BYTES: usize = 64 << 10;
 
-/// A program and what it is given.
+/// A command with its arguments, environment and input.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ExecRequest {
     pub path: String,
     pub arguments: Vec<String>,
-    /// `NAME=value`; when empty the agent's own.
+    /// `NAME=value` entries. If empty, the agent's environment is inherited.
     pub environment: Vec<String>,
     pub input: Vec<u8>,
 }
 
-/// A program that the agent started.
+/// A process that the agent started.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct GuestPid(i64);
 
@@ -39,27 +39,27 @@ pub enum ExecStatus {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ExecOutcome {
-    /// `None` when a signal ended it.
+    /// `None` if a signal terminated the process.
     pub code: Option<i64>,
     pub signal: Option<i64>,
     pub output: Output,
     pub errors: Output,
 }
 
-/// What a program wrote, as it wrote it: whoever shows it to a terminal escapes it.
+/// The raw output of a process. It must be escaped before it is printed to a terminal.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Output {
     pub bytes: Vec<u8>,
-    /// There was more.
+    /// The output was truncated.
     pub cut: bool,
 }
 
 impl ExecRequest {
     pub fn check(&self) -> Result<(), AgentError> {
-        let words = || std::iter::once(&self.path).chain(&self.arguments).chain(&self.environment);
-        let bytes: usize = words().map(|word| word.len() + 1).sum();
-        if bytes > MAX_WORDS_BYTES || words().any(|word| word.contains('\0')) || self.path.is_empty() {
-            return Err(AgentError::BadArgument { what: "the command", limit: MAX_WORDS_BYTES });
+        let strings = || std::iter::once(&self.path).chain(&self.arguments).chain(&self.environment);
+        let bytes: usize = strings().map(|string| string.len() + 1).sum();
+        if bytes > MAX_ARGUMENT_BYTES || strings().any(|string| string.contains('\0')) || self.path.is_empty() {
+            return Err(AgentError::BadArgument { what: "the command", limit: MAX_ARGUMENT_BYTES });
         }
         if self.input.len() > MAX_INPUT_BYTES {
             return Err(AgentError::BadArgument { what: "the command's input", limit: MAX_INPUT_BYTES });
@@ -103,8 +103,8 @@ struct RawStatus {
 }
 
 fn output(encoded: &str, truncated: bool) -> Result<Output, AgentError> {
-    let nonsense = |why: String| AgentError::Nonsense { command: Command::ExecStatus, why };
-    let mut bytes = STANDARD.decode(encoded).map_err(|error| nonsense(error.to_string()))?;
+    let invalid = |why: String| AgentError::Nonsense { command: Command::ExecStatus, why };
+    let mut bytes = STANDARD.decode(encoded).map_err(|error| invalid(error.to_string()))?;
     let cut = truncated || bytes.len() > MAX_OUTPUT_BYTES;
     bytes.truncate(MAX_OUTPUT_BYTES);
     Ok(Output { bytes, cut })
@@ -117,9 +117,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> GuestAgent<S> {
         Ok(GuestPid(raw.pid))
     }
 
-    /// The agent forgets a program once it has told its end.
-    pub async fn exec_status(&mut self, program: GuestPid) -> Result<ExecStatus, AgentError> {
-        let arguments = json!({ "pid": program.0 });
+    /// The agent forgets a process once it has reported its exit.
+    pub async fn exec_status(&mut self, process: GuestPid) -> Result<ExecStatus, AgentError> {
+        let arguments = json!({ "pid": process.0 });
         let raw: RawStatus = self.ask(Command::ExecStatus, Some(arguments), ANSWER_WITHIN).await?;
         if !raw.exited {
             return Ok(ExecStatus::Running);

@@ -1,4 +1,4 @@
-//! A guest's agent as a test wants it: the far end of a stream, which reads requests and says what the test says.
+//! A scripted guest agent for tests: the far end of a stream, which reads requests and writes the test's responses.
 
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, DuplexStream};
@@ -16,7 +16,7 @@ pub fn pair() -> (DuplexStream, FakeGuest) {
 }
 
 impl FakeGuest {
-    /// The next request, or `None` when the client is gone. Marks before it are skipped, as an agent does.
+    /// The next request, or `None` if the client has disconnected. Sync markers are skipped, as by a real agent.
     pub async fn try_request(&mut self) -> Option<Value> {
         let mut line = Vec::new();
         self.stream.read_until(b'\n', &mut line).await.ok().filter(|count| *count > 0)?;
@@ -25,10 +25,10 @@ impl FakeGuest {
     }
 
     pub async fn request(&mut self) -> Value {
-        self.try_request().await.expect("the client asks")
+        self.try_request().await.expect("the client sends a request")
     }
 
-    /// The next request is this command.
+    /// Asserts that the next request is `command`, and returns its arguments.
     pub async fn expect(&mut self, command: &str) -> Value {
         let request = self.request().await;
         assert_eq!(request["execute"], command, "{request}");
@@ -36,7 +36,7 @@ impl FakeGuest {
     }
 
     pub async fn say(&mut self, bytes: &[u8]) {
-        // A client that has left does not care.
+        // The client may have disconnected.
         let _ = self.stream.write_all(bytes).await;
         let _ = self.stream.flush().await;
     }
@@ -45,8 +45,8 @@ impl FakeGuest {
         self.say(format!("{}\n", json!({ "return": value })).as_bytes()).await;
     }
 
-    pub async fn refuse(&mut self, words: &str) {
-        let error = json!({ "error": { "class": "GenericError", "desc": words } });
+    pub async fn refuse(&mut self, message: &str) {
+        let error = json!({ "error": { "class": "GenericError", "desc": message } });
         self.say(format!("{error}\n").as_bytes()).await;
     }
 
@@ -61,7 +61,7 @@ impl FakeGuest {
         self.answer_sync(&arguments).await;
     }
 
-    /// A sync, and the command after it.
+    /// Handles a sync and then expects `command`.
     pub async fn sync_then(&mut self, command: &str) -> Value {
         self.sync().await;
         self.expect(command).await

@@ -1,6 +1,6 @@
-//! Frozen file systems, as a pure state machine and the guard that a snapshot holds. A guest that stays frozen stands still for its
-//! users, so every way out of it leads to a thaw: the guard is released, dropped, or its time is over; the connection ends; hostd ends
-//! and a later one finds the guest frozen. A thaw that fails is tried again until the agent says that nothing is frozen.
+//! File system freeze: a pure state machine, and the guard that a snapshot holds. A frozen guest is unusable, so every
+//! path ends in a thaw: the guard is released, dropped or times out, the connection closes, or a restarted hostd finds
+//! the guest frozen. A failed thaw is retried until the agent reports that nothing is frozen.
 
 use std::time::Duration;
 
@@ -8,28 +8,28 @@ use tokio::sync::oneshot;
 
 use super::AgentError;
 
-/// The longest that a guest may stand. A snapshot of a disk takes less than a second; Windows gives up after ten.
+/// Maximum duration of a freeze. A disk snapshot takes less than a second, and Windows thaws by itself after ten.
 pub const MAX_FROZEN: Duration = Duration::from_secs(60);
-const RETRY_AFTER: Duration = Duration::from_secs(1);
-const RETRY_EVERY_MAX: Duration = Duration::from_secs(30);
+const MIN_RETRY_DELAY: Duration = Duration::from_secs(1);
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(30);
 
 /// A time on the caller's monotonic clock.
 pub type At = Duration;
 
-/// What is known of a guest's file systems.
+/// The freeze state of a guest's file systems.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Freeze {
     #[default]
     Thawed,
-    /// Asked to freeze, or frozen: to be thawed at the latest then.
+    /// A freeze was requested or is active, and must be thawed by `until`.
     Held { until: At },
-    /// To be thawed, from then on again and again.
+    /// A thaw is due at `from`, and is retried until it succeeds.
     Thawing { from: At, failures: u32 },
 }
 
 impl Freeze {
-    /// Before the agent is told to freeze: its answer may be lost, and then the guest is frozen all the same. `within` is the longest
-    /// that freezing takes.
+    /// Call this before sending the freeze request, because the guest may freeze even if the response is lost. `within`
+    /// is the request's timeout.
     pub fn begins(&mut self, now: At, within: Duration, limit: Duration) {
         *self = Freeze::Held { until: now + within + limit.min(MAX_FROZEN) };
     }
@@ -38,20 +38,20 @@ impl Freeze {
         *self = Freeze::Held { until: now + limit.min(MAX_FROZEN) };
     }
 
-    /// Nobody needs it any more, or nobody knows whether it is so.
+    /// Schedules a thaw, because the freeze is no longer needed or its state is unknown.
     pub fn ends(&mut self, now: At) {
         *self = Freeze::Thawing { from: now, failures: self.failures() };
     }
 
-    /// The agent said that nothing is frozen now.
+    /// The agent reported that nothing is frozen.
     pub fn thawed(&mut self) {
         *self = Freeze::Thawed;
     }
 
     pub fn thaw_failed(&mut self, now: At) {
         let failures = self.failures();
-        let wait = RETRY_AFTER * 2u32.saturating_pow(failures.min(16));
-        *self = Freeze::Thawing { from: now + wait.min(RETRY_EVERY_MAX), failures: failures.saturating_add(1) };
+        let wait = MIN_RETRY_DELAY * 2u32.saturating_pow(failures.min(16));
+        *self = Freeze::Thawing { from: now + wait.min(MAX_RETRY_DELAY), failures: failures.saturating_add(1) };
     }
 
     fn failures(&self) -> u32 {
@@ -61,7 +61,8 @@ impl Freeze {
         }
     }
 
-    /// A new connection found it so. What an earlier conversation froze has nobody who waits for it.
+    /// Records the state that a new connection found. No caller waits for a freeze from an earlier connection, so it is
+    /// thawed.
     pub fn found(&mut self, frozen: bool, now: At) {
         match frozen {
             true => self.ends(now),
@@ -69,7 +70,7 @@ impl Freeze {
         }
     }
 
-    /// The connection ended: whoever holds it cannot rely on it.
+    /// The connection closed, so the guard's holder can no longer rely on the freeze.
     pub fn disconnected(&mut self, now: At) {
         if *self != Freeze::Thawed {
             self.ends(now);
@@ -89,16 +90,16 @@ impl Freeze {
         }
     }
 
-    /// The agent answers only to a few commands.
+    /// While this is true, the agent accepts only a few commands.
     pub fn is_frozen(&self) -> bool {
         *self != Freeze::Thawed
     }
 }
 
-/// Where the answer to a thaw goes.
+/// The channel for the result of a thaw.
 pub type ThawReply = oneshot::Sender<Result<u64, AgentError>>;
 
-/// File systems of a guest that are frozen while this lives, and at most until its limit. Dropping it thaws them.
+/// Keeps a guest's file systems frozen, at most until the freeze's time limit. Dropping it thaws them.
 #[derive(Debug)]
 pub struct FrozenGuard {
     filesystems: u64,
@@ -106,24 +107,24 @@ pub struct FrozenGuard {
 }
 
 impl FrozenGuard {
-    /// A guard, and where its end is heard: an error there means that it was dropped.
+    /// Returns a guard and the receiver of its release. An error on the receiver means that the guard was dropped.
     pub(super) fn new(filesystems: u64) -> (FrozenGuard, oneshot::Receiver<ThawReply>) {
         let (release, released) = oneshot::channel();
         (FrozenGuard { filesystems, release }, released)
     }
 
-    /// How many were frozen. With none, a snapshot is no more consistent than without.
+    /// The number of frozen file systems. If it is zero, the freeze adds no consistency to a snapshot.
     pub fn filesystems(&self) -> u64 {
         self.filesystems
     }
 
-    /// Thaws. An error says that what was done under the guard cannot be relied on, or that the guest could not be thawed yet, which is
-    /// then tried again without the caller.
+    /// Thaws the file systems. An error means that the work done under the guard may be inconsistent, or that the thaw
+    /// failed and is being retried in the background.
     pub async fn thaw(self) -> Result<(), AgentError> {
-        let (reply, answer) = oneshot::channel();
+        let (reply, result) = oneshot::channel();
         self.release.send(reply).map_err(|_| AgentError::ThawedEarly)?;
-        let thawed = answer.await.map_err(|_| AgentError::ThawedEarly)??;
-        // Fewer than were frozen: something in the guest thawed them before us.
+        let thawed = result.await.map_err(|_| AgentError::ThawedEarly)??;
+        // If fewer were thawed than frozen, something in the guest thawed them early.
         if thawed < self.filesystems { Err(AgentError::ThawedEarly) } else { Ok(()) }
     }
 }
@@ -149,7 +150,7 @@ mod tests {
         assert!(!freeze.thaw_is_due(s(106)) && freeze.thaw_is_due(s(107)));
         freeze.ends(s(107));
         freeze.thaw_failed(s(107));
-        assert!(!freeze.thaw_is_due(s(108)) && freeze.thaw_is_due(s(109)), "less and less often");
+        assert!(!freeze.thaw_is_due(s(108)) && freeze.thaw_is_due(s(109)), "the retry delay grows");
         freeze.thawed();
         assert_eq!((freeze.is_frozen(), freeze.next()), (false, None));
     }
@@ -167,7 +168,7 @@ mod tests {
     }
 
     proptest! {
-        /// Nothing is frozen longer than the limits without a thaw being due, whatever is asked for.
+        /// For any requested limit, a thaw is due within the maximum durations.
         #[test]
         fn a_thaw_is_always_near(now in 0u64..1000, limit in 0u64..1_000_000, steps in prop::collection::vec(0u8..5, 0..20)) {
             let within = s(60);

@@ -1,16 +1,15 @@
-//! The guest's agent: what hostd asks QEMU's guest agent, which runs in the guest as `qemu-ga`, and what it believes of the answers.
+//! Client of QEMU's guest agent, which runs in the guest as `qemu-ga`.
 //!
-//! The path: a stream of bytes from the vmm ([`crate::vmm_client::raw_stream`]) -> [`wire`] (bounded lines, marks) -> [`client`]
-//! (one request at a time, and a clean start after every doubt) -> [`commands`] (typed) -> [`answers`] (cleaned and bounded facts) ->
-//! [`observer`] (pure: what to ask when, what is worth a report) -> [`task`] (one beside each guest), which reports facts.
+//! Data flow: a byte stream from the VMM ([`crate::vmm_client::raw_stream`]) -> [`wire`] (bounded lines, sync markers)
+//! -> [`client`] (one request at a time, with a resync after any error) -> [`commands`] (typed) -> [`answers`]
+//! (sanitized and bounded facts) -> [`observer`] (pure: polling schedule and change detection) -> [`task`] (one per
+//! guest), which reports facts.
 //!
-//! A guest is not trusted: each answer has a time limit, a length limit and a limit on how many things it lists; its words lose what
-//! would move a terminal's cursor. What it says is shown and recorded, and decides nothing.
+//! The guest is untrusted. Each response has a timeout, a length limit and an item limit, and control characters are
+//! removed from its text. Guest data is displayed and recorded, but no decision depends on it.
 //!
-//! [`freeze`] is the one state that must not be left behind: a guest whose file systems are frozen does not work. [`exec`] is for
-//! administrators.
-//!
-//! [`agents`] is where the API finds them.
+//! [`freeze`] ensures that a guest is never left with frozen file systems. [`exec`] runs commands for administrators.
+//! The API finds a guest's agent in [`agents`].
 //!
 //! Start reading at [`task::Attendant`].
 
@@ -41,35 +40,36 @@ use thiserror::Error;
 
 use self::commands::Command;
 
-/// Why the agent did not do what it was asked.
+/// An error of a guest agent request.
 #[derive(Debug, Error)]
 pub enum AgentError {
-    #[error("the guest agent is not connected; see that qemu-guest-agent is installed and runs in the guest")]
+    #[error("the guest agent is not connected; check that qemu-guest-agent is installed and running in the guest")]
     Absent,
-    #[error("the connection to the guest agent ended; the guest may be restarting, ask again in a few seconds")]
+    #[error("the connection to the guest agent closed; the guest may be restarting, so try again in a few seconds")]
     Closed,
-    #[error("cannot read from or write to the guest agent; ask again in a few seconds")]
+    #[error("cannot read from or write to the guest agent; try again in a few seconds")]
     Io(#[source] io::Error),
-    #[error("the guest agent did not answer {command} within {} s; see whether the guest hangs", within.as_secs())]
+    #[error("the guest agent did not respond to {command} within {} s; check whether the guest is hung", within.as_secs())]
     Silent { command: Command, within: Duration },
-    #[error("the guest agent's answer to {command} is longer than {limit} bytes and was not read; ask for less")]
+    #[error("the guest agent's response to {command} exceeds {limit} bytes and was discarded; request less output")]
     TooLong { command: Command, limit: usize },
-    #[error("the guest agent's answer to {command} makes no sense ({why}); see which program answers in the guest")]
+    #[error(
+        "invalid response from the guest agent to {command} ({why}); check which process serves the agent port in \
+         the guest"
+    )]
     Nonsense { command: Command, why: String },
-    /// The guest's own words, cleaned.
-    #[error("the guest agent refused {command}: {words}")]
+    /// With the guest's sanitized error message.
+    #[error("the guest agent rejected {command}: {words}")]
     Refused { command: Command, words: String },
-    #[error("the guest agent does not offer {command}; a newer one may, or its configuration in the guest forbids it")]
+    #[error("the guest agent does not support {command}; upgrade it, or allow the command in its configuration")]
     Unsupported { command: Command },
     #[error("the input is not base64; encode it")]
     NotBase64,
-    #[error("the guest's file systems are frozen for a snapshot; ask again when it is done")]
+    #[error("the guest's file systems are frozen for a snapshot; try again when it has finished")]
     Frozen,
-    #[error(
-        "the guest's file systems were thawed before they were asked to be; what was done meanwhile is not consistent"
-    )]
+    #[error("the guest's file systems were thawed too early; data captured during the freeze is not consistent")]
     ThawedEarly,
-    #[error("{what} is longer than {limit} bytes or holds a NUL; shorten it")]
+    #[error("{what} is longer than {limit} bytes or contains a NUL; shorten it")]
     BadArgument { what: &'static str, limit: usize },
 }
 
@@ -80,7 +80,7 @@ impl AgentError {
     }
 }
 
-/// An error of the agent, or of the way there.
+/// Maps errors of the agent or its connection to API problems.
 impl From<AgentError> for Problem {
     fn from(error: AgentError) -> Problem {
         let code = match &error {

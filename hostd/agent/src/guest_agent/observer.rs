@@ -1,16 +1,19 @@
-//! What to ask a guest's agent when, and which of its answers are worth an event. Pure: times come in, decisions go out.
+//! The polling schedule for a guest agent, and the decision when to report its facts. It does no I/O, and the caller
+//! supplies the time.
 //!
-//! | asked | every | oVirt's VDSM | why |
-//! |---|---|---|---|
-//! | ping | 10 s, when nothing else was answered | - | an agent that is silent is seen before somebody waits for it |
-//! | interfaces | 30 s | 120 s | people wait for the address of a new guest |
-//! | commands, name, OS, file systems | 300 s | 300, 120, 120, 300 s | they change with a person's work in the guest |
+//! ```text
+//! query                                 interval         oVirt's VDSM          reason
+//! ping                                  10 s, when idle  -                     detect a hung agent before a user needs it
+//! interfaces                            30 s             120 s                 users wait for a new guest's address
+//! commands, hostname, OS, file systems  300 s            300, 120, 120, 300 s  these change only by work in the guest
+//! ```
 //!
-//! All of them are asked when the agent connects; that is at each start of the guest, and when its name or system may be new. An agent
-//! that does not answer is asked for a sign of life only, at growing intervals.
+//! All are queried when the agent connects, which happens at each boot of the guest, when its hostname or OS may have
+//! changed. An unresponsive agent is only pinged, with exponential backoff.
 //!
-//! Facts are reported when the first round is over and they differ from the last report, at most once in 30 s: a guest that changes its
-//! name a thousand times a second costs two events a minute. Used bytes are samples and not in the facts.
+//! Facts are reported once the first round is complete and they differ from the last report, at most once in 30 s. A
+//! guest that changes its hostname a thousand times a second thus causes two events a minute. Used bytes are samples
+//! and not part of the facts.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -23,18 +26,18 @@ pub const PING_EVERY: Duration = Duration::from_secs(10);
 pub const INTERFACES_EVERY: Duration = Duration::from_secs(30);
 pub const REST_EVERY: Duration = Duration::from_secs(300);
 pub const REPORT_EVERY: Duration = Duration::from_secs(30);
-/// A question that found no answer is asked again when the agent lives, but not at once: it may be what hangs it.
+/// Delay before a query that timed out is repeated. The query itself may be what hangs the agent.
 pub const RETRY_EVERY: Duration = Duration::from_secs(60);
-/// Between two signs of life that an agent does not give, at most.
+/// Maximum interval between pings of an unresponsive agent.
 pub const SILENCE_MAX: Duration = Duration::from_secs(300);
 
 /// A time on the caller's monotonic clock.
 pub type At = Duration;
 
-/// What can be asked.
+/// A periodic query.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Ask {
-    /// First: it tells what may be asked.
+    /// Comes first, because it lists the supported commands.
     Info,
     Interfaces,
     HostName,
@@ -45,7 +48,7 @@ pub enum Ask {
 
 impl Ask {
     const ALL: [Ask; 6] = [Ask::Info, Ask::Interfaces, Ask::HostName, Ask::Os, Ask::Filesystems, Ask::Ping];
-    /// What has to be answered or refused before facts are whole.
+    /// The queries that must have succeeded or failed before the facts are complete.
     const FACTS: [Ask; 4] = [Ask::Interfaces, Ask::HostName, Ask::Os, Ask::Filesystems];
 
     pub fn command(self) -> Command {
@@ -59,7 +62,7 @@ impl Ask {
         }
     }
 
-    fn every(self) -> Duration {
+    fn interval(self) -> Duration {
         match self {
             Ask::Ping => PING_EVERY,
             Ask::Interfaces => INTERFACES_EVERY,
@@ -68,7 +71,7 @@ impl Ask {
     }
 }
 
-/// What was answered.
+/// The result of a query.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Answer {
     Info(BTreeSet<Command>),
@@ -92,30 +95,30 @@ impl Answer {
     }
 }
 
-/// Why a question has no answer.
+/// Why a query failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NoAnswer {
-    /// The agent said no, or nonsense: it lives.
+    /// The agent returned an error or an invalid response, so it is alive.
     Refused,
     Silent,
 }
 
 #[derive(Debug)]
 pub struct Observer {
-    /// By [`Ask::ALL`]. `None` when nobody is connected.
+    /// When each query in [`Ask::ALL`] is due. `None` while no agent is connected.
     due: Option<[At; Ask::ALL.len()]>,
     supported: BTreeSet<Command>,
-    /// Of [`Ask::FACTS`]: not answered since the agent connected.
+    /// The queries in [`Ask::FACTS`] that are still outstanding since the agent connected.
     missing: BTreeSet<Ask>,
     facts: GuestFacts,
     reported: Option<GuestFacts>,
     reported_at: Option<At>,
-    /// Questions in a row without an answer.
-    silent: u32,
+    /// Consecutive timeouts.
+    timeouts: u32,
 }
 
 impl Observer {
-    /// `known` is what was reported of this guest before, by whichever process.
+    /// `known` holds the facts that were last reported for this guest, by any process.
     pub fn new(known: Option<GuestFacts>) -> Observer {
         Observer {
             due: None,
@@ -124,48 +127,48 @@ impl Observer {
             facts: GuestFacts::default(),
             reported: known,
             reported_at: None,
-            silent: 0,
+            timeouts: 0,
         }
     }
 
-    /// An agent is there, and it may be another one in another system.
+    /// Resets the state for a new connection, because the agent and the operating system may have changed.
     pub fn connected(&mut self, now: At) {
         self.due = Some([now; Ask::ALL.len()]);
         self.supported = BTreeSet::from([Command::Info]);
         self.missing = BTreeSet::from(Ask::FACTS);
         self.facts = GuestFacts::default();
-        self.silent = 0;
+        self.timeouts = 0;
     }
 
     pub fn disconnected(&mut self) {
         self.due = None;
-        self.silent = 0;
+        self.timeouts = 0;
     }
 
-    /// What to ask now.
+    /// The query that is due now.
     pub fn ask(&self, now: At) -> Option<Ask> {
-        self.askable().find(|(_, due)| *due <= now).map(|(ask, _)| ask)
+        self.allowed_queries().find(|(_, due)| *due <= now).map(|(query, _)| query)
     }
 
-    /// When [`ask`](Self::ask) or [`report`](Self::report) has something to say.
+    /// When [`ask`](Self::ask) or [`report`](Self::report) next returns something.
     pub fn next(&self) -> Option<At> {
-        let report = self.news().then(|| self.reported_at.map_or(Duration::ZERO, |at| at + REPORT_EVERY));
-        self.askable().map(|(_, due)| due).chain(report).min()
+        let report = self.has_changes().then(|| self.reported_at.map_or(Duration::ZERO, |at| at + REPORT_EVERY));
+        self.allowed_queries().map(|(_, due)| due).chain(report).min()
     }
 
-    /// The agent has not answered for long enough to say so.
+    /// Whether the agent has timed out often enough to count as unresponsive.
     pub fn is_silent(&self) -> bool {
-        self.silent > 1
+        self.timeouts > 1
     }
 
-    pub fn answered(&mut self, answer: Answer, now: At) {
-        let ask = answer.to();
-        match answer {
+    pub fn answered(&mut self, response: Answer, now: At) {
+        let query = response.to();
+        match response {
             Answer::Info(supported) => {
                 self.supported = supported;
                 let supported = &self.supported;
-                // What it does not offer will not be answered.
-                self.missing.retain(|ask| supported.contains(&ask.command()));
+                // Do not wait for unsupported queries.
+                self.missing.retain(|query| supported.contains(&query.command()));
             }
             Answer::Interfaces(interfaces) => self.facts.interfaces = interfaces,
             Answer::HostName(hostname) => self.facts.hostname = hostname,
@@ -173,29 +176,29 @@ impl Observer {
             Answer::Filesystems(filesystems) => self.facts.filesystems = filesystems,
             Answer::Pong => {}
         }
-        self.done(ask, now);
+        self.done(query, now);
         self.alive(now);
     }
 
-    pub fn failed(&mut self, ask: Ask, why: NoAnswer, now: At) {
-        self.done(ask, now);
+    pub fn failed(&mut self, query: Ask, why: NoAnswer, now: At) {
+        self.done(query, now);
         match why {
             NoAnswer::Refused => self.alive(now),
             NoAnswer::Silent => {
-                // Without the list of commands nothing else can be asked.
-                let again = if ask == Ask::Info { PING_EVERY } else { RETRY_EVERY.min(ask.every()) };
-                self.put_off(ask, now + again);
-                self.silent = self.silent.saturating_add(1);
-                let wait = PING_EVERY * 2u32.saturating_pow(self.silent.min(16) - 1);
-                self.put_off(Ask::Ping, now + wait.min(SILENCE_MAX));
+                // No other query can be sent without the command list.
+                let delay = if query == Ask::Info { PING_EVERY } else { RETRY_EVERY.min(query.interval()) };
+                self.postpone(query, now + delay);
+                self.timeouts = self.timeouts.saturating_add(1);
+                let wait = PING_EVERY * 2u32.saturating_pow(self.timeouts.min(16) - 1);
+                self.postpone(Ask::Ping, now + wait.min(SILENCE_MAX));
             }
         }
     }
 
-    /// The facts that are to be reported now. They count as reported.
+    /// Returns the facts if a report is due, and records them as reported.
     pub fn report(&mut self, now: At) -> Option<GuestFacts> {
         let too_soon = self.reported_at.is_some_and(|at| now < at + REPORT_EVERY);
-        if too_soon || !self.news() {
+        if too_soon || !self.has_changes() {
             return None;
         }
         self.reported_at = Some(now);
@@ -207,34 +210,34 @@ impl Observer {
         &self.facts
     }
 
-    /// Whole facts that differ from what was reported.
-    fn news(&self) -> bool {
+    /// Whether the facts are complete and differ from the last report.
+    fn has_changes(&self) -> bool {
         self.due.is_some() && self.missing.is_empty() && self.reported.as_ref() != Some(&self.facts)
     }
 
-    /// What may be asked, and when.
-    fn askable(&self) -> impl Iterator<Item = (Ask, At)> {
+    /// The allowed queries with their due times.
+    fn allowed_queries(&self) -> impl Iterator<Item = (Ask, At)> {
         let due = Ask::ALL.into_iter().zip(self.due.into_iter().flatten());
-        due.filter(|(ask, _)| match self.silent {
-            0 => self.supported.contains(&ask.command()),
-            // Every agent takes a ping, and a hung one must not be given more to do.
-            _ => *ask == Ask::Ping,
+        due.filter(|(query, _)| match self.timeouts {
+            0 => self.supported.contains(&query.command()),
+            // Every agent supports ping, and a hung one must not get more work.
+            _ => *query == Ask::Ping,
         })
     }
 
-    fn done(&mut self, ask: Ask, now: At) {
-        self.missing.remove(&ask);
-        self.put_off(ask, now + ask.every());
+    fn done(&mut self, query: Ask, now: At) {
+        self.missing.remove(&query);
+        self.postpone(query, now + query.interval());
     }
 
     fn alive(&mut self, now: At) {
-        self.silent = 0;
-        self.put_off(Ask::Ping, now + PING_EVERY);
+        self.timeouts = 0;
+        self.postpone(Ask::Ping, now + PING_EVERY);
     }
 
-    fn put_off(&mut self, ask: Ask, until: At) {
+    fn postpone(&mut self, query: Ask, until: At) {
         if let Some(due) = &mut self.due {
-            due[ask as usize] = until;
+            due[query as usize] = until;
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The observer under a clock that a test turns by hand.
+//! Tests of the observer with a manual clock.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -14,12 +14,12 @@ fn s(seconds: u64) -> Duration {
 }
 
 fn everything() -> BTreeSet<Command> {
-    let asks = [Ask::Info, Ask::Interfaces, Ask::HostName, Ask::Os, Ask::Filesystems, Ask::Ping];
-    asks.map(Ask::command).into()
+    let queries = [Ask::Info, Ask::Interfaces, Ask::HostName, Ask::Os, Ask::Filesystems, Ask::Ping];
+    queries.map(Ask::command).into()
 }
 
-fn answer(ask: Ask, name: &str) -> Answer {
-    match ask {
+fn response_to(query: Ask, name: &str) -> Answer {
+    match query {
         Ask::Info => Answer::Info(everything()),
         Ask::Interfaces => Answer::Interfaces(BTreeSet::new()),
         Ask::HostName => Answer::HostName(Some(name.to_owned())),
@@ -29,15 +29,15 @@ fn answer(ask: Ask, name: &str) -> Answer {
     }
 }
 
-/// Asks until nothing is due, and answers at once.
+/// Responds immediately to every due query, and returns the queries.
 fn round(observer: &mut Observer, name: &str, now: Duration) -> Vec<Ask> {
-    let mut asked = Vec::new();
-    while let Some(ask) = observer.ask(now) {
-        asked.push(ask);
-        assert!(asked.len() < 10, "it asks without end: {asked:?}");
-        observer.answered(answer(ask, name), now);
+    let mut sent = Vec::new();
+    while let Some(query) = observer.ask(now) {
+        sent.push(query);
+        assert!(sent.len() < 10, "endless queries: {sent:?}");
+        observer.answered(response_to(query, name), now);
     }
-    asked
+    sent
 }
 
 fn connected() -> Observer {
@@ -47,17 +47,17 @@ fn connected() -> Observer {
 }
 
 #[test]
-fn a_new_agent_is_asked_everything_and_reported_once_whole() {
+fn a_new_agent_gets_all_queries_and_one_complete_report() {
     let mut observer = Observer::new(None);
-    assert_eq!((observer.ask(s(0)), observer.next()), (None, None), "nobody is there");
+    assert_eq!((observer.ask(s(0)), observer.next()), (None, None), "no agent is connected");
     observer.connected(s(0));
-    let mut asked = Vec::new();
-    while let Some(ask) = observer.ask(s(0)) {
-        assert_eq!(observer.report(s(0)), None, "facts are reported whole");
-        asked.push(ask);
-        observer.answered(answer(ask, "web"), s(0));
+    let mut sent = Vec::new();
+    while let Some(query) = observer.ask(s(0)) {
+        assert_eq!(observer.report(s(0)), None, "only complete facts are reported");
+        sent.push(query);
+        observer.answered(response_to(query, "web"), s(0));
     }
-    assert_eq!(asked, [Ask::Info, Ask::Interfaces, Ask::HostName, Ask::Os, Ask::Filesystems]);
+    assert_eq!(sent, [Ask::Info, Ask::Interfaces, Ask::HostName, Ask::Os, Ask::Filesystems]);
     assert_eq!(observer.next(), Some(s(0)), "a report is due");
     let facts = observer.report(s(0)).unwrap();
     assert_eq!(facts.hostname.as_deref(), Some("web"));
@@ -65,18 +65,18 @@ fn a_new_agent_is_asked_everything_and_reported_once_whole() {
 }
 
 #[test]
-fn each_question_has_its_period() {
+fn each_query_has_its_interval() {
     let mut observer = connected();
     let mut times: BTreeMap<Ask, Vec<u64>> = BTreeMap::new();
     for second in 0..=600 {
-        for ask in round(&mut observer, "web", s(second)) {
-            times.entry(ask).or_default().push(second);
+        for query in round(&mut observer, "web", s(second)) {
+            times.entry(query).or_default().push(second);
         }
     }
     assert_eq!(times[&Ask::HostName], [0, 300, 600]);
     assert_eq!(times[&Ask::Info], [0, 300, 600]);
     assert_eq!(times[&Ask::Interfaces].len(), 21);
-    assert_eq!(times[&Ask::Ping][..4], [10, 20, 40, 50], "an answer is as good as a ping");
+    assert_eq!(times[&Ask::Ping][..4], [10, 20, 40, 50], "any response postpones the ping");
 }
 
 #[test]
@@ -84,16 +84,16 @@ fn changes_are_reported_at_most_every_half_minute_and_none_is_lost() {
     let mut observer = connected();
     round(&mut observer, "one", s(0));
     observer.report(s(0)).unwrap();
-    observer.answered(answer(Ask::HostName, "two"), s(5));
-    observer.answered(answer(Ask::HostName, "three"), s(6));
+    observer.answered(response_to(Ask::HostName, "two"), s(5));
+    observer.answered(response_to(Ask::HostName, "three"), s(6));
     assert_eq!(observer.report(s(29)), None);
     assert_eq!(observer.next(), Some(s(16)), "a ping");
     round(&mut observer, "three", s(29));
     assert_eq!(observer.next(), Some(s(30)));
     assert_eq!(observer.report(s(30)).unwrap().hostname.as_deref(), Some("three"));
-    observer.answered(answer(Ask::HostName, "four"), s(31));
-    observer.answered(answer(Ask::HostName, "three"), s(32));
-    assert_eq!(observer.report(s(100)), None, "it is as it was reported");
+    observer.answered(response_to(Ask::HostName, "four"), s(31));
+    observer.answered(response_to(Ask::HostName, "three"), s(32));
+    assert_eq!(observer.report(s(100)), None, "the facts equal the last report");
 }
 
 #[test]
@@ -103,48 +103,48 @@ fn what_an_earlier_process_reported_is_not_reported_again() {
     observer.connected(s(0));
     round(&mut observer, "web", s(0));
     assert_eq!(observer.report(s(0)), None);
-    observer.answered(answer(Ask::HostName, "other"), s(1));
+    observer.answered(response_to(Ask::HostName, "other"), s(1));
     assert!(observer.report(s(1)).is_some());
 }
 
 #[test]
-fn only_what_is_offered_is_asked_and_awaited() {
+fn only_supported_queries_are_sent_and_awaited() {
     let mut observer = connected();
     observer.answered(Answer::Info(BTreeSet::from([Command::Info, Command::HostName])), s(0));
     assert_eq!(round(&mut observer, "old", s(0)), [Ask::HostName]);
     assert_eq!(observer.report(s(0)).unwrap().hostname.as_deref(), Some("old"));
     assert_eq!(round(&mut observer, "old", s(299)), [], "not even a ping");
-    // It refuses what it offered: facts are whole without it.
+    // The agent rejects a command that it listed. The facts are complete without it.
     let mut observer = connected();
-    observer.answered(answer(Ask::Info, ""), s(0));
+    observer.answered(response_to(Ask::Info, ""), s(0));
     observer.failed(Ask::Filesystems, NoAnswer::Refused, s(0));
     assert_eq!(round(&mut observer, "web", s(0)), [Ask::Interfaces, Ask::HostName, Ask::Os]);
     assert!(observer.report(s(0)).is_some());
 }
 
 #[test]
-fn a_silent_agent_is_only_pinged_and_less_and_less() {
+fn an_unresponsive_agent_is_only_pinged_with_backoff() {
     let mut observer = connected();
-    observer.answered(answer(Ask::Info, ""), s(0));
+    observer.answered(response_to(Ask::Info, ""), s(0));
     observer.failed(Ask::Interfaces, NoAnswer::Silent, s(5));
-    assert!(!observer.is_silent(), "one answer may be late");
+    assert!(!observer.is_silent(), "one timeout is tolerated");
     let mut pings = Vec::new();
     for second in 5..1000 {
-        if let Some(ask) = observer.ask(s(second)) {
-            assert_eq!(ask, Ask::Ping);
+        if let Some(query) = observer.ask(s(second)) {
+            assert_eq!(query, Ask::Ping);
             pings.push(second);
-            observer.failed(ask, NoAnswer::Silent, s(second));
+            observer.failed(query, NoAnswer::Silent, s(second));
         }
     }
     assert_eq!(pings, [15, 35, 75, 155, 315, 615, 915]);
     assert!(observer.is_silent());
     observer.answered(Answer::Pong, s(1000));
     assert!(!observer.is_silent());
-    assert_eq!(round(&mut observer, "web", s(1000)).len(), 5, "it is asked what is due");
+    assert_eq!(round(&mut observer, "web", s(1000)).len(), 5, "the due queries are sent");
 }
 
 #[test]
-fn a_guest_that_restarts_is_asked_anew_and_its_old_facts_are_gone() {
+fn a_reconnect_repeats_all_queries_and_drops_old_facts() {
     let mut observer = connected();
     round(&mut observer, "one", s(0));
     observer.report(s(0)).unwrap();
@@ -159,7 +159,7 @@ fn a_guest_that_restarts_is_asked_anew_and_its_old_facts_are_gone() {
 #[derive(Debug, Clone)]
 enum Step {
     Wait(u64),
-    Answer { name: u8 },
+    Respond { name: u8 },
     Fail(bool),
     Reconnect,
 }
@@ -167,21 +167,21 @@ enum Step {
 fn step() -> impl Strategy<Value = Step> {
     prop_oneof![
         4 => (1u64..40_000).prop_map(Step::Wait),
-        8 => (0u8..3).prop_map(|name| Step::Answer { name }),
+        8 => (0u8..3).prop_map(|name| Step::Respond { name }),
         2 => any::<bool>().prop_map(Step::Fail),
         1 => Just(Step::Reconnect),
     ]
 }
 
 proptest! {
-    /// However a guest answers: reports are half a minute apart and differ, no question comes before its time, and what is true in
-    /// the end is reported.
+    /// Whatever the guest does, reports are half a minute apart and differ, no query is sent early, and the final facts
+    /// are reported.
     #[test]
     fn reports_are_rare_and_the_last_is_true(steps in prop::collection::vec(step(), 0..300)) {
         let mut observer = connected();
         let mut now = Duration::ZERO;
         let mut last: Option<(Duration, GuestFacts)> = None;
-        let mut asked: BTreeMap<Ask, Duration> = BTreeMap::new();
+        let mut sent: BTreeMap<Ask, Duration> = BTreeMap::new();
         let mut name = "n0".to_owned();
         for step in steps {
             match step {
@@ -189,20 +189,20 @@ proptest! {
                 Step::Reconnect => {
                     observer.disconnected();
                     observer.connected(now);
-                    asked.clear();
+                    sent.clear();
                 }
-                Step::Answer { .. } | Step::Fail(_) => {
-                    let Some(ask) = observer.ask(now) else { continue };
-                    if let Some(before) = asked.insert(ask, now) {
-                        prop_assert!(now - before >= PING_EVERY, "{ask:?}");
+                Step::Respond { .. } | Step::Fail(_) => {
+                    let Some(query) = observer.ask(now) else { continue };
+                    if let Some(before) = sent.insert(query, now) {
+                        prop_assert!(now - before >= PING_EVERY, "{query:?}");
                     }
                     match step {
-                        Step::Answer { name: number } => {
+                        Step::Respond { name: number } => {
                             name = format!("n{number}");
-                            observer.answered(answer(ask, &name), now);
+                            observer.answered(response_to(query, &name), now);
                         }
-                        Step::Fail(true) => observer.failed(ask, NoAnswer::Silent, now),
-                        _ => observer.failed(ask, NoAnswer::Refused, now),
+                        Step::Fail(true) => observer.failed(query, NoAnswer::Silent, now),
+                        _ => observer.failed(query, NoAnswer::Refused, now),
                     }
                 }
             }
@@ -214,7 +214,7 @@ proptest! {
                 last = Some((now, facts));
             }
         }
-        // From here on it answers: within the longest silence and one period the log has what is so.
+        // The guest responds from here on, so the facts are current after the longest backoff plus one interval.
         let end = now + SILENCE_MAX + REST_EVERY + REPORT_EVERY;
         while let Some(next) = observer.next().filter(|next| *next <= end) {
             now = now.max(next);

@@ -1,5 +1,5 @@
-//! The task beside one guest's agent: connects when a program in the guest has its port open, asks what the observer wants asked,
-//! reports facts, carries out orders, and never leaves the guest frozen.
+//! The task that serves one guest agent. It connects when a process in the guest has opened the port, sends the
+//! observer's queries, reports facts, executes orders, and never leaves the guest frozen.
 
 use std::future::Future;
 use std::time::{Duration, SystemTime};
@@ -17,15 +17,15 @@ use super::exec::{ExecRequest, ExecStatus, GuestPid};
 use super::freeze::{At, Freeze, FrozenGuard, ThawReply};
 use super::observer::{Answer, Ask, NoAnswer, Observer};
 
-/// Orders under way to one guest.
+/// Capacity of a guest's order queue.
 const ORDERS_MAX: usize = 16;
-/// After a connection that was refused or ended.
-const RECONNECT_EVERY: Duration = Duration::from_secs(2);
+/// Delay after a connection has failed or closed.
+const RECONNECT_DELAY: Duration = Duration::from_secs(2);
 
-/// When the last report was not taken yet.
-const REPORT_AGAIN: Duration = Duration::from_secs(1);
+/// Delay while the previous report has not been received yet.
+const REPORT_RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// Where an order's answer goes. Its sender may have left.
+/// The channel for an order's result. The caller may have stopped waiting.
 type ReplyTo<T> = oneshot::Sender<Result<T, AgentError>>;
 
 #[derive(Debug)]
@@ -37,18 +37,18 @@ enum Order {
     Freeze(Duration, ReplyTo<FrozenGuard>),
 }
 
-/// Whether the agent can be asked.
+/// The connection state of the guest agent.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Health {
-    /// No program in the guest has the port open.
+    /// No process in the guest has the port open.
     #[default]
     Absent,
     Up,
-    /// Connected, and does not answer.
+    /// Connected but not responding.
     Silent,
 }
 
-/// The agent as others may see it. None of it is an event.
+/// A read-only view of the guest agent. None of it is recorded in the log.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct AgentView {
     pub health: Health,
@@ -57,17 +57,17 @@ pub struct AgentView {
     pub filesystems: Vec<FilesystemUse>,
 }
 
-/// Orders for one guest's agent. Without [`Attendant`] each is answered [`AgentError::Absent`].
+/// Sends orders to one guest agent. Without an [`Attendant`], each fails with [`AgentError::Absent`].
 #[derive(Debug, Clone)]
 pub struct AgentOrders(mpsc::Sender<Order>);
 
 impl AgentOrders {
-    /// Asks the guest to stop or to restart; more reliable than the power button, which a guest may ignore.
+    /// Requests a shutdown or reboot. This is more reliable than the power button, which a guest may ignore.
     pub async fn shutdown(&self, mode: ShutdownMode) -> Result<(), AgentError> {
         self.order(|reply| Order::Shutdown(mode, reply)).await
     }
 
-    /// Sets the guest's clock to this host's. For a guest that stood: its own clock did too.
+    /// Sets the guest's clock to this host's. Needed after a pause, during which the guest's clock stops.
     pub async fn set_time(&self) -> Result<(), AgentError> {
         self.order(Order::SetTime).await
     }
@@ -77,8 +77,8 @@ impl AgentOrders {
         self.order(|reply| Order::Exec(Box::new(request), reply)).await
     }
 
-    pub async fn exec_status(&self, program: GuestPid) -> Result<ExecStatus, AgentError> {
-        self.order(|reply| Order::ExecStatus(program, reply)).await
+    pub async fn exec_status(&self, process: GuestPid) -> Result<ExecStatus, AgentError> {
+        self.order(|reply| Order::ExecStatus(process, reply)).await
     }
 
     /// Freezes the guest's file systems, for `limit` at most ([`super::freeze::MAX_FROZEN`]).
@@ -87,17 +87,17 @@ impl AgentOrders {
     }
 
     async fn order<T>(&self, order: impl FnOnce(ReplyTo<T>) -> Order) -> Result<T, AgentError> {
-        let (reply, answer) = oneshot::channel();
+        let (reply, response) = oneshot::channel();
         self.0.send(order(reply)).await.map_err(|_| AgentError::Absent)?;
-        answer.await.unwrap_or(Err(AgentError::Absent))
+        response.await.unwrap_or(Err(AgentError::Absent))
     }
 }
 
-/// What the task beside a guest needs, and tells.
+/// The state of the task that serves one guest agent.
 #[derive(Debug)]
 pub struct Attendant<C> {
     connect: C,
-    /// A program in the guest has the port open, as the vmm's status says.
+    /// Whether a process in the guest has the port open, from the VMM's status.
     open: watch::Receiver<bool>,
     facts: mpsc::Sender<GuestFacts>,
     view: watch::Sender<AgentView>,
@@ -108,7 +108,7 @@ pub struct Attendant<C> {
     started: Instant,
 }
 
-/// What an attendant is told by.
+/// The caller's ends of an attendant's channels.
 #[derive(Debug)]
 pub struct Ends {
     pub orders: AgentOrders,
@@ -117,15 +117,15 @@ pub struct Ends {
     pub facts: mpsc::Receiver<GuestFacts>,
 }
 
-/// The guest is gone, and so is whoever wanted to know.
-struct NobodyLeft;
+/// The task's channels have closed, because the guest is gone.
+struct ChannelsClosed;
 
-/// What comes up while the agent is not asked.
-enum Woken {
+/// An event that wakes the idle task.
+enum Wakeup {
     Order(Order),
-    /// The guard was released, or dropped when there is nobody to answer.
+    /// The guard was released, or dropped if there is no reply channel.
     Released(Option<ThawReply>),
-    PortMoved,
+    PortChanged,
     Time,
 }
 
@@ -136,7 +136,7 @@ where
     S: AsyncRead + AsyncWrite + Unpin,
     E: std::fmt::Display,
 {
-    /// `connect` makes a stream to the agent's port, `known` is what was reported of this guest before.
+    /// `connect` opens a stream to the agent's port. `known` holds the facts that were last reported for this guest.
     pub fn new(connect: C, open: watch::Receiver<bool>, known: Option<GuestFacts>) -> (Attendant<C>, Ends) {
         let (orders_sender, orders) = mpsc::channel(ORDERS_MAX);
         let (view, view_receiver) = watch::channel(AgentView::default());
@@ -148,48 +148,48 @@ where
         (attendant, Ends { orders: AgentOrders(orders_sender), view: view_receiver, facts: facts_receiver })
     }
 
-    /// Until the other side of `open` or all receivers of what it tells are gone.
+    /// Runs until the sender of `open`, or all order senders, are dropped.
     pub async fn run(mut self) {
-        let _ = self.attend().await;
+        let _ = self.connect_loop().await;
     }
 
-    async fn attend(&mut self) -> Result<(), NobodyLeft> {
+    async fn connect_loop(&mut self) -> Result<(), ChannelsClosed> {
         loop {
-            self.refuse_orders_until_open().await?;
+            self.reject_orders_until_open().await?;
             match (self.connect)().await {
                 Ok(stream) => {
                     let mut agent = GuestAgent::new(stream);
-                    let ended = self.converse(&mut agent).await;
+                    let ended = self.serve_connection(&mut agent).await;
                     self.disconnected();
                     let ended = ended?;
-                    tracing::debug!("the conversation with the guest agent ended: {ended}");
+                    tracing::debug!("the guest agent connection closed: {ended}");
                 }
-                Err(error) => tracing::debug!("the guest agent's port cannot be reached: {error}"),
+                Err(error) => tracing::debug!("cannot connect to the guest agent's port: {error}"),
             }
-            let again = tokio::time::sleep(RECONNECT_EVERY);
-            tokio::pin!(again);
+            let delay = tokio::time::sleep(RECONNECT_DELAY);
+            tokio::pin!(delay);
             loop {
                 tokio::select! {
-                    () = &mut again => break,
-                    order = self.orders.recv() => self.refuse(order)?,
+                    () = &mut delay => break,
+                    order = self.orders.recv() => self.reject(order)?,
                 }
             }
         }
     }
 
-    async fn refuse_orders_until_open(&mut self) -> Result<(), NobodyLeft> {
+    async fn reject_orders_until_open(&mut self) -> Result<(), ChannelsClosed> {
         while !*self.open.borrow_and_update() {
             tokio::select! {
-                moved = self.open.changed() => moved.map_err(|_| NobodyLeft)?,
-                order = self.orders.recv() => self.refuse(order)?,
+                port_changed = self.open.changed() => port_changed.map_err(|_| ChannelsClosed)?,
+                order = self.orders.recv() => self.reject(order)?,
             }
         }
         Ok(())
     }
 
-    fn refuse(&self, order: Option<Order>) -> Result<(), NobodyLeft> {
-        // Dropping its reply answers it.
-        order.map(drop).ok_or(NobodyLeft)
+    fn reject(&self, order: Option<Order>) -> Result<(), ChannelsClosed> {
+        // Dropping the reply channel fails the order with `Absent`.
+        order.map(drop).ok_or(ChannelsClosed)
     }
 
     fn now(&self) -> At {
@@ -199,37 +199,37 @@ where
     fn disconnected(&mut self) {
         self.observer.disconnected();
         self.freeze.disconnected(self.now());
-        // Its holder learns that it cannot rely on it.
+        // Invalidate the guard, so that its holder learns that the freeze is unreliable.
         self.released = None;
         let frozen = self.freeze.is_frozen();
         self.view.send_modify(|view| *view = AgentView { frozen, ..AgentView::default() });
     }
 
-    /// Talks until the connection ends; says how.
-    async fn converse(&mut self, agent: &mut GuestAgent<S>) -> Result<AgentError, NobodyLeft> {
+    /// Serves the connection until it ends, and returns the cause.
+    async fn serve_connection(&mut self, agent: &mut GuestAgent<S>) -> Result<AgentError, ChannelsClosed> {
         self.observer.connected(self.now());
-        let mut looked = false;
+        let mut freeze_checked = false;
         loop {
             let now = self.now();
-            // A frozen agent refuses everything that might touch a disk, and a guest is not frozen for long.
-            let ask = self.observer.ask(now).filter(|_| !self.freeze.is_frozen());
+            // A frozen agent rejects everything that might touch a disk, and a freeze is short.
+            let query = self.observer.ask(now).filter(|_| !self.freeze.is_frozen());
             let done = if self.freeze.thaw_is_due(now) {
                 self.thaw(agent, None).await
-            } else if let Some(ask) = ask {
-                let asked = self.ask(agent, ask).await;
-                if !looked && ask == Ask::Info && asked.is_ok() {
-                    looked = true;
-                    self.look_for_frozen(agent).await
+            } else if let Some(query) = query {
+                let result = self.query(agent, query).await;
+                if !freeze_checked && query == Ask::Info && result.is_ok() {
+                    freeze_checked = true;
+                    self.check_frozen(agent).await
                 } else {
-                    asked
+                    result
                 }
             } else {
-                self.tell();
+                self.publish();
                 match self.wait().await? {
-                    Woken::Order(order) => self.carry_out(agent, order).await,
-                    Woken::Released(reply) => self.thaw(agent, reply).await,
-                    Woken::PortMoved if !*self.open.borrow() => return Ok(AgentError::Closed),
-                    Woken::PortMoved | Woken::Time => Ok(()),
+                    Wakeup::Order(order) => self.execute(agent, order).await,
+                    Wakeup::Released(reply) => self.thaw(agent, reply).await,
+                    Wakeup::PortChanged if !*self.open.borrow() => return Ok(AgentError::Closed),
+                    Wakeup::PortChanged | Wakeup::Time => Ok(()),
                 }
             };
             match done {
@@ -239,8 +239,8 @@ where
         }
     }
 
-    /// Publishes what is new.
-    fn tell(&mut self) {
+    /// Publishes the view and any due report.
+    fn publish(&mut self) {
         let health = if self.observer.is_silent() { Health::Silent } else { Health::Up };
         let frozen = self.freeze.is_frozen();
         self.view.send_if_modified(|view| {
@@ -248,7 +248,7 @@ where
             (view.health, view.frozen) = (health, frozen);
             changed
         });
-        // A reader that has not taken the last report gets this one later.
+        // If the receiver has not taken the last report, this one is sent later.
         if let Ok(permit) = self.facts.try_reserve()
             && let Some(facts) = self.observer.report(self.started.elapsed())
         {
@@ -256,12 +256,12 @@ where
         }
     }
 
-    async fn wait(&mut self) -> Result<Woken, NobodyLeft> {
+    async fn wait(&mut self) -> Result<Wakeup, ChannelsClosed> {
         let now = self.now();
-        let asks = self.observer.next().filter(|_| !self.freeze.is_frozen());
-        let next = asks.into_iter().chain(self.freeze.next()).min().unwrap_or(now + RECONNECT_EVERY);
-        // A report that nobody takes yet is due all the time.
-        let pause = if self.facts.capacity() == 0 { REPORT_AGAIN } else { Duration::ZERO };
+        let next_query = self.observer.next().filter(|_| !self.freeze.is_frozen());
+        let next = next_query.into_iter().chain(self.freeze.next()).min().unwrap_or(now + RECONNECT_DELAY);
+        // Avoid a busy loop while a report is due but the channel is full.
+        let pause = if self.facts.capacity() == 0 { REPORT_RETRY_DELAY } else { Duration::ZERO };
         let next = next.max(now + pause);
         let time = tokio::time::sleep_until(self.started + next);
         let released = async {
@@ -271,18 +271,18 @@ where
             }
         };
         tokio::select! {
-            order = self.orders.recv() => order.map(Woken::Order).ok_or(NobodyLeft),
+            order = self.orders.recv() => order.map(Wakeup::Order).ok_or(ChannelsClosed),
             reply = released => {
                 self.released = None;
-                Ok(Woken::Released(reply))
+                Ok(Wakeup::Released(reply))
             }
-            moved = self.open.changed() => moved.map(|()| Woken::PortMoved).map_err(|_| NobodyLeft),
-            () = time => Ok(Woken::Time),
+            port_changed = self.open.changed() => port_changed.map(|()| Wakeup::PortChanged).map_err(|_| ChannelsClosed),
+            () = time => Ok(Wakeup::Time),
         }
     }
 
-    async fn ask(&mut self, agent: &mut GuestAgent<S>, ask: Ask) -> Result<(), AgentError> {
-        let answer = match ask {
+    async fn query(&mut self, agent: &mut GuestAgent<S>, query: Ask) -> Result<(), AgentError> {
+        let response = match query {
             Ask::Info => agent.info().await.map(|info| {
                 self.view.send_if_modified(|view| {
                     std::mem::replace(&mut view.version, info.version.clone()) != info.version
@@ -299,53 +299,53 @@ where
             }),
         };
         let now = self.now();
-        match answer {
-            Ok(answer) => {
-                self.observer.answered(answer, now);
+        match response {
+            Ok(response) => {
+                self.observer.answered(response, now);
                 Ok(())
             }
             Err(error) => {
                 let silent = matches!(error, AgentError::Silent { .. });
-                self.observer.failed(ask, if silent { NoAnswer::Silent } else { NoAnswer::Refused }, now);
-                tracing::debug!("the guest agent has no answer: {error}");
+                self.observer.failed(query, if silent { NoAnswer::Silent } else { NoAnswer::Refused }, now);
+                tracing::debug!("guest agent query failed: {error}");
                 Err(error)
             }
         }
     }
 
-    /// What an earlier conversation froze, of this hostd or of one before it.
-    async fn look_for_frozen(&mut self, agent: &mut GuestAgent<S>) -> Result<(), AgentError> {
+    /// Checks for a freeze left by an earlier connection, of this hostd or a previous one.
+    async fn check_frozen(&mut self, agent: &mut GuestAgent<S>) -> Result<(), AgentError> {
         match agent.is_frozen().await {
             Ok(frozen) => {
                 if frozen {
-                    tracing::warn!("a guest was found with frozen file systems; they are thawed");
+                    tracing::warn!("found a guest with frozen file systems; thawing them");
                 }
                 self.freeze.found(frozen, self.now());
                 Ok(())
             }
-            // Nothing that cannot be frozen by its agent was.
+            // An agent without freeze support cannot have frozen anything.
             Err(AgentError::Unsupported { .. }) => {
                 self.freeze.thawed();
                 Ok(())
             }
             Err(error) => {
-                // Not known: a thaw harms nobody.
+                // The state is unknown, and an extra thaw is harmless.
                 self.freeze.ends(self.now());
                 Err(error)
             }
         }
     }
 
-    async fn carry_out(&mut self, agent: &mut GuestAgent<S>, order: Order) -> Result<(), AgentError> {
+    async fn execute(&mut self, agent: &mut GuestAgent<S>, order: Order) -> Result<(), AgentError> {
         if self.freeze.is_frozen() {
-            order.refuse_frozen();
+            order.reject_frozen();
             return Ok(());
         }
         match order {
-            Order::Shutdown(mode, reply) => answer_to(reply, agent.shutdown(mode).await),
-            Order::SetTime(reply) => answer_to(reply, agent.set_time(SystemTime::now()).await),
-            Order::Exec(request, reply) => answer_to(reply, agent.exec(&request).await),
-            Order::ExecStatus(program, reply) => answer_to(reply, agent.exec_status(program).await),
+            Order::Shutdown(mode, reply) => reply_with(reply, agent.shutdown(mode).await),
+            Order::SetTime(reply) => reply_with(reply, agent.set_time(SystemTime::now()).await),
+            Order::Exec(request, reply) => reply_with(reply, agent.exec(&request).await),
+            Order::ExecStatus(process, reply) => reply_with(reply, agent.exec_status(process).await),
             Order::Freeze(limit, reply) => self.freeze(agent, limit, reply).await,
         }
     }
@@ -356,7 +356,7 @@ where
         limit: Duration,
         reply: ReplyTo<FrozenGuard>,
     ) -> Result<(), AgentError> {
-        // Nothing is frozen that could not be thawed.
+        // Never freeze unless thaw is supported too.
         if let Some(command) = [Command::Freeze, Command::Thaw].into_iter().find(|command| !agent.supports(*command)) {
             let _ = reply.send(Err(AgentError::Unsupported { command }));
             return Ok(());
@@ -367,21 +367,21 @@ where
                 self.freeze.holds(self.now(), limit);
                 let (guard, released) = FrozenGuard::new(filesystems);
                 self.released = Some(released);
-                // Where nobody waits any more the guard is dropped here, and that is heard like any other end of it.
+                // If the caller has stopped waiting, the guard is dropped here, which triggers a thaw as usual.
                 let _ = reply.send(Ok(guard));
                 Ok(())
             }
             Err(error) => {
                 // Some of its file systems may be frozen.
                 self.freeze.ends(self.now());
-                answer_to(reply, Err(error))
+                reply_with(reply, Err(error))
             }
         }
     }
 
-    /// Thaws, and asks everything anew afterwards: the frozen agent refused most of it.
+    /// Thaws, and then repeats all queries, because the frozen agent rejected most of them.
     async fn thaw(&mut self, agent: &mut GuestAgent<S>, reply: Option<ThawReply>) -> Result<(), AgentError> {
-        // From here on a guard cannot be relied on.
+        // Any guard is invalid from here on.
         self.released = None;
         self.freeze.ends(self.now());
         let thawed = agent.thaw().await;
@@ -391,22 +391,22 @@ where
                 self.freeze.thawed();
                 self.observer.connected(now);
             }
-            // What cannot thaw has not frozen.
+            // An agent without thaw support was never sent a freeze.
             Err(AgentError::Unsupported { .. }) => self.freeze.thawed(),
             Err(error) => {
-                tracing::warn!("a guest's file systems may still be frozen; thawing is tried again: {error}");
+                tracing::warn!("thaw failed, so the guest's file systems may still be frozen; retrying: {error}");
                 self.freeze.thaw_failed(now);
             }
         }
         match reply {
-            Some(reply) => answer_to(reply, thawed),
+            Some(reply) => reply_with(reply, thawed),
             None => thawed.map(|_| ()),
         }
     }
 }
 
 impl Order {
-    fn refuse_frozen(self) {
+    fn reject_frozen(self) {
         match self {
             Order::Shutdown(_, reply) | Order::SetTime(reply) => drop(reply.send(Err(AgentError::Frozen))),
             Order::Exec(_, reply) => drop(reply.send(Err(AgentError::Frozen))),
@@ -416,8 +416,8 @@ impl Order {
     }
 }
 
-/// Answers whoever asked. The conversation is told only of its own end.
-fn answer_to<T>(reply: ReplyTo<T>, result: Result<T, AgentError>) -> Result<(), AgentError> {
+/// Sends the result to the caller. Returns an error only if the connection has ended.
+fn reply_with<T>(reply: ReplyTo<T>, result: Result<T, AgentError>) -> Result<(), AgentError> {
     let ended = result.as_ref().is_err_and(AgentError::is_the_end);
     let _ = reply.send(result);
     if ended { Err(AgentError::Closed) } else { Ok(()) }

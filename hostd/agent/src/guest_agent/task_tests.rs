@@ -1,4 +1,5 @@
-//! The task beside a whole guest that plays along, hangs, restarts or freezes. Time is paused: a test waits for nothing.
+//! Tests of the task against a simulated guest that responds, hangs, restarts or freezes. The clock is paused, so no
+//! test really waits.
 
 use std::collections::VecDeque;
 use std::io;
@@ -33,10 +34,10 @@ const COMMANDS: [&str; 13] = [
     "guest-exec",
     "guest-exec-status",
 ];
-/// What a frozen agent still does.
+/// The commands that a frozen agent still accepts.
 const WHILE_FROZEN: [&str; 4] = ["guest-ping", "guest-info", "guest-fsfreeze-status", "guest-fsfreeze-thaw"];
 
-/// A guest: what it is, and what it was told. Outlives its connections.
+/// The simulated guest's state and received commands. It outlives its connections.
 #[derive(Default)]
 struct Guest {
     name: String,
@@ -44,7 +45,7 @@ struct Guest {
     frozen: bool,
     hangs: bool,
     thaw_fails: u32,
-    told: Vec<(Duration, String)>,
+    received: Vec<(Duration, String)>,
 }
 
 struct World {
@@ -53,8 +54,8 @@ struct World {
     ends: Ends,
     started: Instant,
     agent: Arc<Mutex<Option<JoinHandle<()>>>>,
-    /// Connections that are refused first.
-    refusals: Arc<Mutex<VecDeque<()>>>,
+    /// One entry for each connection attempt that is to fail.
+    failed_connects: Arc<Mutex<VecDeque<()>>>,
     task: JoinHandle<()>,
 }
 
@@ -68,18 +69,18 @@ async fn serve(guest: Arc<Mutex<Guest>>, mut wire: FakeGuest, started: Instant) 
             wire.answer_sync(&request["arguments"]).await;
             continue;
         }
-        let answer = guest.lock().unwrap().answer(&command, started.elapsed());
-        match answer {
+        let response = guest.lock().unwrap().handle(&command, started.elapsed());
+        match response {
             Some(Ok(value)) => wire.answer(value).await,
-            Some(Err(words)) => wire.refuse(words).await,
+            Some(Err(message)) => wire.refuse(message).await,
             None => {}
         }
     }
 }
 
 impl Guest {
-    fn answer(&mut self, command: &str, now: Duration) -> Option<Result<Value, &'static str>> {
-        self.told.push((now, command.to_owned()));
+    fn handle(&mut self, command: &str, now: Duration) -> Option<Result<Value, &'static str>> {
+        self.received.push((now, command.to_owned()));
         if self.frozen && !WHILE_FROZEN.contains(&command) {
             return Some(Err("Command is disabled: the agent is in frozen state"));
         }
@@ -119,10 +120,10 @@ impl World {
         let (open, is_open) = watch::channel(true);
         let started = Instant::now();
         let agent = Arc::new(Mutex::new(None));
-        let refusals = Arc::new(Mutex::new(VecDeque::new()));
-        let (in_guest, runs, refused) = (guest.clone(), agent.clone(), refusals.clone());
+        let failed_connects = Arc::new(Mutex::new(VecDeque::new()));
+        let (in_guest, runs, failures) = (guest.clone(), agent.clone(), failed_connects.clone());
         let connect = move || {
-            let connected: io::Result<DuplexStream> = match refused.lock().unwrap().pop_front() {
+            let connected: io::Result<DuplexStream> = match failures.lock().unwrap().pop_front() {
                 Some(()) => Err(io::ErrorKind::ConnectionRefused.into()),
                 None => {
                     let (near, wire) = pair();
@@ -134,18 +135,18 @@ impl World {
         };
         let (attendant, ends) = Attendant::new(connect, is_open, known);
         let task = tokio::spawn(attendant.run());
-        World { guest, open, ends, started, agent, refusals, task }
+        World { guest, open, ends, started, agent, failed_connects, task }
     }
 
     fn guest(&self) -> std::sync::MutexGuard<'_, Guest> {
         self.guest.lock().unwrap()
     }
 
-    fn told(&self, command: &str) -> Vec<u64> {
-        self.guest().told.iter().filter(|(_, told)| told == command).map(|(at, _)| at.as_secs()).collect()
+    fn received(&self, command: &str) -> Vec<u64> {
+        self.guest().received.iter().filter(|(_, received)| received == command).map(|(at, _)| at.as_secs()).collect()
     }
 
-    /// The agent's program ends, as when the guest resets.
+    /// Kills the agent process, as a guest reset would.
     fn cut(&self) {
         let agent = self.agent.lock().unwrap().take();
         agent.expect("an agent runs").abort();
@@ -183,20 +184,20 @@ async fn facts_are_reported_once_and_then_when_they_change() {
     world.guest().name = "db".into();
     let (at, facts) = world.facts().await;
     assert_eq!((at, facts.hostname.as_deref()), (900, Some("db")));
-    assert_eq!(world.told("guest-get-host-name"), [0, 300, 600, 900]);
+    assert_eq!(world.received("guest-get-host-name"), [0, 300, 600, 900]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn nobody_is_asked_while_the_port_is_closed() {
+async fn nothing_is_sent_while_the_port_is_closed() {
     let mut world = World::new(None);
     world.facts().await;
     world.open.send(false).unwrap();
     sleep(s(5)).await;
     assert_eq!(world.ends.view.borrow().health, Health::Absent);
-    let told = world.guest().told.len();
+    let received = world.guest().received.len();
     assert!(matches!(world.ends.orders.set_time().await, Err(AgentError::Absent)));
     sleep(s(1000)).await;
-    assert_eq!(world.guest().told.len(), told);
+    assert_eq!(world.guest().received.len(), received);
     world.open.send(true).unwrap();
     sleep(s(1)).await;
     assert_eq!(world.ends.view.borrow().health, Health::Up);
@@ -204,11 +205,11 @@ async fn nobody_is_asked_while_the_port_is_closed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_guest_that_restarts_is_found_again_and_asked_anew() {
+async fn a_restarted_guest_is_reconnected_and_queried_again() {
     let mut world = World::new(None);
     world.facts().await;
     world.guest().name = "renamed".into();
-    world.refusals.lock().unwrap().extend([(), ()]);
+    world.failed_connects.lock().unwrap().extend([(), ()]);
     world.cut();
     let (_, facts) = world.facts().await;
     assert_eq!(facts.hostname.as_deref(), Some("renamed"));
@@ -234,11 +235,13 @@ async fn orders_reach_the_guest() {
     world.facts().await;
     let orders = world.ends.orders.clone();
     orders.set_time().await.unwrap();
-    let program = orders.exec(ExecRequest { path: "/bin/true".into(), ..ExecRequest::default() }).await.unwrap();
-    let ExecStatus::Exited(outcome) = orders.exec_status(program).await.unwrap() else { panic!("it ended") };
+    let pid = orders.exec(ExecRequest { path: "/bin/true".into(), ..ExecRequest::default() }).await.unwrap();
+    let ExecStatus::Exited(outcome) = orders.exec_status(pid).await.unwrap() else {
+        panic!("the process should have exited")
+    };
     assert_eq!(outcome.output.bytes, b"hi");
     orders.shutdown(ShutdownMode::PowerOff).await.unwrap();
-    assert_eq!([world.told("guest-set-time").len(), world.told("guest-shutdown").len()], [1, 1]);
+    assert_eq!([world.received("guest-set-time").len(), world.received("guest-shutdown").len()], [1, 1]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -266,18 +269,18 @@ async fn a_guard_that_is_dropped_thaws() {
     drop(world.ends.orders.freeze(s(20)).await.unwrap());
     sleep(s(1)).await;
     assert!(!world.guest().frozen);
-    assert_eq!(world.told("guest-fsfreeze-thaw").len(), 1);
-    // Nobody waits for the guard.
+    assert_eq!(world.received("guest-fsfreeze-thaw").len(), 1);
+    // The caller stops waiting for the guard.
     let orders = world.ends.orders.clone();
-    let asked = tokio::time::timeout(Duration::ZERO, orders.freeze(s(20))).await;
-    assert!(asked.is_err());
+    let result = tokio::time::timeout(Duration::ZERO, orders.freeze(s(20))).await;
+    assert!(result.is_err());
     sleep(s(1)).await;
-    assert_eq!(world.told("guest-fsfreeze-freeze").len(), 2);
+    assert_eq!(world.received("guest-fsfreeze-freeze").len(), 2);
     assert!(!world.guest().frozen);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_guard_that_is_kept_too_long_is_worth_nothing_and_the_guest_runs() {
+async fn a_guard_expires_and_the_guest_is_thawed() {
     let mut world = World::new(None);
     world.facts().await;
     world.guest().thaw_fails = 3;
@@ -295,14 +298,14 @@ async fn a_connection_that_ends_while_frozen_ends_in_a_thaw() {
     world.facts().await;
     let guard = world.ends.orders.freeze(s(60)).await.unwrap();
     world.cut();
-    // The guest's next words are a thaw.
+    // The next connection thaws the guest.
     sleep(s(70)).await;
     assert!(!world.guest().frozen);
     assert!(matches!(guard.thaw().await, Err(AgentError::ThawedEarly)));
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_an_earlier_hostd_left_frozen_is_thawed_and_then_asked() {
+async fn a_guest_left_frozen_by_an_earlier_hostd_is_thawed_and_queried() {
     let mut world = World::new(None);
     world.guest().frozen = true;
     let (at, facts) = world.facts().await;
@@ -311,14 +314,14 @@ async fn what_an_earlier_hostd_left_frozen_is_thawed_and_then_asked() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_freeze_whose_answer_is_lost_is_thawed() {
+async fn a_freeze_whose_response_is_lost_is_thawed() {
     let mut world = World::new(None);
     world.facts().await;
     let orders = world.ends.orders.clone();
     world.guest().hangs = true;
     let freezing = tokio::spawn(async move { orders.freeze(s(20)).await.map(drop) });
     sleep(s(1)).await;
-    // It did it, and did not say so.
+    // The guest froze, but its response was lost.
     world.guest().frozen = true;
     let result = freezing.await.unwrap();
     assert!(matches!(result, Err(AgentError::Silent { .. })), "{result:?}");
@@ -328,7 +331,7 @@ async fn a_freeze_whose_answer_is_lost_is_thawed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_task_ends_with_those_who_listen() {
+async fn the_task_ends_when_its_channels_close() {
     let World { open, ends, task, .. } = World::new(None);
     drop(ends);
     drop(open);

@@ -1,7 +1,8 @@
-//! Lines from a guest, with every length bounded, and the mark after which a conversation starts clean.
+//! Reads length-limited lines from a guest agent, and finds the sync marker.
 //!
-//! The agent's protocol is a line of JSON each way. A reader cannot know which request a line answers, so after a doubt it asks for
-//! `guest-sync-delimited`, whose answer follows a byte 0xff that no JSON holds: everything before belongs to the past.
+//! The protocol is one line of JSON in each direction, with nothing that matches a response to its request. To resync,
+//! the client sends `guest-sync-delimited`. Its response follows a 0xff byte, which JSON never contains, and everything
+//! before that byte is stale.
 
 use std::io;
 
@@ -16,43 +17,43 @@ const CHUNK_BYTES: usize = 4096;
 pub enum WireError {
     #[error("the stream ended")]
     Closed,
-    #[error("cannot read")]
+    #[error("cannot read from the stream")]
     Io(#[source] io::Error),
-    /// What was read of it is dropped; the rest is still to come.
+    /// The part that was read is dropped. The remainder of the line may still follow.
     #[error("a line is too long")]
     TooLong,
 }
 
-/// Bytes that were read and not used. Reading may be cancelled at any time and loses nothing.
+/// The receive buffer. Reading is cancel-safe.
 #[derive(Debug, Default)]
 pub struct Received {
     bytes: Vec<u8>,
-    /// How many of them hold no end of line.
+    /// The length of the prefix that is known to contain no newline.
     searched: usize,
 }
 
 impl Received {
-    /// The next line without its end, at most `limit` bytes long.
+    /// The next line without its newline, at most `limit` bytes long.
     pub async fn line(&mut self, reader: &mut (impl AsyncRead + Unpin), limit: usize) -> Result<Vec<u8>, WireError> {
         loop {
             let found = self.bytes[self.searched..].iter().position(|byte| *byte == b'\n');
             let end = found.map(|at| self.searched + at);
             if end.unwrap_or(self.bytes.len()) > limit {
-                self.forget(end.map_or(self.bytes.len(), |end| end + 1));
+                self.consume(end.map_or(self.bytes.len(), |end| end + 1));
                 return Err(WireError::TooLong);
             }
             if let Some(end) = end {
                 let line = self.bytes[..end].to_vec();
-                self.forget(end + 1);
+                self.consume(end + 1);
                 return Ok(line);
             }
             self.searched = self.bytes.len();
-            self.more(reader).await?;
+            self.fill(reader).await?;
         }
     }
 
-    /// The line after a mark, at most `limit` bytes long. What is before the mark is dropped, and so is a mark whose line is longer or
-    /// holds another mark: somebody was interrupted there.
+    /// The line after a marker, at most `limit` bytes long. Data before the marker is dropped, and so is a marker whose
+    /// line is too long or contains another marker, because that response was interrupted.
     pub async fn marked_line(
         &mut self,
         reader: &mut (impl AsyncRead + Unpin),
@@ -60,34 +61,34 @@ impl Received {
     ) -> Result<Vec<u8>, WireError> {
         loop {
             let Some(mark) = self.bytes.iter().position(|byte| *byte == MARK) else {
-                self.forget(self.bytes.len());
-                self.more(reader).await?;
+                self.consume(self.bytes.len());
+                self.fill(reader).await?;
                 continue;
             };
-            self.forget(mark);
+            self.consume(mark);
             let line = &self.bytes[1..];
             match line.iter().position(|byte| matches!(*byte, b'\n' | MARK)) {
                 Some(end) if line[end] == b'\n' && end <= limit => {
                     let line = line[..end].to_vec();
-                    self.forget(1 + end + 1);
+                    self.consume(1 + end + 1);
                     return Ok(line);
                 }
-                None if line.len() <= limit => self.more(reader).await?,
-                _ => self.forget(1),
+                None if line.len() <= limit => self.fill(reader).await?,
+                _ => self.consume(1),
             }
         }
     }
 
-    fn forget(&mut self, count: usize) {
+    fn consume(&mut self, count: usize) {
         self.bytes.drain(..count);
         self.searched = 0;
         if self.bytes.is_empty() {
-            // One long answer must not hold its memory for as long as the guest lives.
+            // One large response must not pin its memory for the guest's lifetime.
             self.bytes.shrink_to(CHUNK_BYTES);
         }
     }
 
-    async fn more(&mut self, reader: &mut (impl AsyncRead + Unpin)) -> Result<(), WireError> {
+    async fn fill(&mut self, reader: &mut (impl AsyncRead + Unpin)) -> Result<(), WireError> {
         self.bytes.reserve(CHUNK_BYTES);
         match reader.read_buf(&mut self.bytes).await {
             Ok(0) => Err(WireError::Closed),

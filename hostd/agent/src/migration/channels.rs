@@ -1,17 +1,17 @@
-//! One stream of bytes over several connections: a guest's memory is more than one connection's processor, window or network card
-//! carries.
+//! Carries one byte stream over several connections, because a single one is limited by one CPU, one TCP window and one
+//! NIC.
 //!
 //! ```text
 //!            scatter                                            gather
 //!  vmm ──► records 0 1 2 3 … ──► channel 0: 0 3 4 … end ──► at most WINDOW ahead ──► 0 1 2 3 … ──► vmm
 //!                            └─► channel 1: 1 2 5 … end ──►
 //! record   number u64 | length u32 | bytes
-//! end      how many records there were u64 | 0 u32
+//! end      record count u64 | 0 u32
 //! ```
 //!
-//! Numbers are little endian. A channel takes the next record when it has room for one, so a slow channel takes fewer; its numbers only grow.
-//! Channels are of one migration and authenticated by their own TLS, but what comes over them is bounded and checked as from a stranger:
-//! a record that is missing, comes twice or is too long ends the stream, and the guest then stays where it is.
+//! Numbers are little endian. A channel takes the next record when it is ready, so a slow channel takes fewer, and its
+//! record numbers only increase. Channels belong to one migration and are authenticated by TLS, but their data is still
+//! validated as untrusted. A missing, duplicate or oversized record ends the stream, and the guest stays on the source.
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
@@ -24,15 +24,15 @@ use tokio::task::JoinSet;
 
 pub use crate::config::MAX_CHANNELS;
 
-/// Of one record at most.
+/// Maximum size of a record.
 const RECORD_BYTES: usize = 256 << 10;
-/// So many records may be held for one that is still to come: 8 MiB.
+/// Maximum number of records buffered while an earlier one is missing: 8 MiB.
 const WINDOW: u64 = 32;
 const HEAD_BYTES: usize = 12;
-/// What the other end says back is not for us, and little.
-const ANSWERS_MAX: u64 = 64 << 10;
+/// Limit on the data that the peer sends back, which is discarded.
+const RESPONSE_MAX_BYTES: u64 = 64 << 10;
 
-/// A record on its way to a channel; the end goes once to each.
+/// An item for a channel to send. Each channel gets one `End`.
 enum Piece {
     Record { number: u64, bytes: Bytes },
     End { records: u64 },
@@ -46,53 +46,53 @@ fn head(number: u64, length: usize) -> [u8; HEAD_BYTES] {
     head
 }
 
-fn broken(words: impl Into<String>) -> io::Error {
-    io::Error::new(ErrorKind::InvalidData, words.into())
+fn invalid_data(message: impl Into<String>) -> io::Error {
+    io::Error::new(ErrorKind::InvalidData, message.into())
 }
 
-/// Sends everything that comes from `input`, and returns when the other end has hung up all channels after it. Ends at once when it hangs up
-/// one before.
+/// Sends all of `input`, and returns when the peer has then closed every channel. Fails immediately if the peer closes
+/// one earlier.
 pub async fn scatter<L>(mut input: impl AsyncRead + Unpin, channels: Vec<L>) -> io::Result<()>
 where
     L: AsyncRead + AsyncWrite + Send + 'static,
 {
     let count = channels.len();
     if count == 0 {
-        return Err(broken("a stream needs a channel"));
+        return Err(invalid_data("a stream needs a channel"));
     }
-    let (give, take) = mpsc::channel(1);
-    let take = Arc::new(Mutex::new(take));
-    // Tasks of their own: encryption is what a channel costs. They are aborted with this future.
+    let (tx, rx) = mpsc::channel(1);
+    let rx = Arc::new(Mutex::new(rx));
+    // One task per channel, because encryption is the main cost. The tasks are aborted with this future.
     let mut tasks = JoinSet::new();
     for channel in channels {
-        tasks.spawn(send_channel(channel, take.clone()));
+        tasks.spawn(send_channel(channel, rx.clone()));
     }
-    drop(take);
-    let cut = async {
+    drop(rx);
+    let split_input = async {
         let mut records = 0;
         loop {
             let mut bytes = BytesMut::with_capacity(RECORD_BYTES);
             if (&mut input).take(RECORD_BYTES as u64).read_buf(&mut bytes).await? == 0 {
                 break;
             }
-            if give.send(Piece::Record { number: records, bytes: bytes.freeze() }).await.is_err() {
+            if tx.send(Piece::Record { number: records, bytes: bytes.freeze() }).await.is_err() {
                 break;
             }
             records += 1;
         }
         for _ in 0..count {
-            if give.send(Piece::End { records }).await.is_err() {
+            if tx.send(Piece::End { records }).await.is_err() {
                 break;
             }
         }
         io::Result::Ok(())
     };
-    tokio::pin!(cut);
-    let mut is_cut = false;
+    tokio::pin!(split_input);
+    let mut is_split = false;
     loop {
         tokio::select! {
-            ended = &mut cut, if !is_cut => {
-                is_cut = true;
+            ended = &mut split_input, if !is_split => {
+                is_split = true;
                 ended?;
             }
             channel = tasks.join_next() => match channel {
@@ -103,34 +103,32 @@ where
     }
 }
 
-async fn send_channel<L: AsyncRead + AsyncWrite>(
-    channel: L,
-    take: Arc<Mutex<mpsc::Receiver<Piece>>>,
-) -> io::Result<()> {
-    let (mut answers, mut out) = split(channel);
+async fn send_channel<L: AsyncRead + AsyncWrite>(channel: L, rx: Arc<Mutex<mpsc::Receiver<Piece>>>) -> io::Result<()> {
+    let (mut reader, mut out) = split(channel);
     let hung_up = |what: io::Result<u64>| match what {
-        Ok(said) if said >= ANSWERS_MAX => broken("the other end talks too much"),
-        Ok(_) => io::Error::new(ErrorKind::ConnectionReset, "the other end takes no more"),
+        Ok(peer_data) if peer_data >= RESPONSE_MAX_BYTES => invalid_data("the peer sent too much data"),
+        Ok(_) => io::Error::new(ErrorKind::ConnectionReset, "the peer closed the connection"),
         Err(error) => error,
     };
-    let mut said = Box::pin(until_it_hangs_up(&mut answers));
+    let mut peer_data = Box::pin(drain_until_closed(&mut reader));
     tokio::select! {
         biased;
-        sent = send_pieces(&mut out, take) => sent?,
-        what = &mut said => return Err(hung_up(what)),
+        sent = send_pieces(&mut out, rx) => sent?,
+        what = &mut peer_data => return Err(hung_up(what)),
     }
-    // All of it is out, and other channels may not be so far: how this one is closed says nothing, and what has arrived the target judges.
-    let _ = said.await;
+    // This channel is done, while others may not be. How it closes is irrelevant, because the target validates what
+    // arrived.
+    let _ = peer_data.await;
     Ok(())
 }
 
-async fn until_it_hangs_up<L: AsyncRead>(answers: &mut ReadHalf<L>) -> io::Result<u64> {
-    copy(&mut answers.take(ANSWERS_MAX), &mut sink()).await
+async fn drain_until_closed<L: AsyncRead>(reader: &mut ReadHalf<L>) -> io::Result<u64> {
+    copy(&mut reader.take(RESPONSE_MAX_BYTES), &mut sink()).await
 }
 
-async fn send_pieces<L: AsyncWrite>(out: &mut WriteHalf<L>, take: Arc<Mutex<mpsc::Receiver<Piece>>>) -> io::Result<()> {
+async fn send_pieces<L: AsyncWrite>(out: &mut WriteHalf<L>, rx: Arc<Mutex<mpsc::Receiver<Piece>>>) -> io::Result<()> {
     loop {
-        let piece = take.lock().await.recv().await;
+        let piece = rx.lock().await.recv().await;
         match piece {
             Some(Piece::Record { number, bytes }) => {
                 out.write_all(&head(number, bytes.len())).await?;
@@ -141,36 +139,36 @@ async fn send_pieces<L: AsyncWrite>(out: &mut WriteHalf<L>, take: Arc<Mutex<mpsc
                 out.write_all(&head(records, 0)).await?;
                 return out.shutdown().await;
             }
-            None => return Err(io::Error::new(ErrorKind::UnexpectedEof, "the stream broke off")),
+            None => return Err(io::Error::new(ErrorKind::UnexpectedEof, "the stream ended unexpectedly")),
         }
     }
 }
 
-/// Puts together what [`scatter`] sent, in its order, and returns when all of it is in `output`. What is in there after an error is the
-/// beginning of it.
+/// Reassembles what [`scatter`] sent, and returns when all of it is in `output`. After an error, `output` holds a
+/// prefix of the stream.
 pub async fn gather<L>(channels: Vec<L>, output: &mut (impl AsyncWrite + Unpin)) -> io::Result<()>
 where
     L: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
     if channels.is_empty() {
-        return Err(broken("a stream needs a channel"));
+        return Err(invalid_data("a stream needs a channel"));
     }
-    let (give, mut take) = mpsc::channel(1);
+    let (tx, mut rx) = mpsc::channel(1);
     let mut due = 0;
     let (next, _) = watch::channel(due);
     let mut tasks = JoinSet::new();
     for channel in channels {
-        tasks.spawn(receive_channel(channel, give.clone(), next.subscribe()));
+        tasks.spawn(receive_channel(channel, tx.clone(), next.subscribe()));
     }
-    drop(give);
+    drop(tx);
     let mut early: BTreeMap<u64, Bytes> = BTreeMap::new();
     let mut ends = Vec::new();
     loop {
         tokio::select! {
             biased;
-            Some((number, bytes)) = take.recv() => {
+            Some((number, bytes)) = rx.recv() => {
                 if number < due || early.insert(number, bytes).is_some() {
-                    return Err(broken(format!("record {number} came twice")));
+                    return Err(invalid_data(format!("received record {number} twice")));
                 }
                 while let Some(bytes) = early.remove(&due) {
                     output.write_all(&bytes).await?;
@@ -185,23 +183,23 @@ where
         }
     }
     if !early.is_empty() || ends.iter().any(|records| *records != due) {
-        return Err(broken(format!(
-            "{due} records came in their order, and the channels count {ends:?}: some are missing"
+        return Err(invalid_data(format!(
+            "received {due} records in order, but the channels report {ends:?}: some are missing"
         )));
     }
     output.flush().await
 }
 
-/// Hands out the records of one channel, and returns how many it says that there were in all.
+/// Forwards the records of one channel, and returns the total count from its end marker.
 async fn receive_channel(
     mut channel: impl AsyncRead + AsyncWrite + Unpin,
-    give: mpsc::Sender<(u64, Bytes)>,
+    tx: mpsc::Sender<(u64, Bytes)>,
     mut next: watch::Receiver<u64>,
 ) -> io::Result<u64> {
     let mut least = 0;
     let broke_off = |error: io::Error, least: u64| match error.kind() {
         ErrorKind::UnexpectedEof => {
-            io::Error::new(error.kind(), format!("a channel broke off before record {least} or a later one"))
+            io::Error::new(error.kind(), format!("a channel closed before record {least} or a later one"))
         }
         _ => error,
     };
@@ -209,30 +207,31 @@ async fn receive_channel(
         let number = channel.read_u64_le().await.map_err(|error| broke_off(error, least))?;
         let length = channel.read_u32_le().await? as usize;
         if length == 0 {
-            // Who sent it may be gone: it needs no answer.
+            // The sender may have disconnected, and needs no response.
             let _ = channel.shutdown().await;
             return Ok(number);
         }
         if length > RECORD_BYTES {
-            return Err(broken(format!("record {number} says that it has {length} bytes; the most is {RECORD_BYTES}")));
+            return Err(invalid_data(format!("record {number} has {length} bytes; the limit is {RECORD_BYTES}")));
         }
         if number < least {
-            return Err(broken(format!("record {number} comes where {least} was the least")));
+            return Err(invalid_data(format!("record {number} is out of order; expected at least {least}")));
         }
         least = number.saturating_add(1);
-        // The one that is due is always let in, and channels only count up: nobody waits for ever.
+        // This cannot deadlock: the next due record is always within the window, and each channel's numbers only
+        // increase.
         if next.wait_for(|next| number.saturating_sub(*next) < WINDOW).await.is_err() {
-            return Err(broken("the stream was given up"));
+            return Err(invalid_data("the stream was aborted"));
         }
         let mut bytes = BytesMut::with_capacity(length);
-        let mut rest = (&mut channel).take(length as u64);
+        let mut remaining = (&mut channel).take(length as u64);
         while bytes.len() < length {
-            if rest.read_buf(&mut bytes).await? == 0 {
+            if remaining.read_buf(&mut bytes).await? == 0 {
                 return Err(ErrorKind::UnexpectedEof.into());
             }
         }
-        if give.send((number, bytes.freeze())).await.is_err() {
-            return Err(broken("the stream was given up"));
+        if tx.send((number, bytes.freeze())).await.is_err() {
+            return Err(invalid_data("the stream was aborted"));
         }
     }
 }

@@ -1,27 +1,27 @@
-//! What goes in comes out, in its order, or an error says that it did not.
+//! Tests that the output equals the input, in order, or that there is an error.
 
 use proptest::prelude::*;
 use tokio::io::{DuplexStream, duplex};
 
 use super::*;
 
-/// Both ends of some channels with little room, so that they wait for each other.
+/// Both ends of `count` channels with small buffers, to cause backpressure.
 fn channels(count: usize) -> (Vec<DuplexStream>, Vec<DuplexStream>) {
     (0..count).map(|nth| duplex(700 * (nth + 1))).unzip()
 }
 
 fn run<T>(what: impl Future<Output = T>) -> T {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
-    // The clock is paused: it comes to this at once when nothing else can happen.
+    // The clock is paused, so this timeout fires immediately on a deadlock.
     let in_time = async { tokio::time::timeout(std::time::Duration::from_secs(3600), what).await };
-    runtime.block_on(in_time).expect("it stands still")
+    runtime.block_on(in_time).expect("no deadlock")
 }
 
 fn some_bytes(length: usize) -> Vec<u8> {
     (0..length).map(|at| ((at / 7) ^ at) as u8).collect()
 }
 
-/// Records as a stranger may send them: numbers and lengths, and an end or none.
+/// Encodes arbitrary records from their numbers and lengths, with an optional end marker.
 fn written(records: &[(u64, usize)], end: Option<u64>) -> Vec<u8> {
     let mut bytes = Vec::new();
     for (number, length) in records {
@@ -32,7 +32,7 @@ fn written(records: &[(u64, usize)], end: Option<u64>) -> Vec<u8> {
     bytes
 }
 
-/// What comes out of channels that bring this and end, and why not all of it.
+/// The output and result of `gather` for channels with these contents.
 fn gathered(channels: Vec<Vec<u8>>) -> (Vec<u8>, Result<(), String>) {
     let mut output = Vec::new();
     let channels: Vec<_> = channels.into_iter().map(io::Cursor::new).collect();
@@ -49,7 +49,7 @@ proptest! {
         let (near, far) = channels(count);
         let mut got = Vec::new();
         run(async {
-            // Small pieces make more records than may be held back.
+            // Small pieces produce more records than the window holds.
             let (mut give, input) = duplex(piece);
             let giving = async {
                 give.write_all(&sent).await.unwrap();
@@ -62,7 +62,7 @@ proptest! {
         prop_assert!(got == sent);
     }
 
-    /// Wherever one channel is cut: an error at the far end, and nothing but the beginning of what was sent.
+    /// Wherever one channel is cut, the receiver gets an error and only a prefix of the data.
     #[test]
     fn a_channel_that_is_cut_is_an_error_and_what_came_before_is_right(cut in 0u64..600_000, count in 1usize..4) {
         let sent = some_bytes(1 << 20);
@@ -76,7 +76,7 @@ proptest! {
                 copy(&mut (&mut last).take(cut), &mut short).await.is_ok() && last.read(&mut [0]).await.is_ok_and(|more| more == 0)
             });
             let (_, came) = tokio::join!(scatter(&sent[..], near), gather(far, &mut got));
-            // A channel that brought less than the cut was whole.
+            // A channel that carried less than `cut` bytes was not cut.
             (came, cutter.await.unwrap())
         });
         prop_assert_eq!(&got[..], &sent[..got.len()]);
@@ -86,31 +86,31 @@ proptest! {
 }
 
 #[test]
-fn what_a_stranger_sends_is_bounded_and_checked() {
+fn untrusted_input_is_bounded_and_validated() {
     let good = || written(&[(0, 3), (2, 1)], Some(3));
     let (output, result) = gathered(vec![good(), written(&[(1, 2)], Some(3))]);
     assert_eq!((output, result), (vec![0, 0, 0, 1, 1, 2], Ok(())));
     for (channels, why) in [
-        (vec![good(), written(&[], Some(3))], "1 records came in their order"),
+        (vec![good(), written(&[], Some(3))], "received 1 records in order"),
         (vec![good(), written(&[(1, 2)], Some(2))], "some are missing"),
-        (vec![good(), written(&[(1, 2)], None)], "broke off before record 2"),
+        (vec![good(), written(&[(1, 2)], None)], "closed before record 2"),
         (vec![], "needs a channel"),
-        (vec![good(), written(&[(1, 2), (2, 1)], Some(3))], "record 2 came twice"),
-        (vec![good(), written(&[(1, 2), (0, 1)], Some(3))], "record 0 comes where 2 was the least"),
-        (vec![written(&[(0, RECORD_BYTES + 1)], Some(1))], "the most is"),
-        (vec![written(&[(0, usize::from(u16::MAX) << 16)], Some(1))], "the most is"),
+        (vec![good(), written(&[(1, 2), (2, 1)], Some(3))], "received record 2 twice"),
+        (vec![good(), written(&[(1, 2), (0, 1)], Some(3))], "record 0 is out of order; expected at least 2"),
+        (vec![written(&[(0, RECORD_BYTES + 1)], Some(1))], "the limit is"),
+        (vec![written(&[(0, usize::from(u16::MAX) << 16)], Some(1))], "the limit is"),
     ] {
         let (_, result) = gathered(channels);
-        let words = result.unwrap_err();
-        assert!(words.contains(why), "{words}, not {why}");
+        let error = result.unwrap_err();
+        assert!(error.contains(why), "{error}, not {why}");
     }
 }
 
 #[test]
-fn a_channel_that_runs_ahead_is_read_as_far_as_the_window_and_goes_on_when_the_others_have_caught_up() {
+fn a_fast_channel_is_blocked_at_the_window_until_the_others_catch_up() {
     let (mut ahead, first) = duplex(100);
     let (mut behind, second) = duplex(100);
-    // Longer than what a channel holds on its way.
+    // Larger than a channel's buffer.
     let record = |number| written(&[(number, 1000)], None);
     let mut output = Vec::new();
     run(async {
@@ -136,7 +136,7 @@ fn a_channel_that_runs_ahead_is_read_as_far_as_the_window_and_goes_on_when_the_o
 }
 
 #[test]
-fn whoever_hangs_up_early_ends_the_stream_though_nothing_is_sent() {
+fn an_early_close_ends_an_idle_stream() {
     let (near, far) = channels(2);
     let (_keeps_quiet, input) = duplex(1);
     let ended = run(async {
@@ -147,11 +147,11 @@ fn whoever_hangs_up_early_ends_the_stream_though_nothing_is_sent() {
         };
         tokio::join!(sending, hang_up).0
     });
-    assert!(ended.unwrap_err().to_string().contains("takes no more"));
+    assert!(ended.unwrap_err().to_string().contains("closed the connection"));
 }
 
 #[test]
-fn what_breaks_off_at_its_source_has_no_end() {
+fn a_source_error_sends_no_end_marker() {
     struct Breaks(usize);
     impl AsyncRead for Breaks {
         fn poll_read(

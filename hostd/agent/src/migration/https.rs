@@ -11,7 +11,7 @@ use statemachine::ids::{HostId, MigrationId, VmId};
 use super::{Channel, DialError, Dialer, Stream};
 use crate::member::Member;
 
-/// Of the upgraded connection between two hosts.
+/// The HTTP upgrade protocol of a migration connection.
 pub const MIGRATION_PROTOCOL: &str = "quorate-migration";
 
 pub struct HttpsDialer {
@@ -44,9 +44,9 @@ impl Dialer for HttpsDialer {
 }
 
 fn dial_error(problem: &Problem) -> DialError {
-    let words = problem.detail.clone();
+    let detail = problem.detail.clone();
     match [Code::Retry, Code::HostUnreachable].iter().any(|code| code.as_str() == problem.code()) {
-        true => DialError::NotYet(words),
-        false => DialError::Never(words),
+        true => DialError::NotYet(detail),
+        false => DialError::Never(detail),
     }
 }

@@ -1,8 +1,9 @@
-//! How a guest gets from one host to another (`docs/protocol/migration.md`): the source's hostd dials the target's 7443 and joins two
-//! streams of bytes, that of its own vmm and that of the vmm which waits there. Keys are hostd's alone; a vmm sees a Unix socket.
+//! The transfer of a live migration (`docs/protocol/migration.md`). The source's hostd connects to the target's port
+//! 7443 and joins the byte stream of its VMM to that of the VMM waiting there. Only hostd has TLS keys; a VMM sees a
+//! Unix socket.
 //!
-//! [`source`] and [`target`] are the two ends, [`channels`] what lies between them: one stream over several connections, which [`https`]
-//! dials. When either side ends, the log decides what it meant.
+//! [`source`] and [`target`] are the two ends. [`channels`] carries one stream over several connections, which
+//! [`https`] opens. When either side ends, the log decides the outcome.
 
 pub mod channels;
 pub mod https;
@@ -14,32 +15,33 @@ use serde::Deserialize;
 use statemachine::ids::{HostId, MigrationId, VmId};
 use tokio::io::{AsyncRead, AsyncWrite};
 
-/// Bytes both ways.
+/// A bidirectional byte stream.
 pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 
-/// Why there is no stream.
+/// Why a connection could not be opened.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum DialError {
-    /// The target has not heard of the migration yet, or its vmm is still starting.
+    /// The target has not applied the migration yet, or its VMM is still starting.
     NotYet(String),
     Never(String),
 }
 
-/// One of the connections that a guest comes over. The names of the fields are those of the URL, which older hosts send too.
+/// Identifies one connection of a migration. The serialized field names are those of the URL, which older hosts also
+/// send.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Channel {
-    /// From 0; the first is opened before the others.
+    /// Zero-based. Channel 0 is opened before the others.
     #[serde(rename = "lane")]
     pub number: u16,
     pub of: u16,
 }
 
-/// Reaches the process on another host that takes in a guest.
+/// Connects to the receiving VMM on another host.
 pub trait Dialer: Send + Sync + 'static {
-    /// Over how many connections a guest goes, at least one.
+    /// The number of connections per migration, at least one.
     fn channels(&self) -> u16;
 
     fn dial(

@@ -1,4 +1,4 @@
-//! The source's side: sends one guest's stream.
+//! The source side of a migration: sends one guest's state.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -15,28 +15,28 @@ use super::channels::scatter;
 use super::{Channel, DialError, Dialer, Stream};
 use crate::vmm_client::{ClientError, VmmClient, raw_stream};
 
-/// The target hears of the migration from the log and starts a process first.
-const READY_EVERY: Duration = Duration::from_millis(100);
-const READY_TRIES: usize = 600;
-/// A vmm notices within a second that its client is gone.
-const SAID_EVERY: Duration = Duration::from_millis(50);
-const SAID_TRIES: usize = 600;
-/// A small guest needs it too, on a busy host.
-const LEAST_TIME_MS: u64 = 30_000;
+/// The target must first apply the migration from the log and start a VMM.
+const CONNECT_RETRY_DELAY: Duration = Duration::from_millis(100);
+const CONNECT_ATTEMPTS: usize = 600;
+/// A VMM notices within a second that its client has disconnected.
+const STATUS_POLL_INTERVAL: Duration = Duration::from_millis(50);
+const STATUS_POLL_ATTEMPTS: usize = 600;
+/// Minimum migration timeout. Even a small guest needs this long on a busy host.
+const MIN_TIMEOUT_MS: u64 = 30_000;
 
 #[derive(Debug, Error)]
 pub enum TransferError {
-    #[error("the target is not ready to take it in: {0}")]
+    #[error("the target is not ready to receive the guest: {0}")]
     NotReady(String),
-    #[error("its vmm does not give it out: {0}")]
+    #[error("the VMM failed to send the guest state: {0}")]
     Vmm(#[from] ClientError),
-    #[error("its vmm does not end the copy, though nobody takes it any more")]
+    #[error("the VMM is still sending the guest state although the stream has closed")]
     StillSending,
     #[error("{0}")]
     NotSent(String),
 }
 
-/// A guest that leaves this host.
+/// An outgoing migration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Transfer {
     pub vm: VmId,
@@ -45,11 +45,11 @@ pub struct Transfer {
     pub limits: LiveLimits,
 }
 
-/// What the copy may cost, as the VM or its cluster says.
+/// The downtime, bandwidth and time limits from the migration policy of the VM or its cluster.
 pub fn limits(state: &State, vm: &Vm) -> LiveLimits {
     let policy = state.migration_policy(vm);
     let memory_mib = vm.granted_spec.as_ref().unwrap_or(&vm.spec).memory_mib;
-    let within = |seconds_per_gib: u32| (u64::from(seconds_per_gib) * 1000 * memory_mib / 1024).max(LEAST_TIME_MS);
+    let within = |seconds_per_gib: u32| (u64::from(seconds_per_gib) * 1000 * memory_mib / 1024).max(MIN_TIMEOUT_MS);
     let by_default = LiveLimits::default();
     LiveLimits {
         downtime_ms: policy.downtime_ms.map_or(by_default.downtime_ms, u64::from),
@@ -58,30 +58,31 @@ pub fn limits(state: &State, vm: &Vm) -> LiveLimits {
     }
 }
 
-/// Returns when the stream has ended, and says whether all of the guest went into it. From its end on the guest stands still, and
-/// only the log says whether it goes on here.
+/// Returns when the stream has ended, successfully if the whole guest state was sent. The guest is then paused, and
+/// only the log decides whether it resumes here.
 pub async fn send(dialer: Arc<dyn Dialer>, socket: &Path, transfer: Transfer) -> Result<(), TransferError> {
     let Transfer { vm, migration, to, limits } = transfer;
     let of = dialer.channels();
     let open = async |number| {
-        let patience = ConstantBuilder::default().with_delay(READY_EVERY).with_max_times(READY_TRIES);
-        let opening = (|| dialer.dial(to, vm, migration, Channel { number, of })).retry(patience);
+        let backoff = ConstantBuilder::default().with_delay(CONNECT_RETRY_DELAY).with_max_times(CONNECT_ATTEMPTS);
+        let opening = (|| dialer.dial(to, vm, migration, Channel { number, of })).retry(backoff);
         let opened = opening.when(|error| matches!(error, DialError::NotYet(_))).await;
-        opened.map_err(|(DialError::NotYet(words) | DialError::Never(words))| TransferError::NotReady(words))
+        opened.map_err(|(DialError::NotYet(message) | DialError::Never(message))| TransferError::NotReady(message))
     };
-    // The first finds the process that waits; the others find the first.
+    // Channel 0 attaches to the waiting VMM, and the others attach to channel 0.
     let mut channels: Vec<Box<dyn Stream>> = vec![open(0).await?];
     channels.extend(try_join_all((1..of).map(open)).await?);
     let call = Call::SaveAttach { migration: Some(migration.0), live: Some(limits) };
-    let mut near = raw_stream(socket, call).await?;
-    let sent = scatter(&mut near, channels).await;
-    // While it is open the vmm may hope that somebody takes the rest.
-    drop(near);
-    // The vmm that sent it knows best. Whether all of it arrived is the target's to say: it asks for the commit, or reports why not.
+    let mut vmm_stream = raw_stream(socket, call).await?;
+    let sent = scatter(&mut vmm_stream, channels).await;
+    // Close the stream, or the VMM would keep waiting for a reader.
+    drop(vmm_stream);
+    // The VMM knows whether everything was sent. The target decides whether it arrived, and requests the commit or
+    // reports a failure.
     let saved = match (sent_whole(socket).await, &sent) {
-        // Why nobody takes it any more the vmm does not know.
+        // Add the connection error, because the VMM does not know why the stream closed.
         (Err(error), Err(broken)) => {
-            return Err(TransferError::NotSent(format!("{error} (its connections: {broken})")));
+            return Err(TransferError::NotSent(format!("{error} (connection error: {broken})")));
         }
         (saved, _) => saved?,
     };
@@ -95,28 +96,29 @@ pub async fn send(dialer: Arc<dyn Dialer>, socket: &Path, transfer: Transfer) ->
         sent_mib = bytes_sent >> 20,
         settled_us,
         stood_us = downtime_us,
-        "all of the guest was sent"
+        "sent the whole guest state"
     );
     if let Err(error) = sent {
-        tracing::info!(%vm, %migration, "the stream ended badly after all of the guest was sent: {error}");
+        tracing::info!(%vm, %migration, "the stream failed after the whole guest state was sent: {error}");
     }
     Ok(())
 }
 
-/// What the vmm says of it, which knows best; a moment after its stream, which it ends before it says so.
+/// Polls the VMM for the result of a save. It updates its status shortly after closing the stream.
 pub async fn sent_whole(socket: &Path) -> Result<SaveStatus, TransferError> {
-    let said = async || {
+    let poll = async || {
         let status = VmmClient::connect(socket).await?.status().await?;
         match status.saving {
             Some(saving) if saving.state == SaveState::Saved => Ok(saving),
             Some(saving) if saving.state == SaveState::Saving => Err(TransferError::StillSending),
             Some(saving) => {
-                let words = saving.error.unwrap_or_else(|| "its stream ended before all of it was sent".to_owned());
-                Err(TransferError::NotSent(words))
+                let message =
+                    saving.error.unwrap_or_else(|| "the stream ended before the whole guest state was sent".to_owned());
+                Err(TransferError::NotSent(message))
             }
-            None => Err(TransferError::NotSent("it runs, and was not sent".to_owned())),
+            None => Err(TransferError::NotSent("the guest is running and was not sent".to_owned())),
         }
     };
-    let patience = ConstantBuilder::default().with_delay(SAID_EVERY).with_max_times(SAID_TRIES);
-    said.retry(patience).when(|error| matches!(error, TransferError::StillSending)).await
+    let backoff = ConstantBuilder::default().with_delay(STATUS_POLL_INTERVAL).with_max_times(STATUS_POLL_ATTEMPTS);
+    poll.retry(backoff).when(|error| matches!(error, TransferError::StillSending)).await
 }

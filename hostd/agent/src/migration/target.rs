@@ -1,6 +1,6 @@
-//! The target's side: lets the host that a guest leaves reach the process that waits for it. The first connection is let in when that
-//! process waits, the others when the first is here. Only when all are, the process is given what comes over them: it takes one stream,
-//! and ends with it.
+//! The target side of a migration: connects the source host to the waiting VMM. The first connection is accepted once
+//! that VMM is ready, and the others once the first exists. The VMM gets data only when all are open, because it
+//! accepts a single stream and exits if that fails.
 
 use std::collections::{BTreeMap, HashMap};
 use std::io::{self, ErrorKind};
@@ -24,13 +24,13 @@ use super::channels::{MAX_CHANNELS, gather};
 use crate::auth::Caller;
 use crate::vmm_client::raw_stream;
 
-/// Between the first connection and the last: longer than the source tries.
-const ALL_WITHIN: Duration = Duration::from_secs(90);
+/// Timeout from the first connection to the last. It is longer than the source's retries.
+const CONNECT_ALL_TIMEOUT: Duration = Duration::from_secs(90);
 
-type Far = TokioIo<Upgraded>;
+type Connection = TokioIo<Upgraded>;
 
-/// Guests whose first connection is here, and that wait for the others.
-pub struct Incoming<L = Far> {
+/// Incoming migrations that have their first connection and wait for the others.
+pub struct Incoming<L = Connection> {
     waiting: Mutex<HashMap<MigrationId, mpsc::Sender<(u16, L)>>>,
 }
 
@@ -40,13 +40,13 @@ impl<L> Default for Incoming<L> {
     }
 }
 
-/// One of them; forgotten when this is dropped.
-struct IncomingGuest<L = Far> {
+/// One such migration. Dropping it unregisters it.
+struct IncomingGuest<L = Connection> {
     incoming: Arc<Incoming<L>>,
     migration: MigrationId,
     of: u16,
-    give: mpsc::Sender<(u16, L)>,
-    take: mpsc::Receiver<(u16, L)>,
+    tx: mpsc::Sender<(u16, L)>,
+    rx: mpsc::Receiver<(u16, L)>,
 }
 
 impl<L> Incoming<L> {
@@ -54,11 +54,11 @@ impl<L> Incoming<L> {
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The first is here.
+    /// Registers a migration whose first connection has arrived.
     fn expect(self: &Arc<Self>, migration: MigrationId, of: u16) -> IncomingGuest<L> {
-        let (give, take) = mpsc::channel(usize::from(MAX_CHANNELS));
-        self.waiting().insert(migration, give.clone());
-        IncomingGuest { incoming: self.clone(), migration, of, give, take }
+        let (tx, rx) = mpsc::channel(usize::from(MAX_CHANNELS));
+        self.waiting().insert(migration, tx.clone());
+        IncomingGuest { incoming: self.clone(), migration, of, tx, rx }
     }
 
     fn first(&self, migration: MigrationId) -> Option<mpsc::Sender<(u16, L)>> {
@@ -67,15 +67,15 @@ impl<L> Incoming<L> {
 }
 
 impl<L> IncomingGuest<L> {
-    /// Waits for the others.
+    /// Waits for the other connections.
     async fn all(&mut self, first: L) -> io::Result<Vec<L>> {
         let mut channels = BTreeMap::from([(0, first)]);
         while channels.len() < usize::from(self.of) {
-            let Some((nth, channel)) = self.take.recv().await else { return Err(ErrorKind::BrokenPipe.into()) };
+            let Some((nth, channel)) = self.rx.recv().await else { return Err(ErrorKind::BrokenPipe.into()) };
             if nth == 0 || nth >= self.of {
-                return Err(io::Error::other(format!("connection {nth} came, and there are {}", self.of)));
+                return Err(io::Error::other(format!("invalid connection number {nth} for {} connections", self.of)));
             }
-            // One that comes again has not heard that it was let in.
+            // A duplicate means that the source missed the response and retried, so the newer one wins.
             channels.insert(nth, channel);
         }
         Ok(channels.into_values().collect())
@@ -85,15 +85,15 @@ impl<L> IncomingGuest<L> {
 impl<L> Drop for IncomingGuest<L> {
     fn drop(&mut self) {
         let mut waiting = self.incoming.waiting();
-        // The next attempt may have begun.
-        if waiting.get(&self.migration).is_some_and(|give| give.same_channel(&self.give)) {
+        // A newer attempt may have replaced this entry.
+        if waiting.get(&self.migration).is_some_and(|tx| tx.same_channel(&self.tx)) {
             waiting.remove(&self.migration);
         }
     }
 }
 
 impl Incoming {
-    /// Its first connection is being opened. The process at `socket` is given what comes over all `of` them.
+    /// Accepts the first connection. The VMM at `socket` gets the stream once all `of` connections are open.
     pub fn begin(
         self: &Arc<Self>,
         (vm, migration): (VmId, MigrationId),
@@ -104,14 +104,14 @@ impl Incoming {
     ) {
         let guest = self.expect(migration, of);
         tokio::spawn(async move {
-            let arrived = cancel.run_until_cancelled(arrive(upgrade, guest, &socket));
+            let arrived = cancel.run_until_cancelled(receive(upgrade, guest, &socket));
             if let Some(Err(error)) = arrived.await {
-                tracing::warn!(%vm, %migration, "the stream of a guest that comes here broke: {error}");
+                tracing::warn!(%vm, %migration, "incoming migration stream failed: {error}");
             }
         });
     }
 
-    /// Another of its connections is being opened. `false`: the first is not here.
+    /// Accepts a further connection. Returns false if the first one is missing.
     pub fn go_on(
         &self,
         (vm, migration): (VmId, MigrationId),
@@ -122,10 +122,10 @@ impl Incoming {
         let Some(first) = self.first(migration) else { return false };
         tokio::spawn(cancel.run_until_cancelled_owned(async move {
             match upgrade.await {
-                // Its first connection may have ended meanwhile, and this ends with it.
+                // If the first connection has ended meanwhile, this one is dropped.
                 Ok(upgraded) => drop(first.send((number, TokioIo::new(upgraded))).await),
                 Err(error) => {
-                    tracing::warn!(%vm, %migration, number, "a connection of a guest that comes here broke: {error}")
+                    tracing::warn!(%vm, %migration, number, "incoming migration connection failed: {error}")
                 }
             }
         }));
@@ -133,48 +133,48 @@ impl Incoming {
     }
 }
 
-/// Only the host that the guest is leaving, for the migration that is under way.
+/// Authorizes only the source host of the migration that is in progress.
 pub fn may_send(fold: &Fold, caller: Caller, own: HostId, vm: VmId, migration: MigrationId) -> Result<(), Problem> {
     let Caller::Host(from) = caller else {
-        let words = "guests come from other hosts, and from nobody else";
-        return Err(Problem::new(Code::Forbidden, words).action(format!("`quorate vm migrate {vm}`")));
+        let message = "only another host may send a migration stream";
+        return Err(Problem::new(Code::Forbidden, message).action(format!("`quorate vm migrate {vm}`")));
     };
     let moving = fold.state.moving(vm);
     match moving.filter(|moving| moving.id == migration && moving.to == own) {
         Some(moving) if moving.from == from => Ok(()),
-        Some(_) => Err(Problem::new(Code::Forbidden, format!("vm {vm} does not come from host {from}"))),
+        Some(_) => Err(Problem::new(Code::Forbidden, format!("host {from} is not the migration source of VM {vm}"))),
         None if fold.head.seq < migration.into() => {
             Err(Problem::new(Code::Retry, format!("migration {migration} is not known here yet")))
         }
-        None => Err(Problem::new(Code::NotRunning, format!("migration {migration} of vm {vm} is over"))),
+        None => Err(Problem::new(Code::NotRunning, format!("migration {migration} of VM {vm} is over"))),
     }
 }
 
-async fn arrive(upgrade: OnUpgrade, mut guest: IncomingGuest, socket: &Path) -> io::Result<()> {
+async fn receive(upgrade: OnUpgrade, mut guest: IncomingGuest, socket: &Path) -> io::Result<()> {
     let first = TokioIo::new(upgrade.await.map_err(io::Error::other)?);
-    let channels = timeout(ALL_WITHIN, guest.all(first)).await;
-    let channels = channels.map_err(|_| io::Error::other("not all of its connections came"))??;
+    let channels = timeout(CONNECT_ALL_TIMEOUT, guest.all(first)).await;
+    let channels = channels.map_err(|_| io::Error::other("timed out waiting for all migration connections"))??;
     drop(guest);
     let guest = raw_stream(socket, Call::RestoreAttach).await.map_err(io::Error::other)?;
     hand_over(channels, guest).await
 }
 
-/// From the source's connections to the process that waits, until that hangs up. What it answers is not for the source, which asks its
-/// own; that it hangs up early is: the connections end with it.
+/// Copies the stream to the waiting VMM until it closes the socket. Its responses are discarded, because the source
+/// queries its own VMM. If it closes early, the connections close too, which the source notices.
 async fn hand_over<L>(channels: Vec<L>, guest: impl AsyncRead + AsyncWrite) -> io::Result<()>
 where
     L: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
-    let (mut answers, mut out) = split(guest);
+    let (mut reader, mut out) = split(guest);
     let mut nowhere = sink();
-    let mut said = Box::pin(copy(&mut answers, &mut nowhere));
+    let mut drained = Box::pin(copy(&mut reader, &mut nowhere));
     tokio::select! {
         biased;
         gathered = gather(channels, &mut out) => gathered?,
-        _ = &mut said => return Err(io::Error::other("its process takes no more")),
+        _ = &mut drained => return Err(io::Error::other("the VMM closed the stream")),
     }
     out.shutdown().await?;
-    said.await.map(|_| ())
+    drained.await.map(|_| ())
 }
 
 #[cfg(test)]
@@ -190,16 +190,16 @@ mod tests {
 
     const MIGRATION: MigrationId = MigrationId(7);
 
-    /// Connections of the numbers `0` and `others`, of so many; what is waiting at the end too.
+    /// The result for connection 0 and `others` out of `of`, and the number of migrations left registered.
     fn arrived(of: u16, others: &[u16]) -> (Option<io::Result<Vec<u16>>>, usize) {
         let incoming: Arc<Incoming<u16>> = Arc::default();
-        assert!(incoming.first(MIGRATION).is_none(), "the first finds the process");
+        assert!(incoming.first(MIGRATION).is_none(), "nothing is registered before the first connection");
         let mut guest = incoming.expect(MIGRATION, of);
         for nth in others {
             incoming.first(MIGRATION).unwrap().try_send((*nth, *nth)).unwrap();
         }
         let all = futures::FutureExt::now_or_never(guest.all(0));
-        // A second attempt is not forgotten with the first.
+        // Dropping the first attempt does not unregister the second.
         let again = incoming.expect(MIGRATION, of);
         drop(guest);
         assert!(incoming.first(MIGRATION).is_some());
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn a_guest_is_put_together_when_all_of_its_connections_are_here() {
+    fn a_migration_proceeds_when_all_of_its_connections_are_open() {
         assert!(matches!(arrived(1, &[]), (Some(Ok(channels)), 0) if channels == [0]));
         assert!(matches!(arrived(3, &[2, 1]), (Some(Ok(channels)), 0) if channels == [0, 1, 2]));
         assert!(matches!(arrived(3, &[2]), (None, 0)));
@@ -224,12 +224,12 @@ mod tests {
         let (mut source, channel) = tokio::io::duplex(64);
         let (process, guest) = tokio::io::duplex(64);
         drop(process);
-        assert!(hand_over(vec![channel], guest).await.unwrap_err().to_string().contains("takes no more"));
+        assert!(hand_over(vec![channel], guest).await.unwrap_err().to_string().contains("closed the stream"));
         assert_eq!(source.read(&mut [0]).await.unwrap(), 0);
     }
 
     #[tokio::test]
-    async fn a_process_has_all_the_time_that_it_needs_for_its_answer() {
+    async fn the_vmm_can_respond_after_the_stream_has_ended() {
         let (source, channel) = tokio::io::duplex(64);
         let (mut process, guest) = tokio::io::duplex(64);
         let takes = async {
@@ -263,7 +263,11 @@ mod tests {
         assert_eq!(code(&now, Caller::Host(third), to), Err(Code::Forbidden.as_str().to_owned()));
         assert_eq!(code(&now, Caller::Root, to), Err(Code::Forbidden.as_str().to_owned()));
         assert_eq!(code(&now, Caller::Host(from), third), Err(Code::NotRunning.as_str().to_owned()));
-        assert_eq!(code(&before, Caller::Host(from), to), Err(Code::Retry.as_str().to_owned()), "it will hear of it");
+        assert_eq!(
+            code(&before, Caller::Host(from), to),
+            Err(Code::Retry.as_str().to_owned()),
+            "the target has not applied the migration yet"
+        );
         site.root(Command::VmCancelMigration { vm });
         assert_eq!(code(&site.now(), Caller::Host(from), to), Err(Code::NotRunning.as_str().to_owned()));
     }

@@ -1,10 +1,10 @@
-//! The host's part of a guest's network: a tap for each card, plugged into the bridge that the card names.
+//! The host side of guest networking: one tap per NIC, attached to the NIC's bridge.
 //!
-//! A [`tap::Tap`] is a descriptor, and lives as long as a process has it open: hostd makes it at launch, the vmm inherits it and
-//! needs no right on the network itself, and when the vmm ends the tap is gone, whoever is there to see it. Nothing has to be
-//! cleaned up, and an adopted guest keeps its cards.
+//! A [`tap::Tap`] is a descriptor and exists as long as a process has it open. hostd creates it at launch, and the VMM
+//! inherits it and so needs no network privileges. The tap disappears when the VMM exits, even if hostd is down. No
+//! cleanup is needed, and an adopted guest keeps its NICs.
 //!
-//! Bridges are the administrator's: hostd looks for the one that a card names, and says what to type when there is none.
+//! Bridges are managed by the administrator. If a NIC's bridge is missing, the error shows the command to create it.
 
 pub mod tap;
 
@@ -12,18 +12,19 @@ use std::io;
 
 use thiserror::Error;
 
-/// Why a card cannot be plugged in.
+/// Why a NIC cannot be attached.
 #[derive(Debug, Error)]
 pub enum NetworkError {
-    #[error("cannot make a tap from /dev/net/tun: {0}; is the module `tun` loaded?")]
+    #[error("cannot create a tap with /dev/net/tun: {0}; check that the module `tun` is loaded")]
     Tap(#[source] io::Error),
-    #[error("cannot talk to the kernel's network: {0}")]
+    #[error("cannot open a netlink connection: {0}")]
     Netlink(#[source] io::Error),
     #[error(
-        "this host has no interface {bridge}; make one with `ip link add {bridge} type bridge`, or change the card's bridge"
+        "this host has no interface {bridge}; create it with `ip link add {bridge} type bridge`, or change the NIC's \
+         bridge"
     )]
     NoBridge { bridge: String },
-    #[error("{bridge} of this host is no bridge; name one with `quorate vm change --nic`")]
+    #[error("{bridge} on this host is not a bridge; specify a bridge with `quorate vm set --nic`")]
     NotABridge { bridge: String },
     #[error("cannot {what} {name}: {source}")]
     Link {

@@ -1,4 +1,4 @@
-//! A tap in a bridge, for one card of one guest.
+//! A tap device on a bridge, for one NIC of one guest.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -12,7 +12,7 @@ use rtnetlink::{Handle, LinkUnspec};
 use super::NetworkError;
 
 const DEVICE: &str = "/dev/net/tun";
-/// The kernel puts the lowest free number in.
+/// The kernel substitutes the lowest free number.
 const NAME_PATTERN: &[u8] = b"qtap%d\0";
 
 mod ioctl {
@@ -21,37 +21,38 @@ mod ioctl {
     nix::ioctl_readwrite_bad!(set_iff, nix::request_code_write!(b'T', 202, size_of::<c_int>()), nix::libc::ifreq);
 }
 
-/// The guest's end of a cable. Closing every copy of the descriptor pulls it out of the bridge and removes it.
+/// A tap device. Closing the last copy of the descriptor detaches it from the bridge and deletes it.
 #[derive(Debug)]
 pub struct Tap {
     pub descriptor: OwnedFd,
     /// As `ip link` shows it.
     pub name: String,
-    /// That of the bridge: a longer frame would not leave it.
+    /// The bridge's MTU, because a larger frame could not pass the bridge.
     pub mtu: u32,
 }
 
 impl Tap {
-    /// Makes a tap for the card with this address, plugs it into `bridge` and turns it on. Blocks for a few answers of the kernel.
+    /// Creates a tap for the NIC with this MAC address, attaches it to `bridge` and brings it up. Blocks for a few
+    /// netlink requests.
     pub fn plug(bridge: &str, mac: MacAddr) -> Result<Tap, NetworkError> {
-        talk(async |handle| plug_into(&handle, bridge, mac).await)
+        with_netlink(async |handle| plug_into(&handle, bridge, mac).await)
     }
 }
 
-/// Whether a card could be plugged into `bridge`; the error says why not. Blocks for an answer of the kernel.
+/// Checks that `bridge` exists and is a bridge. Blocks for one netlink request.
 pub fn find(bridge: &str) -> Result<(), NetworkError> {
-    talk(async |handle| find_bridge(&handle, bridge).await.map(drop))
+    with_netlink(async |handle| find_bridge(&handle, bridge).await.map(drop))
 }
 
-/// Asks the kernel from a thread that may block.
-fn talk<T>(ask: impl AsyncFnOnce(Handle) -> Result<T, NetworkError>) -> Result<T, NetworkError> {
+/// Runs netlink requests from a thread that may block.
+fn with_netlink<T>(request: impl AsyncFnOnce(Handle) -> Result<T, NetworkError>) -> Result<T, NetworkError> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build();
     runtime.map_err(NetworkError::Netlink)?.block_on(async {
         let (connection, handle, _) = rtnetlink::new_connection().map_err(NetworkError::Netlink)?;
         let connection = tokio::spawn(connection);
-        let answer = ask(handle).await;
+        let response = request(handle).await;
         connection.abort();
-        answer
+        response
     })
 }
 
@@ -65,12 +66,12 @@ async fn plug_into(handle: &Handle, bridge: &str, mac: MacAddr) -> Result<Tap, N
         .controller(controller)
         .up()
         .build();
-    handle.link().change(plugged).execute().await.map_err(|source| failed("plug into its bridge", &name, source))?;
+    handle.link().change(plugged).execute().await.map_err(|source| failed("attach the tap", &name, source))?;
     Ok(Tap { descriptor, name, mtu })
 }
 
-/// The tap's own address is that of the card, with a first byte above all others: a bridge takes the lowest address of its ports,
-/// and would change its own whenever a guest came or went (libvirt does the same).
+/// The tap's MAC address is the NIC's with a high first byte, as in libvirt. A bridge takes the lowest address of its
+/// ports, and would otherwise change its address as guests start and stop.
 fn host_side(mac: MacAddr) -> MacAddr {
     let MacAddr(_, b, c, d, e, f) = mac;
     MacAddr(0xfe, b, c, d, e, f)
@@ -80,7 +81,7 @@ fn host_side(mac: MacAddr) -> MacAddr {
 async fn find_bridge(handle: &Handle, bridge: &str) -> Result<(u32, u32), NetworkError> {
     let link = match find_link(handle, bridge).await {
         Ok(link) => link,
-        Err(rtnetlink::Error::NetlinkError(answer)) if answer.raw_code() == -nix::libc::ENODEV => {
+        Err(rtnetlink::Error::NetlinkError(response)) if response.raw_code() == -nix::libc::ENODEV => {
             return Err(NetworkError::NoBridge { bridge: bridge.to_owned() });
         }
         Err(source) => return Err(failed("find", bridge, source)),
@@ -96,7 +97,7 @@ async fn find_bridge(handle: &Handle, bridge: &str) -> Result<(u32, u32), Networ
         LinkAttribute::Mtu(mtu) => Some(*mtu),
         _ => None,
     });
-    // Every link has one; 1500 is Ethernet's.
+    // Every link has an MTU; the fallback is Ethernet's.
     Ok((link.header.index, mtu.unwrap_or(1500)))
 }
 
@@ -109,8 +110,8 @@ fn failed(what: &'static str, name: &str, source: rtnetlink::Error) -> NetworkEr
     NetworkError::Link { what, name: name.to_owned(), source }
 }
 
-/// A new tap, and the name that the kernel gave it. Frames carry the header of virtio-net, so that checksums and segmentation
-/// stay undone between guests of one host.
+/// Creates a tap and returns it with the name that the kernel assigned. Frames carry a virtio-net header, so checksums
+/// and segmentation can be skipped between guests on one host.
 fn open() -> io::Result<(OwnedFd, String)> {
     let file: File = OpenOptions::new().read(true).write(true).open(DEVICE)?;
     // SAFETY: ifreq is plain data; all zeros is an empty name and no flags.
@@ -120,14 +121,15 @@ fn open() -> io::Result<(OwnedFd, String)> {
     }
     let flags = nix::libc::IFF_TAP | nix::libc::IFF_NO_PI | nix::libc::IFF_VNET_HDR;
     request.ifr_ifru.ifru_flags = flags as nix::libc::c_short;
-    // SAFETY: the request lives over the call, and is of the type that the kernel reads and writes.
+    // SAFETY: the request outlives the call and has the type that the kernel reads and writes.
     unsafe { ioctl::set_iff(file.as_raw_fd(), &mut request) }?;
     let name = request.ifr_name.iter().take_while(|c| **c != 0).map(|c| *c as u8);
     let name = String::from_utf8_lossy(&name.collect::<Vec<u8>>()).into_owned();
     Ok((file.into(), name))
 }
 
-/// In network namespaces of their own; they need root and /dev/net/tun, and `make test` skips them where there is none.
+/// These tests run in private network namespaces. They need root and /dev/net/tun, and `make test` skips them
+/// otherwise.
 #[cfg(test)]
 mod with_tun {
     use nix::sched::CloneFlags;
@@ -138,25 +140,25 @@ mod with_tun {
 
     const MAC: MacAddr = MacAddr(0x52, 0x54, 0, 1, 2, 3);
 
-    /// Runs on a thread whose network is empty but for `lo` and `br0` (MTU 1400).
-    fn in_a_network(story: impl FnOnce() + Send + 'static) {
+    /// Runs `scenario` on a thread whose network namespace has only `lo` and `br0` (MTU 1400).
+    fn in_a_network(scenario: impl FnOnce() + Send + 'static) {
         let alone = move || {
             unshare(CloneFlags::CLONE_NEWNET).expect("a namespace; these tests need root");
             on_netlink(|handle| async move {
                 let bridge = LinkBridge::new("br0").mtu(1400).build();
                 handle.link().add(bridge).execute().await.expect("a bridge");
             });
-            story();
+            scenario();
         };
-        std::thread::spawn(alone).join().expect("the story ends well");
+        std::thread::spawn(alone).join().expect("the scenario passes");
     }
 
-    fn on_netlink<T, F: Future<Output = T>>(ask: impl FnOnce(Handle) -> F) -> T {
+    fn on_netlink<T, F: Future<Output = T>>(request: impl FnOnce(Handle) -> F) -> T {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build().unwrap();
         runtime.block_on(async {
             let (connection, handle, _) = rtnetlink::new_connection().unwrap();
             tokio::spawn(connection);
-            ask(handle).await
+            request(handle).await
         })
     }
 
@@ -165,7 +167,7 @@ mod with_tun {
     }
 
     #[test]
-    fn a_tap_is_a_port_of_its_bridge_for_as_long_as_somebody_holds_it() {
+    fn a_tap_is_a_bridge_port_until_its_last_descriptor_is_closed() {
         in_a_network(|| {
             let tap = Tap::plug("br0", MAC).expect("plugged");
             assert_eq!(tap.mtu, 1400);
@@ -177,18 +179,18 @@ mod with_tun {
             ] {
                 assert!(seen.attributes.contains(&expected), "{expected:?} in {:?}", seen.attributes);
             }
-            let second = Tap::plug("br0", MAC).expect("a second card");
+            let second = Tap::plug("br0", MAC).expect("a second NIC");
             assert_ne!(second.name, tap.name);
             let copy = tap.descriptor.try_clone().unwrap();
             drop(tap.descriptor);
             link(&tap.name).expect("a copy is open");
             drop(copy);
-            link(&tap.name).expect_err("nobody holds it");
+            link(&tap.name).expect_err("the last descriptor is closed");
         });
     }
 
     #[test]
-    fn a_bridge_that_is_missing_or_none_is_refused_in_words() {
+    fn a_missing_bridge_or_another_link_type_is_rejected() {
         in_a_network(|| {
             let missing = Tap::plug("br7", MAC).unwrap_err();
             assert!(matches!(missing, NetworkError::NoBridge { .. }), "{missing}");

@@ -1,11 +1,11 @@
-//! Samples as a line to draw: the means of equal steps. Pure.
+//! Converts samples to a chart series of means over equal steps. It does no I/O.
 
 use hostd_api::chart::{Chart, ChartPoint};
 use hostd_api::sample::{SAMPLE_EVERY_MS, Sample};
 use hostd_api::usage::{Span, VmUsage};
 use statemachine::VmId;
 
-/// Of one guest, or of the host. `samples`: oldest first.
+/// The chart of one guest, or of the host if `vm` is `None`. `samples` must be oldest first.
 pub fn draw(samples: impl IntoIterator<Item = Sample>, vm: Option<VmId>, minutes: u32) -> Chart {
     let step_ms = (u64::from(minutes) * 60_000 / Chart::POINTS).max(SAMPLE_EVERY_MS);
     let (mut points, mut mean) = (Vec::new(), Mean::default());
@@ -52,12 +52,12 @@ fn with_devices(mut sum: ChartPoint, usage: &VmUsage) -> ChartPoint {
     sum
 }
 
-/// Weighed by time.
+/// A time-weighted mean.
 #[derive(Default)]
 struct Mean {
     step: u64,
     at: u64,
-    /// Of each figure: its sum, and for how long it was known.
+    /// For each metric: its weighted sum and the time for which it was known.
     sums: [(f64, f64); 6],
 }
 
@@ -109,7 +109,7 @@ mod tests {
         VmId(uuid::Uuid::from_u128(1))
     }
 
-    /// Its guest has run for half of the time on its only vCPU, and read a MiB a second.
+    /// A sample whose guest has used 50% of its only vCPU and read 1 MiB per second.
     fn sample(at_ms: u64) -> Sample {
         let disk = DiskSample { read_bytes: (at_ms / 1000) << 20, ..DiskSample::default() };
         let guest = VmSample {
@@ -133,7 +133,7 @@ mod tests {
         assert!(
             chart.points.iter().all(|it| near(it.cpu_percent, 50.0) && near(it.read_bytes_per_s.unwrap(), 1048576.0))
         );
-        assert!(chart.points.iter().all(|it| it.memory_percent.is_none()), "the guest did not say");
+        assert!(chart.points.iter().all(|it| it.memory_percent.is_none()), "the guest reported no memory usage");
     }
 
     #[test]

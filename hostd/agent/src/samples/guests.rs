@@ -1,4 +1,5 @@
-//! One guest at one moment: the kernel tells of its process, the process of its disks and cards, the guest of its memory.
+//! Samples one guest: process counters from the kernel, disk and NIC counters from the VMM, and memory usage from the
+//! guest.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -16,12 +17,12 @@ use crate::agent::plan::Phase;
 use crate::agent::{AgentHandle, GuestView};
 use crate::vmm_client::VmmClient;
 
-/// A sample waits no longer for a process; it has the rest all the same.
-const ANSWER_WITHIN: Duration = Duration::from_secs(2);
-/// What a guest said of its memory longer ago is not what it is now.
-const MEMORY_GOOD_FOR_MS: u64 = 120_000;
+/// Timeout for the VMM's counters. The sample still contains the other values.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
+/// Older memory statistics from the guest are ignored.
+const MEMORY_MAX_AGE_MS: u64 = 120_000;
 
-/// Counters of a vmm, as far as they are sampled. Processes of older releases lack some.
+/// The sampled counters of a VMM. Older releases lack some.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 struct Counters {
@@ -58,7 +59,9 @@ struct NicCounters {
 pub async fn measure(guest: &GuestView, agent: &AgentHandle, spec: Option<&VmSpec>, sizes: &Sizes) -> VmSample {
     let process = guest.pid.and_then(kernel::process).unwrap_or_default();
     let counters = match agent.control_socket(guest.vm) {
-        Some(socket) => tokio::time::timeout(ANSWER_WITHIN, ask(&socket)).await.ok().flatten().unwrap_or_default(),
+        Some(socket) => {
+            tokio::time::timeout(RESPONSE_TIMEOUT, query_counters(&socket)).await.ok().flatten().unwrap_or_default()
+        }
         None => Counters::default(),
     };
     let path = |id: &str| Some(spec?.disks.iter().find(|disk| disk.id == id)?.path.as_str());
@@ -99,15 +102,15 @@ pub async fn measure(guest: &GuestView, agent: &AgentHandle, spec: Option<&VmSpe
     }
 }
 
-async fn ask(socket: &Path) -> Option<Counters> {
+async fn query_counters(socket: &Path) -> Option<Counters> {
     VmmClient::connect(socket).await.ok()?.call(Call::Metrics).await.ok()
 }
 
-/// A guest may say anything; more than it was given is not true.
+/// The guest's memory statistics are untrusted, so stale or impossible values are dropped.
 fn memory(balloon: &BalloonCounters) -> Option<GuestMemorySample> {
-    let said = balloon.guest.filter(|_| balloon.guest_age_ms.is_some_and(|age| age <= MEMORY_GOOD_FOR_MS))?;
-    let (total_bytes, available_bytes) = (said.total_bytes?, said.available_bytes.or(said.free_bytes)?);
-    let sample = GuestMemorySample { total_bytes, available_bytes, caches_bytes: said.disk_caches_bytes };
+    let stats = balloon.guest.filter(|_| balloon.guest_age_ms.is_some_and(|age| age <= MEMORY_MAX_AGE_MS))?;
+    let (total_bytes, available_bytes) = (stats.total_bytes?, stats.available_bytes.or(stats.free_bytes)?);
+    let sample = GuestMemorySample { total_bytes, available_bytes, caches_bytes: stats.disk_caches_bytes };
     (available_bytes <= total_bytes).then_some(sample)
 }
 
@@ -140,8 +143,8 @@ mod tests {
     }
 
     #[test]
-    fn a_guest_is_believed_while_its_word_is_fresh_and_possible() {
-        let said = |total, available, age| {
+    fn guest_memory_statistics_must_be_fresh_and_plausible() {
+        let stats = |total, available, age| {
             let guest = GuestMemoryStats {
                 total_bytes: Some(total),
                 available_bytes: Some(available),
@@ -150,8 +153,8 @@ mod tests {
             let balloon = BalloonCounters { guest: Some(guest), guest_age_ms: Some(age), ..BalloonCounters::default() };
             memory(&balloon).map(|memory| memory.available_bytes)
         };
-        assert_eq!(said(8, 5, 10_000), Some(5));
-        assert_eq!((said(8, 9, 10_000), said(8, 5, 600_000)), (None, None));
+        assert_eq!(stats(8, 5, 10_000), Some(5));
+        assert_eq!((stats(8, 9, 10_000), stats(8, 5, 600_000)), (None, None));
         assert_eq!(memory(&BalloonCounters::default()), None);
     }
 }

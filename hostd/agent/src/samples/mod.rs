@@ -1,11 +1,11 @@
-//! What this host measures, every 15 seconds: itself, its guests, their devices. It is kept for a day on this host and never enters the log; whoever
-//! wants it asks for it, also after the host was cut off.
+//! Usage samples of this host, its guests and their devices, taken every 15 seconds. They are stored on this host for a
+//! day and never enter the log. Consumers fetch them, so they can catch up after the host was unreachable.
 //!
-//! - [`kernel`]: what `/proc` and `/sys` say.
-//! - [`guests`]: what the guests' own processes count.
-//! - [`sizes`]: of disks and file systems, by a thread that may hang with them.
-//! - [`ring`]: the files.
-//! - [`chart`]: a line to draw.
+//! - [`kernel`]: counters from `/proc` and `/sys`.
+//! - [`guests`]: counters from each VMM.
+//! - [`sizes`]: disk and file system sizes, read by a thread that may hang on storage.
+//! - [`ring`]: the sample files.
+//! - [`chart`]: time series for charts.
 //!
 //! Start reading at [`Sampler::keep`].
 
@@ -33,8 +33,8 @@ use crate::cluster::Cluster;
 pub use crate::kernel;
 use crate::lease::clock::Boottime;
 
-/// Guests that are asked at a time.
-const ASKED_AT_ONCE: usize = 32;
+/// Maximum number of VMMs queried in parallel.
+const PARALLEL_QUERIES_MAX: usize = 32;
 
 /// The newest sample.
 pub type Latest = watch::Receiver<Option<Arc<Sample>>>;
@@ -44,18 +44,18 @@ pub struct Sampler {
     pub agent: Arc<AgentHandle>,
     pub boot: BootId,
     pub directory: PathBuf,
-    /// What disks of VMs may be under.
+    /// The directories that may hold VM disks.
     pub allowed_paths: Vec<PathBuf>,
     pub keep: Keep,
 }
 
 impl Sampler {
-    /// Measures for good, at the same moments as every other host.
+    /// Samples forever, aligned to the wall clock so that all hosts sample at the same times.
     pub async fn keep(self, latest: watch::Sender<Option<Arc<Sample>>>) {
         let platform: Platform = self.cluster.platform().clone();
         let (directory, keep) = (self.directory.clone(), self.keep);
         let mut ring = tokio::task::spawn_blocking(move || Ring::open(directory, keep)).await.ok();
-        let (sizes, mut broken) = (Sizes::default(), false);
+        let (sizes, mut is_failing) = (Sizes::default(), false);
         loop {
             let now_ms = platform.clock.wall_ms();
             tokio::time::sleep(Duration::from_millis(SAMPLE_EVERY_MS - now_ms % SAMPLE_EVERY_MS)).await;
@@ -65,15 +65,15 @@ impl Sampler {
                 let written = files.append(&mut sample);
                 (files, sample, written)
             });
-            // A panic there was told already.
+            // A panic in that task has already been logged.
             let Ok((files, sample, written)) = written.await else { return };
             ring = Some(files);
             if let Err(error) = &written
-                && !broken
+                && !is_failing
             {
-                tracing::warn!("what this host measures is not kept until this is mended: {error}");
+                tracing::warn!("cannot store usage samples; they are lost until this is fixed: {error}");
             }
-            broken = written.is_err();
+            is_failing = written.is_err();
             latest.send_replace(Some(Arc::new(sample)));
         }
     }
@@ -81,13 +81,14 @@ impl Sampler {
     async fn measure(&self, sizes: &Sizes, now_ms: u64) -> Sample {
         let (fold, guests) = (self.cluster.fold(), self.agent.running());
         let running = guests.iter().filter(|guest| guest.is_under_permit());
-        let asked: Vec<_> = running
+        let queries: Vec<_> = running
             .map(|guest| async {
                 let spec = fold.state.vms.get(&guest.vm).and_then(|vm| vm.granted_spec.as_deref());
                 (guest.vm, guests::measure(guest, &self.agent, spec, sizes).await)
             })
             .collect();
-        let vms: BTreeMap<VmId, _> = futures::stream::iter(asked).buffer_unordered(ASKED_AT_ONCE).collect().await;
+        let vms: BTreeMap<VmId, _> =
+            futures::stream::iter(queries).buffer_unordered(PARALLEL_QUERIES_MAX).collect().await;
         sizes.look(&self.allowed_paths);
         Sample {
             id: now_ms,

@@ -1,7 +1,8 @@
-//! The samples of the last day, as files: `samples/<id of the first>.jsonl.gz`, ten minutes each. `zcat` reads them.
+//! The samples of the last day, in files of ten minutes each: `samples/<id of the first>.jsonl.gz`. `zcat` can read
+//! them.
 //!
-//! Each sample is a gzip member of its own, written at once. What a crash cuts off is the end of a file, because a new hostd begins a new one;
-//! a reader goes on in the next.
+//! Each sample is a separate gzip member, written in one call. A crash can only truncate the end of a file, because a
+//! new hostd starts a new file. Readers then continue with the next file.
 
 use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader, Write};
@@ -15,10 +16,10 @@ use hostd_api::sample::Sample;
 pub use crate::config::Keep;
 
 const SUFFIX: &str = ".jsonl.gz";
-/// A file begins this long after the one before it.
+/// The time span of one file.
 const FILE_SPAN_MS: u64 = 600_000;
 
-/// The end that is written.
+/// The writer of the sample files.
 pub struct Ring {
     directory: PathBuf,
     keep: Keep,
@@ -27,14 +28,14 @@ pub struct Ring {
 }
 
 impl Ring {
-    /// Goes on behind what an earlier hostd wrote.
+    /// Continues after the last sample of an earlier hostd.
     pub fn open(directory: PathBuf, keep: Keep) -> Ring {
         let newest = files(&directory).ok().and_then(|files| files.last().copied());
         let last = newest.and_then(|first| Some(samples(&path(&directory, first)).ok()?.last()?.id));
         Ring { directory, keep, last_id: last.or(newest).unwrap_or(0), current: None }
     }
 
-    /// Gives the sample its id, and writes it.
+    /// Assigns the sample's id and writes it.
     pub fn append(&mut self, sample: &mut Sample) -> io::Result<()> {
         sample.id = sample.id.max(self.last_id + 1);
         self.last_id = sample.id;
@@ -50,7 +51,7 @@ impl Ring {
         }
         let written = self.current.as_mut().map_or(Ok(()), |(_, file)| file.write_all(&member));
         if written.is_err() {
-            // What was written of it ends the file for readers.
+            // Start a new file, because a partial write ends this one for readers.
             self.current = None;
         }
         written
@@ -72,7 +73,7 @@ impl Ring {
     }
 }
 
-/// Samples behind `after`, oldest first: at most `limit`, and not many more bytes than `bytes` of their text.
+/// The samples after `after`, oldest first: at most `limit` samples and roughly `bytes` bytes of JSON.
 pub fn read(directory: &Path, after: u64, limit: usize, bytes: usize) -> io::Result<Vec<Sample>> {
     let files = files(directory)?;
     // The file that `after` is in, or would be.
@@ -80,7 +81,7 @@ pub fn read(directory: &Path, after: u64, limit: usize, bytes: usize) -> io::Res
     let (mut found, mut taken) = (Vec::new(), 0);
     for first in &files[begin..] {
         let lines = match lines(&path(directory, *first)) {
-            // It was let go meanwhile.
+            // The file was trimmed meanwhile.
             Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
             lines => lines?,
         };
@@ -99,7 +100,8 @@ pub fn read(directory: &Path, after: u64, limit: usize, bytes: usize) -> io::Res
     Ok(found)
 }
 
-/// All behind `after`, oldest first, one at a time: a day of a full host is large. What cannot be read is left out.
+/// Iterates over all samples after `after`, oldest first, because a day of samples of a full host is large. Unreadable
+/// data is skipped.
 pub fn since(directory: &Path, after: u64) -> io::Result<impl Iterator<Item = Sample> + use<>> {
     let files = files(directory)?;
     let begin = files.iter().rposition(|first| *first <= after).unwrap_or(0);
@@ -112,7 +114,7 @@ fn samples(path: &Path) -> io::Result<Vec<Sample>> {
     Ok(lines(path)?.filter_map(|line| serde_json::from_str(&line).ok()).collect())
 }
 
-/// As far as the file is sound.
+/// The lines of a file up to the first corruption.
 fn lines(path: &Path) -> io::Result<impl Iterator<Item = String> + use<>> {
     let decoder = MultiGzDecoder::new(BufReader::new(File::open(path)?));
     Ok(BufReader::new(decoder).lines().map_while(Result::ok))
@@ -150,7 +152,7 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(24))]
 
-        /// However often hostd starts again, and wherever its clock goes, ids rise, and a reader gets each sample once.
+        /// Across restarts of hostd and clock jumps, ids increase and a reader gets each sample once.
         #[test]
         fn every_sample_is_read_once_and_in_order(
             steps in prop::collection::vec((-900_000_i64..900_000, prop::bool::weighted(0.1)), 1..60),
@@ -180,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_a_crash_cut_off_hides_nothing_behind_it() {
+    fn a_truncated_file_does_not_hide_later_files() {
         let dir = tempfile::tempdir().unwrap();
         let mut ring = Ring::open(dir.path().into(), DAY);
         for at in [1000, 2000, 3000] {
@@ -196,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_old_or_too_much_goes_and_a_full_disk_is_said() {
+    fn retention_limits_apply_and_write_errors_are_returned() {
         let dir = tempfile::tempdir().unwrap();
         let mut ring = Ring::open(dir.path().into(), Keep { hours: 1, bytes: 1 << 30 });
         for minute in 0..180 {

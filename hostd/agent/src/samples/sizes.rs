@@ -1,5 +1,5 @@
-//! Sizes of disks and of the file systems that they are on. Storage that hangs keeps one thread here, and no sample: what it said last grows old
-//! and is left out.
+//! Sizes of disks and their file systems. Hung storage blocks one thread here but never a sample: the cached values
+//! expire and are omitted.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::MetadataExt;
@@ -10,10 +10,10 @@ use std::time::{Duration, Instant};
 use hostd_api::sample::StorageSample;
 use rustix::fs::SeekFrom;
 
-const LOOK_EVERY: Duration = Duration::from_secs(60);
-const GOOD_FOR: Duration = Duration::from_secs(300);
+const SCAN_INTERVAL: Duration = Duration::from_secs(60);
+const MAX_AGE: Duration = Duration::from_secs(300);
 
-/// What a disk is, and what it takes.
+/// The size of a disk and the space allocated to it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DiskSize {
     pub bytes: u64,
@@ -21,77 +21,79 @@ pub struct DiskSize {
 }
 
 #[derive(Default)]
-pub struct Sizes(Arc<Mutex<Known>>);
+pub struct Sizes(Arc<Mutex<Cache>>);
 
 #[derive(Default)]
-struct Known {
-    /// Disks that were asked for since the last look.
+struct Cache {
+    /// The disks requested since the last scan.
     wanted: BTreeSet<PathBuf>,
     disks: BTreeMap<PathBuf, DiskSize>,
     storage: BTreeMap<String, StorageSample>,
-    looked: Option<Instant>,
-    is_looking: bool,
+    scanned_at: Option<Instant>,
+    is_scanning: bool,
 }
 
 impl Sizes {
-    /// As it was at the last look. Whoever asks for a disk has it looked at from then on.
+    /// The size from the last scan. Requesting a disk adds it to the next scan.
     pub fn disk(&self, path: &str) -> Option<DiskSize> {
-        let mut known = lock(&self.0);
-        known.wanted.insert(PathBuf::from(path));
-        known.disks.get(Path::new(path)).copied().filter(|_| known.is_good())
+        let mut cache = lock(&self.0);
+        cache.wanted.insert(PathBuf::from(path));
+        cache.disks.get(Path::new(path)).copied().filter(|_| cache.is_fresh())
     }
 
     pub fn storage(&self) -> BTreeMap<String, StorageSample> {
-        let known = lock(&self.0);
-        if known.is_good() { known.storage.clone() } else { BTreeMap::new() }
+        let cache = lock(&self.0);
+        if cache.is_fresh() { cache.storage.clone() } else { BTreeMap::new() }
     }
 
-    /// Has another look begin, when it is time and the last one has ended.
-    pub fn look(&self, folders: &[PathBuf]) {
+    /// Starts a scan if one is due and the last has finished.
+    pub fn look(&self, dirs: &[PathBuf]) {
         let wanted = {
-            let mut known = lock(&self.0);
-            if known.is_looking || known.looked.is_some_and(|looked| looked.elapsed() < LOOK_EVERY) {
+            let mut cache = lock(&self.0);
+            if cache.is_scanning || cache.scanned_at.is_some_and(|scanned_at| scanned_at.elapsed() < SCAN_INTERVAL) {
                 return;
             }
-            known.is_looking = true;
-            std::mem::take(&mut known.wanted)
+            cache.is_scanning = true;
+            std::mem::take(&mut cache.wanted)
         };
-        let (shared, folders) = (self.0.clone(), folders.to_owned());
-        // Not of the runtime's threads: it would wait for this one when it ends.
+        let (shared, dirs) = (self.0.clone(), dirs.to_owned());
+        // Use a plain thread, because the runtime would wait for its own at shutdown.
         std::thread::spawn(move || {
             let disks = wanted.into_iter().filter_map(|path| Some((path.clone(), disk(&path)?))).collect();
-            let storage = folders.iter().filter_map(|folder| Some((folder.display().to_string(), storage(folder)?)));
+            let storage =
+                dirs.iter().filter_map(|directory| Some((directory.display().to_string(), storage(directory)?)));
             let storage = storage.collect();
-            let mut known = lock(&shared);
-            *known = Known { disks, storage, looked: Some(Instant::now()), wanted: BTreeSet::new(), is_looking: false };
+            let mut cache = lock(&shared);
+            *cache =
+                Cache { disks, storage, scanned_at: Some(Instant::now()), wanted: BTreeSet::new(), is_scanning: false };
         });
     }
 }
 
-impl Known {
-    fn is_good(&self) -> bool {
-        self.looked.is_some_and(|looked| looked.elapsed() < GOOD_FOR)
+impl Cache {
+    fn is_fresh(&self) -> bool {
+        self.scanned_at.is_some_and(|scanned_at| scanned_at.elapsed() < MAX_AGE)
     }
 }
 
 fn disk(path: &Path) -> Option<DiskSize> {
     let file = std::fs::File::open(path).ok()?;
     let facts = file.metadata().ok()?;
-    // A block device has no length of its own, and all of it is taken.
+    // A block device reports no length in its metadata, and is fully allocated.
     let bytes = rustix::fs::seek(&file, SeekFrom::End(0)).ok()?;
     let allocated_bytes = if facts.is_file() { facts.blocks() * 512 } else { bytes };
     Some(DiskSize { bytes, allocated_bytes })
 }
 
-fn storage(folder: &Path) -> Option<StorageSample> {
-    let facts = rustix::fs::statvfs(folder).ok()?;
+fn storage(directory: &Path) -> Option<StorageSample> {
+    let facts = rustix::fs::statvfs(directory).ok()?;
     let of_blocks = |blocks: u64| blocks * facts.f_frsize;
     Some(StorageSample { total_bytes: of_blocks(facts.f_blocks), available_bytes: of_blocks(facts.f_bavail) })
 }
 
-/// What is behind this lock is whole after every statement.
-fn lock(known: &Mutex<Known>) -> std::sync::MutexGuard<'_, Known> {
-    known.lock().unwrap_or_else(PoisonError::into_inner)
+/// Poisoning is ignored, because the data behind this lock is consistent after every statement.
+fn lock(cache: &Mutex<Cache>) -> std::sync::MutexGuard<'_, Cache> {
+    cache.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]
@@ -99,14 +101,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_disk_with_holes_takes_less_than_it_is() {
+    fn a_sparse_disk_allocates_less_than_its_size() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("disk.raw");
         std::fs::File::create(&path).unwrap().set_len(1 << 30).unwrap();
         let sizes = Sizes::default();
-        let (name, folders) = (path.to_str().unwrap(), [dir.path().to_owned()]);
-        assert_eq!((sizes.disk(name), sizes.storage().len()), (None, 0), "nobody has looked yet");
-        sizes.look(&folders);
+        let (name, dirs) = (path.to_str().unwrap(), [dir.path().to_owned()]);
+        assert_eq!((sizes.disk(name), sizes.storage().len()), (None, 0), "there has been no scan yet");
+        sizes.look(&dirs);
         let until = Instant::now() + Duration::from_secs(20);
         while sizes.disk(name).is_none() && Instant::now() < until {
             std::thread::yield_now();

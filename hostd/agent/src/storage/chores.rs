@@ -1,4 +1,4 @@
-//! The leader asks for what storage needs by itself (`statemachine::storage::chores`).
+//! The leader task that proposes the background storage jobs that the state machine lists as due.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,45 +11,47 @@ use statemachine::storage::{JobId, chores};
 
 use crate::cluster::Cluster;
 
-const LOOK_EVERY: Duration = Duration::from_millis(500);
-/// After a refusal, or a job that failed.
-const AGAIN: Duration = Duration::from_secs(30);
-/// A merge is left over because its guest writes too fast for it, or the domain is full. Neither ends soon.
-const MERGE_AGAIN: Duration = Duration::from_secs(900);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// Delay after a rejection or a failed job.
+const RETRY_DELAY: Duration = Duration::from_secs(30);
+/// A merge is left over because its guest writes too fast or the domain is full. Neither ends soon.
+const MERGE_RETRY_DELAY: Duration = Duration::from_secs(900);
 
-/// When a chore was last asked for, and the job that came of it.
-struct Asked(Instant, Option<JobId>);
+/// When a command was last proposed, and the resulting job.
+struct Proposed(Instant, Option<JobId>);
 
-pub(super) async fn keep(cluster: Arc<dyn Cluster>) {
-    let (own, mut asked) = (cluster.host(), BTreeMap::<Vec<u8>, Asked>::new());
-    let mut rest = LOOK_EVERY;
+pub(super) async fn run(cluster: Arc<dyn Cluster>) {
+    let (own, mut proposed) = (cluster.host(), BTreeMap::<Vec<u8>, Proposed>::new());
+    let mut delay = POLL_INTERVAL;
     loop {
-        tokio::time::sleep(rest).await;
-        let (fold, began) = (cluster.fold(), Instant::now());
+        tokio::time::sleep(delay).await;
+        let (fold, started) = (cluster.fold(), Instant::now());
         if fold.state.domains.is_empty() || cluster.leadership().borrow().ready_session().is_none() {
             continue;
         }
-        let (looked_at, now_ms) = (fold.clone(), cluster.platform().clock.wall_ms());
-        let plan = move || tasks::run_blocking("storage-planner", || chores::due(&looked_at.state, now_ms));
+        let (planned_on, now_ms) = (fold.clone(), cluster.platform().clock.wall_ms());
+        let plan = move || tasks::run_blocking("storage-planner", || chores::due(&planned_on.state, now_ms));
         let due = tokio::task::spawn_blocking(plan).await.unwrap_or_default();
-        rest = LOOK_EVERY.max(began.elapsed() * 50);
-        asked.retain(|_, Asked(at, _)| at.elapsed() < MERGE_AGAIN);
+        delay = POLL_INTERVAL.max(started.elapsed() * 50);
+        proposed.retain(|_, Proposed(at, _)| at.elapsed() < MERGE_RETRY_DELAY);
         for command in due {
             let key = codec::encode(&command);
             let is_merge = matches!(&command, Command::Storage(it) if matches!(**it, StorageCommand::DiskMerge { .. }));
             let has_failed = |job: Option<JobId>| {
                 job.is_none_or(|job| fold.state.ended_jobs.get(&job).is_some_and(|it| it.failure.is_some()))
             };
-            match asked.get(&key) {
-                // Whoever has just left it over gets to give their next command first.
-                None if is_merge => drop(asked.insert(key, Asked(began, None))),
-                Some(Asked(at, job)) if is_merge && job.is_some() || has_failed(*job) && at.elapsed() < AGAIN => {}
+            match proposed.get(&key) {
+                // Delay a new merge, so that the user who left it over can issue their next command first.
+                None if is_merge => drop(proposed.insert(key, Proposed(started, None))),
+                Some(Proposed(at, job))
+                    if is_merge && job.is_some() || has_failed(*job) && at.elapsed() < RETRY_DELAY => {}
                 _ => {
-                    let answer = cluster
+                    let response = cluster
                         .propose(Request { actor: Actor::Duty(own), origin: own, idempotency: None, command })
                         .await;
-                    let answer = answer.inspect_err(|why| tracing::warn!("storage work that is due waits: {why}"));
-                    asked.insert(key, Asked(began, answer.ok().map(|answer| JobId(answer.seq.0))));
+                    let response =
+                        response.inspect_err(|why| tracing::warn!("cannot start a background storage job: {why}"));
+                    proposed.insert(key, Proposed(started, response.ok().map(|response| JobId(response.seq.0))));
                 }
             }
         }

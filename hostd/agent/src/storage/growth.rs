@@ -1,5 +1,5 @@
-//! Beside a guest with stored disks. Its thin volumes on LUNs get extents before it needs them, straight from the log: no SPM is asked. Where
-//! there are none it meets the end of its device and is paused, and the agent has it try again.
+//! Extends a guest's thin volumes on LUNs before it needs the space. Extents are allocated directly through the log,
+//! without the SPM. If none are free, the guest reaches the end of its device and is paused, and the agent retries.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ const IDLE_INTERVAL: Duration = Duration::from_millis(500);
 /// A thin top on a LUN that a guest has open.
 #[derive(Default)]
 struct WatchedTop {
-    /// The size that its device is known to have.
+    /// The known size of its device.
     mapped_bytes: u64,
     policy: Option<GrowthPolicy>,
 }
@@ -43,7 +43,7 @@ impl Storage {
                 if top.growth(extents::bytes(&top.extents)).is_some()
                     && let Some(bytes) = top.growth_before_open(used_bytes(&self.volumes.layer(volume, top)?)?)
                 {
-                    self.log.tell(StorageReport::Grow { volume, bytes })?;
+                    self.log.report_blocking(StorageReport::Grow { volume, bytes })?;
                     has_changed = true;
                 }
                 Ok(())
@@ -56,24 +56,24 @@ impl Storage {
     }
 }
 
-/// For as long as it has this permit.
+/// Runs for as long as the guest has this permit.
 pub(super) fn watch(storage: &Arc<Storage>, vm: VmId, epoch: Epoch) {
     let guest = Guest::of(storage, vm, epoch);
-    let (mut watched, mut is_released, mut complaint) = (BTreeMap::new(), false, None);
+    let (mut watched, mut is_released, mut last_error) = (BTreeMap::new(), false, None);
     while guest.spec().is_ok() {
         is_released = is_released || guest.status().is_ok() && release_if_left(storage, &guest, vm);
         let failure = grow(storage, &guest, &mut watched).err().map(|why| why.to_string());
-        if let Some(why) = failure.as_ref().filter(|_| failure != complaint) {
-            tracing::warn!(%vm, "a thin disk does not grow: {why}");
+        if let Some(why) = failure.as_ref().filter(|_| failure != last_error) {
+            tracing::warn!(%vm, "cannot extend a thin disk: {why}");
         }
-        complaint = failure;
-        if !storage.log.pause(if complaint.is_some() || watched.is_empty() { IDLE_INTERVAL } else { POLL_INTERVAL }) {
+        last_error = failure;
+        if !storage.log.pause(if last_error.is_some() || watched.is_empty() { IDLE_INTERVAL } else { POLL_INTERVAL }) {
             return;
         }
     }
 }
 
-/// A hostd before this one may have ended while it had disks closed.
+/// An earlier hostd may have exited while the guest's disks were closed.
 fn release_if_left(storage: &Arc<Storage>, guest: &Guest<'_>, vm: VmId) -> bool {
     let claim = storage.claim(vec![Subject::DisksOf(vm)], true).filter(|_| storage.log.may_act());
     let is_idle = claim.is_some() && storage.log.fold().state.jobs.values().all(|job| job.vm != Some(vm));
@@ -88,7 +88,7 @@ fn grow(storage: &Storage, guest: &Guest<'_>, watched: &mut BTreeMap<VolumeId, W
     });
     let tops: BTreeMap<_, _> = tops.collect();
     watched.retain(|id, _| tops.contains_key(id));
-    // One that has just ended needs nothing.
+    // A guest that has just exited needs nothing.
     let Some(Ok(status)) = (!tops.is_empty()).then(|| guest.status()) else { return Ok(()) };
     let (sampled, mut grown) = (Instant::now(), Ok(()));
     for (volume, (device, top)) in tops {
@@ -102,7 +102,7 @@ fn grow(storage: &Storage, guest: &Guest<'_>, watched: &mut BTreeMap<VolumeId, W
                 GrowthPolicy::new(sampled, used.unwrap_or(0).max(written))
             });
             if let Some(bytes) = policy.sample(sampled, written, top) {
-                let result = storage.log.tell(StorageReport::Grow { volume, bytes });
+                let result = storage.log.report_blocking(StorageReport::Grow { volume, bytes });
                 extended = result.is_ok().then(|| policy.headroom());
                 grown = result.and(grown);
             }

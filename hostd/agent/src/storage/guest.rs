@@ -1,4 +1,4 @@
-//! What storage work asks of a guest that runs here: to close disks, and to open them as the log has them by then.
+//! The VMM calls of live storage jobs: close a running guest's disks, and reopen them as the log then describes them.
 
 use std::cell::Cell;
 use std::fs::File;
@@ -20,12 +20,12 @@ use crate::agent::plug::Line;
 use crate::agent::run_dir::RunDir;
 use crate::migration::source::sent_whole;
 
-/// The first that closes disks.
-const PROTOCOL: u32 = 7;
-const LOOK_EVERY: Duration = Duration::from_millis(2);
+/// The first VMM protocol version that can close disks.
+const MIN_PROTOCOL: u32 = 7;
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
 const RESUME_TIMEOUT: Duration = Duration::from_secs(30);
-/// Windows thaws by itself after so long.
-const FROZEN_FOR: Duration = Duration::from_secs(10);
+/// Windows thaws by itself after this long.
+const WINDOWS_FREEZE_LIMIT: Duration = Duration::from_secs(10);
 
 pub(super) struct Guest<'a> {
     storage: &'a Storage,
@@ -34,7 +34,7 @@ pub(super) struct Guest<'a> {
     is_frozen: Cell<bool>,
 }
 
-/// What it is made of, for as long as it has this permit.
+/// The guest's definition, as long as it has this permit.
 pub(super) fn spec(state: &State, vm: VmId, epoch: Epoch) -> Option<Arc<VmSpec>> {
     state.vms.get(&vm).filter(|vm| vm.permit.is_some_and(|permit| permit.epoch == epoch))?.granted_spec.clone()
 }
@@ -52,7 +52,7 @@ impl<'a> Guest<'a> {
         RunDir::of(&self.storage.config.vms_run_dir(), self.vm).control_socket()
     }
 
-    pub(super) fn line(&self) -> Result<Line> {
+    pub(super) fn connection(&self) -> Result<Line> {
         Line::at(self.socket(), self.vm, self.epoch).map_err(failed)
     }
 
@@ -61,89 +61,91 @@ impl<'a> Guest<'a> {
     }
 
     pub(super) fn status(&self) -> Result<Status> {
-        self.line()?.answer(Call::Status).map_err(failed)
+        self.connection()?.answer(Call::Status).map_err(failed)
     }
 
-    pub(super) fn check_able(&self) -> Result {
-        match self.line()?.answer::<vmm_control::Hello>(Call::Hello).map_err(failed)?.protocol {
-            PROTOCOL.. => Ok(()),
+    pub(super) fn check_protocol(&self) -> Result {
+        match self.connection()?.answer::<vmm_control::Hello>(Call::Hello).map_err(failed)?.protocol {
+            MIN_PROTOCOL.. => Ok(()),
             _ => Err(failed(
-                "the guest's process is of an earlier release; `quorate vm migrate`, or a stop and a start, gives it a new one",
+                "the guest's VMM is from an earlier release; replace it with `quorate vm migrate`, or stop and start \
+                 the VM",
             )),
         }
     }
 
-    /// A job may be ordered as soon as the log has aborted a migration, before the agent has resumed the vmm.
+    /// A job may be queued as soon as the log has aborted a migration, before the agent has resumed the VMM.
     pub(super) fn wait_for_resume(&self) -> Result {
-        let began = Instant::now();
-        while self.status()?.saving.is_some_and(|it| it.migration.is_some()) && began.elapsed() < RESUME_TIMEOUT {
-            self.storage.log.pause(10 * LOOK_EVERY).then_some(()).ok_or(Error::Interrupted)?;
+        let started = Instant::now();
+        while self.status()?.saving.is_some_and(|it| it.migration.is_some()) && started.elapsed() < RESUME_TIMEOUT {
+            self.storage.log.pause(10 * POLL_INTERVAL).then_some(()).ok_or(Error::Interrupted)?;
         }
         Ok(())
     }
 
-    /// What the guest calls it.
+    /// The disk's device id in the guest's definition.
     fn device(&self, disk: DiskId) -> Result<String> {
         self.spec()?.disks.iter().find(|it| it.path == disk.path()).map(|it| it.id.clone()).ok_or(Error::Interrupted)
     }
 
-    /// How far it has written a top, whose tables on the storage may say less.
+    /// The highest offset that the guest has written in a top volume. The tables on storage may show less.
     pub(super) fn written(&self, top: VolumeId) -> Result<u64> {
         let disk = self.storage.log.fold().state.volumes.get(&top).ok_or(Error::Interrupted)?.disk;
         Ok(self.status()?.written.get(&self.device(disk)?).copied().unwrap_or(0))
     }
 
-    /// Its status, once it is neither closing nor opening disks.
-    fn settled(&self, line: &mut Line) -> Result<Status> {
+    /// The VMM's status, once it is neither closing nor opening disks.
+    fn settled(&self, connection: &mut Line) -> Result<Status> {
         loop {
-            let status: Status = line.answer(Call::Status).map_err(failed)?;
+            let status: Status = connection.answer(Call::Status).map_err(failed)?;
             match &status.switch {
                 Some(switch) if switch.state != SwitchState::Closed => {
-                    self.storage.log.pause(LOOK_EVERY).then_some(()).ok_or(Error::Interrupted)?
+                    self.storage.log.pause(POLL_INTERVAL).then_some(()).ok_or(Error::Interrupted)?
                 }
                 _ => return Ok(status),
             }
         }
     }
 
-    /// Closes these disks. True: the guest's file systems were frozen then.
+    /// Closes these disks. Returns whether the guest's file systems were frozen at that time.
     pub(super) fn hold(&self, disks: &[DiskId], freeze: bool) -> Result<bool> {
-        let (mut line, disks) =
-            (self.line()?, disks.iter().map(|disk| self.device(*disk)).collect::<Result<Vec<_>>>()?);
-        let before = self.settled(&mut line)?;
+        let (mut connection, disks) =
+            (self.connection()?, disks.iter().map(|disk| self.device(*disk)).collect::<Result<Vec<_>>>()?);
+        let before = self.settled(&mut connection)?;
         match before.switch {
-            // By an attempt before this one.
+            // An earlier attempt already closed them.
             Some(switch) if switch.disks == disks => return Ok(false),
             Some(_) => self.open()?,
             None => {}
         }
         let runs = before.agent_open && before.run == vmm_control::RunState::Running;
         if let Some(agent) = self.storage.agent.guest_agent(self.vm).filter(|_| freeze && runs) {
-            let frozen = self.storage.log.wait(async move { agent.freeze(3 * FROZEN_FOR).await })?;
+            let frozen = self.storage.log.wait(async move { agent.freeze(3 * WINDOWS_FREEZE_LIMIT).await })?;
             self.is_frozen.set(
                 frozen
-                    .inspect_err(|why| tracing::warn!(vm = %self.vm, "the guest is not frozen for its snapshot: {why}"))
+                    .inspect_err(|why| tracing::warn!(vm = %self.vm, "cannot freeze the guest for its snapshot: {why}"))
                     .is_ok(),
             );
         }
-        let began = Instant::now();
-        line.ask(Call::CloseDisks { disks }, &[]).map_err(failed)?;
-        match self.settled(&mut line)?.switch.and_then(|switch| switch.failure) {
+        let started = Instant::now();
+        connection.ask(Call::CloseDisks { disks }, &[]).map_err(failed)?;
+        match self.settled(&mut connection)?.switch.and_then(|switch| switch.failure) {
             Some(why) => Err(failed(why)),
-            None => Ok(self.is_frozen.get() && began.elapsed() < FROZEN_FOR),
+            None => Ok(self.is_frozen.get() && started.elapsed() < WINDOWS_FREEZE_LIMIT),
         }
     }
 
-    /// Writes the guest, whose disks are held, to a volume. Returns its bytes.
+    /// Saves the state of the guest, whose disks are closed, to a volume. Returns its size in bytes.
     pub(super) fn save(&self, path: &Path, permit: &dyn Permit) -> Result<u64> {
         let mut file = File::options().write(true).open(path).at("open", path)?;
-        let mut stream = self.line()?.into_stream(Call::SaveAttach { migration: None, live: None }).map_err(failed)?;
+        let mut stream =
+            self.connection()?.into_stream(Call::SaveAttach { migration: None, live: None }).map_err(failed)?;
         let (mut progress, mut piece) =
             (Progress { done_bytes: 0, total_bytes: self.spec()?.memory_mib * MIB }, Vec::new());
         while stream.by_ref().take(8 * MIB).read_to_end(&mut piece).map_err(failed)? > 0 {
             progress.done_bytes += piece.len() as u64;
             if progress.done_bytes > 2 * progress.total_bytes + 256 * MIB {
-                return Err(failed("the guest's process sends more than the guest has"));
+                return Err(failed("the VMM sent more data than the guest's memory size allows"));
             }
             permit.go_on(progress)?;
             file.write_all(&piece).at("write", path)?;
@@ -155,17 +157,18 @@ impl<'a> Guest<'a> {
         Ok(progress.done_bytes)
     }
 
-    /// Has closed disks go on, however long that takes. The log knows the end of every attempt that closed them. Not while headers may be
-    /// half changed.
+    /// Reopens closed disks, retrying indefinitely. The log must have the end of every attempt that closed them. Does
+    /// nothing while image headers may be partly changed.
     pub(super) fn release(&self) {
         let log = &self.storage.log;
-        let is_half = || log.fold().state.jobs.values().any(|job| job.vm == Some(self.vm) && job.must_finish());
-        let mut wait = LOOK_EVERY;
-        while let Some(Err(why)) = (self.spec().is_ok() && !is_half() && log.pause(Duration::ZERO)).then(|| self.open())
+        let is_mid_change = || log.fold().state.jobs.values().any(|job| job.vm == Some(self.vm) && job.must_finish());
+        let mut wait = POLL_INTERVAL;
+        while let Some(Err(why)) =
+            (self.spec().is_ok() && !is_mid_change() && log.pause(Duration::ZERO)).then(|| self.open())
         {
-            // At first it is only the lock of a file that is still being closed.
+            // Early failures are only the lock of a file that is still being closed.
             if wait > Duration::from_secs(1) {
-                tracing::warn!(vm = %self.vm, "the guest waits for its disks: {why}");
+                tracing::warn!(vm = %self.vm, "cannot reopen the guest's disks; retrying: {why}");
             }
             log.pause(wait);
             wait = (wait * 2).min(Duration::from_secs(4));
@@ -173,13 +176,13 @@ impl<'a> Guest<'a> {
         if let Some(agent) = self.storage.agent.guest_agent(self.vm).filter(|_| self.is_frozen.take())
             && let Ok(Err(why)) = log.wait(async move { agent.thaw().await })
         {
-            tracing::warn!(vm = %self.vm, "the guest is thawed when its time is over: {why}");
+            tracing::warn!(vm = %self.vm, "cannot thaw the guest now; it is thawed at the freeze timeout: {why}");
         }
     }
 
     fn open(&self) -> Result {
-        let mut line = self.line()?;
-        let Status { switch: Some(switch), saving, .. } = self.settled(&mut line)? else { return Ok(()) };
+        let mut connection = self.connection()?;
+        let Status { switch: Some(switch), saving, .. } = self.settled(&mut connection)? else { return Ok(()) };
         let is_current = || self.storage.log.is_current().then_some(()).ok_or(Error::Interrupted);
         let spec = is_current().and_then(|()| self.spec())?;
         let closed = || spec.disks.iter().filter(|disk| switch.disks.contains(&disk.id));
@@ -187,16 +190,16 @@ impl<'a> Guest<'a> {
         is_current()?;
         for disk in closed() {
             let config = self.storage.resolver.disk_config(disk, &[]).map_err(failed)?;
-            // A try that failed at a later disk has left this one's files with the vmm, and their lock would keep every
-            // retry out. Staging no files closes them.
-            line.ask(Call::StageDisk { config: Box::new(config.clone()) }, &[]).map_err(failed)?;
+            // An attempt that failed at a later disk has left this one's files with the VMM, and their lock would block
+            // every retry. Staging no files closes them.
+            connection.ask(Call::StageDisk { config: Box::new(config.clone()) }, &[]).map_err(failed)?;
             let files = open_files(&config, Access::Use).map_err(failed)?;
-            line.ask(Call::StageDisk { config: Box::new(config) }, &files).map_err(failed)?;
+            connection.ask(Call::StageDisk { config: Box::new(config) }, &files).map_err(failed)?;
         }
         if saving.is_some_and(|saving| saving.migration.is_none()) {
-            line.ask(Call::Resume, &[]).map_err(failed)?;
+            connection.ask(Call::Resume, &[]).map_err(failed)?;
         }
-        line.ask(Call::OpenDisks, &[]).map_err(failed)?;
-        self.settled(&mut line)?.switch.map_or(Ok(()), |switch| Err(failed(switch.failure.unwrap_or_default())))
+        connection.ask(Call::OpenDisks, &[]).map_err(failed)?;
+        self.settled(&mut connection)?.switch.map_or(Ok(()), |switch| Err(failed(switch.failure.unwrap_or_default())))
     }
 }

@@ -1,4 +1,5 @@
-//! Writes a domain's description and leases onto it whenever they change, as long as the log names this host for it.
+//! Writes a domain's description and leases to its metadata whenever they change, while the log names this host as its
+//! metadata owner.
 
 use std::time::{Duration, Instant};
 
@@ -12,28 +13,28 @@ use storage::{Error, Result};
 
 use super::{Storage, write_ahead};
 
-const AGAIN: Duration = Duration::from_secs(5);
-/// It rests so many times as long as a record took, within [`AGAIN`]: a large domain that changes all the time is written less often.
-/// What guests wait for ends its rest.
-const REST: u32 = 10;
+const RETRY_DELAY: Duration = Duration::from_secs(5);
+/// After a metadata write, wait this multiple of its duration, up to [`RETRY_DELAY`], so that a large, busy domain is
+/// written less often. A change that guests wait for skips the delay.
+const DELAY_FACTOR: u32 = 10;
 
-pub(super) struct Keeper {
+pub(super) struct MetadataOwner {
     domain: DomainId,
-    tenure: Option<Tenure>,
+    term: Option<OwnershipTerm>,
     next: Instant,
-    /// For guests that wait. That look goes through all VMs of the site, so it has its rest too.
-    next_look: Instant,
+    /// The next check for waiting guests. It visits every VM of the site, so it is rate-limited too.
+    next_check: Instant,
 }
 
-struct Tenure {
-    /// Of the next record.
+struct OwnershipTerm {
+    /// The header of the next metadata record.
     head: Head,
-    /// Of all that descriptions are made of, when the last was.
+    /// The digests of all inputs of the description, as of the last write.
     digests: Option<[Digest; 6]>,
     written: Option<Content>,
 }
 
-/// When any of this changes, a record is due.
+/// A change of any field requires a new metadata record.
 #[derive(PartialEq)]
 struct Content {
     description: Description,
@@ -41,7 +42,7 @@ struct Content {
     guests: Guests,
 }
 
-/// The volumes of one domain that lie under each permit.
+/// The volumes on one domain in the backing chains of each permit's disks.
 type Guests = Vec<(Epoch, VolumeId, StoredVolume)>;
 
 fn guests(state: &State, domain: DomainId) -> Guests {
@@ -58,40 +59,43 @@ fn digests(state: &State) -> [Digest; 6] {
     [domains.digest(), disks.digest(), volumes.digest(), snapshots.digest(), templates.digest(), vms.digest()]
 }
 
-impl Keeper {
-    pub(super) fn of(domain: DomainId) -> Keeper {
-        Keeper { domain, tenure: None, next: Instant::now(), next_look: Instant::now() }
+impl MetadataOwner {
+    pub(super) fn of(domain: DomainId) -> MetadataOwner {
+        MetadataOwner { domain, term: None, next: Instant::now(), next_check: Instant::now() }
     }
 
-    /// Up to which seq this host owes the domain nothing; `None`: it was not the time to look.
+    /// Writes the metadata if needed, and returns the seq up to which this host has nothing to write. `None` if no
+    /// check was due.
     pub(super) fn record(&mut self, storage: &Storage) -> Option<Result<Seq>> {
-        let (began, fold) = (Instant::now(), storage.log.fold());
-        // After a recovery its records may know more than the log, and stay until a person has chosen.
-        let rests = fold.state.domains.get(&self.domain).is_some_and(|it| it.phase == DomainPhase::Maintenance);
-        if fold.state.keeper(self.domain) != Some(storage.log.host()) || rests && self.tenure.is_none() {
-            self.tenure = None;
+        let (started, fold) = (Instant::now(), storage.log.fold());
+        // After a recovery the metadata may be newer than the log, so it is kept until an operator has decided.
+        let in_maintenance =
+            fold.state.domains.get(&self.domain).is_some_and(|it| it.phase == DomainPhase::Maintenance);
+        if fold.state.keeper(self.domain) != Some(storage.log.host()) || in_maintenance && self.term.is_none() {
+            self.term = None;
             return Some(Ok(fold.head.seq));
         }
-        if began < self.next && !self.is_awaited(&fold.state) || !storage.log.may_act() {
+        if started < self.next && !self.is_awaited(&fold.state) || !storage.log.may_act() {
             return None;
         }
         let recorded = self.write(storage);
-        self.next = Instant::now() + if recorded.is_ok() { (began.elapsed() * REST).min(AGAIN) } else { AGAIN };
+        self.next = Instant::now()
+            + if recorded.is_ok() { (started.elapsed() * DELAY_FACTOR).min(RETRY_DELAY) } else { RETRY_DELAY };
         Some(recorded)
     }
 
-    /// Not after a failure, which leaves nothing `written`.
+    /// Whether guests are waiting for a write. Always false after a failure, which clears `written`.
     fn is_awaited(&mut self, state: &State) -> bool {
-        let began = Instant::now();
-        let changed = self.tenure.as_ref().filter(|it| began >= self.next_look && it.digests != Some(digests(state)));
-        let Some(written) = changed.and_then(|tenure| tenure.written.as_ref()) else { return false };
+        let started = Instant::now();
+        let changed = self.term.as_ref().filter(|it| started >= self.next_check && it.digests != Some(digests(state)));
+        let Some(written) = changed.and_then(|term| term.written.as_ref()) else { return false };
         let is_awaited = written.guests != guests(state, self.domain);
-        self.next_look = Instant::now() + began.elapsed() * REST;
+        self.next_check = Instant::now() + started.elapsed() * DELAY_FACTOR;
         is_awaited
     }
 
-    fn begin(&self, storage: &Storage) -> Result<Tenure> {
-        let seq = storage.log.tell(StorageReport::Keep { domain: self.domain })?;
+    fn begin(&self, storage: &Storage) -> Result<OwnershipTerm> {
+        let seq = storage.log.report_blocking(StorageReport::Keep { domain: self.domain })?;
         let state = &storage.log.fold().state;
         let facts = state.facts_of_domain(self.domain);
         let site = state
@@ -101,19 +105,19 @@ impl Keeper {
             .ok_or(Error::Interrupted)?
             .id;
         let head = Head { domain: self.domain, site, generation: facts.generation, number: 0, detached: false };
-        // Where its file system is not mounted, no record would say whose it is.
+        // If the file system is not mounted, no metadata would identify the domain's owner, so probe first.
         storage.volumes.store(self.domain)?.probe(site)?;
-        Ok(Tenure { head, digests: None, written: None })
+        Ok(OwnershipTerm { head, digests: None, written: None })
     }
 
     fn write(&mut self, storage: &Storage) -> Result<Seq> {
         let (domain, log) = (self.domain, &storage.log);
         let held =
-            self.tenure.take().filter(|it| it.head.generation == log.fold().state.facts_of_domain(domain).generation);
+            self.term.take().filter(|it| it.head.generation == log.fold().state.facts_of_domain(domain).generation);
         let begun = held.map_or_else(|| self.begin(storage), Ok)?;
-        let (tenure, fold) = (self.tenure.insert(begun), log.fold());
-        let (state, generation) = (&fold.state, tenure.head.generation);
-        if tenure.digests == Some(digests(state)) {
+        let (term, fold) = (self.term.insert(begun), log.fold());
+        let (state, generation) = (&fold.state, term.head.generation);
+        if term.digests == Some(digests(state)) {
             return Ok(fold.head.seq);
         }
         let detached = state
@@ -122,29 +126,31 @@ impl Keeper {
             .is_some_and(|it| matches!(it.phase, DomainPhase::Detaching | DomainPhase::Detached));
         let guests = guests(state, domain);
         let now = Content { description: Description::of(state, domain).ok_or(Error::Interrupted)?, detached, guests };
-        if tenure.written.as_ref() != Some(&now) {
-            (tenure.written, tenure.digests) = (None, None);
-            let head = Head { detached, ..tenure.head };
+        if term.written.as_ref() != Some(&now) {
+            (term.written, term.digests) = (None, None);
+            let head = Head { detached, ..term.head };
             let published =
                 records::publish(&*storage.volumes.store(domain)?, head, &now.description, &Leases::of(&fold));
-            // After a failure the same slot again: the other has the last whole record.
-            tenure.head.number += if published.is_ok() { 1 } else { 2 };
+            // After a failure, reuse the same slot, because the other holds the last complete record.
+            term.head.number += if published.is_ok() { 1 } else { 2 };
             if let Err(why) = published {
                 if matches!(why, Error::Stale) {
-                    tracing::warn!(%domain, generation, "a record was refused: {why}");
-                    while matches!(log.tell(StorageReport::Refused { domain, generation }), Err(Error::Interrupted))
-                        && log.pause(AGAIN)
+                    tracing::warn!(%domain, generation, "a metadata write was rejected: {why}");
+                    while matches!(
+                        log.report_blocking(StorageReport::Refused { domain, generation }),
+                        Err(Error::Interrupted)
+                    ) && log.pause(RETRY_DELAY)
                     {}
                 }
-                self.tenure.take_if(|_| head.number == 0 || matches!(why, Error::Stale));
+                self.term.take_if(|_| head.number == 0 || matches!(why, Error::Stale));
                 return Err(why);
             }
-            tenure.written = Some(now);
+            term.written = Some(now);
         }
         if detached {
-            log.tell(StorageReport::Detached { domain, generation })?;
+            log.report_blocking(StorageReport::Detached { domain, generation })?;
         }
-        tenure.digests = Some(digests(state));
+        term.digests = Some(digests(state));
         Ok(fold.head.seq)
     }
 }

@@ -1,5 +1,6 @@
-//! A second defence of R1, for when the evidence was false: a host that was declared off still runs its guests, or another site has imported their
-//! domain. That host reads it on the domain ([`storage::leases`]) and kills them, and their next host gives it the time.
+//! A second defense of R1, in case the fencing evidence was false: a host that was declared off still runs its guests,
+//! or another site has imported their domain. That host reads the revocation on the domain ([`storage::leases`]) and
+//! kills the guests, while their next host waits for a grace period.
 
 use std::time::Instant;
 
@@ -13,9 +14,9 @@ use storage::{Error, Result, records};
 
 use super::Storage;
 use crate::agent::GuestView;
-use crate::agent::lease_grace::{READ_EVERY, READ_SELDOM, domains_of};
+use crate::agent::lease_grace::{LEASE_POLL_INTERVAL, SLOW_LEASE_POLL_INTERVAL, domains_of};
 
-/// The leases that guests of this host hold, as far as it knows.
+/// The domain leases that this host's guests hold, according to its applied state.
 pub(super) fn held(storage: &Storage, state: &State) -> Vec<(DomainId, GuestView)> {
     let mut held = Vec::new();
     for guest in storage.agent.running().iter().filter(|guest| guest.is_under_permit()) {
@@ -25,11 +26,11 @@ pub(super) fn held(storage: &Storage, state: &State) -> Vec<(DomainId, GuestView
     held
 }
 
-/// For as long as any is on this domain. Waits for no other host.
+/// Polls the domain while any guest of this host uses it. Never waits for another host.
 pub(super) fn watch(storage: &Storage, domain: DomainId) {
     let mut read = Instant::now();
-    while storage.log.pause(READ_EVERY) {
-        if storage.log.has_lease() && read.elapsed() < READ_SELDOM {
+    while storage.log.pause(LEASE_POLL_INTERVAL) {
+        if storage.log.has_lease() && read.elapsed() < SLOW_LEASE_POLL_INTERVAL {
             continue;
         }
         let fold = storage.log.fold();
@@ -38,7 +39,7 @@ pub(super) fn watch(storage: &Storage, domain: DomainId) {
         if guests.is_empty() {
             return;
         }
-        // Storage that does not answer revokes nothing; the monitor tells of it.
+        // Unresponsive storage revokes nothing. The monitor reports it.
         let _ = enforce(storage, &fold, domain, &guests);
         read = Instant::now();
     }
@@ -56,24 +57,24 @@ fn enforce(storage: &Storage, fold: &Fold, id: DomainId, guests: &[GuestView]) -
     let store = Store { id, medium, layout: domain.layout.clone() };
     let Some((site, leases)) = records::leases_after(&store, known)? else { return Ok(()) };
     let is_foreign = fold.state.site.as_ref().is_some_and(|own| own.id != site);
-    let why = if is_foreign { "another site has imported it" } else { "this guest's permit is over" };
+    let why = if is_foreign { "another site has imported it" } else { "this guest's permit has ended" };
     for guest in guests.iter().filter(|guest| is_foreign || leases.revoke(guest.epoch, known)) {
         let (vm, epoch, name) = (guest.vm, guest.epoch, &domain.name);
         match kill(storage, guest) {
-            Ok(()) => tracing::error!(%vm, %epoch, "the guest is killed: storage domain {name} says that {why}"),
-            // It has just ended, or has not said its number yet and is met by the next read.
+            Ok(()) => tracing::error!(%vm, %epoch, "killed the guest: storage domain {name} shows that {why}"),
+            // The VMM has just exited, or its pid is not known yet and the next poll handles it.
             Err(rustix::io::Errno::SRCH) => {}
-            Err(error) => tracing::warn!(%vm, %epoch, "a guest without a lease is not killed yet: {error}"),
+            Err(error) => tracing::warn!(%vm, %epoch, "cannot kill a guest whose lease was revoked: {error}"),
         }
     }
     Ok(())
 }
 
-/// Not by its control socket: it would write the tables of its images back.
+/// Uses SIGKILL and not the control socket, because the VMM would flush its image metadata.
 fn kill(storage: &Storage, guest: &GuestView) -> rustix::io::Result<()> {
     let gone = rustix::io::Errno::SRCH;
     let process = pidfd_open(guest.pid.and_then(Pid::from_raw).ok_or(gone)?, PidfdFlags::empty())?;
-    // The read may have hung for so long that the number is another's.
+    // The read may have hung for so long that the pid has been reused.
     let is_same = |now: &GuestView| now.is_alive() && (now.epoch, now.pid) == (guest.epoch, guest.pid);
     storage.agent.running().iter().any(is_same).then_some(()).ok_or(gone)?;
     pidfd_send_signal(process, Signal::KILL)

@@ -1,4 +1,4 @@
-//! The cluster, for threads that block.
+//! Blocking access to the cluster, for storage threads.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use crate::cluster::Cluster;
 use crate::lease::clock::Boottime;
 use crate::lease::record::ConfirmedGrant;
 
-const AGAIN: Duration = Duration::from_millis(500);
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 #[derive(Clone)]
 pub struct Log {
@@ -35,29 +35,30 @@ impl Log {
         self.cluster.fold()
     }
 
-    /// Storage work runs under the deadline that guests have: what fences them, fences it.
+    /// Storage work runs under the same lease as guests, so it is fenced together with them.
     pub(super) fn has_lease(&self) -> bool {
         let now = Boottime::of(self.cluster.platform().clock.as_ref());
         !self.ending.is_cancelled() && self.grant.borrow().as_ref().is_some_and(|grant| now < grant.deadline)
     }
 
-    /// With a lease, and knowing all that the leader knew when it gave that. Waits a moment for the second.
+    /// Whether this host has a lease and has applied the state that its grant was based on. Waits briefly for the
+    /// latter.
     pub(super) fn is_current(&self) -> bool {
         let Some(applied) = self.grant.borrow().as_ref().map(|grant| grant.applied) else { return false };
-        let knows = self.fold().head.seq >= applied || {
+        let has_applied = self.fold().head.seq >= applied || {
             let mut fold = self.cluster.watch_fold();
             let caught_up = async move { fold.wait_for(|fold| fold.head.seq >= applied).await.is_ok() };
-            matches!(self.wait(async { tokio::time::timeout(4 * AGAIN, caught_up).await }), Ok(Ok(true)))
+            matches!(self.wait(async { tokio::time::timeout(4 * RETRY_DELAY, caught_up).await }), Ok(Ok(true)))
         };
-        knows && self.has_lease()
+        has_applied && self.has_lease()
     }
 
-    /// The same without waiting.
+    /// Like [`Log::is_current`], without waiting.
     pub(super) fn may_act(&self) -> bool {
         self.has_lease() && self.grant.borrow().as_ref().is_some_and(|grant| self.fold().head.seq >= grant.applied)
     }
 
-    /// False when hostd ends.
+    /// Sleeps, and returns false if hostd is stopping.
     pub(super) fn pause(&self, time: Duration) -> bool {
         std::thread::sleep(time);
         !self.ending.is_cancelled()
@@ -68,7 +69,8 @@ impl Log {
         futures::executor::block_on(task).ok().flatten().ok_or(Error::Interrupted)
     }
 
-    /// Ends when this host has applied the answer. [`Error::Interrupted`]: there was none, or the report is not this host's to make any more.
+    /// Proposes a report and waits until this host has applied it. [`Error::Interrupted`] means that there was no
+    /// response, or that the report is stale.
     pub(super) async fn report(self, report: StorageReport) -> Result<Seq> {
         let host = self.host();
         let command = StorageCommand::Report { host, report }.into();
@@ -77,7 +79,7 @@ impl Log {
             .propose(Request { actor: Actor::Host(host), origin: host, idempotency: None, command })
             .await
         {
-            Ok(answer) => answer.seq,
+            Ok(response) => response.seq,
             Err(ProposeError::Rejected(why)) if *why != Rejection::StaleReport => {
                 return Err(Error::Refused(why.to_string()));
             }
@@ -87,12 +89,14 @@ impl Log {
         applied.then_some(seq).ok_or(Error::Interrupted)
     }
 
-    pub(super) fn tell(&self, report: StorageReport) -> Result<Seq> {
+    pub(super) fn report_blocking(&self, report: StorageReport) -> Result<Seq> {
         self.wait(self.clone().report(report))?
     }
 
-    /// Until the log knows that the attempt is over, and this host knows what came of it.
+    /// Reports the end of an attempt, retrying until this host has applied the result.
     pub(super) fn end(&self, token: Seq, outcome: &Outcome) {
-        while self.tell(StorageReport::Ended { token, outcome: outcome.clone() }).is_err() && self.pause(AGAIN) {}
+        while self.report_blocking(StorageReport::Ended { token, outcome: outcome.clone() }).is_err()
+            && self.pause(RETRY_DELAY)
+        {}
     }
 }

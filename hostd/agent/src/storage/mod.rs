@@ -1,16 +1,17 @@
-//! This host's part in storage: what the log says (`statemachine::storage`), done with the crate `storage` (docs/design/storage.md).
+//! This host's storage work: it executes what the log specifies (`statemachine::storage`) with the crate `storage`
+//! (docs/design/storage.md).
 //!
-//! [`Storage::keep`] never touches storage. It starts a thread for each thing that may hang:
+//! [`Storage::keep`] never touches storage. It starts a thread for everything that may hang:
 //!
-//! - [`monitor`], for a domain: connects and probes it, and has its [`keeper`] write the records.
-//! - [`leases`], for a shared domain with guests of this host: ends those that it says are over.
-//! - [`worker`], for a job whose next step is this host's. [`guest`] is what that asks of a guest's process.
-//! - [`growth`], for a guest with stored disks: thin volumes grow ahead of it.
-//! - [`upload`], for a request that brings a file.
-//! - [`mirror`], for a guest that is migrated with its local disks.
+//! - [`monitor`], per domain: connects and probes it, and writes its metadata if this host is the metadata owner.
+//! - [`leases`], per shared domain with guests of this host: kills guests whose lease the domain has revoked.
+//! - [`worker`], per job whose next step belongs to this host. [`guest`] holds its calls to the VMM.
+//! - [`growth`], per guest with stored disks: extends thin volumes ahead of its writes.
+//! - [`upload`], per upload request.
+//! - [`mirror`], per guest that is migrated with its local disks.
 //!
-//! They speak to the cluster through [`log`], and wait for the records in [`write_ahead`].
-//! [`resolve`] gives the agent the files of stored disks; [`chores`] is the leader's.
+//! The threads reach the cluster through [`log`] and wait for domain metadata in [`write_ahead`]. [`resolve`] gives the
+//! agent the files of stored disks. The leader also proposes background jobs.
 
 mod chores;
 mod growth;
@@ -36,7 +37,7 @@ use storage::lun::PathCount;
 use storage::volumes::Volumes;
 
 pub use self::log::Log;
-use self::monitor::Sight;
+use self::monitor::DomainHealth;
 use self::resolve::Resolver;
 use crate::agent::AgentHandle;
 pub use crate::agent::lease_grace::READ_BY_ALL;
@@ -45,10 +46,10 @@ use crate::agent::{lease_grace, write_ahead};
 use crate::config::Config;
 use crate::member::Member;
 
-const LOOK_EVERY: Duration = Duration::from_millis(500);
-/// A request waits so long for a hostd that has just started.
-const CONNECTED_WITHIN: Duration = Duration::from_secs(10);
-/// Jobs that one host works on at a time.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// How long a request waits for a newly started hostd to connect its domains.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+/// Maximum number of concurrent jobs on one host.
 const JOBS_MAX: usize = 16;
 
 pub struct Storage {
@@ -57,12 +58,12 @@ pub struct Storage {
     resolver: Resolver,
     agent: Arc<AgentHandle>,
     pub config: Config,
-    /// What has threads, and how many.
+    /// The number of threads that work on each subject.
     claims: Mutex<BTreeMap<Subject, usize>>,
-    sights: Mutex<BTreeMap<DomainId, Sight>>,
-    /// A thread has ended, and another may be due.
+    health: Mutex<BTreeMap<DomainId, DomainHealth>>,
+    /// Notified when a thread ends, because another may be due.
     freed: tokio::sync::Notify,
-    /// Held while this host makes its built-in domain.
+    /// Held while this host creates its built-in domain.
     pub making_local: tokio::sync::Mutex<()>,
     /// For connections to other hosts.
     member: OnceLock<Arc<Member>>,
@@ -73,12 +74,12 @@ enum Subject {
     Domain(DomainId),
     LeasesOn(DomainId),
     Job(JobId),
-    /// The right to close and open them.
+    /// The right to close and reopen the VM's disks.
     DisksOf(VmId),
     GrowthOf(VmId),
 }
 
-/// Ends with its thread, however that ends.
+/// A thread's claim on its subjects, released on drop however the thread ends.
 struct Claim(Arc<Storage>, Vec<Subject>);
 
 impl Drop for Claim {
@@ -94,13 +95,13 @@ fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// On a thread that is not the runtime's, which would wait for dead storage when it ends.
+/// Runs blocking work on a plain thread, because the runtime would wait for hung storage at shutdown.
 pub async fn apart<T: Send + 'static>(
     work: impl FnOnce() -> storage::Result<T> + Send + 'static,
 ) -> storage::Result<T> {
-    let (done, answer) = tokio::sync::oneshot::channel();
+    let (done, result) = tokio::sync::oneshot::channel();
     let _ = std::thread::Builder::new().name("storage".to_owned()).spawn(move || done.send(work()).is_ok());
-    answer.await.unwrap_or(Err(storage::Error::Interrupted))
+    result.await.unwrap_or(Err(storage::Error::Interrupted))
 }
 
 impl Storage {
@@ -111,10 +112,10 @@ impl Storage {
         resolver: Resolver,
         agent: Arc<AgentHandle>,
     ) -> Arc<Storage> {
-        let (claims, sights, freed, making_local, member) = Default::default();
+        let (claims, health, freed, making_local, member) = Default::default();
         let config = config.clone();
         let storage =
-            Arc::new(Storage { log, volumes, resolver, agent, config, claims, sights, freed, making_local, member });
+            Arc::new(Storage { log, volumes, resolver, agent, config, claims, health, freed, making_local, member });
         storage.resolver.storage.get_or_init(|| Arc::<Storage>::downgrade(&storage));
         storage
     }
@@ -128,7 +129,7 @@ impl Storage {
         self.config.run_dir.join("mounts")
     }
 
-    /// `None` where another thread has one of them, unless that is no matter.
+    /// Claims the subjects. With `alone`, returns `None` if another thread has claimed one of them.
     fn claim(self: &Arc<Self>, subjects: Vec<Subject>, alone: bool) -> Option<Claim> {
         let mut claims = locked(&self.claims);
         if alone && subjects.iter().any(|subject| claims.contains_key(subject)) {
@@ -138,34 +139,34 @@ impl Storage {
         Some(Claim(self.clone(), subjects))
     }
 
-    fn start(self: &Arc<Self>, subjects: Vec<Subject>, life: impl FnOnce(&Arc<Storage>) + Send + 'static) {
+    fn start(self: &Arc<Self>, subjects: Vec<Subject>, body: impl FnOnce(&Arc<Storage>) + Send + 'static) {
         let Some(claim) = self.claim(subjects, true) else { return };
-        let life = move || {
-            life(&claim.0);
+        let body = move || {
+            body(&claim.0);
             drop(claim);
         };
-        if let Err(error) = std::thread::Builder::new().name("storage".to_owned()).spawn(life) {
-            tracing::error!("storage work waits, for no thread can be started: {error}");
+        if let Err(error) = std::thread::Builder::new().name("storage".to_owned()).spawn(body) {
+            tracing::error!("cannot start a thread, so storage work is delayed: {error}");
         }
     }
 
-    /// Until it is dropped.
+    /// Runs until the future is dropped.
     pub async fn keep(self: Arc<Self>) {
         tokio::join!(
             self.start_threads(),
             self.watch_leases(),
             monitor::report(&self),
-            chores::keep(self.log.cluster.clone())
+            chores::run(self.log.cluster.clone())
         );
     }
 
-    /// With a grant or without.
+    /// Runs whether or not this host has a grant.
     async fn watch_leases(self: &Arc<Self>) {
         loop {
             for (domain, _) in leases::held(self, &self.log.fold().state) {
                 self.start(vec![Subject::LeasesOn(domain)], move |storage| leases::watch(storage, domain));
             }
-            tokio::time::sleep(4 * LOOK_EVERY).await;
+            tokio::time::sleep(4 * POLL_INTERVAL).await;
         }
     }
 
@@ -180,7 +181,7 @@ impl Storage {
             tokio::select! {
                 Ok(()) = fold.changed(), if has_storage => {}
                 () = self.freed.notified() => {}
-                () = tokio::time::sleep(LOOK_EVERY) => {}
+                () = tokio::time::sleep(POLL_INTERVAL) => {}
             }
         }
     }
@@ -193,13 +194,13 @@ impl Storage {
         for (&id, _) in state.domains.iter().filter(|(_, domain)| monitor::concerns(domain, own)) {
             self.start(vec![Subject::Domain(id)], move |storage| monitor::watch(storage, id));
         }
-        // Of a hostd before this one, or granted while nobody listened.
+        // Release attempts without a thread: those of an earlier hostd, or those whose response was lost.
         for (&token, attempt) in state.attempts.iter().filter(|(_, attempt)| attempt.host == own) {
             self.start(vec![Subject::Job(attempt.job)], move |storage| worker::give_back(storage, token));
         }
         for (&id, job) in state.jobs.iter().filter(|(_, job)| worker::is_due(self, state, job)) {
-            let at_work = locked(&self.claims).keys().filter(|it| matches!(it, Subject::Job(_))).count();
-            if at_work < JOBS_MAX || job.must_finish() {
+            let running_jobs = locked(&self.claims).keys().filter(|it| matches!(it, Subject::Job(_))).count();
+            if running_jobs < JOBS_MAX || job.must_finish() {
                 let subjects = [Subject::Job(id)].into_iter().chain(job.vm.map(Subject::DisksOf)).collect();
                 self.start(subjects, move |storage| worker::work(storage, id));
             }
@@ -212,46 +213,47 @@ impl Storage {
         }
     }
 
-    /// This host knows by now whether it reaches the domain.
+    /// Whether this host has determined if it can reach the domain.
     fn has_tried(&self, state: &State, domain: DomainId) -> bool {
         self.volumes.store(domain).is_ok() || state.out_of_reach(domain, self.log.host()).is_some()
     }
 
-    /// Gives a hostd that has just started the time to connect to these.
+    /// Waits for a newly started hostd to connect these domains.
     pub async fn connected(&self, domains: BTreeSet<DomainId>) {
-        let is_coming = |id: &DomainId| {
+        let is_connecting = |id: &DomainId| {
             let state = &self.log.fold().state;
             state.domains.get(id).is_some_and(|domain| domain.is_attached()) && !self.has_tried(state, *id)
         };
-        let began = tokio::time::Instant::now();
-        while domains.iter().any(is_coming) && began.elapsed() < CONNECTED_WITHIN {
-            tokio::time::sleep(LOOK_EVERY / 10).await;
+        let started = tokio::time::Instant::now();
+        while domains.iter().any(is_connecting) && started.elapsed() < CONNECT_TIMEOUT {
+            tokio::time::sleep(POLL_INTERVAL / 10).await;
         }
     }
 
-    /// How long its last probe took.
+    /// The duration of the domain's last probe.
     pub fn latency(&self, domain: DomainId) -> Option<Duration> {
-        locked(&self.sights).get(&domain).map(Sight::latency)
+        locked(&self.health).get(&domain).map(DomainHealth::latency)
     }
 
-    /// From this host to a block domain, as of the last probe.
+    /// The paths from this host to a block domain, as of the last probe.
     pub fn paths(&self, domain: DomainId) -> Option<PathCount> {
-        locked(&self.sights).get(&domain)?.paths
+        locked(&self.health).get(&domain)?.paths
     }
 
     pub fn alarms(&self, state: &State) -> Vec<Message> {
         let mut alarms = Vec::new();
         for (id, domain) in state.domains.iter().filter(|(_, domain)| domain.phase == DomainPhase::Active) {
             let (name, named) = (&domain.name, || ("storage", domain.name.clone()));
-            let troubles: Vec<_> = state.domain_troubles.iter().filter(|((_, of), _)| of == id).collect();
-            if let Some((_, why)) = troubles.first() {
+            let errors: Vec<_> = state.domain_troubles.iter().filter(|((_, of), _)| of == id).collect();
+            if let Some((_, why)) = errors.first() {
                 let text = format!(
-                    "storage domain {name} is out of reach for {} of the hosts: {why}; see `quorate storage show {name}`",
-                    troubles.len()
+                    "storage domain {name} is unreachable from {} of the hosts: {why}; see `quorate storage show \
+                     {name}`",
+                    errors.len()
                 );
                 alarms.push(Message::new(
                     "storage-unreached",
-                    [named(), ("count", troubles.len().to_string()), ("why", (*why).clone())],
+                    [named(), ("count", errors.len().to_string()), ("why", (*why).clone())],
                     text,
                 ));
             }
@@ -265,7 +267,7 @@ impl Storage {
                 let params = [named(), ("host", host), ("active", active), ("expected", expected)];
                 alarms.push(Message::new("storage-paths", params, text));
             }
-            if let Some(map) = locked(&self.sights).get(id).and_then(|sight| sight.unlimited_queue.clone()) {
+            if let Some(map) = locked(&self.health).get(id).and_then(|status| status.unlimited_queue.clone()) {
                 let text = format!(
                     "multipath map {map} of storage domain {name} queues I/O forever on this host, which can corrupt a disk after a failover; set `no_path_retry 4` in /etc/multipath/conf.d"
                 );
@@ -274,26 +276,29 @@ impl Storage {
             if let Some(space) = state.domain_space(*id).filter(|space| domain.level(*space) != SpaceLevel::Enough) {
                 let (free, critical) = (size_in_words(space.free_bytes), size_in_words(domain.critical(space)));
                 let text = format!(
-                    "storage domain {name} has {free} free, and below {critical} takes nothing new; delete disks or snapshots, or add space"
+                    "storage domain {name} has {free} free, and rejects new allocations below {critical}; delete \
+                     disks or snapshots, or add space"
                 );
                 alarms.push(Message::new("storage-low", [named(), ("free", free), ("critical", critical)], text));
             }
-            if let Some(why) = locked(&self.sights).get(id).and_then(|sight| sight.unrecorded.clone()) {
+            if let Some(why) = locked(&self.health).get(id).and_then(|status| status.unrecorded.clone()) {
                 let text = format!(
-                    "the records of storage domain {name} are behind, so an import would miss what is new: {why}"
+                    "the metadata of storage domain {name} is stale, so an import would miss recent changes: {why}"
                 );
                 alarms.push(Message::new("storage-unrecorded", [named(), ("why", why)], text));
             }
         }
         for vm in lease_grace::waiting_for_spm(state).map(|vm| vm.name.clone()) {
             let text = format!(
-                "vm {vm} starts once an SPM has revoked the lease of its previous host; bring the SPM back or fence it, see `quorate spm`"
+                "VM {vm} starts once an SPM has revoked the lease of its previous host; bring the SPM back or fence \
+                 it, see `quorate spm`"
             );
             alarms.push(Message::new("vm-waits-for-spm", [("vm", vm)], text));
         }
         for host in unreachable_workers(state) {
             let text = format!(
-                "storage jobs wait for host {host}, which does not respond; bring it back, or if it is off run `quorate host fence {host} --is-off`"
+                "storage jobs wait for host {host}, which does not respond; bring it back, or if it is off run \
+                 `quorate host fence {host} --confirm-off`"
             );
             alarms.push(Message::new("jobs-wait-for-host", [("host", host.to_owned())], text));
         }
@@ -302,7 +307,8 @@ impl Storage {
             let domains: Vec<_> = domains.iter().filter_map(|id| Some(state.domains.get(id)?.name.as_str())).collect();
             let domains = domains.join(", ");
             let text = format!(
-                "disk {disk} has layers on the storage domains {domains}, because a move did not finish; run `quorate disk move {disk} DOMAIN`"
+                "disk {disk} has volumes on the storage domains {domains}, because a move did not finish; run \
+                 `quorate disk move {disk} DOMAIN`"
             );
             alarms.push(Message::new("disk-split", [("disk", disk), ("domains", domains)], text));
         }

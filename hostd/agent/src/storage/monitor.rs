@@ -1,4 +1,4 @@
-//! One domain, seen from this host.
+//! Monitors one storage domain from this host.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -13,47 +13,50 @@ use storage::medium::{self, Access};
 use storage::store::Store;
 use storage::{Error, Result};
 
-use super::keeper::Keeper;
+use super::keeper::MetadataOwner;
 use super::rollback::RollbackCheck;
 use super::{Storage, locked};
 use crate::power::secrets;
 use crate::text;
 
 const TICK: Duration = Duration::from_millis(100);
-/// As oVirt.
-const PROBE_EVERY: Duration = Duration::from_secs(10);
-const PROBE_AGAIN: Duration = Duration::from_secs(2);
+/// The same interval as in oVirt.
+const PROBE_INTERVAL: Duration = Duration::from_secs(10);
+const PROBE_RETRY_DELAY: Duration = Duration::from_secs(2);
 /// Between two queries of multipathd's settings.
 const QUEUEING_CHECK_INTERVAL: Duration = Duration::from_secs(60);
-/// Storage that takes longer counts as gone.
-const SILENCE: Duration = Duration::from_secs(30);
-/// A device that nobody has asked for in this time is given up.
-const IDLE: Duration = Duration::from_secs(300);
+/// Storage that takes longer to respond counts as unreachable.
+const IO_TIMEOUT: Duration = Duration::from_secs(30);
+/// A device that has not been used for this long is removed.
+const DEVICE_IDLE_TIMEOUT: Duration = Duration::from_secs(300);
 
 #[derive(Debug, Clone, Default)]
-pub(super) struct Sight {
-    /// `None` until there is a verdict. One probe that fails is none.
+pub(super) struct DomainHealth {
+    /// `None` until reachability is known. A single failed probe does not count.
     reach: Option<std::result::Result<(), String>>,
-    /// The thread is in the storage since then.
-    asked: Option<Instant>,
+    /// When the thread's current storage access started.
+    busy_since: Option<Instant>,
     took: Duration,
-    /// The domain's records say all up to here.
+    /// The domain's metadata is current up to this seq.
     pub(super) recorded: Seq,
-    /// Why they do not say more.
+    /// The error of the last metadata write.
     pub(super) unrecorded: Option<String>,
     pub(super) paths: Option<PathCount>,
     /// A multipath map of the domain that queues I/O forever.
     pub(super) unlimited_queue: Option<String>,
 }
 
-impl Sight {
+impl DomainHealth {
     pub(super) fn latency(&self) -> Duration {
-        self.asked.map(|asked| asked.elapsed()).filter(|waited| *waited > PROBE_EVERY).unwrap_or(self.took)
+        self.busy_since
+            .map(|busy_since| busy_since.elapsed())
+            .filter(|waited| *waited > PROBE_INTERVAL)
+            .unwrap_or(self.took)
     }
 
     fn verdict(&self) -> Option<Option<String>> {
-        match (&self.reach, self.latency() > SILENCE) {
-            (None | Some(Ok(())), true) => Some(Some(format!("it does not answer within {} s", SILENCE.as_secs()))),
+        match (&self.reach, self.latency() > IO_TIMEOUT) {
+            (None | Some(Ok(())), true) => Some(Some(format!("no response within {} s", IO_TIMEOUT.as_secs()))),
             (reach, _) => reach.clone().map(std::result::Result::err),
         }
     }
@@ -63,10 +66,10 @@ pub(super) fn concerns(domain: &Domain, host: HostId) -> bool {
     domain.is_attached() && domain.place.only_host().is_none_or(|only| only == host)
 }
 
-/// For as long as it concerns this host.
+/// Runs for as long as the domain applies to this host.
 pub(super) fn watch(storage: &Storage, id: DomainId) {
-    let note = |change: &dyn Fn(&mut Sight)| change(locked(&storage.sights).entry(id).or_default());
-    let (mut keeper, mut probed, mut failures) = (Keeper::of(id), None::<(Domain, Instant)>, 0);
+    let update = |change: &dyn Fn(&mut DomainHealth)| change(locked(&storage.health).entry(id).or_default());
+    let (mut owner, mut probed, mut failures) = (MetadataOwner::of(id), None::<(Domain, Instant)>, 0);
     let (mut rollback, mut paths) = (RollbackCheck::default(), lun::PathCheck::default());
     let (mut logged_errors, mut queueing_due) = (BTreeSet::new(), Instant::now());
     let password = PasswordCache::default();
@@ -75,49 +78,50 @@ pub(super) fn watch(storage: &Storage, id: DomainId) {
         let Some(domain) = fold.state.domains.get(&id).filter(|domain| concerns(domain, storage.log.host())) else {
             break;
         };
-        let began = Instant::now();
-        note(&|sight| sight.asked = Some(began));
-        let is_due = probed.as_ref().is_none_or(|(before, next)| before != domain || began >= *next);
+        let started = Instant::now();
+        update(&|health| health.busy_since = Some(started));
+        let is_due = probed.as_ref().is_none_or(|(before, next)| before != domain || started >= *next);
         if rollback.reset_if_imported(&fold.state, id) || is_due {
             let found = probe(storage, &fold.state, id, domain, &password, &mut rollback, &mut paths)
                 .map_err(|why| text::detail(&why.to_string()));
             failures = if found.is_ok() { 0 } else { failures + 1 };
             if failures != 1 {
-                note(&|sight| (sight.reach, sight.took) = (Some(found.clone().map(drop)), began.elapsed()));
+                update(&|health| (health.reach, health.took) = (Some(found.clone().map(drop)), started.elapsed()));
             }
             update_paths(storage, id, domain);
             log_login_errors(domain, &mut logged_errors);
             if let Ok(space) = found {
-                space.into_iter().for_each(|space| tell_space(storage, &fold.state, id, domain, space));
+                space.into_iter().for_each(|space| report_space(storage, &fold.state, id, domain, space));
                 tidy(storage, &fold.state, id);
-                if began >= queueing_due {
+                if started >= queueing_due {
                     // A multipathd that does not respond leaves the alarm as it is.
                     let maps = storage.volumes.store(id).and_then(|store| lun::maps_that_queue_forever(&store.medium));
-                    maps.iter().for_each(|maps| note(&|sight| sight.unlimited_queue = maps.first().cloned()));
-                    queueing_due = began + QUEUEING_CHECK_INTERVAL;
+                    maps.iter().for_each(|maps| update(&|health| health.unlimited_queue = maps.first().cloned()));
+                    queueing_due = started + QUEUEING_CHECK_INTERVAL;
                 }
             }
-            probed = Some((domain.clone(), Instant::now() + if failures == 1 { PROBE_AGAIN } else { PROBE_EVERY }));
+            probed =
+                Some((domain.clone(), Instant::now() + if failures == 1 { PROBE_RETRY_DELAY } else { PROBE_INTERVAL }));
         }
-        match (failures == 0).then(|| keeper.record(storage)).flatten() {
-            Some(Ok(seq)) => note(&|sight| (sight.recorded, sight.unrecorded) = (seq, None)),
-            Some(Err(why)) => note(&|sight| sight.unrecorded = Some(why.to_string())),
+        match (failures == 0).then(|| owner.record(storage)).flatten() {
+            Some(Ok(seq)) => update(&|health| (health.recorded, health.unrecorded) = (seq, None)),
+            Some(Err(why)) => update(&|health| health.unrecorded = Some(why.to_string())),
             None => {}
         }
-        note(&|sight| sight.asked = None);
-        // Work on a guest ends with that guest waiting for a record.
+        update(&|health| health.busy_since = None);
+        // A live job ends with its guest waiting for a metadata write.
         let is_urgent = fold.state.jobs.values().any(|job| job.live && job.domains.contains(&id));
         if !storage.log.pause(if is_urgent { TICK / 5 } else { TICK }) {
-            // Guests go on using it.
+            // hostd is stopping. Leave the domain connected, because guests keep using it.
             return;
         }
     }
-    locked(&storage.sights).remove(&id);
+    locked(&storage.health).remove(&id);
     storage.volumes.dismiss(id);
     storage.volumes.tidy(&storage.log.fold().state, id, Duration::ZERO, &|_| false);
     if let Some(Err(why)) = probed.map(|(domain, _)| medium::disconnect(&domain.place, &storage.mounts(), Access::Use))
     {
-        tracing::warn!(domain = %id, "a domain that has left is still mounted: {why}");
+        tracing::warn!(domain = %id, "cannot unmount a detached domain: {why}");
     }
 }
 
@@ -170,10 +174,11 @@ fn probe(
             if volumes > 0 {
                 tracing::info!(domain = domain.name, volumes, devices = ?store.medium, "moved volumes to new LUN devices");
             }
-            // After the admission: running guests keep their volumes even if this host cannot see a LUN's new end.
+            // Check this after admitting the store, so that running guests keep their volumes even if this host cannot
+            // see a LUN's new size.
             lun::require_sizes(&store)?;
         }
-        // It is not what it was: nothing more is opened there.
+        // The storage is no longer the expected domain, so open nothing more there.
         Err(Error::Refused(_)) => storage.volumes.dismiss(id),
         Err(_) => {}
     }
@@ -182,7 +187,7 @@ fn probe(
 
 fn update_paths(storage: &Storage, id: DomainId, domain: &Domain) {
     let paths = storage.volumes.store(id).ok().and_then(|store| lun::path_count(&domain.place, &store.medium));
-    let before = std::mem::replace(&mut locked(&storage.sights).entry(id).or_default().paths, paths);
+    let before = std::mem::replace(&mut locked(&storage.health).entry(id).or_default().paths, paths);
     let Some(now @ PathCount { active, expected }) = paths.filter(|_| paths != before) else { return };
     if now.is_degraded() {
         tracing::warn!(domain = domain.name, active, expected, "paths to a storage domain are missing");
@@ -191,7 +196,8 @@ fn update_paths(storage: &Storage, id: DomainId, domain: &Domain) {
     }
 }
 
-/// Each error once, until all logins succeed. Also with enough paths: sessions of removed portals hide a mistyped one.
+/// Logs each error once, until all logins succeed. This applies even with enough paths, because sessions of removed
+/// portals can hide a mistyped one.
 fn log_login_errors(domain: &Domain, logged: &mut BTreeSet<String>) {
     let DomainPlace::Block { iscsi: Some(target), .. } = &domain.place else { return };
     let errors = storage::iscsi::login_errors(target);
@@ -203,18 +209,18 @@ fn log_login_errors(domain: &Domain, logged: &mut BTreeSet<String>) {
     }
 }
 
-/// By its keeper, when a hundredth has changed or a threshold is passed.
-fn tell_space(storage: &Storage, state: &State, id: DomainId, domain: &Domain, space: Space) {
-    let is_as = |known: Space| {
+/// The metadata owner reports the free space when it has changed by 1% or crossed a threshold.
+fn report_space(storage: &Storage, state: &State, id: DomainId, domain: &Domain, space: Space) {
+    let is_similar = |known: Space| {
         domain.level(known) == domain.level(space)
             && known.free_bytes.abs_diff(space.free_bytes) <= space.total_bytes / 100
     };
-    if state.keeper(id) == Some(storage.log.host()) && !state.facts_of_domain(id).space.is_some_and(is_as) {
+    if state.keeper(id) == Some(storage.log.host()) && !state.facts_of_domain(id).space.is_some_and(is_similar) {
         storage.log.runtime.spawn(storage.log.clone().report(StorageReport::Space { domain: id, space }));
     }
 }
 
-/// A device stays while a guest or an attempt of this host may be about to open it by its number.
+/// Removes idle devices, except while a guest or an attempt of this host may be about to open one by its number.
 fn tidy(storage: &Storage, state: &State, id: DomainId) {
     if state.attempts.values().any(|attempt| attempt.host == storage.log.host()) {
         return;
@@ -223,18 +229,18 @@ fn tidy(storage: &Storage, state: &State, id: DomainId) {
     let specs = guests.iter().filter_map(|guest| state.vms.get(&guest.vm)?.granted_spec.as_deref());
     let open: BTreeSet<_> =
         specs.flat_map(disks_of).filter_map(|disk| state.chain_of_disk(disk)).flatten().map(|(id, _)| id).collect();
-    storage.volumes.tidy(state, id, IDLE, &|volume| open.contains(&volume));
+    storage.volumes.tidy(state, id, DEVICE_IDLE_TIMEOUT, &|volume| open.contains(&volume));
 }
 
-/// Tells the log what the threads have found, and of those that hang.
+/// Reports each domain's reachability to the log, including domains whose thread hangs.
 pub(super) async fn report(storage: &Storage) {
     loop {
-        tokio::time::sleep(super::LOOK_EVERY).await;
+        tokio::time::sleep(super::POLL_INTERVAL).await;
         let verdicts: Vec<_> =
-            locked(&storage.sights).iter().filter_map(|(id, sight)| Some((*id, sight.verdict()?))).collect();
+            locked(&storage.health).iter().filter_map(|(id, health)| Some((*id, health.verdict()?))).collect();
         for (domain, trouble) in verdicts {
             if storage.log.fold().state.domain_troubles.get(&(storage.log.host(), domain)) != trouble.as_ref() {
-                // Said again at the next look.
+                // A failed report is repeated at the next poll.
                 let _ = storage.log.clone().report(StorageReport::Reach { domain, trouble }).await;
             }
         }

@@ -21,7 +21,8 @@ pub(super) enum RollbackCheck {
     Failed(u64),
 }
 
-/// The log stores this as the domain's error, so that the finding outlasts hostd.
+/// The log stores this as the domain's error, so that the finding outlasts hostd. It is compared verbatim, so the text
+/// must not change.
 fn message(generation: u64) -> String {
     format!(
         "its metadata is newer than this site's log (generation {generation}), as after restoring the state directory; \
@@ -85,7 +86,7 @@ fn is_log_older(log: &Log, state: &State, store: &Store) -> Result<bool> {
     };
     // This host may only lag behind the leader. A report that changes nothing returns once it has caught up.
     let trouble = state.domain_troubles.get(&(log.host(), store.id)).cloned();
-    log.tell(StorageReport::Reach { domain: store.id, trouble })?;
+    log.report_blocking(StorageReport::Reach { domain: store.id, trouble })?;
     match metadata.is_ahead_of(&log.fold()) {
         true if metadata.is_replaced()? => Err(Error::Interrupted),
         is_ahead => Ok(is_ahead),

@@ -1,5 +1,5 @@
-//! One request of an upload. It is an attempt like any other, and the job's progress is the offset up to which the file is on the storage: a
-//! client may go on from there through any host, also when this one has lost its power.
+//! Handles one request of an upload, as an attempt of its job. The job's progress is the offset up to which the file is
+//! durable, so a client can resume from there through any host, even after this one has lost power.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -18,17 +18,17 @@ use tokio::sync::mpsc;
 
 use super::{Storage, Subject, apart, worker};
 
-/// Progress is synced and committed after so many bytes are written.
+/// Progress is synced and committed after this many bytes are written.
 const SYNC_INTERVAL_BYTES: u64 = 256 * MIB;
 /// Zeroed between two checks of the token.
 const ZERO_STEP_BYTES: u64 = 64 * MIB;
-/// A client may be slow for as long as it likes, and silent for so many seconds.
-const SILENT_SECONDS: u32 = 60;
+/// The idle timeout in seconds. There is no limit on a slow client's total time.
+const IDLE_TIMEOUT_S: u32 = 60;
 
 /// An empty batch makes the writer check whether another request has replaced this one.
 type Batch = std::result::Result<Vec<Frame>, FrameError>;
 
-/// Takes `body` as the file from `offset` on, which is not behind what is there. Returns how much is there now.
+/// Writes `body` to the file from `offset`, which must not exceed the received size. Returns the new received size.
 pub async fn receive(
     storage: &Arc<Storage>,
     job: JobId,
@@ -48,14 +48,14 @@ pub async fn receive_with(
 ) -> Result<u64> {
     let (batches, received) = mpsc::channel(4);
     let claim = storage.claim(vec![Subject::Job(job)], false).ok_or(Error::Interrupted)?;
-    // It ends its attempt also when this request is dropped.
+    // The thread ends its attempt even if this request is dropped.
     let writing = apart(move || attempt(&{ claim }.0, job, offset, received));
     let reading = async move {
-        let (mut frames, mut silent) = (Vec::new(), 0);
-        while silent < SILENT_SECONDS {
+        let (mut frames, mut idle_s) = (Vec::new(), 0);
+        while idle_s < IDLE_TIMEOUT_S {
             match tokio::time::timeout(Duration::from_secs(1), body.next()).await {
                 Ok(Some(chunk)) => {
-                    silent = 0;
+                    idle_s = 0;
                     if let Err(damage) = decoder.push(&chunk, &mut frames) {
                         let _ = batches.send(Ok(frames)).await;
                         let _ = batches.send(Err(damage)).await;
@@ -64,11 +64,11 @@ pub async fn receive_with(
                 }
                 Ok(None) => break,
                 Err(_) => {
-                    silent += 1;
+                    idle_s += 1;
                     decoder.flush(&mut frames);
                 }
             }
-            if (!frames.is_empty() || silent > 0) && batches.send(Ok(std::mem::take(&mut frames))).await.is_err() {
+            if (!frames.is_empty() || idle_s > 0) && batches.send(Ok(std::mem::take(&mut frames))).await.is_err() {
                 return;
             }
         }
@@ -79,13 +79,13 @@ pub async fn receive_with(
 }
 
 fn attempt(storage: &Storage, job: JobId, offset: u64, batches: mpsc::Receiver<Batch>) -> Result<u64> {
-    let token = storage.log.tell(StorageReport::Take { job })?;
+    let token = storage.log.report_blocking(StorageReport::Take { job })?;
     let written = write(storage, token, offset, batches);
-    let is_whole = written.as_ref().is_ok_and(|it| it.done_bytes == it.total_bytes);
-    // What has arrived stays, also on a domain that is full.
+    let is_complete = written.as_ref().is_ok_and(|it| it.done_bytes == it.total_bytes);
+    // Received data is kept, even if the domain is full.
     storage.log.end(
         token,
-        &if is_whole { Outcome::Done { sizes: Default::default(), frozen: false } } else { Outcome::Interrupted },
+        &if is_complete { Outcome::Done { sizes: Default::default(), frozen: false } } else { Outcome::Interrupted },
     );
     written.map(|progress| progress.done_bytes)
 }
@@ -98,7 +98,7 @@ fn write(storage: &Storage, token: Seq, offset: u64, mut batches: mpsc::Receiver
         attempt.written().find_map(|id| Some((id, fold.state.volumes.get(&id)?))).ok_or(Error::Interrupted)?;
     if offset > job.progress.done_bytes {
         return Err(Error::Refused(format!(
-            "{0} bytes have arrived so far; go on from there, as with `curl -C {0}`",
+            "{0} bytes have been received so far; resume from that offset, for example with `curl -C {0}`",
             job.progress.done_bytes
         )));
     }
@@ -106,7 +106,7 @@ fn write(storage: &Storage, token: Seq, offset: u64, mut batches: mpsc::Receiver
         (volume.bytes, StagedWriter::open(&storage.volumes.layer(id, volume)?.path, volume.bytes)?);
     let commit = |done_bytes| {
         let progress = Progress { done_bytes, total_bytes };
-        file.sync().and_then(|()| storage.log.tell(StorageReport::Progress { token, progress })).map(drop)
+        file.sync().and_then(|()| storage.log.report_blocking(StorageReport::Progress { token, progress })).map(drop)
     };
     let (mut done_bytes, mut unsynced_bytes) = (offset, 0);
     let mut write_frame = |frame: Frame| {
@@ -136,7 +136,7 @@ fn write(storage: &Storage, token: Seq, offset: u64, mut batches: mpsc::Receiver
         let frames = batch.map_err(|damage| Error::Refused(format!("{damage}; resume the upload")))?;
         frames.into_iter().try_for_each(|frame| match frame {
             frame if frame.range().end > total_bytes => {
-                Err(Error::Refused(format!("the file has more than the {total_bytes} bytes that were announced")))
+                Err(Error::Refused(format!("the file is larger than the announced {total_bytes} bytes")))
             }
             Frame::Zeros(Range { start, end }) => (start..end)
                 .step_by(ZERO_STEP_BYTES as usize)

@@ -1,4 +1,4 @@
-//! Takes the steps of a job from the log, does their tasks, and reports.
+//! Executes storage jobs: takes each step from the log, runs its tasks and reports the outcome.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -20,15 +20,16 @@ use crate::agent::guest_files;
 use crate::agent::suspended::SuspendedGuests;
 use crate::text;
 
-const AGAIN: Duration = Duration::from_secs(2);
-const LOOK_EVERY: Duration = Duration::from_millis(20);
-pub(super) const PROGRESS_EVERY: Duration = Duration::from_secs(2);
-/// So much is copied while a guest's disks wait.
+const RETRY_DELAY: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+pub(super) const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
+/// Maximum amount of data copied while a guest's disks are closed.
 const HELD_BYTES_MAX: u64 = 32 * MIB;
-/// For the records to say that a volume has no use, before it is deleted. On a full file system they cannot.
-const RECORDS_WAIT: Duration = Duration::from_secs(15);
+/// How long to wait for the metadata to show a volume as unused before it is deleted. On a full file system it cannot
+/// be written.
+const METADATA_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Its next step is this host's, which knows by now whether it reaches the domains.
+/// Whether the job's next step belongs to this host, and the reachability of its domains is known.
 pub(super) fn is_due(storage: &Storage, state: &State, job: &Job) -> bool {
     job.attempt.is_none()
         && !job.waits_for_client()
@@ -38,7 +39,7 @@ pub(super) fn is_due(storage: &Storage, state: &State, job: &Job) -> bool {
         && !state.is_queued(job)
 }
 
-/// An attempt that no thread is at.
+/// Ends an attempt that has no thread.
 pub(super) fn give_back(storage: &Storage, token: Seq) {
     storage.log.end(token, &Outcome::Interrupted);
 }
@@ -48,29 +49,29 @@ pub(super) fn work(storage: &Storage, id: JobId) {
     loop {
         let fold = log.fold();
         let Some(job) = fold.state.jobs.get(&id).filter(|job| is_due(storage, &fold.state, job)) else { return };
-        let Ok(token) = log.tell(StorageReport::Take { job: id }) else {
-            log.pause(AGAIN / 4);
+        let Ok(token) = log.report_blocking(StorageReport::Take { job: id }) else {
+            log.pause(RETRY_DELAY / 4);
             return;
         };
         let Some(attempt) = log.fold().state.attempts.get(&token).cloned() else { return };
         let guest = job.vm.zip(attempt.epoch).map(|(vm, epoch)| Guest::of(storage, vm, epoch));
-        let run = Run { storage, token, vm: job.vm, guest, told: Cell::new(Instant::now()) };
+        let run = Run { storage, token, vm: job.vm, guest, reported_at: Cell::new(Instant::now()) };
         let outcome = match run.all(&attempt) {
             Ok(outcome) => outcome,
             Err(Error::Interrupted) => Outcome::Interrupted,
             Err(why) => {
                 tracing::warn!(job = %id, %token, subject = job.subject, "storage work failed: {why}");
-                // Whoever has ordered it may be on another.
+                // Name the host, because the user may be connected to another one.
                 let host = fold.state.hosts.get(&log.host()).filter(|_| !matches!(why, Error::Refused(_)));
-                let there = host.map(|host| format!("on {}: ", host.name)).unwrap_or_default();
-                Outcome::Failed(text::detail(&format!("{there}{why}")))
+                let prefix = host.map(|host| format!("on {}: ", host.name)).unwrap_or_default();
+                Outcome::Failed(text::detail(&format!("{prefix}{why}")))
             }
         };
         log.end(token, &outcome);
-        run.clear_up();
+        run.clean_up();
         if matches!(outcome, Outcome::Interrupted | Outcome::Failed(_))
             && log.fold().state.jobs.contains(&id)
-            && !log.pause(AGAIN)
+            && !log.pause(RETRY_DELAY)
         {
             return;
         }
@@ -83,13 +84,13 @@ pub(super) struct Run<'a> {
     token: Seq,
     vm: Option<VmId>,
     guest: Option<Guest<'a>>,
-    told: Cell<Instant>,
+    reported_at: Cell<Instant>,
 }
 
-/// The attempt of this token may write now.
+/// Checks that the attempt with this token may write now.
 pub(super) fn check(storage: &Storage, token: Seq) -> Result {
-    let counts = storage.log.is_current() && storage.log.fold().state.current_attempt(token).is_some();
-    counts.then_some(()).ok_or(Error::Interrupted)
+    let is_current = storage.log.is_current() && storage.log.fold().state.current_attempt(token).is_some();
+    is_current.then_some(()).ok_or(Error::Interrupted)
 }
 
 impl Permit for Run<'_> {
@@ -99,9 +100,9 @@ impl Permit for Run<'_> {
 
     fn go_on(&self, progress: Progress) -> Result {
         let log = &self.storage.log;
-        if progress.total_bytes > 0 && self.told.get().elapsed() >= PROGRESS_EVERY {
-            self.told.set(Instant::now());
-            // Not waited for: this thread has to end its program when the lease does.
+        if progress.total_bytes > 0 && self.reported_at.get().elapsed() >= PROGRESS_INTERVAL {
+            self.reported_at.set(Instant::now());
+            // Do not wait for the report, because this thread must stop its child process when the lease expires.
             log.runtime.spawn(log.clone().report(StorageReport::Progress { token: self.token, progress }));
         }
         check(self.storage, self.token)
@@ -110,7 +111,9 @@ impl Permit for Run<'_> {
     fn grow(&self, volume: VolumeId, bytes: u64) -> Result {
         match self.state().volumes.get(&volume).is_some_and(|it| extents::bytes(&it.extents) >= bytes) {
             true => Ok(()),
-            false => self.storage.log.tell(StorageReport::Grow { volume, bytes }).and_then(|_| self.may_merge()),
+            false => {
+                self.storage.log.report_blocking(StorageReport::Grow { volume, bytes }).and_then(|_| self.may_merge())
+            }
         }
     }
 }
@@ -127,13 +130,13 @@ impl Run<'_> {
         }
         let work = Work { volumes: &self.storage.volumes, permit: self };
         if let Some(guest) = self.guest.as_ref().filter(|_| !attempt.tasks.is_empty()) {
-            guest.check_able()?;
+            guest.check_protocol()?;
             guest.wait_for_resume()?;
             guest.release();
         }
         match attempt.tasks.last() {
             Some(Task::Delete(volume)) => self.wait_for_records(*volume)?,
-            // These can take long, so they are done before a guest is held.
+            // These can take long, so they are done before a guest's disks are closed.
             Some(Task::Commit { child, parent }) => self.may_merge().and_then(|()| work.lengthen(*child, *parent))?,
             _ => {}
         }
@@ -168,7 +171,7 @@ impl Run<'_> {
                 Task::Rebase { volume, onto } => work.rebase(*volume, *onto)?,
                 Task::LoadMemory(volume) => self.load_memory(&work, *volume)?,
                 Task::Delete(volume) => work.delete(*volume)?,
-                // A request's to do.
+                // An upload request performs this task.
                 Task::Receive(_) => return Ok(Outcome::Interrupted),
             }
         }
@@ -179,21 +182,21 @@ impl Run<'_> {
         self.guest.as_ref().ok_or(Error::Interrupted)
     }
 
-    /// Its size, where the log did not know that.
+    /// Fills a volume, and returns its size if the log did not have it.
     fn fill(&self, work: &Work<'_>, volume: VolumeId, source: &Source) -> Result<Option<u64>> {
         match source {
             Source::Zeros => work.empty(volume).map(|()| None),
             Source::Over(parent) => work.overlay(volume, *parent).map(Some),
             Source::Unwritten | Source::Upload(_) => work.unwritten(volume).map(|_| None),
             Source::Copy(from) => work.copy(*from, volume).map(Some),
-            Source::Path(disk) if self.is_unborn(volume, disk) => work.empty(volume).map(|()| None),
+            Source::Path(disk) if self.is_new_variables(volume, disk) => work.empty(volume).map(|()| None),
             Source::Path(disk) => self.adopt(work, disk, volume).map(Some),
             Source::Memory => self.guest()?.save(&work.unwritten(volume)?.path, self).map(Some),
         }
     }
 
-    /// The UEFI variables of a VM that has never run.
-    fn is_unborn(&self, volume: VolumeId, file: &Disk) -> bool {
+    /// Whether these are the not yet created UEFI variables of a VM that has never run.
+    fn is_new_variables(&self, volume: VolumeId, file: &Disk) -> bool {
         let state = self.state();
         let content = state.volumes.get(&volume).and_then(|it| state.disks.get(&it.disk)).map(|disk| disk.content);
         content == Some(DiskContent::Variables)
@@ -201,12 +204,12 @@ impl Run<'_> {
             && !std::path::Path::new(&file.path).exists()
     }
 
-    /// Only what a guest of this host could have.
+    /// Imports a disk from a path. Only paths that a guest of this host may use are accepted.
     fn adopt(&self, work: &Work<'_>, disk: &Disk, volume: VolumeId) -> Result<u64> {
         let config = guest_files::disk_config(disk, &self.storage.config.allowed_paths)
             .map_err(|why| Error::Refused(why.to_string()))?;
         vmm_control::image::look(&config, true).map_err(|why| Error::Refused(why.to_string()))?;
-        let _nobody_writes =
+        let _read_lock =
             vmm_control::lock::open(&config.path, false, vmm_control::lock::Claim::Read).at("open", &config.path)?;
         let under = config.backing.into_iter().map(|image| Layer { path: image.path, format: image.format });
         work.adopt(
@@ -225,7 +228,7 @@ impl Run<'_> {
         work.copy_out(volume, &path)
     }
 
-    /// Where this attempt merges, the records have to allow that, with all extents that the parent has by now.
+    /// If this attempt merges, waits until the metadata allows it and lists all current extents of the parent.
     fn may_merge(&self) -> Result {
         let state = self.state();
         if let Some(Task::Commit { child, parent }) = state.attempts.get(&self.token).and_then(|it| it.tasks.last()) {
@@ -237,18 +240,18 @@ impl Run<'_> {
     fn wait_for_records(&self, volume: VolumeId) -> Result {
         let (domain, is_file) =
             self.state().volumes.get(&volume).map(|it| (it.domain, it.extents.is_empty())).ok_or(Error::Interrupted)?;
-        let is_behind = || locked(&self.storage.sights).get(&domain).is_none_or(|sight| sight.recorded < self.token);
-        let began = Instant::now();
-        while is_behind() && began.elapsed() < RECORDS_WAIT && self.storage.log.pause(LOOK_EVERY) {}
+        let is_behind = || locked(&self.storage.health).get(&domain).is_none_or(|health| health.recorded < self.token);
+        let started = Instant::now();
+        while is_behind() && started.elapsed() < METADATA_TIMEOUT && self.storage.log.pause(POLL_INTERVAL) {}
         (is_file || !is_behind()).then_some(()).ok_or(Error::Interrupted)
     }
 
-    /// The log has said what came of it.
-    fn clear_up(&self) {
+    /// Cleans up after the log has recorded the outcome.
+    fn clean_up(&self) {
         self.guest.iter().for_each(Guest::release);
         let is_unused = |vm: &VmId| self.state().suspensions.get(vm).is_none_or(|it| it.id != self.token.into());
         if let Some(vm) = self.vm.filter(|vm| is_unused(vm) && !self.state().attempts.contains(&self.token)) {
-            // There is one only after a restore with memory that did not count.
+            // This file exists only after a restore with memory that did not take effect.
             let _ = std::fs::remove_file(self.suspended().path(vm, self.token.into()));
         }
     }

@@ -1,7 +1,7 @@
-//! From one [`Scene`] to the next: rows that changed, and what is gone. Also the whole, in pieces.
+//! Computes the rows of a [`Scene`] in chunks, and the rows that changed or were deleted between two scenes.
 //!
-//! Things are looked at where something changed that their row tells; then the two rows decide. What both states share is not looked at,
-//! so a change costs by its size and not by the site's.
+//! Rows are compared only for entities whose inputs changed. Entries that both states share are skipped, so the cost
+//! depends on the size of the change rather than of the site.
 
 use std::collections::BTreeSet;
 
@@ -10,11 +10,11 @@ use statemachine::{HostId, State, VmId};
 
 use super::{Gone, Rows, Scene};
 
-/// VMs of one piece: some 50 KB, so that others have their turn between two.
-const PIECE_VMS: usize = 256;
+/// VMs per chunk: about 50 KB, so that other tasks can run between chunks.
+const VMS_PER_CHUNK: usize = 256;
 
 impl Rows {
-    /// Everything that there is.
+    /// All rows of the scene, in chunks.
     pub fn whole(scene: &Scene) -> impl Iterator<Item = Rows> + use<> {
         let state = scene.state();
         let head = Rows {
@@ -25,15 +25,15 @@ impl Rows {
             ..Rows::of(scene)
         };
         let vms: Vec<VmId> = state.vms.iter().map(|(id, _)| *id).collect();
-        let (scene, pieces) = (scene.clone(), vms.len().div_ceil(PIECE_VMS));
+        let (scene, pieces) = (scene.clone(), vms.len().div_ceil(VMS_PER_CHUNK));
         let pieces = (0..pieces).map(move |piece| {
-            let vms = vms.iter().skip(piece * PIECE_VMS).take(PIECE_VMS);
+            let vms = vms.iter().skip(piece * VMS_PER_CHUNK).take(VMS_PER_CHUNK);
             Rows { vms: vms.filter_map(|id| scene.vm(*id)).collect(), ..Rows::of(&scene) }
         });
         std::iter::once(head).chain(pieces)
     }
 
-    /// What makes the rows of `before` those of `after`; none when they are the same.
+    /// The changes from `before` to `after`, or `None` if the rows are the same.
     pub fn between(before: &Scene, after: &Scene) -> Option<Rows> {
         let mut rows = Rows::of(after);
         for id in changed_vms(before, after) {
@@ -63,7 +63,7 @@ impl Rows {
         (rows != Rows::of(after)).then_some(rows)
     }
 
-    /// What is left for somebody who sees these VMs, and neither hosts nor alarms; none when that is nothing.
+    /// Filters the rows for a client that may see only certain VMs, and no hosts or alarms. `None` if nothing remains.
     pub fn narrowed(mut self, sees: impl Fn(VmId) -> bool) -> Option<Rows> {
         self.vms.retain(|row| sees(row.id));
         self.gone.vms.retain(|id| sees(*id));
@@ -78,7 +78,7 @@ impl Rows {
     }
 }
 
-/// Those whose row may differ.
+/// The VMs whose row may differ.
 fn changed_vms(before: &Scene, after: &Scene) -> BTreeSet<VmId> {
     let mut changed = changed_by_log(before.state(), after.state());
     changed.extend(before.beside.times.changed(&after.beside.times));
@@ -97,7 +97,7 @@ pub(super) fn changed_by_log(was: &State, is: &State) -> BTreeSet<VmId> {
     changed.extend(was.vm_scheduling.changed(&is.vm_scheduling));
     changed.extend(was.disk_faults.changed(&is.disk_faults));
     changed.extend(was.setbacks.changed(&is.setbacks));
-    // A host that is lost, or heard again, changes all of its guests without a word about them.
+    // When a host becomes unreachable or recovers, the rows of all its guests change although their entries do not.
     let shown = |state: &State, id| state.hosts.get(&id).map(shown_by_guests);
     let hosts: BTreeSet<HostId> =
         was.hosts.changed(&is.hosts).copied().filter(|id| shown(was, *id) != shown(is, *id)).collect();
@@ -108,7 +108,7 @@ pub(super) fn changed_by_log(was: &State, is: &State) -> BTreeSet<VmId> {
     changed
 }
 
-/// What the rows of guests say of their host.
+/// The host properties that affect the rows of its guests.
 fn shown_by_guests(host: &Host) -> (String, bool) {
     (host.name.clone(), host.liveness == Liveness::Unreachable)
 }
@@ -118,12 +118,12 @@ fn changed_hosts(before: &Scene, after: &Scene) -> BTreeSet<HostId> {
     let mut changed: BTreeSet<HostId> = was.hosts.changed(&is.hosts).copied().collect();
     changed.extend(was.shutdowns.changed(&is.shutdowns));
     changed.extend(was.busy_hosts.changed(&is.busy_hosts));
-    let duty_moved = was.data_centers.changed(&is.data_centers).next().is_some();
-    let clusters_moved = was.clusters.changed(&is.clusters).next().is_some();
+    let spm_changed = was.data_centers.changed(&is.data_centers).next().is_some();
+    let clusters_changed = was.clusters.changed(&is.clusters).next().is_some();
     let beside = (&before.beside, &after.beside);
     let lead = |beside: &super::Beside| (beside.leader, beside.voters.clone());
-    if duty_moved
-        || clusters_moved
+    if spm_changed
+        || clusters_changed
         || lead(beside.0) != lead(beside.1)
         || beside.0.host_notices != beside.1.host_notices
     {

@@ -1,5 +1,5 @@
-//! Why a VM waits or is held, or a host is not as it should be, and what would help. What only the scheduler or other hosts know of VMs
-//! comes from [`super::Beside`].
+//! Notices that explain why a VM is waiting or paused, or what is wrong with a host, and the next step. VM notices that
+//! need the scheduler or other hosts come from [`super::Beside`].
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use statemachine::{HostId, State, VmId, fencing};
 use super::{Message, Scene};
 use crate::host::LeavingGuest;
 
-/// More are lost only with the network.
+/// Maximum number of host notices. More hosts become unreachable only in a network outage.
 const HOSTS_MAX: usize = 64;
 
 pub(super) fn of_vm(scene: &Scene, id: VmId, vm: &Vm, status: VmStatus) -> Option<Message> {
@@ -19,64 +19,69 @@ pub(super) fn of_vm(scene: &Scene, id: VmId, vm: &Vm, status: VmStatus) -> Optio
     match status {
         VmStatus::WaitForLaunch if vm.permit.is_none() => {
             let busy = state.job_of_vm(id, vm).map(|(job, _)| {
-                let text = format!("it starts when job {job} is done with its disks: `quorate job wait {job}`");
+                let text =
+                    format!("the VM starts when job {job} has finished with its disks; run `quorate job wait {job}`");
                 Message::new("vm-waits-for-job", [name(), ("job", job.to_string())], text)
             });
-            busy.or_else(|| scene.beside.vm_notices.get(&id).cloned()).or_else(|| setback(scene, id, vm))
+            busy.or_else(|| scene.beside.vm_notices.get(&id).cloned()).or_else(|| backoff(scene, id, vm))
         }
         VmStatus::Unknown => {
             let host = state.hosts.get(&vm.permit?.host)?.name.clone();
-            let text =
-                format!("host {host} does not answer, and the guest may run there; see `quorate host show {host}`");
+            let text = format!(
+                "host {host} is unreachable, and the guest may still run there; see `quorate host show {host}`"
+            );
             Some(Message::new("vm-host-silent", [name(), ("host", host)], text))
         }
-        VmStatus::Paused => held(scene, id, vm),
+        VmStatus::Paused => pause_notice(scene, id, vm),
         _ => None,
     }
 }
 
-fn held(scene: &Scene, id: VmId, vm: &Vm) -> Option<Message> {
+fn pause_notice(scene: &Scene, id: VmId, vm: &Vm) -> Option<Message> {
     let name = ("vm", vm.name.clone());
     let message = match vm.observed?.status {
         GuestStatus::PausedUser => {
-            let text = format!("somebody paused it; to let it go on: `quorate vm resume {}`", vm.name);
+            let text = format!("paused by a user; run `quorate vm resume {}` to resume it", vm.name);
             Message::new("vm-paused", [name], text)
         }
         GuestStatus::PausedLease => Message::new(
             "vm-without-lease",
             [name],
-            "its host has lost touch with the leader, and it stands still lest it run twice; it goes on by itself when they meet again",
+            "paused to prevent split-brain, because its host lost contact with the leader; it resumes automatically \
+             when contact is restored",
         ),
         GuestStatus::PausedIo => match scene.state().disk_faults.get(&id) {
             Some(fault) => {
-                let text = format!("disk {} failed: {}; it goes on when that is mended", fault.disk, fault.what);
+                let text =
+                    format!("disk {} failed: {}; the guest resumes when the error is fixed", fault.disk, fault.what);
                 let code = if fault.no_space { "vm-disk-full" } else { "vm-disk-failed" };
                 Message::new(code, [name, ("disk", fault.disk.clone()), ("why", fault.what.clone())], text)
             }
-            None => Message::new("vm-disk-failed", [name], "a disk failed; it goes on when that is mended"),
+            None => Message::new("vm-disk-failed", [name], "a disk failed; the guest resumes when the error is fixed"),
         },
         GuestStatus::PoweringUp | GuestStatus::Up | GuestStatus::PoweringDown => return None,
     };
     Some(message)
 }
 
-/// It has ended though it is wanted, and its next start waits.
-fn setback(scene: &Scene, id: VmId, vm: &Vm) -> Option<Message> {
-    let setback = scene.state().setbacks.get(&id)?;
+/// The notice for a VM that exited unexpectedly and is in restart backoff.
+fn backoff(scene: &Scene, id: VmId, vm: &Vm) -> Option<Message> {
+    let backoff = scene.state().setbacks.get(&id)?;
     let why = vm.last_exit.as_ref().map(|exit| exit.detail.clone()).unwrap_or_default();
     let because = if why.is_empty() { String::new() } else { format!(": {why}") };
-    let times = match setback.count {
+    let times = match backoff.count {
         1 => "once".to_owned(),
         count => format!("{count} times in a row"),
     };
-    let wait_s = setback.wait_ms() / 1000;
-    let text = format!("it ended {times} though it is wanted{because}; it is started again {wait_s} s after that");
+    let wait_s = backoff.wait_ms() / 1000;
+    let text = format!("the guest exited unexpectedly {times}{because}; it restarts {wait_s} s after the last exit");
     let params =
-        [("vm", vm.name.clone()), ("count", setback.count.to_string()), ("wait_s", wait_s.to_string()), ("why", why)];
+        [("vm", vm.name.clone()), ("count", backoff.count.to_string()), ("wait_s", wait_s.to_string()), ("why", why)];
     Some(Message::new("vm-ended", params, text))
 }
 
-/// Of hosts that are lost, or that are to be empty and are not. Goes over all guests of each, so it is asked now and then.
+/// Notices for hosts that are unreachable, or in maintenance with guests left. This scans all their guests, so call it
+/// only periodically.
 pub fn of_hosts(state: &State) -> BTreeMap<HostId, Message> {
     let concerned = state.hosts.iter().filter(|(id, host)| {
         state.losses.contains(id) || host.administrative == Administrative::Maintenance && host.usage.vms > 0
@@ -98,5 +103,5 @@ fn of_host(state: &State, id: HostId, host: &Host) -> Option<Message> {
         others => format!(", and {} more", fencing::guests(others)),
     };
     let params = [name, ("vm", vm.clone()), ("why", how.clone()), ("count", staying.len().to_string())];
-    Some(Message::new("host-keeps-guests", params, format!("vm {vm} stays: {how}{others}")))
+    Some(Message::new("host-keeps-guests", params, format!("VM {vm} stays: {how}{others}")))
 }

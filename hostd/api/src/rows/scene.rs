@@ -1,4 +1,4 @@
-//! What rows are made from, and the row of each thing.
+//! The inputs from which rows are built, and the construction of each row.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,17 +12,17 @@ use super::times::{Times, since};
 use super::{AlarmRow, ClusterRow, HostRow, Message, Progress, SiteRow, VmRow, notice};
 use crate::host::status_in;
 
-/// Of one guest: who has more shows them on its own page.
+/// Maximum number of addresses in a row. The VM's own page shows all of them.
 const ADDRESSES_MAX: usize = 8;
 
-/// The site as one host sees it at a moment. A clone costs next to nothing.
+/// One host's view of the site at a point in time. Cheap to clone.
 #[derive(Debug, Clone, Default)]
 pub struct Scene {
     pub fold: Arc<Fold>,
     pub beside: Arc<Beside>,
 }
 
-/// What rows say and the log does not: what the serving host knows by itself, and what takes it longer to find out.
+/// Row inputs that are not in the log: the serving host's local knowledge, and results that are slow to compute.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Beside {
     pub leader: Option<HostId>,
@@ -87,11 +87,11 @@ impl VmRow {
 
 fn addresses(guest: &GuestFacts) -> Vec<String> {
     let all = guest.interfaces.iter().flat_map(|interface| &interface.addresses).map(IpNet::addr);
-    let is_of_its_link = |address: &std::net::IpAddr| match address {
+    let is_link_local = |address: &std::net::IpAddr| match address {
         std::net::IpAddr::V4(address) => address.is_link_local(),
         std::net::IpAddr::V6(address) => address.is_unicast_link_local(),
     };
-    all.filter(|address| !is_of_its_link(address)).take(ADDRESSES_MAX).map(|address| address.to_string()).collect()
+    all.filter(|address| !is_link_local(address)).take(ADDRESSES_MAX).map(|address| address.to_string()).collect()
 }
 
 impl Progress {

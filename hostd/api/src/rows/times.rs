@@ -1,5 +1,5 @@
-//! When VMs came to their status. The state knows the batch, and its time is in the log: whoever follows the site sees it pass, the rest is
-//! looked up.
+//! Tracks when each VM entered its status. The state has only the seq of the batch. Its time is recorded as batches are
+//! applied, or else looked up in the log.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +11,7 @@ use statemachine::{Fold, Seq, State, VmId};
 
 use super::changes::changed_by_log;
 
-/// By VM, the batch and its time in ms. A time is good for that batch alone.
+/// For each VM, a batch and its time in ms. The time is valid only for that batch.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Times(OrdMap<VmId, (Seq, u64)>);
 
@@ -20,14 +20,14 @@ impl Times {
         self.0.get(&id).filter(|(seq, _)| *seq == since).map(|(_, at_ms)| *at_ms)
     }
 
-    /// Those that differ.
+    /// The VMs whose entries differ.
     pub(super) fn changed<'a>(&'a self, later: &'a Times) -> impl Iterator<Item = VmId> + 'a {
         self.0.diff(&later.0).map(|difference| match difference {
             DiffItem::Add(id, _) | DiffItem::Remove(id, _) | DiffItem::Update { new: (id, _), .. } => *id,
         })
     }
 
-    /// What happened between the two has the time of the later one.
+    /// Records the status changes between two folds, with the time of the later fold.
     pub fn go_on(&mut self, before: &Fold, after: &Fold) {
         for id in changed_by_log(&before.state, &after.state) {
             match after.state.vms.get(&id).map(|vm| since(&after.state, id, vm, vm_status(&after.state, id, vm))) {

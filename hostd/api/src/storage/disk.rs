@@ -11,9 +11,10 @@ use utoipa::{IntoParams, ToSchema};
 #[serde(deny_unknown_fields, default)]
 pub struct DiskCreate {
     pub name: String,
-    /// Default: the shared one with most space, else the local one of the host that is asked, which is made if need be.
+    /// Default: the shared domain with the most free space, or else the local domain of the receiving host, which is
+    /// created if needed.
     pub storage: Option<String>,
-    /// Default: as what it is made of.
+    /// Default: the size of the source.
     pub bytes: Option<u64>,
     pub allocation: Option<Allocation>,
     pub shareable: bool,
@@ -52,14 +53,14 @@ pub struct DiskAdopt {
     pub storage: Option<String>,
 }
 
-/// Which content of a disk.
+/// Selects a version of a disk's content.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields, default)]
 #[into_params(parameter_in = Query)]
 pub struct ContentQuery {
-    /// As this snapshot of its VM has it. Needed while the guest runs.
+    /// Read the disk as of this snapshot of its VM. Required while the guest runs.
     pub snapshot: Option<String>,
-    /// For extents: only what has changed since this older snapshot is `dirty`.
+    /// For extents: mark only the changes since this older snapshot as `dirty`.
     pub since: Option<String>,
 }
 
@@ -76,11 +77,11 @@ pub struct ExtentView {
 pub struct DiskExtents {
     /// For `If-Match` of the requests that fetch them.
     pub etag: String,
-    /// All of the disk, in order.
+    /// The extents of the whole disk, in order.
     pub extents: Vec<ExtentView>,
 }
 
-/// A disk's volumes on the host that is asked, nearest first.
+/// The paths of a disk's volumes on the responding host, top of the chain first.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct DiskPaths {
     pub paths: Vec<String>,
@@ -89,7 +90,7 @@ pub struct DiskPaths {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct UploadView {
     pub image: Image,
-    /// So many are on the storage. The next request begins there.
+    /// Bytes written to the storage. The next request starts at this offset.
     pub received_bytes: u64,
 }
 
@@ -117,9 +118,9 @@ pub struct UploadChecksum {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub enum DiskStatus {
     Ok,
-    /// A job has it.
+    /// A job is using the disk.
     Locked,
-    /// A part of it is on a domain that is not in this site.
+    /// Part of the disk is on a domain that is not in this site.
     Illegal,
 }
 
@@ -127,7 +128,7 @@ pub enum DiskStatus {
 pub struct LayerView {
     pub id: VolumeId,
     pub allocation: Allocation,
-    /// Of a block domain.
+    /// Only for block domains.
     pub allocated_bytes: Option<u64>,
 }
 
@@ -142,10 +143,10 @@ pub struct DiskView {
     pub shareable: bool,
     pub wipe: bool,
     pub with_vm: bool,
-    /// The names of those that it is attached to.
+    /// Names of the VMs that the disk is attached to.
     pub vms: BTreeSet<String>,
     pub template: Option<String>,
-    /// Nearest first.
+    /// The backing chain, top first.
     pub layers: Vec<LayerView>,
     pub job: Option<JobId>,
     pub upload: Option<UploadView>,

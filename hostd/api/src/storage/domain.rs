@@ -1,4 +1,4 @@
-//! `/v1/storage`.
+//! `/v1/storage`: storage domains.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,25 +27,25 @@ pub struct DomainAdd {
 #[serde(deny_unknown_fields)]
 pub struct DomainImport {
     pub domain: DomainAdd,
-    /// The site or engine that has not detached it is gone for good, with its guests.
+    /// Import a domain that was not detached. The previous site or engine, and its guests, must be permanently gone.
     #[serde(default)]
     pub force: bool,
 }
 
-/// What is on a domain. With `dry_run` nothing else happens.
+/// The contents of an imported domain. With `dry_run`, nothing is imported.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct DomainFound {
     pub id: DomainId,
-    /// What it was called.
+    /// The domain's previous name.
     pub name: String,
     pub of_ovirt: bool,
-    /// Its last owner has not detached it.
+    /// The previous owner has not detached the domain.
     pub attached_elsewhere: bool,
     pub vms: Vec<String>,
     pub templates: Vec<String>,
     pub disks: usize,
     pub snapshots: usize,
-    /// What does not come along.
+    /// Notes on items that are not imported.
     pub notes: Vec<String>,
 }
 
@@ -68,7 +68,7 @@ impl DomainFound {
     }
 }
 
-/// What is left out stays.
+/// Omitted fields are unchanged.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct DomainPatch {
@@ -85,7 +85,7 @@ pub struct DomainPatch {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct DomainRemove {
-    /// Also if it is not detached.
+    /// Delete the domain even if it is not detached.
     pub force: bool,
 }
 
@@ -102,7 +102,7 @@ pub struct DomainGrow {}
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct DomainPortals {
-    /// All of them, each as `address:port`.
+    /// Replaces all portals. Each is `address:port`.
     pub portals: Vec<String>,
 }
 
@@ -124,7 +124,7 @@ pub struct DomainView {
     pub name: String,
     /// `local`, `shared`, `nfs`, `block` or `iscsi`.
     pub kind: String,
-    /// Its place in a few words.
+    /// A short description of the location.
     pub location: String,
     pub place: DomainPlace,
     pub status: DomainStatus,
@@ -135,13 +135,13 @@ pub struct DomainView {
     pub critical_bytes: Option<u64>,
     /// Disks with at least one layer on it.
     pub disks: usize,
-    /// The SPM, or the host of a local domain.
+    /// The metadata owner: the SPM, or the host of a local domain.
     pub keeper: Option<String>,
-    /// The token of its records.
+    /// The fencing token of the domain metadata.
     pub generation: u64,
-    /// Work that came under a token that was over, and was refused.
+    /// Number of writes that were rejected because their fencing token was stale.
     pub stale_writes: u64,
-    /// Why hosts do not reach it, by their names.
+    /// Access errors, by host name.
     pub troubles: BTreeMap<String, String>,
 }
 
@@ -187,7 +187,7 @@ impl DomainView {
         })
     }
 
-    /// By name.
+    /// All domains, sorted by name.
     pub fn all(state: &State) -> Vec<DomainView> {
         let split = state.split_disks();
         let mut all: Vec<_> =

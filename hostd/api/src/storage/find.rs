@@ -1,4 +1,4 @@
-//! The things of storage by name or id.
+//! Lookup of domains, disks, snapshots and templates by name or id.
 
 use statemachine::rejection::Noun;
 use statemachine::storage::{DiskId, DomainId, SnapshotId, TemplateId};

@@ -28,16 +28,16 @@ pub struct JobView {
     pub ordered: Timestamp,
     pub status: JobStatus,
     pub host: Option<String>,
-    /// Of its present step.
+    /// Progress of the current step.
     pub progress: Progress,
-    /// What it waits for, or why it failed.
+    /// What the job is waiting for, or why it failed.
     pub detail: Option<String>,
 }
 
 impl JobView {
     pub fn of(state: &State, id: JobId) -> Option<JobView> {
         if let Some(job) = state.jobs.get(&id) {
-            return Some(JobView::under_way(state, id, job));
+            return Some(JobView::in_progress(state, id, job));
         }
         let job = state.ended_jobs.get(&id)?.clone();
         let status = if job.failure.is_some() { JobStatus::Failed } else { JobStatus::Done };
@@ -55,15 +55,15 @@ impl JobView {
         })
     }
 
-    fn under_way(state: &State, id: JobId, job: &Job) -> JobView {
-        let at_work = job.attempt.and_then(|token| state.attempts.get(&token)).map(|attempt| attempt.host);
-        let detail = match at_work.or_else(|| state.worker(job)) {
-            _ if job.waits_for_client() && at_work.is_none() => {
-                Some(format!("it waits for the rest of its file: `quorate disk upload FILE --name {}`", job.subject))
+    fn in_progress(state: &State, id: JobId, job: &Job) -> JobView {
+        let running_on = job.attempt.and_then(|token| state.attempts.get(&token)).map(|attempt| attempt.host);
+        let detail = match running_on.or_else(|| state.worker(job)) {
+            _ if job.waits_for_client() && running_on.is_none() => {
+                Some(format!("waiting for the rest of the file; run `quorate disk upload FILE --name {}`", job.subject))
             }
-            None => Some("no host is the storage manager; see `quorate host list`".to_owned()),
+            None => Some("no host is the SPM; see `quorate host list`".to_owned()),
             Some(host) if !view::is_up(state, host) => Some(format!(
-                "host {0} does not answer, and may still be at it; see `quorate host show {0}`",
+                "host {0} is unreachable and may still be running the job; see `quorate host show {0}`",
                 host_name(state, host)
             )),
             Some(_) => job.trouble.clone(),
@@ -74,8 +74,8 @@ impl JobView {
             subject: job.subject.clone(),
             vm: job.vm,
             ordered: time::of_ms(job.ordered_ms),
-            status: if at_work.is_some() { JobStatus::Running } else { JobStatus::Waiting },
-            host: at_work.map(|host| host_name(state, host)),
+            status: if running_on.is_some() { JobStatus::Running } else { JobStatus::Waiting },
+            host: running_on.map(|host| host_name(state, host)),
             progress: job.progress,
             detail,
         }
@@ -85,7 +85,7 @@ impl JobView {
         matches!(self.status, JobStatus::Done | JobStatus::Failed)
     }
 
-    /// Those that are over first.
+    /// All jobs, finished ones first.
     pub fn all(state: &State) -> impl Iterator<Item = JobView> {
         let ids = state.ended_jobs.iter().map(|(id, _)| *id).chain(state.jobs.iter().map(|(id, _)| *id));
         ids.filter_map(|id| JobView::of(state, id))

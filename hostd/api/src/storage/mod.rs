@@ -1,6 +1,6 @@
 //! Storage: domains, disks, snapshots, templates, pools, and the jobs that work on them.
 //!
-//! A write that needs work answers at once. Its `seq` is the id of its job, which `GET /v1/jobs/{seq}` follows.
+//! A write that starts a job returns immediately. Its `seq` is the job id; poll `GET /v1/jobs/{seq}` for progress.
 
 mod disk;
 mod domain;

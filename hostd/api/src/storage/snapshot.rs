@@ -11,16 +11,17 @@ use utoipa::ToSchema;
 pub struct SnapshotCreate {
     pub name: Option<String>,
     pub note: String,
-    /// The guest stands still while that is written.
+    /// Include the guest's memory. The guest is paused while it is saved.
     pub memory: bool,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct SnapshotRestore {
-    /// What the VM is now is kept as the snapshot `before-preview`: restoring that undoes this, deleting it commits.
+    /// Keep the VM's current state as the snapshot `before-preview`. Restore that snapshot to undo, or delete it to
+    /// commit.
     pub preview: bool,
-    /// The guest boots, though the snapshot has its memory.
+    /// Boot the guest even if the snapshot includes memory.
     pub without_memory: bool,
 }
 
@@ -34,7 +35,7 @@ pub struct SnapshotView {
     pub at: Timestamp,
     pub consistency: Consistency,
     pub memory: bool,
-    /// By name.
+    /// Disk names.
     pub disks: Vec<String>,
 }
 

@@ -9,7 +9,7 @@ use utoipa::ToSchema;
 
 use crate::spec::VmSpecBody;
 
-/// By names or ids.
+/// The source of a template or clone, by name or id.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub enum OriginalBody {
@@ -25,14 +25,14 @@ pub enum OriginalBody {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct TemplateCreate {
-    /// One that exists gets its next version.
+    /// An existing name creates the next version of that template.
     pub name: String,
     pub from: OriginalBody,
     #[serde(default)]
     pub note: String,
     #[serde(default)]
     pub storage: Option<String>,
-    /// Takes host name, SSH host keys and machine id out of its Linux.
+    /// Remove the host name, SSH host keys and machine id from a Linux image.
     #[serde(default)]
     pub seal: bool,
 }
@@ -42,12 +42,13 @@ pub struct TemplateCreate {
 pub struct VmClone {
     pub name: String,
     pub from: OriginalBody,
-    /// Copies of a template's disks, and no layers on them. Clones of anything else, and on another domain, always are.
+    /// Copy the template's disks instead of creating overlays. Clones of other sources, or on another domain, are
+    /// always full.
     #[serde(default)]
     pub full: bool,
     #[serde(default)]
     pub storage: Option<String>,
-    /// What is to differ.
+    /// Overrides of the source's spec.
     #[serde(default)]
     pub spec: VmSpecBody,
 }
@@ -60,9 +61,9 @@ pub struct TemplateView {
     pub note: String,
     pub vcpus: u32,
     pub memory_mib: u64,
-    /// By name.
+    /// Disk names.
     pub disks: Vec<String>,
-    /// No job has its disks.
+    /// No job is using the template's disks.
     pub ready: bool,
 }
 
@@ -85,7 +86,7 @@ impl TemplateView {
     }
 }
 
-/// What is left out stays. A new pool needs a template and a size.
+/// Omitted fields are unchanged. A new pool needs a template and a size.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct PoolBody {
@@ -102,7 +103,7 @@ pub struct PoolView {
     pub size: u32,
     pub prestarted: u32,
     pub stateless: bool,
-    /// By name: whether somebody has taken it.
+    /// For each VM name, whether a user has taken the VM.
     pub vms: BTreeMap<String, bool>,
 }
 

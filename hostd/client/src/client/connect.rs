@@ -1,4 +1,4 @@
-//! Where hostd is, and how it is trusted.
+//! The endpoints of hostd, with their TLS trust and credentials.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -11,8 +11,8 @@ use textfile::Text;
 use super::error::ClientError;
 use super::forward::Forwarded;
 
-const CONNECT_WITHIN: Duration = Duration::from_secs(5);
-/// A CA file with more in it is something else.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// Size limit of the CA and token files. A larger file is the wrong file.
 const FILE_MAX_BYTES: usize = 1 << 20;
 
 /// Where to find hostd.
@@ -20,23 +20,23 @@ const FILE_MAX_BYTES: usize = 1 << 20;
 pub enum Options {
     /// Root on a host of the site.
     Socket(PathBuf),
-    /// Anybody with a token.
+    /// Any client with an API token.
     Servers {
         /// `https://host:7443`, tried in this order.
         urls: Vec<String>,
-        /// PEM of the site's certificate authority: the only one that is trusted.
+        /// The site's CA certificate in PEM form. No other CA is trusted.
         ca_file: PathBuf,
         /// A file with the text of an API token.
         token_file: PathBuf,
     },
 }
 
-/// One place where hostd may answer.
+/// One socket or server at which hostd may be reached.
 pub struct Endpoint {
     http: reqwest::Client,
     base: Url,
     token: Option<SecretText>,
-    /// The socket's path or the server's URL, for people.
+    /// The socket's path or the server's URL, for messages.
     label: String,
 }
 
@@ -65,7 +65,7 @@ impl Endpoint {
         }
     }
 
-    /// The same request here.
+    /// Builds a copy of `request` for this endpoint.
     pub fn passed_on(&self, request: &Forwarded) -> RequestBuilder {
         let mut url = self.base.clone();
         url.set_path(&request.path);
@@ -92,8 +92,8 @@ pub fn endpoints(options: &Options) -> Result<Vec<Endpoint>, ClientError> {
 
 fn socket(path: &Path) -> Result<Endpoint, ClientError> {
     let http = builder().unix_socket(path).build().map_err(ClientError::Setup)?;
-    // The host part is required by HTTP and of no meaning on a socket.
-    let base = Url::parse("http://hostd/").expect("a constant URL is one");
+    // HTTP requires a host part, which is meaningless on a Unix socket.
+    let base = Url::parse("http://hostd/").expect("the constant URL is valid");
     Ok(Endpoint { http, base, token: None, label: path.display().to_string() })
 }
 
@@ -116,11 +116,12 @@ fn servers(urls: &[String], ca_file: &Path, token_file: &Path) -> Result<Vec<End
 }
 
 fn builder() -> reqwest::ClientBuilder {
-    // reqwest wants one even for a Unix socket. It is refused where the process has one already, which is as good.
+    // reqwest needs a crypto provider even for a Unix socket. Installation fails harmlessly if the process already has
+    // one.
     let _ = rustls::crypto::ring::default_provider().install_default();
     reqwest::Client::builder()
         .tls_built_in_root_certs(false)
-        .connect_timeout(CONNECT_WITHIN)
+        .connect_timeout(CONNECT_TIMEOUT)
         .no_proxy()
         .redirect(reqwest::redirect::Policy::none())
         // A console is an upgrade of HTTP/1.1.

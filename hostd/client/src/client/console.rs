@@ -1,4 +1,4 @@
-//! A guest's console as a byte stream, from whichever host runs it: any host of the site passes it on.
+//! A guest's console as a byte stream. Any host of the site proxies it from the host that runs the guest.
 
 use hostd_api::{CONSOLE_PROTOCOL, PICTURE_PROTOCOL, SCREEN_PROTOCOL};
 use reqwest::{Method, StatusCode, Upgraded, header};
@@ -7,20 +7,20 @@ use super::{Client, ClientError};
 
 impl Client {
     pub async fn console(&self, vm: &str) -> Result<Upgraded, ClientError> {
-        self.line(vm, "console", CONSOLE_PROTOCOL).await
+        self.open_upgraded(vm, "console", CONSOLE_PROTOCOL).await
     }
 
     /// RFB, for a VNC viewer.
     pub async fn screen(&self, vm: &str) -> Result<Upgraded, ClientError> {
-        self.line(vm, "screen", SCREEN_PROTOCOL).await
+        self.open_upgraded(vm, "screen", SCREEN_PROTOCOL).await
     }
 
-    /// What the screen shows now, as PNG.
+    /// A screenshot, as PNG.
     pub async fn picture(&self, vm: &str) -> Result<Upgraded, ClientError> {
-        self.line(vm, "picture", PICTURE_PROTOCOL).await
+        self.open_upgraded(vm, "picture", PICTURE_PROTOCOL).await
     }
 
-    async fn line(&self, vm: &str, name: &str, protocol: &str) -> Result<Upgraded, ClientError> {
+    async fn open_upgraded(&self, vm: &str, name: &str, protocol: &str) -> Result<Upgraded, ClientError> {
         let request = |endpoint: &super::connect::Endpoint| {
             endpoint
                 .request(Method::GET, &["v1", "vms", vm, name])

@@ -1,4 +1,4 @@
-//! Why the API could not be used, in words for the person at the terminal.
+//! Client errors, with messages for command-line users.
 
 use std::error::Error;
 use std::io;
@@ -15,38 +15,38 @@ use super::connect::Endpoint;
 
 #[derive(Debug, Error)]
 pub enum ClientError {
-    /// The cluster answered: no.
+    /// The server returned an error response.
     #[error("{}", .0.sentence())]
     Problem(Box<Problem>),
-    /// Of a client that only tries: nothing was done, and this is what would follow.
-    #[error("nothing was done: this was a trial")]
+    /// The result of a dry run: nothing was changed, and these events would follow.
+    #[error("nothing was changed: this was a dry run")]
     Tried(Box<WriteAnswer>),
     #[error("cannot reach hostd at {whom}: {why}; {next}")]
     Unreachable { whom: String, why: String, next: &'static str },
-    /// It was reached, and then the connection ended or fell silent. Nobody knows whether the request was done.
-    #[error("{whom} was reached and gave no whole answer: {why}; look at the state before you ask again")]
+    /// The connection was established, then closed or timed out. The outcome of the request is unknown.
+    #[error("incomplete response from {whom}: {why}; check the current state before you retry")]
     Broken { whom: String, why: String },
-    #[error("{whom} answered with HTTP status {status} and without a reason; is it hostd?")]
+    #[error("{whom} returned HTTP status {status} without an error description; is it hostd?")]
     NotOurs { whom: String, status: u16 },
-    #[error("the answer of {whom} is not understood; is one side of another version? ({source})")]
+    #[error("cannot parse the response from {whom}; do the client and server versions differ? ({source})")]
     NotUnderstood { whom: String, source: serde_json::Error },
-    #[error("the answer of {whom} is larger than {limit} bytes; ask for less")]
+    #[error("the response from {whom} is larger than {limit} bytes; narrow the request")]
     TooLarge { whom: String, limit: usize },
-    #[error("the events that this reader stands before are not understood: {why}")]
+    #[error("cannot parse the next events in the stream: {why}")]
     Stream { why: String },
-    #[error("the stream of {whom} broke off before the state was complete; begin again with `--from state`")]
+    #[error("the stream from {whom} ended before the state was complete; start again with `--from state`")]
     StateBrokenOff { whom: String },
     #[error("cannot read {path}: {source}")]
     File { path: PathBuf, source: io::Error },
     #[error("{path} holds no certificate in PEM form; use the site's CA, /var/lib/quorate/identity/ca.pem on any host")]
     NotACertificate { path: PathBuf },
-    #[error("the token in {path} is refused: {source}")]
+    #[error("the token in {path} is invalid: {source}")]
     Token { path: PathBuf, source: TokenTextError },
-    #[error("{url:?} is not a server; write https://ADDRESS:7443")]
+    #[error("{url:?} is not a server URL; use https://ADDRESS:7443")]
     NotAServer { url: String },
-    #[error("no server is named; use --server https://ADDRESS:7443")]
+    #[error("no server is specified; use --server https://ADDRESS:7443")]
     NoServer,
-    #[error("the connection cannot be prepared: {0}")]
+    #[error("cannot initialize the HTTP client: {0}")]
     Setup(reqwest::Error),
 }
 
@@ -55,7 +55,7 @@ impl ClientError {
         let whom = endpoint.to_string();
         if !error.is_connect() {
             let why = match error.is_timeout() {
-                true => "no answer in time".to_owned(),
+                true => "the request timed out".to_owned(),
                 false => innermost(&error),
             };
             return ClientError::Broken { whom, why };
@@ -67,20 +67,23 @@ impl ClientError {
             }
             (true, _) => "start it with `systemctl start hostd`, or name another host with --server",
             (false, _) if WrongTime::among(&error).is_some() => {
-                "compare `date -u` here and on that host, and set the wrong clock; a host renews its certificate by itself"
+                "compare `date -u` here and on that host, and correct the wrong clock; hosts renew their \
+                 certificates automatically"
             }
             (false, _) if why.contains("not valid for name") => {
-                "name the host by the address in its hostd.toml: its certificate is for that"
+                "use the address in the host's hostd.toml, for which its certificate is issued"
             }
             (false, _) if why.contains("certificate") => {
-                "its certificate is not of the site whose CA --ca names; check both"
+                "its certificate is not signed by the CA in --ca; check the server and the CA file"
             }
-            (false, _) => "check the address and the network, or name another host: any host of the site answers",
+            (false, _) => {
+                "check the address and the network, or specify another host: any host of the site serves the API"
+            }
         };
         ClientError::Unreachable { whom, why, next }
     }
 
-    /// No connection came about, so nothing was asked.
+    /// No connection was established, so no request was sent.
     pub fn is_unreachable(&self) -> bool {
         matches!(self, ClientError::Unreachable { .. })
     }

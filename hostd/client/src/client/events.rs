@@ -13,11 +13,11 @@ use tokio::time::Instant;
 use super::sse::{SseEvent, SseParser};
 use super::{Client, ClientError};
 
-/// Three bookmarks missed: the connection is dead, whatever TCP thinks.
-const SILENCE_MAX: Duration = Duration::from_millis(3 * event::BOOKMARK_EVERY_MS);
-/// How long a reader that follows tries to come back.
-const RECONNECT_FOR: Duration = Duration::from_secs(60);
-const RECONNECT_EVERY: Duration = Duration::from_millis(500);
+/// After three missed bookmarks, the connection counts as dead even if TCP reports no error.
+const IDLE_TIMEOUT: Duration = Duration::from_millis(3 * event::BOOKMARK_EVERY_MS);
+/// How long a following client tries to reconnect.
+const RECONNECT_TIMEOUT: Duration = Duration::from_secs(60);
+const RECONNECT_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Clone, PartialEq)]
 pub enum StreamItem {
@@ -36,16 +36,16 @@ pub struct EventStream<'a> {
     response: Option<Response>,
     whom: String,
     parser: SseParser,
-    /// What arrived and was not taken yet. An error waits for its turn: a stream is taken up again behind the last item that was
-    /// delivered, so what arrived before the error must have been.
+    /// Items that were received but not yet returned. Errors are queued in order, because the stream resumes after the
+    /// last returned item, so earlier items must be returned first.
     ready: VecDeque<Result<StreamItem, ClientError>>,
-    /// Behind the last item that was taken out.
+    /// The position after the last returned item.
     cursor: Option<Cursor>,
     ended: bool,
 }
 
 impl Client {
-    /// Opens the stream; an error here is a refusal of the query, or no connection.
+    /// Opens the stream. Fails if the query is rejected or no connection is possible.
     pub async fn events(&self, query: EventsQuery) -> Result<EventStream<'_>, ClientError> {
         let mut stream = EventStream {
             client: self,
@@ -63,12 +63,12 @@ impl Client {
 }
 
 impl EventStream<'_> {
-    /// Where a new stream would go on without a gap.
+    /// The cursor at which a new stream resumes without a gap.
     pub fn cursor(&self) -> Option<Cursor> {
         self.cursor
     }
 
-    /// The next item; `None` behind [`StreamItem::End`].
+    /// The next item; `None` after [`StreamItem::End`].
     pub async fn next(&mut self) -> Result<Option<StreamItem>, ClientError> {
         loop {
             if self.ended {
@@ -79,7 +79,7 @@ impl EventStream<'_> {
                     self.remember(&item);
                     return Ok(Some(item));
                 }
-                Some(Err(error)) if error.is_transient() => self.come_back(error).await?,
+                Some(Err(error)) if error.is_transient() => self.reconnect(error).await?,
                 Some(Err(error)) => return Err(error),
                 None => {
                     if let Err(error) = self.receive().await {
@@ -107,11 +107,11 @@ impl EventStream<'_> {
         let Some(response) = &mut self.response else {
             return Err(broken(&self.whom, "the stream ended"));
         };
-        let chunk = match tokio::time::timeout(SILENCE_MAX, response.chunk()).await {
+        let chunk = match tokio::time::timeout(IDLE_TIMEOUT, response.chunk()).await {
             Ok(Ok(Some(chunk))) => chunk,
             Ok(Ok(None)) => return Err(broken(&self.whom, "the stream ended")),
             Ok(Err(error)) => return Err(broken(&self.whom, &error.to_string())),
-            Err(_) => return Err(broken(&self.whom, "the stream fell silent")),
+            Err(_) => return Err(broken(&self.whom, "the stream timed out")),
         };
         let mut events = Vec::new();
         self.parser.push(&chunk, &mut events).map_err(|error| ClientError::Stream { why: error.to_string() })?;
@@ -121,11 +121,11 @@ impl EventStream<'_> {
         Ok(())
     }
 
-    /// Opens the stream again behind the last item. `lost` is the answer if that is not possible.
-    async fn come_back(&mut self, lost: ClientError) -> Result<(), ClientError> {
-        let knows_its_place = self.query.after.is_some() || self.query.from == Some(StartFrom::Oldest);
-        if self.cursor.is_none() && !knows_its_place {
-            // `now` would be a later now, and `state` another state: a gap, or everything twice.
+    /// Reopens the stream after the last item. Returns `lost` if that is not possible.
+    async fn reconnect(&mut self, lost: ClientError) -> Result<(), ClientError> {
+        let has_fixed_start = self.query.after.is_some() || self.query.from == Some(StartFrom::Oldest);
+        if self.cursor.is_none() && !has_fixed_start {
+            // Without a cursor, `from=now` would leave a gap and `from=state` would repeat everything.
             return Err(match self.query.from {
                 Some(StartFrom::State) => ClientError::StateBrokenOff { whom: self.whom.clone() },
                 _ => lost,
@@ -133,13 +133,13 @@ impl EventStream<'_> {
         }
         self.response = None;
         self.ready.clear();
-        let deadline = Instant::now() + RECONNECT_FOR;
+        let deadline = Instant::now() + RECONNECT_TIMEOUT;
         loop {
             match self.connect().await {
                 Ok(()) => return Ok(()),
                 Err(error) if !error.is_transient() && !error.is_unreachable() => return Err(error),
                 Err(_) if Instant::now() > deadline => return Err(lost),
-                Err(_) => tokio::time::sleep(RECONNECT_EVERY).await,
+                Err(_) => tokio::time::sleep(RECONNECT_INTERVAL).await,
             }
         }
     }
@@ -153,10 +153,10 @@ impl EventStream<'_> {
         let open = self.client.send(|endpoint| {
             endpoint.request(Method::GET, &["v1", "events"]).query(query).header(header::ACCEPT, "text/event-stream")
         });
-        let (endpoint, response) = match tokio::time::timeout(SILENCE_MAX, open).await {
+        let (endpoint, response) = match tokio::time::timeout(IDLE_TIMEOUT, open).await {
             Ok(opened) => opened?,
             Err(_) => {
-                return Err(ClientError::Broken { whom: self.whom.clone(), why: "no answer in time".to_owned() });
+                return Err(ClientError::Broken { whom: self.whom.clone(), why: "the request timed out".to_owned() });
             }
         };
         self.whom = endpoint.to_string();
@@ -175,9 +175,9 @@ fn item_of(event: &SseEvent) -> Result<Option<StreamItem>, ClientError> {
         event::SSE_END => Some(StreamItem::End(body(event)?)),
         event::SSE_CLOSED => {
             let problem: Problem = body(event)?;
-            // Too slow, or a host that stops: the same stream goes on elsewhere, behind the last item.
-            let goes_on = problem.is(Code::Overflow) || problem.is_transient();
-            return Err(match goes_on {
+            // After an overflow or a host shutdown, the stream can resume elsewhere after the last item.
+            let is_resumable = problem.is(Code::Overflow) || problem.is_transient();
+            return Err(match is_resumable {
                 true => ClientError::Broken { whom: "the stream".to_owned(), why: problem.sentence() },
                 false => ClientError::Problem(Box::new(problem)),
             });

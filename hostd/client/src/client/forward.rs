@@ -1,4 +1,4 @@
-//! Requests of somebody else, passed on as they are: with the rights of this client, and to another host when one is lost.
+//! Proxies requests unchanged, with this client's credentials, and fails over to another host when one is unreachable.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -12,19 +12,19 @@ use tokio::time::timeout;
 use super::connect::{self, Endpoint, Options};
 use super::error::ClientError;
 
-/// For the head of an answer. A host that lost its power says nothing, and its connections stay open.
-const BEGINS_WITHIN: Duration = Duration::from_secs(10);
-/// What may not be asked a second time is waited for longer.
-const ONLY_ANSWER_WITHIN: Duration = Duration::from_secs(90);
+/// Timeout for the response headers. A host that lost power sends nothing, and its connections stay open.
+const HEADERS_TIMEOUT: Duration = Duration::from_secs(10);
+/// The longer timeout for requests that cannot be retried.
+const NON_RETRYABLE_TIMEOUT: Duration = Duration::from_secs(90);
 
 #[derive(Debug)]
 pub struct Forwarder {
     endpoints: Vec<Endpoint>,
-    /// The one that answered last.
+    /// Index of the endpoint that responded last.
     current: AtomicUsize,
 }
 
-/// A request as it came.
+/// A request as it was received.
 #[derive(Debug)]
 pub struct Forwarded {
     pub method: Method,
@@ -32,18 +32,18 @@ pub struct Forwarded {
     pub query: Option<String>,
     pub headers: HeaderMap,
     pub body: Bytes,
-    /// Whether it is asked in the name of this client's user.
+    /// Whether to send it with this client's token.
     pub with_token: bool,
 }
 
 impl Forwarded {
-    /// A change with a key is done once, however often it is asked for.
+    /// A write with an idempotency key is applied once, however often it is sent.
     fn may_be_repeated(&self) -> bool {
         self.method == Method::GET || self.headers.contains_key(IDEMPOTENCY_KEY_HEADER)
     }
 }
 
-/// What a host said, and which one: for [`Forwarder::lost`].
+/// A response, with the index of its endpoint for [`Forwarder::lost`].
 #[derive(Debug)]
 pub struct Answered {
     pub response: Response,
@@ -59,20 +59,20 @@ impl Forwarder {
         Forwarder { endpoints, current: AtomicUsize::new(0) }
     }
 
-    /// Asks the host that answered last, then the others. Any answer counts, also a refusal.
+    /// Tries the host that responded last, then the others. Any response counts, including an error response.
     pub async fn send(&self, request: &Forwarded) -> Result<Answered, ClientError> {
         let (first, count) = (self.current.load(Ordering::Relaxed), self.endpoints.len());
-        let within = if request.may_be_repeated() { BEGINS_WITHIN } else { ONLY_ANSWER_WITHIN };
+        let limit = if request.may_be_repeated() { HEADERS_TIMEOUT } else { NON_RETRYABLE_TIMEOUT };
         let mut last = ClientError::NoServer;
         for by in (first..first + count).map(|turn| turn % count) {
             let endpoint = &self.endpoints[by];
-            last = match timeout(within, endpoint.passed_on(request).send()).await {
+            last = match timeout(limit, endpoint.passed_on(request).send()).await {
                 Ok(Ok(response)) => {
                     self.current.store(by, Ordering::Relaxed);
                     return Ok(Answered { response, by });
                 }
                 Ok(Err(error)) => ClientError::of_transport(endpoint, error),
-                Err(_) => ClientError::Broken { whom: endpoint.to_string(), why: "no answer in time".to_owned() },
+                Err(_) => ClientError::Broken { whom: endpoint.to_string(), why: "the request timed out".to_owned() },
             };
             if !last.is_unreachable() && !request.may_be_repeated() {
                 break;
@@ -81,7 +81,7 @@ impl Forwarder {
         Err(last)
     }
 
-    /// This host fell silent in the middle of an answer: the next request begins with another.
+    /// Records that this host stalled in the middle of a response, so that the next request starts with another.
     pub fn lost(&self, by: usize) {
         let next = (by + 1) % self.endpoints.len();
         let _ = self.current.compare_exchange(by, next, Ordering::Relaxed, Ordering::Relaxed);

@@ -1,13 +1,13 @@
 //! A client of hostd's API: over root's Unix socket, or over HTTPS with a token.
 //!
-//! - [`connect`]: where hostd is and how it is trusted. Several servers may be named; the first that answers is used.
-//! - this file: one request and its retries. A write carries an idempotency key, so a leader that is lost in the middle of it
-//!   costs a second and never does a thing twice (docs/design/hazards.md, *repeated command*).
+//! - [`connect`]: endpoints and TLS trust. Of several servers, the first reachable one is used.
+//! - this file: requests and retries. A write carries an idempotency key, so a leader failure during the write costs a
+//!   second and never applies it twice (docs/design/hazards.md, *repeated command*).
 //! - [`resources`]: the API's resources as methods.
-//! - [`events`]: the stream, resumed by its cursor; [`sse`]: its wire format.
+//! - [`events`]: the event stream, resumed by its cursor; [`sse`]: its wire format.
 //! - [`storage`]: uploads and downloads.
 //! - [`console`]: a guest's console as a byte stream.
-//! - [`forward`]: requests of a browser, passed on.
+//! - [`forward`]: proxying of browser requests.
 
 pub mod connect;
 pub mod console;
@@ -37,56 +37,57 @@ pub use error::ClientError;
 use connect::Endpoint;
 
 /// A failover takes about a second; this covers several, and a host that catches up.
-const RETRY_FOR: Duration = Duration::from_secs(15);
-/// An answer that takes longer is not coming. Streams and consoles have no such limit.
-const ANSWER_WITHIN: Duration = Duration::from_secs(30);
-/// Largest answer that is read: 20,000 VMs with all the user data that they may have are below it.
-const ANSWER_MAX_BYTES: usize = 1 << 30;
+const RETRY_TIMEOUT: Duration = Duration::from_secs(15);
+/// Timeout of a request. Streams and consoles have none.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+/// Maximum response size. 20,000 VMs with the maximum user data fit in it.
+const RESPONSE_MAX_BYTES: usize = 1 << 30;
 
 #[derive(Debug)]
 pub struct Client {
     endpoints: Vec<Endpoint>,
     dry_run: bool,
-    looks: Looks,
+    read_options: ReadOptions,
 }
 
-/// Beside what each read asks.
+/// Query parameters that are added to each read.
 #[derive(Debug, Clone, Copy, Default, Serialize)]
-struct Looks {
+struct ReadOptions {
     #[serde(skip_serializing_if = "Option::is_none")]
     at: Option<At>,
 }
 
 impl Client {
     pub fn new(options: &Options) -> Result<Client, ClientError> {
-        Ok(Client { endpoints: connect::endpoints(options)?, dry_run: false, looks: Looks::default() })
+        Ok(Client { endpoints: connect::endpoints(options)?, dry_run: false, read_options: ReadOptions::default() })
     }
 
-    /// Writes are only tried: each ends with [`ClientError::Tried`], which has what would follow.
+    /// Makes every write a dry run, which returns [`ClientError::Tried`] with the events that it would cause.
     pub fn trying(self) -> Client {
         Client { dry_run: true, ..self }
     }
 
-    /// Reads see the state as it was then; only what has a former state may be read.
+    /// Makes reads return the state as of `at`. Only resources with a history can be read.
     pub fn looking_at(self, at: Option<At>) -> Client {
-        Client { looks: Looks { at }, ..self }
+        Client { read_options: ReadOptions { at }, ..self }
     }
 
     /// Reads `path`, whose parts are escaped here.
     pub async fn get<T: DeserializeOwned>(&self, path: &[&str], query: &impl Serialize) -> Result<T, ClientError> {
-        self.until_settled(|endpoint| endpoint.request(Method::GET, path).query(query).query(&self.looks)).await
+        self.send_with_retry(|endpoint| endpoint.request(Method::GET, path).query(query).query(&self.read_options))
+            .await
     }
 
-    /// Reads once: for those who come again anyway.
+    /// Reads without retries, for callers that poll anyway.
     pub async fn get_once<T: DeserializeOwned>(&self, path: &[&str], query: &impl Serialize) -> Result<T, ClientError> {
-        let request = |endpoint: &Endpoint| endpoint.request(Method::GET, path).query(query).timeout(ANSWER_WITHIN);
+        let request = |endpoint: &Endpoint| endpoint.request(Method::GET, path).query(query).timeout(REQUEST_TIMEOUT);
         let (endpoint, response) = self.send(request).await?;
         body_of(endpoint, response).await
     }
 
-    /// Reads what is no JSON.
+    /// Reads a body that is not JSON.
     pub async fn bytes(&self, path: &[&str], query: &impl Serialize) -> Result<Vec<u8>, ClientError> {
-        let request = |endpoint: &Endpoint| endpoint.request(Method::GET, path).query(query).timeout(ANSWER_WITHIN);
+        let request = |endpoint: &Endpoint| endpoint.request(Method::GET, path).query(query).timeout(REQUEST_TIMEOUT);
         let (endpoint, response) = self.send(request).await?;
         bounded_body(endpoint, response).await
     }
@@ -105,33 +106,35 @@ impl Client {
 
     pub async fn delete<T: DeserializeOwned>(&self, path: &[&str]) -> Result<T, ClientError> {
         if self.dry_run {
-            return self.attempt(Method::DELETE, path, &()).await;
+            return self.send_dry_run(Method::DELETE, path, &()).await;
         }
         let key = Uuid::new_v4().to_string();
-        self.until_settled(|endpoint| endpoint.request(Method::DELETE, path).header(IDEMPOTENCY_KEY_HEADER, &key)).await
+        self.send_with_retry(|endpoint| endpoint.request(Method::DELETE, path).header(IDEMPOTENCY_KEY_HEADER, &key))
+            .await
     }
 
-    /// Sends what changes nothing, and is the same in a dry run.
+    /// Sends a POST without side effects, which is the same in a dry run.
     pub async fn ask<T: DeserializeOwned>(
         &self,
         path: &[&str],
         body: &impl Serialize,
-        within: Duration,
+        timeout: Duration,
     ) -> Result<T, ClientError> {
-        self.until_settled(|endpoint| endpoint.request(Method::POST, path).json(body).timeout(within)).await
+        self.send_with_retry(|endpoint| endpoint.request(Method::POST, path).json(body).timeout(timeout)).await
     }
 
-    /// Sends once: what is asked of a guest may not be what can be done twice. Only a host that never heard it is passed over.
+    /// Sends a POST without retries, because guest agent requests may not be idempotent. Only an unreachable host is
+    /// skipped.
     pub async fn post_once<T: DeserializeOwned>(
         &self,
         path: &[&str],
         body: &impl Serialize,
-        within: Duration,
+        timeout: Duration,
     ) -> Result<T, ClientError> {
         if self.dry_run {
-            return self.attempt(Method::POST, path, body).await;
+            return self.send_dry_run(Method::POST, path, body).await;
         }
-        let request = |endpoint: &Endpoint| endpoint.request(Method::POST, path).json(body).timeout(within);
+        let request = |endpoint: &Endpoint| endpoint.request(Method::POST, path).json(body).timeout(timeout);
         let (endpoint, response) = self.send(request).await?;
         body_of(endpoint, response).await
     }
@@ -143,41 +146,43 @@ impl Client {
         body: &impl Serialize,
     ) -> Result<T, ClientError> {
         if self.dry_run {
-            return self.attempt(method, path, body).await;
+            return self.send_dry_run(method, path, body).await;
         }
         let key = Uuid::new_v4().to_string();
         let request = |endpoint: &Endpoint| {
             endpoint.request(method.clone(), path).header(IDEMPOTENCY_KEY_HEADER, &key).json(body)
         };
-        self.until_settled(request).await
+        self.send_with_retry(request).await
     }
 
     /// Sends a POST as a dry run, whatever the mode of this client. `Ok` if the request would succeed.
     pub async fn check_post(&self, path: &[&str], body: &impl Serialize) -> Result<(), ClientError> {
-        match self.attempt(Method::POST, path, body).await {
+        match self.send_dry_run(Method::POST, path, body).await {
             Err(ClientError::Tried(_)) => Ok(()),
             other => other,
         }
     }
 
-    /// Asks what a write would do. That stands in the body, so a host that does not know it refuses rather than does it.
-    async fn attempt<T>(&self, method: Method, path: &[&str], body: &impl Serialize) -> Result<T, ClientError> {
+    /// Sends a write as a dry run. The flag is in the body, so a host that does not support it rejects the write
+    /// instead of executing it.
+    async fn send_dry_run<T>(&self, method: Method, path: &[&str], body: &impl Serialize) -> Result<T, ClientError> {
         let mut fields = match serde_json::to_value(body) {
             Ok(Value::Object(fields)) => fields,
             _ => Map::new(),
         };
         fields.insert(DRY_RUN.to_owned(), true.into());
         let request = |endpoint: &Endpoint| endpoint.request(method.clone(), path).json(&fields);
-        let answer: WriteAnswer = self.until_settled(request).await?;
-        Err(ClientError::Tried(Box::new(answer)))
+        let response: WriteAnswer = self.send_with_retry(request).await?;
+        Err(ClientError::Tried(Box::new(response)))
     }
 
-    /// Sends until there is an answer that stands. Every request is safe to send again: reads are, and writes have a key.
-    async fn until_settled<T: DeserializeOwned>(
+    /// Retries until the result is final. Every request is safe to repeat: reads have no effect, and writes have an
+    /// idempotency key.
+    async fn send_with_retry<T: DeserializeOwned>(
         &self,
         request: impl Fn(&Endpoint) -> RequestBuilder,
     ) -> Result<T, ClientError> {
-        let deadline = Instant::now() + RETRY_FOR;
+        let deadline = Instant::now() + RETRY_TIMEOUT;
         let mut pauses = ExponentialBuilder::default()
             .with_min_delay(Duration::from_millis(150))
             .with_max_delay(Duration::from_secs(1))
@@ -185,7 +190,7 @@ impl Client {
             .without_max_times()
             .build();
         loop {
-            let error = match self.send(|endpoint| request(endpoint).timeout(ANSWER_WITHIN)).await {
+            let error = match self.send(|endpoint| request(endpoint).timeout(REQUEST_TIMEOUT)).await {
                 Ok((endpoint, response)) => match body_of(endpoint, response).await {
                     Ok(body) => return Ok(body),
                     Err(error) => error,
@@ -200,7 +205,7 @@ impl Client {
         }
     }
 
-    /// Sends to the first endpoint that accepts a connection. An answer that is not a success is an error.
+    /// Sends to the first endpoint that accepts a connection. An error response becomes an error.
     async fn send(&self, request: impl Fn(&Endpoint) -> RequestBuilder) -> Result<(&Endpoint, Response), ClientError> {
         let mut last = None;
         for endpoint in &self.endpoints {
@@ -209,7 +214,7 @@ impl Client {
                 Ok(response) if response.status() == StatusCode::SWITCHING_PROTOCOLS => {
                     return Ok((endpoint, response));
                 }
-                Ok(response) => return Err(refusal(endpoint, response).await),
+                Ok(response) => return Err(error_from_response(endpoint, response).await),
                 Err(error) => {
                     let error = ClientError::of_transport(endpoint, error);
                     if !error.is_unreachable() {
@@ -231,16 +236,16 @@ async fn body_of<T: DeserializeOwned>(endpoint: &Endpoint, response: Response) -
 async fn bounded_body(endpoint: &Endpoint, mut response: Response) -> Result<Vec<u8>, ClientError> {
     let mut bytes = Vec::new();
     while let Some(chunk) = response.chunk().await.map_err(|error| ClientError::of_transport(endpoint, error))? {
-        if bytes.len() + chunk.len() > ANSWER_MAX_BYTES {
-            return Err(ClientError::TooLarge { whom: endpoint.to_string(), limit: ANSWER_MAX_BYTES });
+        if bytes.len() + chunk.len() > RESPONSE_MAX_BYTES {
+            return Err(ClientError::TooLarge { whom: endpoint.to_string(), limit: RESPONSE_MAX_BYTES });
         }
         bytes.extend_from_slice(&chunk);
     }
     Ok(bytes)
 }
 
-/// What a server said that was not a success.
-async fn refusal(endpoint: &Endpoint, response: Response) -> ClientError {
+/// Converts an error response to a [`ClientError`].
+async fn error_from_response(endpoint: &Endpoint, response: Response) -> ClientError {
     let status = response.status();
     let is_problem = response
         .headers()

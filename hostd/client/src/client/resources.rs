@@ -28,13 +28,14 @@ use statemachine::{Seq, TokenId};
 
 use super::{Client, ClientError};
 
-/// Beyond the time of a program: freezing a guest takes a minute at most, and hosts have to hear of it.
-const GUEST_ANSWERS_WITHIN: Duration = Duration::from_secs(90);
+/// Timeout in addition to a command's run time. Freezing a guest takes up to a minute, and the result must be relayed
+/// between hosts.
+const GUEST_AGENT_TIMEOUT: Duration = Duration::from_secs(90);
 
-/// Every host may be asked about every guest.
-const REHEARSED_WITHIN: Duration = Duration::from_secs(300);
+/// A simulation may evaluate every host for every guest.
+const SIMULATION_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// A read that sees the write that was answered with `seq`.
+/// A read that sees the write with this `seq`.
 fn at_least(seq: Option<Seq>) -> ReadQuery {
     ReadQuery { min_seq: seq, ..ReadQuery::default() }
 }
@@ -64,12 +65,12 @@ impl Client {
         self.post(&["v1", "tokens"], request).await
     }
 
-    /// Whom hosts take this client for.
+    /// The identity of this client.
     pub async fn session(&self) -> Result<SessionView, ClientError> {
         self.get(&["v1", "session"], &()).await
     }
 
-    /// What signs a browser in as root of this host.
+    /// A link that signs a browser in as root of this host.
     pub async fn sign_in_link(&self) -> Result<SignInLink, ClientError> {
         self.post(&["v1", "session", "link"], &NoBody {}).await
     }
@@ -219,20 +220,20 @@ impl Client {
     }
 
     pub async fn fence_devices_test(&self, host: &str) -> Result<Vec<DeviceAnswer>, ClientError> {
-        self.ask(&["v1", "hosts", host, "fence-devices", "test"], &NoBody {}, GUEST_ANSWERS_WITHIN).await
+        self.ask(&["v1", "hosts", host, "fence-devices", "test"], &NoBody {}, GUEST_AGENT_TIMEOUT).await
     }
 
-    /// What became of things between two moments.
+    /// The changes between two points in time.
     pub async fn diff(&self, query: &DiffQuery) -> Result<DiffView, ClientError> {
         self.get(&["v1", "diff"], query).await
     }
 
-    /// What would become of guests.
+    /// Simulates the effect of a scenario on guests.
     pub async fn rehearse(&self, suppose: &Suppose) -> Result<RehearsalView, ClientError> {
-        self.ask(&["v1", "rehearsals"], suppose, REHEARSED_WITHIN).await
+        self.ask(&["v1", "rehearsals"], suppose, SIMULATION_TIMEOUT).await
     }
 
-    /// Has this host emptied, and says what is left.
+    /// Drains this host and returns the remaining guests.
     pub async fn drain(&self) -> Result<DrainView, ClientError> {
         self.post(&["v1", "drain"], &NoBody {}).await
     }
@@ -316,20 +317,20 @@ impl Client {
 
     pub async fn guest_exec(&self, vm: &str, request: &Exec) -> Result<ExecAnswer, ClientError> {
         let wait_s = request.wait_s.unwrap_or(DEFAULT_EXEC_WAIT_S).min(MAX_EXEC_WAIT_S);
-        let within = Duration::from_secs(wait_s.into()) + GUEST_ANSWERS_WITHIN;
-        self.post_once(&["v1", "vms", vm, "agent", "exec"], request, within).await
+        let timeout = Duration::from_secs(wait_s.into()) + GUEST_AGENT_TIMEOUT;
+        self.post_once(&["v1", "vms", vm, "agent", "exec"], request, timeout).await
     }
 
     pub async fn guest_freeze(&self, vm: &str, request: &Freeze) -> Result<Frozen, ClientError> {
-        self.post_once(&["v1", "vms", vm, "agent", "freeze"], request, GUEST_ANSWERS_WITHIN).await
+        self.post_once(&["v1", "vms", vm, "agent", "freeze"], request, GUEST_AGENT_TIMEOUT).await
     }
 
     /// `thaw`, `set-time` or `reboot`.
     pub async fn guest_order(&self, vm: &str, verb: &str) -> Result<Obeyed, ClientError> {
-        self.post_once(&["v1", "vms", vm, "agent", verb], &NoBody {}, GUEST_ANSWERS_WITHIN).await
+        self.post_once(&["v1", "vms", vm, "agent", verb], &NoBody {}, GUEST_AGENT_TIMEOUT).await
     }
 
-    /// Why its firmware will find nothing to boot, as of this seq or later.
+    /// Warnings that the VM's firmware will find nothing to boot, as of this seq or later.
     pub async fn boot_doubts(&self, vm: &str, seq: Seq) -> Result<List<Message>, ClientError> {
         self.get_once(&["v1", "vms", vm, "boot"], &at_least(Some(seq))).await
     }

@@ -1,4 +1,4 @@
-//! Server-Sent Events, from bytes to events. Pure; lengths are bounded.
+//! An incremental parser of Server-Sent Events, without I/O and with bounded lengths.
 
 use thiserror::Error;
 
@@ -10,7 +10,7 @@ pub struct SseEvent {
     /// `message` when the server named none.
     pub name: String,
     pub data: String,
-    /// The last id seen so far, as the standard has it.
+    /// The last id seen so far, as the standard specifies.
     pub id: Option<String>,
 }
 
@@ -33,7 +33,7 @@ pub struct SseParser {
 }
 
 impl SseParser {
-    /// Takes bytes as they come and adds the events that they complete to `events`.
+    /// Parses the next bytes and appends the completed events to `events`.
     pub fn push(&mut self, mut bytes: &[u8], events: &mut Vec<SseEvent>) -> Result<(), SseError> {
         while !bytes.is_empty() {
             if std::mem::take(&mut self.after_cr) && bytes[0] == b'\n' {
@@ -121,11 +121,11 @@ mod tests {
     }
 
     #[test]
-    fn a_line_without_end_is_refused_instead_of_filling_memory() {
+    fn an_endless_line_is_rejected_instead_of_filling_memory() {
         let mut parser = SseParser::default();
         let megabyte = vec![b'x'; 1 << 20];
-        let refused = (0..9).find_map(|_| parser.push(&megabyte, &mut Vec::new()).err());
-        assert_eq!(refused, Some(SseError::TooLong));
+        let error = (0..9).find_map(|_| parser.push(&megabyte, &mut Vec::new()).err());
+        assert_eq!(error, Some(SseError::TooLong));
         assert_eq!(parse(&[b"data: \xff\n"]), Err(SseError::NotUtf8));
     }
 }

@@ -1,4 +1,4 @@
-//! Requests about storage that are not plain reads and writes: files, and those that take minutes.
+//! Storage requests that need special handling: file transfers, and requests that take minutes.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -15,11 +15,11 @@ use reqwest::{Body, Method, header};
 use super::connect::Endpoint;
 use super::{Client, ClientError, body_of};
 
-/// For a host to mount, to log in, to watch oVirt's leases, or to map a large disk.
+/// Long enough for a host to mount, to log in, to watch oVirt's leases, or to map a large disk.
 pub const STORAGE_ANSWERS_WITHIN: Duration = Duration::from_secs(1800);
 
 impl Client {
-    /// Of a client that only tries, this is what is on the domain.
+    /// Imports a domain. In a dry run, only returns the domain's contents.
     pub async fn domain_import(&self, import: &DomainImport) -> Result<DomainFound, ClientError> {
         let mut body = serde_json::json!(import);
         body[DRY_RUN] = self.dry_run.into();

@@ -1,4 +1,4 @@
-//! The client against a hostd of a few lines, over a real Unix socket.
+//! Tests of the client against a minimal fake hostd, over a real Unix socket.
 
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
@@ -16,7 +16,7 @@ use super::events::StreamItem;
 use super::forward::{Forwarded, Forwarder};
 use super::*;
 
-/// Serves one answer a connection, in order, and keeps the requests.
+/// Serves one response per connection, in order, and records the requests.
 struct FakeHostd {
     requests: Arc<Mutex<Vec<String>>>,
     socket: PathBuf,
@@ -24,20 +24,20 @@ struct FakeHostd {
 }
 
 impl FakeHostd {
-    /// An empty answer is a connection that breaks.
-    fn answering(answers: Vec<String>) -> FakeHostd {
+    /// An empty response simulates a broken connection.
+    fn with_responses(responses: Vec<String>) -> FakeHostd {
         let directory = tempfile::tempdir().unwrap();
         let socket = directory.path().join("hostd.sock");
         let listener = UnixListener::bind(&socket).unwrap();
         let requests = Arc::new(Mutex::new(Vec::new()));
         let seen = requests.clone();
         tokio::spawn(async move {
-            for answer in answers {
+            for response in responses {
                 let (mut stream, _) = listener.accept().await.unwrap();
                 let request = read_request(&mut stream).await;
                 let upgrades = request.contains("quorate-console");
                 seen.lock().unwrap().push(request);
-                stream.write_all(answer.as_bytes()).await.unwrap();
+                stream.write_all(response.as_bytes()).await.unwrap();
                 if upgrades {
                     let mut typed = [0; 3];
                     stream.read_exact(&mut typed).await.unwrap();
@@ -67,7 +67,7 @@ async fn read_request(stream: &mut UnixStream) -> String {
                 return text;
             }
         }
-        assert_ne!(stream.read_buf(&mut bytes).await.unwrap(), 0, "the request breaks off: {text}");
+        assert_ne!(stream.read_buf(&mut bytes).await.unwrap(), 0, "the request is truncated: {text}");
     }
 }
 
@@ -76,7 +76,7 @@ fn header_of(request: &str, name: &str) -> Option<String> {
     lines.filter(|(key, _)| key.eq_ignore_ascii_case(name)).map(|(_, value)| value.to_owned()).next()
 }
 
-fn answer(status: u16, media_type: &str, body: &str) -> String {
+fn response(status: u16, media_type: &str, body: &str) -> String {
     let length = body.len();
     format!(
         "HTTP/1.1 {status} X\r\ncontent-type: {media_type}\r\ncontent-length: {length}\r\nconnection: close\r\n\r\n{body}"
@@ -84,28 +84,28 @@ fn answer(status: u16, media_type: &str, body: &str) -> String {
 }
 
 fn ok(body: &str) -> String {
-    answer(200, "application/json", body)
+    response(200, "application/json", body)
 }
 
 fn problem(code: Code) -> String {
     let problem = Problem::new(code, "no");
-    answer(problem.status, PROBLEM_MEDIA_TYPE, &serde_json::to_string(&problem).unwrap())
+    response(problem.status, PROBLEM_MEDIA_TYPE, &serde_json::to_string(&problem).unwrap())
 }
 
 #[tokio::test]
-async fn a_write_is_sent_again_with_the_same_key_until_a_leader_answers() {
-    let answers = vec![problem(Code::NoLeader), String::new(), ok(r#"{"seq": 12, "id": null}"#)];
-    let hostd = FakeHostd::answering(answers);
-    let answer = hostd.client().vm_start("web1", &VmStart::default()).await.unwrap();
-    assert_eq!(answer.seq, Seq(12));
+async fn a_write_is_retried_with_the_same_key_until_a_leader_responds() {
+    let responses = vec![problem(Code::NoLeader), String::new(), ok(r#"{"seq": 12, "id": null}"#)];
+    let hostd = FakeHostd::with_responses(responses);
+    let response = hostd.client().vm_start("web1", &VmStart::default()).await.unwrap();
+    assert_eq!(response.seq, Seq(12));
     let keys: Vec<_> = hostd.requests().iter().map(|request| header_of(request, IDEMPOTENCY_KEY_HEADER)).collect();
     assert_eq!(keys.len(), 3);
     assert!(keys[0].is_some() && keys.iter().all(|key| *key == keys[0]), "{keys:?}");
 }
 
 #[tokio::test]
-async fn a_refusal_stands_and_keeps_its_words() {
-    let hostd = FakeHostd::answering(vec![problem(Code::NotFound)]);
+async fn a_rejection_is_final_and_keeps_its_message() {
+    let hostd = FakeHostd::with_responses(vec![problem(Code::NotFound)]);
     let error = hostd.client().vm("web1", None).await.unwrap_err();
     assert!(error.is_not_found(), "{error}");
     assert_eq!(error.to_string(), "no");
@@ -113,31 +113,31 @@ async fn a_refusal_stands_and_keeps_its_words() {
 
 #[tokio::test]
 async fn names_are_escaped_and_never_become_another_path() {
-    let hostd = FakeHostd::answering(vec![problem(Code::NotFound)]);
+    let hostd = FakeHostd::with_responses(vec![problem(Code::NotFound)]);
     let _ = hostd.client().vm("../hosts/1?x#y", Some(Seq(7))).await;
     let request = hostd.requests().remove(0);
     assert!(request.starts_with("GET /v1/vms/..%2Fhosts%2F1%3Fx%23y?min_seq=7 HTTP/1.1\r\n"), "{request}");
 }
 
 #[tokio::test]
-async fn a_server_that_is_not_hostd_is_told_apart() {
-    let hostd = FakeHostd::answering(vec![answer(404, "text/html", "<h1>nginx</h1>")]);
+async fn a_server_that_is_not_hostd_is_detected() {
+    let hostd = FakeHostd::with_responses(vec![response(404, "text/html", "<h1>nginx</h1>")]);
     let error = hostd.client().status().await.unwrap_err();
     assert!(matches!(error, ClientError::NotOurs { status: 404, .. }), "{error}");
 }
 
 #[tokio::test]
-async fn without_a_hostd_the_error_says_where_it_was_sought_and_what_to_do() {
+async fn without_hostd_the_error_names_the_socket_and_the_next_step() {
     let options = Options::Socket("/nonexistent/hostd.sock".into());
     let error = Client::new(&options).unwrap().status().await.unwrap_err();
     assert!(error.is_unreachable());
-    let words = error.to_string();
-    assert!(words.contains("/nonexistent/hostd.sock") && words.contains("systemctl start hostd"), "{words}");
+    let message = error.to_string();
+    assert!(message.contains("/nonexistent/hostd.sock") && message.contains("systemctl start hostd"), "{message}");
 }
 
 fn sse(frames: &[(&str, String)]) -> String {
     let body: String = frames.iter().map(|(name, data)| format!("event: {name}\ndata: {data}\n\n")).collect();
-    answer(200, "text/event-stream", &body)
+    response(200, "text/event-stream", &body)
 }
 
 fn mark(seq: u64) -> String {
@@ -145,14 +145,14 @@ fn mark(seq: u64) -> String {
 }
 
 #[tokio::test]
-async fn a_stream_that_breaks_goes_on_behind_its_last_item() {
+async fn a_broken_stream_resumes_after_its_last_item() {
     let overflow = serde_json::to_string(&Problem::new(Code::Overflow, "too slow")).unwrap();
-    let answers = vec![
+    let responses = vec![
         sse(&[("bookmark", mark(4))]),
         sse(&[("bookmark", mark(9)), ("closed", overflow)]),
         sse(&[("kind of a newer version", "1".into()), ("end", mark(11))]),
     ];
-    let hostd = FakeHostd::answering(answers);
+    let hostd = FakeHostd::with_responses(responses);
     let client = hostd.client();
     let query = EventsQuery { from: Some(StartFrom::Oldest), ..Default::default() };
     let mut stream = client.events(query).await.unwrap();
@@ -174,7 +174,7 @@ async fn a_stream_that_breaks_goes_on_behind_its_last_item() {
 
 #[tokio::test]
 async fn a_trimmed_cursor_ends_the_stream_with_the_reason() {
-    let hostd = FakeHostd::answering(vec![problem(Code::CursorTrimmed)]);
+    let hostd = FakeHostd::with_responses(vec![problem(Code::CursorTrimmed)]);
     let error = hostd.client().events(EventsQuery::default()).await.unwrap_err();
     assert!(matches!(error, ClientError::Problem(problem) if problem.is(Code::CursorTrimmed)));
 }
@@ -182,7 +182,7 @@ async fn a_trimmed_cursor_ends_the_stream_with_the_reason() {
 #[tokio::test]
 async fn a_console_is_a_stream_of_bytes_both_ways() {
     let switching = "HTTP/1.1 101 X\r\nconnection: upgrade\r\nupgrade: quorate-console\r\n\r\n";
-    let hostd = FakeHostd::answering(vec![switching.to_owned()]);
+    let hostd = FakeHostd::with_responses(vec![switching.to_owned()]);
     let mut console = hostd.client().console("web1").await.unwrap();
     console.write_all(b"ls\n").await.unwrap();
     let mut echoed = [0; 3];
@@ -195,7 +195,7 @@ fn forwarder(hosts: &[&FakeHostd]) -> Forwarder {
     Forwarder::of(endpoints.collect())
 }
 
-fn passed_on(method: Method, headers: &[(&'static str, &'static str)]) -> Forwarded {
+fn forwarded(method: Method, headers: &[(&'static str, &'static str)]) -> Forwarded {
     let header = |(name, value): &(&'static str, &'static str)| {
         (header::HeaderName::from_static(name), header::HeaderValue::from_static(value))
     };
@@ -210,31 +210,34 @@ fn passed_on(method: Method, headers: &[(&'static str, &'static str)]) -> Forwar
 }
 
 #[tokio::test]
-async fn what_is_passed_on_goes_to_the_next_host_when_one_is_lost() {
-    let ok = || answer(200, "text/plain", "ok");
-    // After its answers a host is gone.
-    let hosts = [FakeHostd::answering(vec![ok()]), FakeHostd::answering(vec![ok(), ok()])];
+async fn forwarding_fails_over_to_the_next_host() {
+    let ok = || response(200, "text/plain", "ok");
+    // A host stops listening after its last response.
+    let hosts = [FakeHostd::with_responses(vec![ok()]), FakeHostd::with_responses(vec![ok(), ok()])];
     let forwarder = forwarder(&[&hosts[0], &hosts[1]]);
     let mut by = Vec::new();
     for _ in 0..3 {
-        by.push(forwarder.send(&passed_on(Method::GET, &[("accept", "text/plain")])).await.unwrap().by);
+        by.push(forwarder.send(&forwarded(Method::GET, &[("accept", "text/plain")])).await.unwrap().by);
     }
     assert_eq!(by, [0, 1, 1]);
     let requests = hosts[1].requests();
     assert!(
         requests[0].starts_with("GET /v1/vms/%C3%A4?at=7 HTTP/1.1\r\n") && requests[0].contains("accept: text/plain")
     );
-    let lost = forwarder.send(&passed_on(Method::GET, &[])).await.unwrap_err();
+    let lost = forwarder.send(&forwarded(Method::GET, &[])).await.unwrap_err();
     assert!(lost.is_unreachable(), "{lost}");
 }
 
 #[tokio::test]
-async fn a_change_is_passed_on_a_second_time_only_with_a_key() {
+async fn a_write_is_forwarded_again_only_with_a_key() {
     let broken = String::new;
     for (headers, is_repeated) in [(&[][..], false), (&[("idempotency-key", "k")][..], true)] {
-        let hosts = [FakeHostd::answering(vec![broken()]), FakeHostd::answering(vec![answer(200, "text/plain", "ok")])];
+        let hosts = [
+            FakeHostd::with_responses(vec![broken()]),
+            FakeHostd::with_responses(vec![response(200, "text/plain", "ok")]),
+        ];
         let forwarder = forwarder(&[&hosts[0], &hosts[1]]);
-        let answered = forwarder.send(&passed_on(Method::POST, headers)).await;
-        assert_eq!((answered.is_ok(), hosts[1].requests().len()), (is_repeated, usize::from(is_repeated)));
+        let result = forwarder.send(&forwarded(Method::POST, headers)).await;
+        assert_eq!((result.is_ok(), hosts[1].requests().len()), (is_repeated, usize::from(is_repeated)));
     }
 }

@@ -1,18 +1,18 @@
-//! The clock of this host beside that of the leader.
+//! Clock skew between this host and the leader.
 
 use hostd_api::rows::Message;
 use hostd_api::time;
 use jiff::SignedDuration;
 
-/// Less is of no harm, and may be the way there and back.
+/// A smaller skew is harmless and may just be the round-trip time.
 const ALARM_MS: u64 = 60_000;
 
-/// As they were when the leader last answered.
+/// The clock comparison from the leader's last response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Clocks {
     /// Name of the leader.
     leader: String,
-    /// How far its clock is ahead of ours.
+    /// How far the leader's clock is ahead of this host's.
     ahead_ms: i64,
 }
 
@@ -26,18 +26,18 @@ impl Clocks {
         self.ahead_ms.unsigned_abs()
     }
 
-    /// Both times, and what to do, when they are apart. `now_ms`: what the clock of this host says.
+    /// The alarm for excessive skew, with both times and the fix. `now_ms` is this host's wall clock.
     pub fn alarm(&self, now_ms: u64) -> Option<Message> {
         if self.apart_ms() < ALARM_MS {
             return None;
         }
-        let way = if self.ahead_ms > 0 { "behind" } else { "ahead of" };
-        let apart = SignedDuration::from_secs((self.apart_ms() / 1000).cast_signed());
+        let direction = if self.ahead_ms > 0 { "behind" } else { "ahead of" };
+        let skew = SignedDuration::from_secs((self.apart_ms() / 1000).cast_signed());
         let second = |ms: u64| time::of_ms(ms / 1000 * 1000);
         let (here, there) = (second(now_ms), second(now_ms.saturating_add_signed(self.ahead_ms)));
         let text = format!(
-            "the clock of this host is {apart:#} {way} that of the leader {}: it is {here} here and {there} there; \
-             set the one that is wrong (`timedatectl set-ntp true`)",
+            "the clock of this host is {skew:#} {direction} the leader {}: it is {here} here and {there} there; correct \
+             the wrong clock (`timedatectl set-ntp true`)",
             self.leader,
         );
         let params = [("leader", self.leader.clone()), ("here", here.to_string()), ("there", there.to_string())];
@@ -52,13 +52,13 @@ mod tests {
     const NOW_MS: u64 = 1_763_000_000_000;
 
     #[test]
-    fn clocks_that_are_apart_are_both_named_with_what_to_do() {
+    fn the_skew_alarm_shows_both_times() {
         let alarm = |there_ms| Clocks::new("h1".to_owned(), NOW_MS, there_ms).alarm(NOW_MS).map(|alarm| alarm.text);
         assert_eq!((alarm(NOW_MS + 3_000), alarm(NOW_MS - 59_000)), (None, None));
         let behind = alarm(NOW_MS + 3 * 3_600_000 + 5_000).unwrap();
-        assert!(behind.contains("is 3h 5s behind that of the leader h1"), "{behind}");
+        assert!(behind.contains("is 3h 5s behind the leader h1"), "{behind}");
         assert!(behind.contains("it is 2025-11-13T02:13:20Z here and 2025-11-13T05:13:25Z there"), "{behind}");
-        assert!(alarm(0).unwrap().contains("ahead of that of the leader"));
+        assert!(alarm(0).unwrap().contains("ahead of the leader"));
         assert!(alarm(u64::MAX).is_some());
     }
 }

@@ -1,4 +1,4 @@
-//! The certificates of this host as they are now, and what is known of the clocks that they go by. [`crate::renewal`] changes them.
+//! This host's current certificates and its clock offset from the leader. [`crate::renewal`] updates them.
 
 pub mod clock;
 
@@ -11,72 +11,74 @@ use hostd_api::rows::Message;
 use self::clock::Clocks;
 
 const DAY_MS: u64 = 24 * 60 * 60 * 1000;
-/// A certificate that ends sooner, although it was to be renewed months ago, is a matter for a person.
+/// A certificate this close to expiry should have been renewed months ago, so it raises an alarm.
 const EXPIRY_ALARM_MS: u64 = 30 * DAY_MS;
 
-/// What this host shows of itself, and how its last look went.
+/// This host's certificates and the result of the last renewal check.
 pub struct Certificates {
     directory: PathBuf,
-    now: Mutex<Now>,
-    /// One look at a time: two would get two certificates.
+    now: Mutex<Current>,
+    /// Serializes renewal checks, because two concurrent ones would get two certificates.
     pub(crate) turn: tokio::sync::Mutex<()>,
 }
 
-struct Now {
+struct Current {
     identity: Identity,
-    /// `None` on the leader, and before one answered.
+    /// `None` on the leader, and before the leader's first response.
     clocks: Option<Clocks>,
-    /// Why the last look brought nothing.
-    trouble: Option<String>,
+    /// The error of the last renewal check.
+    last_error: Option<String>,
 }
 
 impl Certificates {
     pub fn new(directory: PathBuf, identity: Identity) -> Certificates {
         Certificates {
             directory,
-            now: Mutex::new(Now { identity, clocks: None, trouble: None }),
+            now: Mutex::new(Current { identity, clocks: None, last_error: None }),
             turn: tokio::sync::Mutex::default(),
         }
     }
 
-    fn now(&self) -> MutexGuard<'_, Now> {
+    fn now(&self) -> MutexGuard<'_, Current> {
         self.now.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// With the newest certificates.
+    /// The identity with the newest certificates.
     pub fn identity(&self) -> Identity {
         self.now().identity.clone()
     }
 
-    /// How a look went.
-    pub fn looked(&self, trouble: Option<String>) {
-        self.now().trouble = trouble;
+    /// Records the result of a renewal check.
+    pub fn looked(&self, last_error: Option<String>) {
+        self.now().last_error = last_error;
     }
 
-    /// What the leader's clock said; returns what it said before.
+    /// Records a clock comparison with the leader and returns the previous one.
     pub fn compared(&self, clocks: Option<Clocks>) -> Option<Clocks> {
         std::mem::replace(&mut self.now().clocks, clocks)
     }
 
-    /// What a person should know, with both times and what to do.
+    /// Alarms for clock skew and for an invalid or expiring certificate.
     pub fn alarms(&self, now_ms: u64) -> Vec<Message> {
         let now = self.now();
         let mut alarms: Vec<Message> =
             now.clocks.as_ref().and_then(|clocks| clocks.alarm(now_ms)).into_iter().collect();
         let Ok(validity) = now.identity.validity() else { return alarms };
-        let why = now.trouble.as_deref().unwrap_or("it is being asked for");
+        let why = now.last_error.as_deref().unwrap_or("renewal is in progress");
         match validity.check(now_ms) {
             Err(wrong) => {
                 let text = format!(
-                    "the certificate of this host is not good now: {wrong}; the hosts go on, but clients of the API refuse this one: if the clock \
-                     is wrong, set it (`timedatectl set-ntp true`); a new certificate comes by itself ({why})"
+                    "the certificate of this host is not valid: {wrong}; hosts still accept it, but API clients \
+                     reject it; if the clock is wrong, correct it (`timedatectl set-ntp true`); the certificate is \
+                     renewed automatically ({why})"
                 );
                 let params = [("wrong", wrong.to_string()), ("why", why.to_owned())];
                 alarms.push(Message::new("certificate-not-good", params, text));
             }
             Ok(()) if now_ms + EXPIRY_ALARM_MS > validity.not_after_ms => {
                 let days = (validity.not_after_ms - now_ms.min(validity.not_after_ms)) / DAY_MS;
-                let text = format!("the certificate of this host expires in {days} days and is not renewed: {why}");
+                let text =
+                    format!("the certificate of this host expires in {days} days and has not been renewed: {why}");
                 let params = [("days", days.to_string()), ("why", why.to_owned())];
                 alarms.push(Message::new("certificate-expires", params, text));
             }
@@ -85,7 +87,8 @@ impl Certificates {
         alarms
     }
 
-    /// Keeps and shows what came. The files are each whole whatever happens, and fit in any mixture: the keys are the same.
+    /// Saves and activates new certificates. Each file is written atomically, and any mix of old and new files works
+    /// because the keys are unchanged.
     pub fn take(&self, ca_pem: &str, certificate_pem: &str) -> Result<(), PkiError> {
         let mut now = self.now();
         let renewed = now.identity.renewed(ca_pem, certificate_pem)?;
@@ -95,7 +98,7 @@ impl Certificates {
         Ok(())
     }
 
-    /// The authority's certificate, if it is of the same key and ends later than the one that is here.
+    /// Installs a CA certificate if it has the same key as the current one and expires later.
     pub fn take_authority(&self, ca_pem: &str) -> Result<(), PkiError> {
         let identity = self.identity();
         let ends = |pem: &str| Validity::of_pem(pem).map(|validity| validity.not_after_ms);
@@ -104,7 +107,7 @@ impl Certificates {
             return Ok(());
         }
         self.take(ca_pem, identity.certificate_pem())?;
-        tracing::info!("the site's authority has a new certificate, for the same key");
+        tracing::info!("installed a renewed CA certificate with the same key");
         Ok(())
     }
 }

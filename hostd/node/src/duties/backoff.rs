@@ -1,5 +1,5 @@
-//! Which duty may be tried now: each waits twice as long after every try that did not settle it, from 1 to 30 s. One that comes back
-//! because what it did came to nothing waits before its first try too.
+//! Exponential backoff for leader tasks: the delay doubles from 1 to 30 s while a command stays due. A command that is
+//! due again after a failure, such as the restart of a crashed guest, also has an initial delay.
 
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
@@ -7,12 +7,13 @@ use std::time::Duration;
 use statemachine::codec;
 use statemachine::command::Command;
 
-const FIRST: Duration = Duration::from_secs(1);
-const LAST: Duration = Duration::from_secs(30);
-/// However many come before it.
-const STARVES: Duration = Duration::from_secs(600);
+const MIN_DELAY: Duration = Duration::from_secs(1);
+const MAX_DELAY: Duration = Duration::from_secs(30);
+/// A command that has not been tried for this long goes to the front of the queue.
+const STARVATION_LIMIT: Duration = Duration::from_secs(600);
 
-/// A command as a key: its bytes, and how long it waits first. After another failure that is longer, and the duty another.
+/// The key of a command: its encoding and its initial delay. Another failure lengthens that delay, which makes a new
+/// key.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Duty(Vec<u8>, Duration);
 
@@ -23,56 +24,57 @@ impl Duty {
 }
 
 #[derive(Debug, Clone, Copy)]
-struct Tried {
+struct Retry {
     not_before: Duration,
     wait: Duration,
 }
 
-/// A duty from the first moment that it is due.
+/// The state of a command since it first became due.
 #[derive(Debug, Clone, Copy)]
-struct Known {
-    /// Until when it waits before its first try; nothing else that happens shortens that.
+struct Pending {
+    /// End of the initial delay, which a reset does not shorten.
     held: Duration,
-    /// When it was tried last, or could have been first.
-    looked_at: Duration,
+    /// Time of the last attempt, or the end of the initial delay if there was none.
+    last_attempt: Duration,
 }
 
-/// Times are of any clock that only rises.
+/// Times may come from any monotonic clock.
 #[derive(Debug, Default)]
 pub struct Backoff {
-    tried: HashMap<Duty, Tried>,
-    known: HashMap<Duty, Known>,
+    tried: HashMap<Duty, Retry>,
+    known: HashMap<Duty, Pending>,
 }
 
 impl Backoff {
-    /// Takes at most `most` duties that may be tried now, and forgets those that are no longer due. Beside each stands how long it waits first.
-    /// They come in their order, but whoever got no turn for [`STARVES`] goes first.
+    /// Returns up to `most` commands that may be tried now, and forgets those that are no longer due. `due` pairs each
+    /// command with its initial delay. The order is preserved, except that commands starved for [`STARVATION_LIMIT`]
+    /// come first.
     pub fn take(&mut self, due: Vec<(Duration, Command)>, now: Duration, most: usize) -> Vec<Command> {
         let mut keyed: Vec<_> =
             due.into_iter().map(|(first, command)| (Duty::of(&command, first), first, command)).collect();
-        let still: HashSet<&Duty> = keyed.iter().map(|(duty, ..)| duty).collect();
-        self.tried.retain(|duty, _| still.contains(duty));
-        self.known.retain(|duty, _| still.contains(duty));
-        for (duty, first, _) in &keyed {
-            self.known.entry(duty.clone()).or_insert(Known { held: now + *first, looked_at: now + *first });
+        let still: HashSet<&Duty> = keyed.iter().map(|(key, ..)| key).collect();
+        self.tried.retain(|key, _| still.contains(key));
+        self.known.retain(|key, _| still.contains(key));
+        for (key, first, _) in &keyed {
+            self.known.entry(key.clone()).or_insert(Pending { held: now + *first, last_attempt: now + *first });
         }
-        keyed.sort_by_key(|(duty, ..)| now < self.known[duty].looked_at + STARVES);
+        keyed.sort_by_key(|(key, ..)| now < self.known[key].last_attempt + STARVATION_LIMIT);
         let mut ready = Vec::new();
-        for (duty, _, command) in keyed {
-            let tried = self.tried.get(&duty);
-            let waits = now < self.known[&duty].held || tried.is_some_and(|tried| now < tried.not_before);
+        for (key, _, command) in keyed {
+            let tried = self.tried.get(&key);
+            let waits = now < self.known[&key].held || tried.is_some_and(|tried| now < tried.not_before);
             if waits || ready.len() >= most {
                 continue;
             }
-            let wait = tried.map_or(FIRST, |tried| (tried.wait * 2).min(LAST));
-            self.known.entry(duty.clone()).and_modify(|known| known.looked_at = now);
-            self.tried.insert(duty, Tried { not_before: now + wait, wait });
+            let wait = tried.map_or(MIN_DELAY, |tried| (tried.wait * 2).min(MAX_DELAY));
+            self.known.entry(key.clone()).and_modify(|known| known.last_attempt = now);
+            self.tried.insert(key, Retry { not_before: now + wait, wait });
             ready.push(command);
         }
         ready
     }
 
-    /// Something changed that may settle what could not be settled: everything may be tried at once.
+    /// Clears the retry delays after a change that may let the commands succeed.
     pub fn reset(&mut self) {
         self.tried.clear();
     }
@@ -93,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn a_duty_that_stays_due_is_tried_less_and_less() {
+    fn the_retry_delay_doubles_up_to_the_limit() {
         let mut backoff = Backoff::default();
         let mut tries = Vec::new();
         for second in 0..100 {
@@ -105,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn duties_wait_apart_and_one_that_was_settled_starts_anew() {
+    fn backoff_is_per_command_and_resets_when_no_longer_due() {
         let mut backoff = Backoff::default();
         let at = Duration::from_secs;
         assert_eq!(backoff.take(vec![place(1)], at(0), 64), [command(1)]);
@@ -117,23 +119,23 @@ mod tests {
     }
 
     #[test]
-    fn a_guest_that_failed_waits_whatever_else_happens() {
+    fn a_reset_does_not_shorten_the_initial_delay() {
         let mut backoff = Backoff::default();
         let at = Duration::from_secs;
         let failed = || vec![(at(8), command(1))];
         assert!(backoff.take(failed(), at(10), 64).is_empty());
         backoff.reset();
-        assert!(backoff.take(failed(), at(17), 64).is_empty(), "a host that has room again is no reason");
+        assert!(backoff.take(failed(), at(17), 64).is_empty(), "freed capacity does not shorten the initial delay");
         assert_eq!(backoff.take(failed(), at(18), 64), [command(1)]);
         assert!(backoff.take(failed(), at(18), 64).is_empty());
     }
 
     #[test]
-    fn those_of_low_priority_get_their_turn_after_ten_minutes() {
+    fn a_starved_command_is_tried_after_ten_minutes() {
         let mut backoff = Backoff::default();
         let mut turns = Vec::new();
         for second in 0..1300 {
-            // Somebody always makes room, and two that do not fit come first.
+            // Capacity keeps changing, and two VMs that do not fit come first.
             backoff.reset();
             let due = vec![place(1), place(2), place(3)];
             if backoff.take(due, Duration::from_secs(second), 2).contains(&command(3)) {

@@ -1,11 +1,11 @@
-//! Duties: what the leader owes the cluster besides deciding, and what this host owes as storage manager.
+//! Background tasks of the leader and of the SPM.
 //!
-//! - On the leader: the commands of [`statemachine::planner`], each with its [`backoff`]; one step of the membership a second.
-//!   Once a minute, a look at which guests should be elsewhere. The trim of the stream, by [`retention`].
-//! - On every host: a storage manager in maintenance gives its duty up.
+//! - On the leader: the commands of [`statemachine::planner`], each with a [`backoff`]; a membership check every
+//!   second; load balancing every minute; and trimming of the event stream ([`retention`]).
+//! - On every host: an SPM that enters maintenance releases that role.
 //!
-//! `decide` judges every command again, so a duty that was planned on an old state does nothing. Silent hosts and grants are
-//! [`crate::grants`]' own.
+//! `decide` validates every command again, so a command that was planned on stale state has no effect. Failure
+//! detection and grants are in [`crate::grants`].
 
 pub mod backoff;
 pub mod retention;
@@ -32,17 +32,17 @@ use crate::cluster::Cluster;
 use crate::grants::Grants;
 use crate::placing::{self, Silent};
 
-const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// Between two looks, however fast the state changes: a look goes over every VM.
-const PAUSE: Duration = Duration::from_millis(50);
-/// Between two looks at whether guests are where they should be, and before the same guest is moved for that again.
-const BALANCE_EVERY: Duration = Duration::from_secs(60);
-const GUEST_RESTS: Duration = Duration::from_secs(600);
-/// Who leads right after its machine booted may be the first of a site that had no power: hosts that it has not heard yet may take longer to boot, and
-/// are not switched off for that. Their leases count meanwhile.
-const QUIET_AFTER_BOOT: Duration = Duration::from_secs(300);
-/// Duties proposed at one look; the rest follow at the next.
-const AT_ONCE: usize = 64;
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Minimum delay between planner passes, however fast the state changes, because each pass visits every VM.
+const MIN_PLAN_DELAY: Duration = Duration::from_millis(50);
+/// Interval of load balancing, and the time before the same guest may be migrated for balancing again.
+const BALANCE_INTERVAL: Duration = Duration::from_secs(60);
+const BALANCE_COOLDOWN: Duration = Duration::from_secs(600);
+/// A leader that has just booted may be the first host up after a site-wide power failure. Hosts that have not sent a
+/// heartbeat yet may still be booting, so they are not powered off during this period. Lease expiry still applies.
+const BOOT_GRACE_PERIOD: Duration = Duration::from_secs(300);
+/// Maximum number of commands proposed in one pass. The others follow in the next.
+const COMMANDS_PER_PASS: usize = 64;
 
 #[derive(Debug, Default)]
 pub struct DutyCounters {
@@ -54,7 +54,7 @@ pub struct DutyCounters {
 #[derive(Debug)]
 pub struct DutiesHandle {
     counters: Arc<DutyCounters>,
-    refused: Arc<Refused>,
+    placement_errors: Arc<PlacementErrors>,
     shutdown: CancellationToken,
 }
 
@@ -63,11 +63,11 @@ impl DutiesHandle {
         &self.counters
     }
 
-    /// While this host leads: names of VMs that wait for a host, and why none can run them.
+    /// On the leader: the names of VMs that wait for placement, and why no host can run them.
     pub fn waiting(&self, fold: &Fold) -> Vec<(String, String)> {
-        let refused = self.refused.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let placement_errors = self.placement_errors.0.lock().unwrap_or_else(PoisonError::into_inner);
         let waits = |id: &VmId| fold.state.vms.get(id).filter(|vm| vm.waits());
-        refused.iter().filter_map(|(id, why)| Some((waits(id)?.name.clone(), why.clone()))).collect()
+        placement_errors.iter().filter_map(|(id, why)| Some((waits(id)?.name.clone(), why.clone()))).collect()
     }
 
     pub fn shutdown(&self) {
@@ -75,21 +75,21 @@ impl DutiesHandle {
     }
 }
 
-/// What the last try to place a VM was answered.
+/// The rejection of each VM's last placement attempt.
 #[derive(Debug, Default)]
-struct Refused(Mutex<BTreeMap<VmId, String>>);
+struct PlacementErrors(Mutex<BTreeMap<VmId, String>>);
 
-impl Refused {
-    fn forget(&self) {
+impl PlacementErrors {
+    fn clear(&self) {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).clear();
     }
 
-    fn hear(&self, placing: Option<Placing>, outcome: &Result<Answer, ProposeError>) {
+    fn record(&self, placing: Option<Placing>, outcome: &Result<Answer, ProposeError>) {
         let Some(Placing::Place { vm }) = placing else { return };
-        let mut refused = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut placement_errors = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         match outcome {
-            Err(ProposeError::Rejected(why)) => drop(refused.insert(vm, why.to_string())),
-            _ => drop(refused.remove(&vm)),
+            Err(ProposeError::Rejected(why)) => drop(placement_errors.insert(vm, why.to_string())),
+            _ => drop(placement_errors.remove(&vm)),
         }
     }
 }
@@ -97,34 +97,39 @@ impl Refused {
 pub fn spawn(cluster: Arc<dyn Cluster>, grants: Arc<Grants>, retention: Retention) -> DutiesHandle {
     let counters = Arc::new(DutyCounters::default());
     let shutdown = CancellationToken::new();
-    let refused = Arc::new(Refused::default());
-    let planning = plan(cluster.clone(), grants, counters.clone(), refused.clone());
-    let membership = keep_membership(cluster.clone(), counters.clone());
+    let placement_errors = Arc::new(PlacementErrors::default());
+    let planning = plan(cluster.clone(), grants, counters.clone(), placement_errors.clone());
+    let membership = membership_loop(cluster.clone(), counters.clone());
     let trim = trim_events(cluster.clone(), counters.clone(), retention);
     let balance = balance(cluster.clone(), counters.clone());
-    let storage = give_up_storage(cluster);
+    let storage = release_spm(cluster);
     tasks::spawn("planner", &shutdown, planning);
     tasks::spawn("membership", &shutdown, membership);
     tasks::spawn("spm-release", &shutdown, storage);
     tasks::spawn("balancer", &shutdown, balance);
     tasks::spawn("event-retention", &shutdown, trim);
-    DutiesHandle { counters, refused, shutdown }
+    DutiesHandle { counters, placement_errors, shutdown }
 }
 
-/// Waits until the state or the lead changed, or a second has passed. False when nobody will tell any more.
+/// Waits for a change of the state or the leadership, for at most a second. Returns false if a channel has closed.
 async fn wait(fold: &mut watch::Receiver<Arc<Fold>>, leadership: &mut watch::Receiver<Leadership>) -> bool {
     tokio::select! {
         biased;
         changed = fold.changed() => changed.is_ok(),
         changed = leadership.changed() => changed.is_ok(),
-        () = tokio::time::sleep(LOOK_EVERY) => true,
+        () = tokio::time::sleep(POLL_INTERVAL) => true,
     }
 }
 
-async fn plan(cluster: Arc<dyn Cluster>, grants: Arc<Grants>, counters: Arc<DutyCounters>, refused: Arc<Refused>) {
+async fn plan(
+    cluster: Arc<dyn Cluster>,
+    grants: Arc<Grants>,
+    counters: Arc<DutyCounters>,
+    placement_errors: Arc<PlacementErrors>,
+) {
     let own = cluster.host();
     let (mut fold, mut leadership) = (cluster.watch_fold(), cluster.leadership());
-    let began = Instant::now();
+    let started = Instant::now();
     let (mut backoff, mut evacuation) = (Backoff::default(), Backoff::default());
     let mut session = None;
     let mut resources = Vec::new();
@@ -134,64 +139,66 @@ async fn plan(cluster: Arc<dyn Cluster>, grants: Arc<Grants>, counters: Arc<Duty
         if leads != session {
             backoff.reset();
             evacuation.reset();
-            refused.forget();
+            placement_errors.clear();
             session = leads;
         }
         if session.is_some() {
-            let now_there = resources_of(&applied);
-            if now_there != resources {
-                // What fitted nowhere may fit now.
+            let current = resources_of(&applied);
+            if current != resources {
+                // A VM that fit on no host may fit now.
                 backoff.reset();
-                resources = now_there;
+                resources = current;
             }
             let uptime = Duration::from_nanos(cluster.platform().clock.boottime_ns());
-            let is_quiet = uptime < QUIET_AFTER_BOOT;
+            let in_grace_period = uptime < BOOT_GRACE_PERIOD;
             let due = planner::due(&applied.state, own).into_iter();
-            let may_boot_yet =
-                |duty: &Command| matches!(duty, Command::HostPower { host, .. } if !grants.has_heard(*host));
-            let due = due.filter(|duty| !is_quiet || !may_boot_yet(duty));
-            let due = due.map(|duty| (Duration::from_millis(planner::wait_ms(&applied.state, &duty)), duty)).collect();
-            let mut ready = backoff.take(due, began.elapsed(), AT_ONCE);
-            // A migration takes and frees resources, so that must not be a reason to try the next at once.
-            let moves = planner::evacuations(&applied.state).chain(planner::returns(&applied.state));
-            let moves = moves.map(|duty| (Duration::ZERO, duty)).collect();
-            ready.extend(evacuation.take(moves, began.elapsed(), Migration::MAX_IN_CLUSTER));
+            let may_be_booting =
+                |task: &Command| matches!(task, Command::HostPower { host, .. } if !grants.has_heard(*host));
+            let due = due.filter(|task| !in_grace_period || !may_be_booting(task));
+            let due = due.map(|task| (Duration::from_millis(planner::wait_ms(&applied.state, &task)), task)).collect();
+            let mut ready = backoff.take(due, started.elapsed(), COMMANDS_PER_PASS);
+            // Migrations themselves change resource usage, so they have a separate backoff that such changes do not
+            // reset.
+            let migrations = planner::evacuations(&applied.state).chain(planner::returns(&applied.state));
+            let migrations = migrations.map(|task| (Duration::ZERO, task)).collect();
+            ready.extend(evacuation.take(migrations, started.elapsed(), Migration::MAX_IN_CLUSTER));
             let mut silent = Silent::new();
             for command in ready {
                 let placing = Placing::of(&command);
                 let command = placing::considered(cluster.as_ref(), command, &mut silent).await;
-                refused.hear(placing, &issue(&cluster, &counters, command).await);
+                placement_errors.record(placing, &issue(&cluster, &counters, command).await);
             }
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(MIN_PLAN_DELAY).await;
         if !wait(&mut fold, &mut leadership).await {
             return;
         }
     }
 }
 
-/// Guests that should be elsewhere, though nobody asks: a few at a look, one after the other, for each changes what is best for the next.
+/// Load balancing. Each pass migrates a few guests in sequence, because each migration changes the best choice for the
+/// next.
 async fn balance(cluster: Arc<dyn Cluster>, counters: Arc<DutyCounters>) {
     let (fold, leadership) = (cluster.watch_fold(), cluster.leadership());
-    let mut look = tokio::time::interval(BALANCE_EVERY);
-    look.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut rests: BTreeMap<VmId, Instant> = BTreeMap::new();
+    let mut ticker = tokio::time::interval(BALANCE_INTERVAL);
+    ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut cooldowns: BTreeMap<VmId, Instant> = BTreeMap::new();
     loop {
-        look.tick().await;
-        rests.retain(|_, since| since.elapsed() < GUEST_RESTS);
+        ticker.tick().await;
+        cooldowns.retain(|_, since| since.elapsed() < BALANCE_COOLDOWN);
         for _ in 0..Migration::MAX_IN_CLUSTER {
             if leadership.borrow().ready_session().is_none() {
                 break;
             }
             let applied = fold.borrow().clone();
-            let may = |vm| !rests.contains_key(&vm);
-            let moves: Vec<Command> = planner::improvements(&applied.state, applied.head.seq, may).collect();
-            if moves.is_empty() {
+            let may = |vm| !cooldowns.contains_key(&vm);
+            let migrations: Vec<Command> = planner::improvements(&applied.state, applied.head.seq, may).collect();
+            if migrations.is_empty() {
                 break;
             }
-            for command in moves {
+            for command in migrations {
                 let Some(placing) = Placing::of(&command) else { continue };
-                rests.insert(placing.vm(), Instant::now());
+                cooldowns.insert(placing.vm(), Instant::now());
                 let command = placing::considered(cluster.as_ref(), command, &mut Silent::new()).await;
                 let _ = issue(&cluster, &counters, command).await;
             }
@@ -207,14 +214,14 @@ async fn issue(cluster: &Arc<dyn Cluster>, counters: &DutyCounters, command: Com
     match &outcome {
         Ok(answer) => {
             counters.accepted.fetch_add(1, Ordering::Relaxed);
-            tracing::debug!(seq = %answer.seq, ?command, "a duty is done");
+            tracing::debug!(seq = %answer.seq, ?command, "leader task succeeded");
         }
-        Err(error) => tracing::info!(?command, "a duty is not done yet: {error}"),
+        Err(error) => tracing::info!(?command, "leader task failed: {error}"),
     }
     outcome
 }
 
-/// What placements depend on beside the VMs themselves.
+/// The host properties that placement depends on.
 fn resources_of(fold: &Fold) -> Vec<(HostId, Liveness, Administrative, HostUsage)> {
     let hosts = fold.state.hosts.iter();
     hosts.map(|(id, host)| (*id, host.liveness, host.administrative, host.usage)).collect()
@@ -224,17 +231,17 @@ fn host_ids(fold: &Fold) -> Vec<HostId> {
     fold.state.hosts.iter().map(|(id, _)| *id).collect()
 }
 
-async fn keep_membership(cluster: Arc<dyn Cluster>, counters: Arc<DutyCounters>) {
+async fn membership_loop(cluster: Arc<dyn Cluster>, counters: Arc<DutyCounters>) {
     let leadership = cluster.leadership();
     let mut fold = cluster.watch_fold();
-    let mut look = tokio::time::interval(LOOK_EVERY);
-    look.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut ticker = tokio::time::interval(POLL_INTERVAL);
+    ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut known = Vec::new();
     loop {
         tokio::select! {
             biased;
-            _ = look.tick() => {}
-            // Whoever joins waits for it.
+            _ = ticker.tick() => {}
+            // React immediately, because a joining host is waiting.
             changed = fold.wait_for(|fold| host_ids(fold) != known) => match changed {
                 Ok(fold) => known = host_ids(&fold),
                 Err(_) => return,
@@ -243,7 +250,7 @@ async fn keep_membership(cluster: Arc<dyn Cluster>, counters: Arc<DutyCounters>)
         if leadership.borrow().ready_session().is_none() {
             continue;
         }
-        // Several steps in a row: a join is a learner first and a voter next.
+        // Take several steps in a row, because a joining host becomes a learner first and then a voter.
         loop {
             match cluster.reconcile_membership().await {
                 Ok(Some(step)) => {
@@ -255,7 +262,7 @@ async fn keep_membership(cluster: Arc<dyn Cluster>, counters: Arc<DutyCounters>)
                 }
                 Ok(None) => break,
                 Err(error) => {
-                    tracing::warn!("the membership was not changed: {error}");
+                    tracing::warn!("membership change failed: {error}");
                     break;
                 }
             }
@@ -263,28 +270,28 @@ async fn keep_membership(cluster: Arc<dyn Cluster>, counters: Arc<DutyCounters>)
     }
 }
 
-/// The leader lets events go that are too old or too many.
+/// On the leader: trims the events that exceed the retention limits.
 async fn trim_events(cluster: Arc<dyn Cluster>, counters: Arc<DutyCounters>, retention: Retention) {
     let Some(events) = cluster.events() else { return };
     let leadership = cluster.leadership();
-    let mut look = tokio::time::interval(retention.look_every);
-    look.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut ticker = tokio::time::interval(retention.look_every);
+    ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
-        look.tick().await;
+        ticker.tick().await;
         if leadership.borrow().ready_session().is_none() {
             continue;
         }
         match retention.look(&events, cluster.platform().clock.wall_ms()).await {
             Ok(Some(upto)) => drop(issue(&cluster, &counters, Command::EventsTrim { upto }).await),
             Ok(None) => {}
-            Err(error) => tracing::warn!("the stream was not trimmed: {error}"),
+            Err(error) => tracing::warn!("cannot trim the event stream: {error}"),
         }
     }
 }
 
-/// The storage manager releases its permit itself once it is put into maintenance, or lacks a domain that others have: nobody else may.
-/// What it is working on has tokens of its own, and goes on.
-async fn give_up_storage(cluster: Arc<dyn Cluster>) {
+/// Releases the SPM permit when this host enters maintenance or lacks a domain that other hosts have. No other host may
+/// release it. Running jobs have separate fencing tokens and continue.
+async fn release_spm(cluster: Arc<dyn Cluster>) {
     let own = cluster.host();
     let (mut fold, mut leadership) = (cluster.watch_fold(), cluster.leadership());
     loop {
@@ -298,10 +305,10 @@ async fn give_up_storage(cluster: Arc<dyn Cluster>) {
                 let command = Command::SpmRelease { data_center: *data_center };
                 let request = Request { actor: Actor::Host(own), origin: own, idempotency: None, command };
                 match cluster.propose(request).await {
-                    Ok(_) => tracing::info!(%data_center, "the storage manager's duty is given up"),
+                    Ok(_) => tracing::info!(%data_center, "released the SPM role"),
                     Err(error) => {
-                        tracing::warn!(%data_center, "the storage manager's duty is not given up yet: {error}");
-                        tokio::time::sleep(LOOK_EVERY).await;
+                        tracing::warn!(%data_center, "cannot release the SPM role yet: {error}");
+                        tokio::time::sleep(POLL_INTERVAL).await;
                     }
                 }
             }

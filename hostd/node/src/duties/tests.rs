@@ -7,24 +7,23 @@ use crate::cluster::MembershipStep;
 use crate::grants::keeper::Timers;
 use crate::test_site::{Site, TestCluster, spec};
 
-/// Found by the simulation: a leader that was to leave asked for its hand-over again and again without a pause, until it was
-/// made or its processor was spent.
+/// Regression found by the simulation: a departing leader requested the leadership transfer in a busy loop.
 #[tokio::test(start_paused = true)]
-async fn a_hand_over_is_asked_for_once_a_look() {
+async fn a_leadership_transfer_is_requested_once_per_poll() {
     let site = Arc::new(Site::with_hosts(1));
     let cluster = TestCluster::of(&site, site.hosts[0]);
     let what = "TransferLeader".to_owned();
     *cluster.membership_step.lock().unwrap() = Some(MembershipStep { what, is_done: false });
     cluster.lead(1);
-    let duties = spawn(cluster.clone(), Grants::spawn(Timers::default(), cluster.clone()), Retention::default());
-    tokio::time::sleep(5 * LOOK_EVERY).await;
-    duties.shutdown();
-    let looks = cluster.membership_looks.load(Ordering::SeqCst);
-    assert!((4..8).contains(&looks), "{looks} looks in five seconds");
+    let tasks = spawn(cluster.clone(), Grants::spawn(Timers::default(), cluster.clone()), Retention::default());
+    tokio::time::sleep(5 * POLL_INTERVAL).await;
+    tasks.shutdown();
+    let checks = cluster.membership_looks.load(Ordering::SeqCst);
+    assert!((4..8).contains(&checks), "{checks} checks in five seconds");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_vm_that_no_host_can_run_is_told_of_until_one_can() {
+async fn an_unplaceable_vm_is_reported_until_it_is_placed() {
     let site = Arc::new(Site::with_hosts(1));
     let cluster = TestCluster::of(&site, site.hosts[0]);
     cluster.objections.lock().unwrap().insert(site.hosts[0], "no bridge br0".to_owned());
@@ -32,20 +31,20 @@ async fn a_vm_that_no_host_can_run_is_told_of_until_one_can() {
     let change = VmChange { run_strategy: Some(RunStrategy::Always), ..VmChange::default() };
     site.root(Command::VmChange { vm, change });
     cluster.lead(1);
-    let duties = spawn(cluster.clone(), Grants::spawn(Timers::default(), cluster.clone()), Retention::default());
-    tokio::time::sleep(3 * LOOK_EVERY).await;
-    let waiting = duties.waiting(&site.now());
-    let tells = |name: &str, why: &str| name == "web" && why.contains("no bridge br0") && why.contains("vm web");
-    assert!(matches!(&waiting[..], [(name, why)] if tells(name, why)), "{waiting:?}");
+    let tasks = spawn(cluster.clone(), Grants::spawn(Timers::default(), cluster.clone()), Retention::default());
+    tokio::time::sleep(3 * POLL_INTERVAL).await;
+    let waiting = tasks.waiting(&site.now());
+    let is_expected = |name: &str, why: &str| name == "web" && why.contains("no bridge br0") && why.contains("VM web");
+    assert!(matches!(&waiting[..], [(name, why)] if is_expected(name, why)), "{waiting:?}");
 
     cluster.objections.lock().unwrap().clear();
     let deadline = Instant::now() + Duration::from_secs(3600);
     while site.now().state.vms.get(&vm).unwrap().permit.is_none() {
-        assert!(Instant::now() < deadline, "it is not tried again");
-        tokio::time::sleep(LOOK_EVERY).await;
+        assert!(Instant::now() < deadline, "the placement is not retried");
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
-    assert_eq!(duties.waiting(&site.now()), []);
-    duties.shutdown();
+    assert_eq!(tasks.waiting(&site.now()), []);
+    tasks.shutdown();
 }
 
 struct Booted {
@@ -62,9 +61,9 @@ impl Clock for Booted {
     }
 }
 
-/// The site had no power: one host takes longer to boot than the leader.
+/// After a site-wide power failure, one host takes longer to boot than the leader.
 #[tokio::test(start_paused = true)]
-async fn a_host_that_may_boot_yet_is_not_switched_off_for_its_silence() {
+async fn a_host_that_may_still_be_booting_is_not_powered_off() {
     let site = Arc::new(Site::with_hosts(2));
     let [leader, slow] = site.hosts[..] else { panic!("two hosts") };
     let device = FenceDevice {
@@ -86,14 +85,14 @@ async fn a_host_that_may_boot_yet_is_not_switched_off_for_its_silence() {
         let platform = Platform { clock: Arc::new(Booted { ago }), ..Platform::real() };
         let cluster = TestCluster::on(platform, &site, leader);
         let grants = Grants::spawn(Timers::default(), cluster.clone());
-        let duties = spawn(cluster.clone(), grants.clone(), Retention::default());
+        let tasks = spawn(cluster.clone(), grants.clone(), Retention::default());
         cluster.lead(1);
-        // Less than it takes until the leader suspects all who send no heartbeats here.
-        tokio::time::sleep(3 * LOOK_EVERY).await;
-        duties.shutdown();
+        // Shorter than the time after which the leader suspects hosts that send no heartbeats.
+        tokio::time::sleep(3 * POLL_INTERVAL).await;
+        tasks.shutdown();
         grants.shutdown();
         site.now().state.power_orders.contains(&slow)
     };
-    assert!(!orders(Duration::from_secs(20)).await, "the other may boot yet");
-    assert!(orders(QUIET_AFTER_BOOT).await, "it had its time");
+    assert!(!orders(Duration::from_secs(20)).await, "the other host may still be booting");
+    assert!(orders(BOOT_GRACE_PERIOD).await, "the grace period is over");
 }

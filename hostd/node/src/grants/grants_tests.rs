@@ -18,53 +18,53 @@ fn beat(host: HostId, boot: BootId) -> Heartbeat {
     }
 }
 
-async fn ask(grants: &Grants, from: HostId, heartbeat: &Heartbeat) -> Result<Grant, Refusal> {
-    match GrantAnswer::decode(&grants.handle(from, heartbeat.encode()).await).expect("an answer that decodes") {
+async fn request_grant(grants: &Grants, from: HostId, heartbeat: &Heartbeat) -> Result<Grant, Refusal> {
+    match GrantAnswer::decode(&grants.handle(from, heartbeat.encode()).await).expect("a valid response") {
         GrantAnswer::Granted(grant) => Ok(grant),
         GrantAnswer::Refused(refusal) => Err(refusal),
     }
 }
 
 #[tokio::test]
-async fn a_leader_grants_its_own_host_like_any_other_and_nobody_without_a_majority() {
+async fn grants_need_a_quorum_even_for_the_leader_itself() {
     let site = Arc::new(Site::with_hosts(2));
     let [h1, h2] = site.hosts[..] else { panic!() };
     let epochs = [h1, h2].map(|host| site.start(site.define(&format!("vm{host}"), spec(ReleaseClass::Lease)), host));
     let cluster = TestCluster::of(&site, h1);
     let grants = Grants::spawn(Timers::default(), cluster.clone());
-    assert_eq!(ask(&grants, h1, &beat(h1, boot(1))).await, Err(Refusal::NotLeader));
+    assert_eq!(request_grant(&grants, h1, &beat(h1, boot(1))).await, Err(Refusal::NotLeader));
     cluster.set_leadership(Leadership::Leading { session: 1, ready: false });
-    assert_eq!(grants.leases(), [], "the keeper has not looked yet");
+    assert_eq!(grants.leases(), [], "the lease manager has not run yet");
     while grants.leases().is_empty() {
         tokio::task::yield_now().await;
     }
-    assert_eq!(ask(&grants, h1, &beat(h1, boot(1))).await, Err(Refusal::NotReady));
+    assert_eq!(request_grant(&grants, h1, &beat(h1, boot(1))).await, Err(Refusal::NotReady));
     cluster.lead(1);
     while !grants.leases().iter().any(|lease| lease.may_be_granted) {
         tokio::task::yield_now().await;
     }
     for (host, boot, epoch) in [(h1, boot(1), epochs[0]), (h2, boot(2), epochs[1])] {
-        let grant = ask(&grants, host, &beat(host, boot)).await.unwrap();
+        let grant = request_grant(&grants, host, &beat(host, boot)).await.unwrap();
         assert_eq!((grant.nonce, grant.epochs), (Nonce(7), vec![epoch]));
     }
     cluster.has_majority.store(false, Ordering::SeqCst);
-    assert_eq!(ask(&grants, h1, &beat(h1, boot(1))).await, Err(Refusal::NoMajority));
+    assert_eq!(request_grant(&grants, h1, &beat(h1, boot(1))).await, Err(Refusal::NoMajority));
 }
 
 #[tokio::test]
-async fn a_heartbeat_in_anothers_name_or_in_no_form_gets_nothing() {
+async fn a_spoofed_or_malformed_heartbeat_is_rejected() {
     let site = Arc::new(Site::with_hosts(2));
     let cluster = TestCluster::of(&site, site.hosts[0]);
     cluster.lead(1);
     let grants = Grants::spawn(Timers::default(), cluster);
     let stolen = beat(site.hosts[0], boot(1));
-    assert_eq!(ask(&grants, site.hosts[1], &stolen).await, Err(Refusal::WrongSender));
-    let answer = grants.handle(site.hosts[0], Bytes::from_static(b"\xff\xff\xff")).await;
-    assert_eq!(GrantAnswer::decode(&answer).unwrap(), GrantAnswer::Refused(Refusal::Malformed));
+    assert_eq!(request_grant(&grants, site.hosts[1], &stolen).await, Err(Refusal::WrongSender));
+    let response = grants.handle(site.hosts[0], Bytes::from_static(b"\xff\xff\xff")).await;
+    assert_eq!(GrantAnswer::decode(&response).unwrap(), GrantAnswer::Refused(Refusal::Malformed));
 }
 
 #[tokio::test]
-async fn silence_enters_the_log_and_a_heartbeat_ends_it() {
+async fn a_heartbeat_timeout_is_logged_and_a_heartbeat_recovers_the_host() {
     let site = Arc::new(Site::with_hosts(2));
     let [h1, h2] = site.hosts[..] else { panic!() };
     let cluster = TestCluster::of(&site, h1);
@@ -74,17 +74,17 @@ async fn silence_enters_the_log_and_a_heartbeat_ends_it() {
     let grants = Grants::spawn(timers, cluster);
     let reaches = async |host: HostId, liveness: Liveness| {
         let mut fold = site.watch();
-        let is_so = |fold: &Arc<Fold>| fold.state.hosts.get(&host).is_some_and(|host| host.liveness == liveness);
-        let reached = tokio::time::timeout(Duration::from_secs(30), fold.wait_for(is_so)).await;
-        reached.expect("in time").expect("a site that lives");
+        let matches = |fold: &Arc<Fold>| fold.state.hosts.get(&host).is_some_and(|host| host.liveness == liveness);
+        let reached = tokio::time::timeout(Duration::from_secs(30), fold.wait_for(matches)).await;
+        reached.expect("in time").expect("an open channel");
     };
     reaches(h2, Liveness::Suspected).await;
     reaches(h2, Liveness::Unreachable).await;
-    assert_eq!(ask(&grants, h2, &beat(h2, boot(2))).await, Err(Refusal::NoGrant));
+    assert_eq!(request_grant(&grants, h2, &beat(h2, boot(2))).await, Err(Refusal::NoGrant));
     reaches(h2, Liveness::Alive).await;
     let until = Instant::now() + Duration::from_secs(30);
-    while ask(&grants, h2, &beat(h2, boot(2))).await.is_err() {
-        assert!(Instant::now() < until, "its recovery is applied, so it is granted again");
+    while request_grant(&grants, h2, &beat(h2, boot(2))).await.is_err() {
+        assert!(Instant::now() < until, "the host gets grants again after its recovery is applied");
         tokio::time::sleep(ms(20)).await;
     }
 }

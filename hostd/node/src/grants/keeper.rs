@@ -1,17 +1,19 @@
-//! The keeper of grants: who may be granted a lease now, and which hosts are silent. Pure; the shell in [`super`] brings
-//! heartbeats, rounds, applied state and time.
+//! The lease manager: decides which hosts get a grant and which have failed. It does no I/O; the task in [`super`]
+//! supplies heartbeats, rounds, applied state and time.
 //!
-//! One component owns grants and the loss of hosts (docs/design/hazards.md, *grant to a lost host*). Its rules:
+//! One component owns both grants and failure detection (docs/design/hazards.md, *grant to a lost host*). Its rules:
 //!
-//! - A heartbeat is answered by a ReadIndex round that *started after it arrived*: [`Keeper::begin_round`] takes who
-//!   waits, and whoever arrives later waits for the next round.
-//! - Before a host's loss is proposed it is in `no_grant`; only an applied `HostRecovered` takes it out. What an applied state
-//!   calls unreachable is in `no_grant` for every leader, also one that was elected a moment ago.
+//! - A grant requires a ReadIndex round that *started after the heartbeat arrived*. [`Keeper::begin_round`] takes the
+//!   waiting heartbeats, and later ones wait for the next round.
+//! - A host enters `no_grant` before `HostLost` is proposed, and only an applied `HostRecovered` removes it. A host
+//!   that is unreachable in the applied state is in `no_grant` for every leader, including a newly elected one.
 //! - A session that is not ready (its barrier is not applied) grants nothing.
-//! - Silence counts on this host's monotonic clock, from the last heartbeat or from this leader's own election.
-//! - So does the time after which a lost host's guests have stopped: from the last grant that anybody may have given it.
+//! - Heartbeat timeouts use this host's monotonic clock and count from the last heartbeat or from this leader's
+//!   election.
+//! - The time by which an unreachable host's guests have stopped uses the same clock and counts from the last grant
+//!   that any leader may have issued.
 //!
-//! The leader's own host has no other way: it sends itself heartbeats.
+//! The leader's host is no special case: it sends heartbeats to itself.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -27,21 +29,22 @@ use vmm_control::{MAX_LEASE_NS, QUIET_WITHIN_NS};
 
 use super::wire::{Grant, Heartbeat, Refusal};
 
-/// A moment of this host's monotonic clock, counted from the start of the process.
+/// A time on this host's monotonic clock, counted from the start of the process.
 pub type Mono = Duration;
 
-/// From the last grant of a host until its fence devices are believed (docs/design/hazards.md, *lying device*).
-const POWER_AFTER: Duration = Duration::from_secs(14);
-/// Clocks of two hosts run apart by a percent at most, and a watchdog's is coarse.
+/// Time from a host's last grant until a power-off by its fence devices is trusted (docs/design/hazards.md, *lying
+/// device*).
+const POWER_FENCE_DELAY: Duration = Duration::from_secs(14);
+/// Covers the drift between two hosts' clocks, at most one percent, and the watchdog's coarse timer.
 const MARGIN: Duration = Duration::from_secs(2);
-/// After a proposal about a host failed, the next waits this long.
-const RETRY: Duration = Duration::from_millis(500);
+/// Delay after a failed proposal about a host.
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Clone, Copy)]
 pub struct Timers {
     pub suspect: Duration,
     pub lost: Duration,
-    /// Rounds start at least this far apart; one serves all that wait.
+    /// Minimum interval between rounds. One round serves all waiting heartbeats.
     pub round_every: Duration,
 }
 
@@ -55,28 +58,28 @@ impl Default for Timers {
     }
 }
 
-/// Names a heartbeat that waits, for the shell to answer.
+/// Identifies a waiting heartbeat, so that the task can route its response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Ticket(pub u64);
 
-/// Names a ReadIndex round.
+/// Identifies a ReadIndex round.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Round(pub u64);
 
-/// An answer that is due.
+/// The response to a heartbeat, ready to be sent.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Verdict {
     pub ticket: Ticket,
     pub outcome: Result<Grant, Refusal>,
 }
 
-/// What the leader has to say about a host.
+/// A liveness change that the leader proposes for a host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Word {
     Suspect,
     Lost,
     Recover,
-    /// Its guests run no more since it was lost at this seq.
+    /// The guests of the host that became unreachable at `lost_at` have stopped.
     Fence {
         lost_at: Seq,
         evidence: ReleaseEvidence,
@@ -94,13 +97,13 @@ impl Word {
     }
 }
 
-/// What became of a proposal.
+/// The result of a proposal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Outcome {
     /// Decided, and applied here up to this seq.
     Settled(Seq),
-    /// Refused, lost or unknown. Whatever is true of it is in the log before the next proposal is decided, because a decider
-    /// session that ended begins again with a barrier.
+    /// Rejected, lost or unknown. If it did commit, it is in the log before the next proposal is decided, because a new
+    /// decider session starts with a barrier.
     Unsettled,
 }
 
@@ -110,16 +113,16 @@ struct Waiting {
     heartbeat: Heartbeat,
 }
 
-/// What this session knows of a host.
+/// The state of a host in this session.
 #[derive(Debug, Clone, Copy, Default)]
-struct Known {
-    heard: Option<Mono>,
+struct HostState {
+    last_heartbeat: Option<Mono>,
     granted: Option<Mono>,
-    /// Its loss was proposed in this session and its recovery has not been seen in applied state since.
+    /// `HostLost` was proposed in this session, and no recovery has been applied since.
     condemned: bool,
     in_flight: Option<Word>,
     not_before: Mono,
-    /// Its wall clock less the leader's, at the last heartbeat.
+    /// The host's wall clock minus the leader's, at the last heartbeat.
     clock_offset_ms: i64,
 }
 
@@ -128,10 +131,10 @@ struct Session {
     number: u64,
     ready: bool,
     since: Mono,
-    hosts: BTreeMap<HostId, Known>,
-    /// At most one a host, so bounded by the hosts that hold a certificate.
+    hosts: BTreeMap<HostId, HostState>,
+    /// At most one per host, so bounded by the hosts that hold a certificate.
     waiting: BTreeMap<HostId, Waiting>,
-    /// The round under way, and those that it serves.
+    /// The round in progress and the heartbeats that it serves.
     round: Option<(Round, BTreeMap<HostId, Waiting>)>,
     last_round: Option<Mono>,
 }
@@ -144,13 +147,13 @@ pub struct Keeper {
     rounds: u64,
 }
 
-/// What a host's lease looks like from the leader, for metrics and status.
+/// The leader's view of a host's lease, for metrics and status.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct HostLease {
     pub host: HostId,
-    /// Since its last heartbeat, or since the election.
+    /// Time since the last heartbeat, or since the election.
     pub silent: Duration,
-    /// Since the last grant, or since the election, before which another leader may have granted.
+    /// Time since the last grant, or since the election, before which another leader may have issued one.
     pub last_possible_grant: Duration,
     pub may_be_granted: bool,
 }
@@ -160,7 +163,8 @@ impl Keeper {
         Keeper { timers, session: None, tickets: 0, rounds: 0 }
     }
 
-    /// This host leads, in this session. A new session remembers nothing of an older one. Returns who waited in vain.
+    /// Notes that this host is the leader in session `number`. A new session starts with empty state. Returns
+    /// rejections for the heartbeats of the previous session.
     pub fn lead(&mut self, number: u64, ready: bool, now: Mono) -> Vec<Verdict> {
         if let Some(session) = self.session.as_mut().filter(|session| session.number == number) {
             session.ready = ready;
@@ -179,37 +183,37 @@ impl Keeper {
         left
     }
 
-    /// This host does not lead. Returns who waited in vain.
+    /// Notes that this host is not the leader. Returns rejections for the waiting heartbeats.
     pub fn follow(&mut self) -> Vec<Verdict> {
         let Some(session) = self.session.take() else { return Vec::new() };
         let in_round = session.round.into_iter().flat_map(|(_, served)| served.into_values());
-        in_round.chain(session.waiting.into_values()).map(|waiting| refuse(&waiting, Refusal::NotLeader)).collect()
+        in_round.chain(session.waiting.into_values()).map(|waiting| reject(&waiting, Refusal::NotLeader)).collect()
     }
 
     pub fn leads(&self) -> Option<u64> {
         self.session.as_ref().map(|session| session.number)
     }
 
-    /// Takes a heartbeat that arrived at `now`, when the leader's wall clock showed `wall_ms`. The answer comes from a later
-    /// [`Self::end_round`]; what is answered at once comes back here.
+    /// Queues a heartbeat that arrived at `now`, at `wall_ms` on the leader's wall clock. Returns the immediate
+    /// rejections; a grant comes from a later [`Self::end_round`].
     pub fn heartbeat(&mut self, heartbeat: Heartbeat, now: Mono, wall_ms: u64) -> (Ticket, Vec<Verdict>) {
         self.tickets += 1;
         let ticket = Ticket(self.tickets);
         let waiting = Waiting { ticket, heartbeat };
         let Some(session) = &mut self.session else {
-            return (ticket, vec![refuse(&waiting, Refusal::NotLeader)]);
+            return (ticket, vec![reject(&waiting, Refusal::NotLeader)]);
         };
         let known = session.hosts.entry(waiting.heartbeat.host).or_default();
-        known.heard = Some(now);
+        known.last_heartbeat = Some(now);
         known.clock_offset_ms = (i128::from(waiting.heartbeat.wall_ms) - i128::from(wall_ms)) as i64;
         if !session.ready {
-            return (ticket, vec![refuse(&waiting, Refusal::NotReady)]);
+            return (ticket, vec![reject(&waiting, Refusal::NotReady)]);
         }
         let replaced = session.waiting.insert(waiting.heartbeat.host, waiting);
-        (ticket, replaced.iter().map(|older| refuse(older, Refusal::Superseded)).collect())
+        (ticket, replaced.iter().map(|older| reject(older, Refusal::Superseded)).collect())
     }
 
-    /// When the next round may start; `None` while nobody waits or a round is under way.
+    /// When the next round may start. `None` while no heartbeat is waiting or a round is in progress.
     pub fn next_round_at(&self) -> Option<Mono> {
         let session = self.session.as_ref().filter(|session| session.ready)?;
         if session.waiting.is_empty() || session.round.is_some() {
@@ -218,7 +222,7 @@ impl Keeper {
         Some(session.last_round.map_or(Mono::ZERO, |last| last + self.timers.round_every))
     }
 
-    /// Begins a round for all that wait now, if one is due. The caller starts the ReadIndex *after* this call.
+    /// Starts a round for all waiting heartbeats, if one is due. The caller starts the ReadIndex *after* this call.
     pub fn begin_round(&mut self, now: Mono) -> Option<(Round, u64)> {
         if self.next_round_at().is_none_or(|at| now < at) {
             return None;
@@ -231,32 +235,32 @@ impl Keeper {
         Some((round, session.number))
     }
 
-    /// Ends a round. `read` is the seq that the ReadIndex proved, `None` when it proved nothing; `fold` is this host's
+    /// Ends a round. `read` is the seq that the ReadIndex confirmed, or `None` if it failed. `fold` is this host's
     /// applied state, read after the round ended.
     pub fn end_round(&mut self, round: Round, read: Option<Seq>, fold: &Fold, now: Mono) -> Vec<Verdict> {
         let Some(session) = &mut self.session else { return Vec::new() };
         let Some((_, served)) = session.round.take_if(|(current, _)| *current == round) else { return Vec::new() };
         let proven = session.ready && read.is_some_and(|read| fold.head.seq >= read);
-        served.into_values().map(|waiting| session.judge(&waiting, proven, fold, now)).collect()
+        served.into_values().map(|waiting| session.grant_or_reject(&waiting, proven, fold, now)).collect()
     }
 
-    /// Forgets the hosts that applied state does not know any more.
+    /// Forgets the hosts that are no longer in the applied state.
     pub fn observe(&mut self, fold: &Fold) {
         let Some(session) = &mut self.session else { return };
         session.hosts.retain(|host, known| known.in_flight.is_some() || fold.state.hosts.contains(host));
     }
 
-    /// This process did not run for that long (its host was paused, or starved): heartbeats may wait unread, so the time does
-    /// not count as silence of others.
+    /// Notes that this process was paused or starved for `gap`. Heartbeats may be queued unread, so that time does not
+    /// count toward their timeouts.
     pub fn stalled(&mut self, gap: Duration) {
         let Some(session) = &mut self.session else { return };
         session.since += gap;
-        for heard in session.hosts.values_mut().filter_map(|known| known.heard.as_mut()) {
-            *heard += gap;
+        for last_heartbeat in session.hosts.values_mut().filter_map(|known| known.last_heartbeat.as_mut()) {
+            *last_heartbeat += gap;
         }
     }
 
-    /// Words that are due, by silence and by heartbeats. Each that is returned is in flight until [`Self::settle`].
+    /// Returns the liveness changes that are due. Each stays in flight until [`Self::settle`].
     pub fn due(&mut self, fold: &Fold, now: Mono) -> Vec<(HostId, Word)> {
         let timers = self.timers;
         let Some(session) = self.session.as_mut().filter(|session| session.ready) else { return Vec::new() };
@@ -266,42 +270,42 @@ impl Keeper {
             if known.in_flight.is_some() || now < known.not_before {
                 continue;
             }
-            let silent = now.saturating_sub(known.heard.unwrap_or(session.since));
+            let silent = now.saturating_sub(known.last_heartbeat.unwrap_or(session.since));
             let ungranted = now.saturating_sub(known.granted.unwrap_or(session.since));
-            let word = word(seen.liveness, known, silent, &timers);
-            let Some(word) = word.or_else(|| fence(fold, *host, seen, ungranted)) else { continue };
-            // In this order: no grant from here on, whatever becomes of the proposal.
-            known.condemned |= word == Word::Lost;
-            known.in_flight = Some(word);
-            due.push((*host, word));
+            let change = change(seen.liveness, known, silent, &timers);
+            let Some(change) = change.or_else(|| fence(fold, *host, seen, ungranted)) else { continue };
+            // Stop grants before proposing, whatever the proposal's outcome.
+            known.condemned |= change == Word::Lost;
+            known.in_flight = Some(change);
+            due.push((*host, change));
         }
         due
     }
 
-    /// A word that was in flight has ended. `fold` is applied state, read after the outcome came.
-    pub fn settle(&mut self, host: HostId, word: Word, outcome: Outcome, fold: &Fold, now: Mono) {
+    /// Completes an in-flight proposal. `fold` is the applied state, read after the outcome arrived.
+    pub fn settle(&mut self, host: HostId, change: Word, outcome: Outcome, fold: &Fold, now: Mono) {
         let Some(session) = &mut self.session else { return };
-        let Some(known) = session.hosts.get_mut(&host).filter(|known| known.in_flight == Some(word)) else { return };
+        let Some(known) = session.hosts.get_mut(&host).filter(|known| known.in_flight == Some(change)) else { return };
         known.in_flight = None;
         let Outcome::Settled(seq) = outcome else {
-            known.not_before = now + RETRY;
+            known.not_before = now + RETRY_DELAY;
             return;
         };
-        // One word a host is in flight at a time, so nothing about its loss can come after this recovery.
+        // Only one proposal per host is in flight, so no `HostLost` can commit after this recovery.
         let alive = fold.state.hosts.get(&host).is_some_and(|host| host.liveness == Liveness::Alive);
-        if word == Word::Recover && fold.head.seq >= seq && alive {
+        if change == Word::Recover && fold.head.seq >= seq && alive {
             known.condemned = false;
         }
     }
 
-    /// Is the host refused, whatever it sends?
+    /// Whether every heartbeat of the host is rejected.
     pub fn in_no_grant(&self, host: HostId, fold: &Fold) -> bool {
         self.session.as_ref().is_none_or(|session| session.in_no_grant(host, fold))
     }
 
     pub fn has_heard(&self, host: HostId) -> bool {
         let session = self.session.as_ref();
-        session.and_then(|session| session.hosts.get(&host)).is_some_and(|known| known.heard.is_some())
+        session.and_then(|session| session.hosts.get(&host)).is_some_and(|known| known.last_heartbeat.is_some())
     }
 
     pub fn leases(&self, fold: &Fold, now: Mono) -> Vec<HostLease> {
@@ -310,7 +314,7 @@ impl Keeper {
             let known = session.hosts.get(host).copied().unwrap_or_default();
             HostLease {
                 host: *host,
-                silent: now.saturating_sub(known.heard.unwrap_or(session.since)),
+                silent: now.saturating_sub(known.last_heartbeat.unwrap_or(session.since)),
                 last_possible_grant: now.saturating_sub(known.granted.unwrap_or(session.since)),
                 may_be_granted: session.ready && !session.in_no_grant(*host, fold),
             }
@@ -318,8 +322,8 @@ impl Keeper {
         fold.state.hosts.iter().map(|(host, _)| lease(host)).collect()
     }
 
-    /// How far this leader's wall clock is from the median of the hosts that were heard lately, in milliseconds, and the
-    /// host that is nearest to it. `None` with fewer than three clocks: two cannot say which of them is wrong.
+    /// The offset in milliseconds of this leader's wall clock from the median of the hosts with recent heartbeats, and
+    /// the host nearest to that median. `None` with fewer than three clocks, because two do not show which is wrong.
     pub fn clock_error(&self, now: Mono) -> Option<(i64, HostId)> {
         self.clock_error_among(now, |_| true)
     }
@@ -327,9 +331,12 @@ impl Keeper {
     /// [`Self::clock_error`], with the nearest of the hosts that `may_lead`.
     pub(crate) fn clock_error_among(&self, now: Mono, may_lead: impl Fn(HostId) -> bool) -> Option<(i64, HostId)> {
         let session = self.session.as_ref()?;
-        let fresh = |known: &&Known| known.heard.is_some_and(|heard| now.saturating_sub(heard) < self.timers.suspect);
-        let heard = session.hosts.iter().filter(|(_, known)| fresh(known));
-        let mut offsets: Vec<(i64, HostId)> = heard.map(|(host, known)| (known.clock_offset_ms, *host)).collect();
+        let fresh = |known: &&HostState| {
+            known.last_heartbeat.is_some_and(|last_heartbeat| now.saturating_sub(last_heartbeat) < self.timers.suspect)
+        };
+        let last_heartbeat = session.hosts.iter().filter(|(_, known)| fresh(known));
+        let mut offsets: Vec<(i64, HostId)> =
+            last_heartbeat.map(|(host, known)| (known.clock_offset_ms, *host)).collect();
         if offsets.len() < 3 {
             return None;
         }
@@ -350,19 +357,19 @@ impl Session {
         condemned || fold.state.hosts.get(&host).is_none_or(|host| host.liveness == Liveness::Unreachable)
     }
 
-    fn judge(&mut self, waiting: &Waiting, proven: bool, fold: &Fold, now: Mono) -> Verdict {
+    fn grant_or_reject(&mut self, waiting: &Waiting, proven: bool, fold: &Fold, now: Mono) -> Verdict {
         let Heartbeat { host, boot, nonce, .. } = waiting.heartbeat;
         if fold.state.removed_hosts.contains(&host) {
-            return refuse(waiting, Refusal::Removed);
+            return reject(waiting, Refusal::Removed);
         }
         if !proven {
-            return refuse(waiting, Refusal::NoMajority);
+            return reject(waiting, Refusal::NoMajority);
         }
         if !fold.state.hosts.contains(&host) {
-            return refuse(waiting, Refusal::Unknown);
+            return reject(waiting, Refusal::Unknown);
         }
         if self.in_no_grant(host, fold) {
-            return refuse(waiting, Refusal::NoGrant);
+            return reject(waiting, Refusal::NoGrant);
         }
         self.hosts.entry(host).or_default().granted = Some(now);
         let permits = fold.state.permits_on(host).filter(|(_, _, permit)| permit.boot == boot);
@@ -372,16 +379,16 @@ impl Session {
     }
 }
 
-fn refuse(waiting: &Waiting, why: Refusal) -> Verdict {
+fn reject(waiting: &Waiting, why: Refusal) -> Verdict {
     Verdict { ticket: waiting.ticket, outcome: Err(why) }
 }
 
-/// What silence and liveness together ask for.
-fn word(liveness: Liveness, known: &Known, silent: Duration, timers: &Timers) -> Option<Word> {
+/// The liveness change, if any, that the time since the last heartbeat requires.
+fn change(liveness: Liveness, known: &HostState, silent: Duration, timers: &Timers) -> Option<Word> {
     let quiet = silent >= timers.suspect;
     let lost = silent >= timers.lost;
     match liveness {
-        // It has never spoken; nothing runs there and nobody waits for it.
+        // The host has never reported, so it runs no guests and nothing depends on it.
         Liveness::New => None,
         Liveness::Alive if lost => Some(Word::Lost),
         Liveness::Alive if quiet => Some(Word::Suspect),
@@ -389,23 +396,24 @@ fn word(liveness: Liveness, known: &Known, silent: Duration, timers: &Timers) ->
         Liveness::Suspected if lost => Some(Word::Lost),
         Liveness::Suspected if quiet => None,
         Liveness::Unreachable if quiet => None,
-        // That its silence is short may only say that this leader is new.
-        Liveness::Suspected | Liveness::Unreachable => known.heard.map(|_| Word::Recover),
+        // Require an actual heartbeat, because `silent` is also short right after an election.
+        Liveness::Suspected | Liveness::Unreachable => known.last_heartbeat.map(|_| Word::Recover),
     }
 }
 
-/// What may be proven of a host that got no grant for so long. A proof that is in the log already is only carried through.
+/// The fence proposal, if any, for a host that has had no grant for `ungranted`. Evidence that is already in the log
+/// needs no further wait.
 fn fence(fold: &Fold, id: HostId, host: &Host, ungranted: Duration) -> Option<Word> {
     let (loss, evidence) = fencing::wanted(&fold.state, id)?;
-    // A device may lie: then at least no processor enters a guest any more.
-    let after = if evidence == ReleaseEvidence::Power { POWER_AFTER } else { quiet_after(host) };
-    let believed = evidence == ReleaseEvidence::Power && mutant::is_on(Mutant::DeviceBelievedAtOnce);
-    let is_over = ungranted >= after || believed || mutant::is_on(Mutant::FencedWithinLease);
+    // A fence device may report a false power-off, so wait until at least the vCPUs have stopped.
+    let after = if evidence == ReleaseEvidence::Power { POWER_FENCE_DELAY } else { quiet_after(host) };
+    let trusted = evidence == ReleaseEvidence::Power && mutant::is_on(Mutant::DeviceBelievedAtOnce);
+    let is_over = ungranted >= after || trusted || mutant::is_on(Mutant::FencedWithinLease);
     (loss.evidence == Some(evidence) || is_over).then_some(Word::Fence { lost_at: loss.at, evidence })
 }
 
-/// From the last grant of a host until nothing that lives on leases writes there: the lease ends, disks fall quiet, or else the watchdog resets
-/// the host (docs/design/hazards.md, *late write*).
+/// Time from a host's last grant until none of its leased guests can write: the lease expires, then disk I/O drains or
+/// the watchdog resets the host (docs/design/hazards.md, *late write*).
 pub fn quiet_after(host: &Host) -> Duration {
     let watchdog = Duration::from_millis(host.facts.watchdog_timeout_ms.unwrap_or(0).into());
     Duration::from_nanos(MAX_LEASE_NS + QUIET_WITHIN_NS) + watchdog + MARGIN

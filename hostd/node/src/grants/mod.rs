@@ -1,9 +1,9 @@
-//! Grants, on the leader: every host's heartbeats arrive here, and one component answers them and says which hosts are silent
+//! The leader's side of leases: one component responds to all heartbeats and detects failed hosts
 //! (docs/design/permits.md, *Grant*).
 //!
-//! [`keeper`] holds the rules and is pure; [`wire`] is what travels; this module is the task around the keeper: it queues
-//! heartbeats, has ReadIndex rounds made, reads applied state after each, and proposes what the keeper has to say about hosts.
-//! It runs on every host and grants on the one that leads.
+//! [`Keeper`], the lease manager, holds the rules and does no I/O. [`wire`] defines the messages. This module is the
+//! task that drives the lease manager: it queues heartbeats, runs ReadIndex rounds, reads the applied state after each,
+//! and proposes changes of host liveness. It runs on every host but issues grants only on the leader.
 
 pub mod keeper;
 pub mod wire;
@@ -32,14 +32,15 @@ use self::wire::{Grant, GrantAnswer, Heartbeat, Refusal};
 use crate::cluster::Cluster;
 use crate::config::Config;
 
-/// Heartbeats on their way to the keeper. It takes each at once, so more than this is a flood.
+/// Capacity of the heartbeat queue. The lease manager drains it immediately, so only a flood fills it.
 const ARRIVALS_MAX: usize = 1024;
-const LOOK_EVERY: Duration = Duration::from_millis(100);
-/// A look that comes this late says that this process did not run.
-const STALL: Duration = Duration::from_secs(1);
-/// A leader whose clock is further than this from the median hands over (docs/design/hazards.md, *wrong clock*).
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
+/// A gap this long between two checks means that this process was stalled.
+const STALL_THRESHOLD: Duration = Duration::from_secs(1);
+/// A leader whose clock is further than this from the median transfers leadership (docs/design/hazards.md, *wrong
+/// clock*).
 const CLOCK_ERROR_MAX_MS: i64 = 2_000;
-const CLOCK_LOOK_EVERY: Duration = Duration::from_secs(10);
+const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 impl From<&Config> for Timers {
     fn from(config: &Config) -> Self {
@@ -53,7 +54,7 @@ pub struct GrantCounters {
     pub refused: AtomicU64,
     pub rounds: AtomicU64,
     pub rounds_failed: AtomicU64,
-    /// Hosts fenced, suspected, lost and recovered by this leader's word.
+    /// Hosts that this leader declared fenced, suspected, unreachable and recovered.
     pub fenced: AtomicU64,
     pub suspected: AtomicU64,
     pub lost: AtomicU64,
@@ -62,50 +63,50 @@ pub struct GrantCounters {
 
 struct Arrival {
     heartbeat: Heartbeat,
-    answer: oneshot::Sender<Result<Grant, Refusal>>,
+    respond: oneshot::Sender<Result<Grant, Refusal>>,
 }
 
-/// The keeper of grants of this host.
+/// Handle to this host's lease manager.
 pub struct Grants {
     arrivals: mpsc::Sender<Arrival>,
     counters: Arc<GrantCounters>,
-    keeper: Arc<Mutex<Keeper>>,
+    manager: Arc<Mutex<Keeper>>,
     cluster: Arc<dyn Cluster>,
-    began: Instant,
+    started: Instant,
     shutdown: CancellationToken,
 }
 
 impl Grants {
     pub fn spawn(timers: Timers, cluster: Arc<dyn Cluster>) -> Arc<Grants> {
         let (arrivals, inbox) = mpsc::channel(ARRIVALS_MAX);
-        let (rounds, round_news) = mpsc::channel(4);
-        let (words, word_news) = mpsc::channel(64);
+        let (rounds, round_results) = mpsc::channel(4);
+        let (proposals, proposal_results) = mpsc::channel(64);
         let counters = Arc::new(GrantCounters::default());
-        let keeper = Arc::new(Mutex::new(Keeper::new(timers)));
+        let manager = Arc::new(Mutex::new(Keeper::new(timers)));
         let shutdown = CancellationToken::new();
-        let began = Instant::now();
+        let started = Instant::now();
         let task = Task {
             cluster: cluster.clone(),
-            keeper: keeper.clone(),
+            manager: manager.clone(),
             counters: counters.clone(),
-            began,
+            started,
             waiting: HashMap::new(),
             rounds,
-            words,
-            clock_looked: began,
-            looked: began,
+            proposals,
+            clock_checked_at: started,
+            checked_at: started,
         };
-        tasks::spawn("grants-and-fencing", &shutdown, task.run(inbox, round_news, word_news));
-        Arc::new(Grants { arrivals, counters, keeper, cluster, began, shutdown })
+        tasks::spawn("grants-and-fencing", &shutdown, task.run(inbox, round_results, proposal_results));
+        Arc::new(Grants { arrivals, counters, manager, cluster, started, shutdown })
     }
 
-    /// Answers the body of one [`wire::HEARTBEAT`] call. `from` is proven by the caller's certificate.
+    /// Handles the body of one [`wire::HEARTBEAT`] call. `from` is authenticated by the caller's certificate.
     pub async fn handle(&self, from: HostId, body: Bytes) -> Bytes {
         let outcome = match Heartbeat::decode(&body) {
-            Ok(heartbeat) if heartbeat.host == from => self.ask(heartbeat).await,
+            Ok(heartbeat) if heartbeat.host == from => self.request_grant(heartbeat).await,
             Ok(_) => Err(Refusal::WrongSender),
             Err(error) => {
-                tracing::warn!(%from, "a heartbeat does not decode: {error}");
+                tracing::warn!(%from, "cannot decode a heartbeat: {error}");
                 Err(Refusal::Malformed)
             }
         };
@@ -117,30 +118,31 @@ impl Grants {
         }
     }
 
-    async fn ask(&self, heartbeat: Heartbeat) -> Result<Grant, Refusal> {
-        let (answer, answered) = oneshot::channel();
-        self.arrivals.try_send(Arrival { heartbeat, answer }).map_err(|_| Refusal::Busy)?;
-        answered.await.unwrap_or(Err(Refusal::NotLeader))
+    async fn request_grant(&self, heartbeat: Heartbeat) -> Result<Grant, Refusal> {
+        let (respond, response) = oneshot::channel();
+        self.arrivals.try_send(Arrival { heartbeat, respond }).map_err(|_| Refusal::Busy)?;
+        response.await.unwrap_or(Err(Refusal::NotLeader))
     }
 
     pub fn counters(&self) -> &GrantCounters {
         &self.counters
     }
 
-    /// Every host's lease as this leader sees it; empty on a host that does not lead.
+    /// Every host's lease as this leader sees it. Empty if this host is not the leader.
     pub fn leases(&self) -> Vec<HostLease> {
         let fold = self.cluster.fold();
-        lock(&self.keeper).leases(&fold, self.began.elapsed())
+        lock(&self.manager).leases(&fold, self.started.elapsed())
     }
 
-    /// Has this leader had a heartbeat of the host?
+    /// Whether this leader has received a heartbeat from the host.
     pub fn has_heard(&self, host: HostId) -> bool {
-        lock(&self.keeper).has_heard(host)
+        lock(&self.manager).has_heard(host)
     }
 
-    /// How far the clock of this leader is from the median of the hosts'; `None` where fewer than three are heard.
+    /// The offset of this leader's clock from the median of all hosts. `None` if fewer than three hosts send
+    /// heartbeats.
     pub fn clock_error_ms(&self) -> Option<i64> {
-        lock(&self.keeper).clock_error(self.began.elapsed()).map(|(error_ms, _)| error_ms)
+        lock(&self.manager).clock_error(self.started.elapsed()).map(|(error_ms, _)| error_ms)
     }
 
     pub fn shutdown(&self) {
@@ -148,7 +150,7 @@ impl Grants {
     }
 }
 
-/// The keeper as the handler of [`wire::HEARTBEAT`] calls.
+/// Passes [`wire::HEARTBEAT`] calls to the lease manager.
 pub struct HeartbeatHandler(pub Arc<Grants>);
 
 impl PeerHandler for HeartbeatHandler {
@@ -158,22 +160,22 @@ impl PeerHandler for HeartbeatHandler {
     }
 }
 
-fn lock(keeper: &Mutex<Keeper>) -> std::sync::MutexGuard<'_, Keeper> {
-    keeper.lock().unwrap_or_else(PoisonError::into_inner)
+fn lock(manager: &Mutex<Keeper>) -> std::sync::MutexGuard<'_, Keeper> {
+    manager.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-type WordNews = (HostId, Word, Outcome);
+type ProposalResult = (HostId, Word, Outcome);
 
 struct Task {
     cluster: Arc<dyn Cluster>,
-    keeper: Arc<Mutex<Keeper>>,
+    manager: Arc<Mutex<Keeper>>,
     counters: Arc<GrantCounters>,
-    began: Instant,
+    started: Instant,
     waiting: HashMap<Ticket, oneshot::Sender<Result<Grant, Refusal>>>,
     rounds: mpsc::Sender<(Round, Option<Seq>)>,
-    words: mpsc::Sender<WordNews>,
-    clock_looked: Instant,
-    looked: Instant,
+    proposals: mpsc::Sender<ProposalResult>,
+    clock_checked_at: Instant,
+    checked_at: Instant,
 }
 
 impl Task {
@@ -181,23 +183,24 @@ impl Task {
         mut self,
         mut inbox: mpsc::Receiver<Arrival>,
         mut rounds: mpsc::Receiver<(Round, Option<Seq>)>,
-        mut words: mpsc::Receiver<WordNews>,
+        mut proposals: mpsc::Receiver<ProposalResult>,
     ) {
         let mut leadership = self.cluster.leadership();
-        let mut look = tokio::time::interval(LOOK_EVERY);
-        look.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut ticker = tokio::time::interval(CHECK_INTERVAL);
+        ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             let led = *leadership.borrow_and_update();
             self.follow_leadership(led);
             self.begin_round();
-            let next_round = lock(&self.keeper).next_round_at().map(|at| self.began + at);
-            // In this order, so that a flood of heartbeats starves nothing, and a simulation repeats.
+            let next_round = lock(&self.manager).next_round_at().map(|at| self.started + at);
+            // The fixed order keeps a flood of heartbeats from starving the other branches, and makes simulations
+            // deterministic.
             tokio::select! {
                 biased;
-                _ = look.tick() => self.look_at_hosts(),
+                _ = ticker.tick() => self.check_hosts(),
                 changed = leadership.changed() => if changed.is_err() { return },
                 Some((round, read)) = rounds.recv() => self.end_round(round, read),
-                Some((host, word, outcome)) = words.recv() => self.settle(host, word, outcome),
+                Some((host, change, outcome)) = proposals.recv() => self.settle(host, change, outcome),
                 () = sleep_until(next_round) => {}
                 arrival = inbox.recv() => match arrival {
                     Some(arrival) => self.arrive(arrival),
@@ -208,39 +211,40 @@ impl Task {
     }
 
     fn now(&self) -> Mono {
-        self.began.elapsed()
+        self.started.elapsed()
     }
 
     fn follow_leadership(&mut self, leadership: Leadership) {
         let verdicts = match leadership {
             Leadership::Leading { session, ready } => {
-                let mut keeper = lock(&self.keeper);
-                if keeper.leads() != Some(session) {
-                    tracing::info!(session, "this host keeps the grants");
+                let mut manager = lock(&self.manager);
+                if manager.leads() != Some(session) {
+                    tracing::info!(session, "this host now issues the grants");
                 }
-                keeper.lead(session, ready, self.now())
+                manager.lead(session, ready, self.now())
             }
-            Leadership::Following { .. } => lock(&self.keeper).follow(),
+            Leadership::Following { .. } => lock(&self.manager).follow(),
         };
-        self.answer(verdicts);
+        self.respond(verdicts);
     }
 
     fn arrive(&mut self, arrival: Arrival) {
         let wall_ms = self.cluster.platform().clock.wall_ms();
-        let (ticket, verdicts) = lock(&self.keeper).heartbeat(arrival.heartbeat, self.now(), wall_ms);
-        self.waiting.insert(ticket, arrival.answer);
-        self.answer(verdicts);
+        let (ticket, verdicts) = lock(&self.manager).heartbeat(arrival.heartbeat, self.now(), wall_ms);
+        self.waiting.insert(ticket, arrival.respond);
+        self.respond(verdicts);
     }
 
-    /// The round is begun in the keeper first and made after: whoever arrives from here on waits for the next.
+    /// Registers the round with the lease manager before the ReadIndex starts, so later heartbeats wait for the next
+    /// round.
     fn begin_round(&mut self) {
-        let Some((round, session)) = lock(&self.keeper).begin_round(self.now()) else { return };
+        let Some((round, session)) = lock(&self.manager).begin_round(self.now()) else { return };
         self.counters.rounds.fetch_add(1, Ordering::Relaxed);
         let (cluster, rounds) = (self.cluster.clone(), self.rounds.clone());
         tasks::spawn_job("grant-round", async move {
             let read = cluster.confirm_lead(session).await;
             if let Err(error) = &read {
-                tracing::debug!(session, "a round of grants proved nothing: {error}");
+                tracing::debug!(session, "ReadIndex round for grants failed: {error}");
             }
             let _ = rounds.send((round, read.ok())).await;
         });
@@ -251,54 +255,54 @@ impl Task {
             self.counters.rounds_failed.fetch_add(1, Ordering::Relaxed);
         }
         let fold = self.cluster.fold();
-        let verdicts = lock(&self.keeper).end_round(round, read, &fold, self.now());
-        self.answer(verdicts);
+        let verdicts = lock(&self.manager).end_round(round, read, &fold, self.now());
+        self.respond(verdicts);
     }
 
-    fn answer(&mut self, verdicts: Vec<Verdict>) {
+    fn respond(&mut self, verdicts: Vec<Verdict>) {
         for verdict in verdicts {
-            if let Some(answer) = self.waiting.remove(&verdict.ticket) {
-                // A host that hung up asks again.
-                let _ = answer.send(verdict.outcome);
+            if let Some(respond) = self.waiting.remove(&verdict.ticket) {
+                // A host that has disconnected will retry.
+                let _ = respond.send(verdict.outcome);
             }
         }
     }
 
-    fn look_at_hosts(&mut self) {
+    fn check_hosts(&mut self) {
         let (fold, now) = (self.cluster.fold(), self.now());
-        let gap = std::mem::replace(&mut self.looked, Instant::now()).elapsed();
+        let gap = std::mem::replace(&mut self.checked_at, Instant::now()).elapsed();
         let due = {
-            let mut keeper = lock(&self.keeper);
-            if gap >= STALL {
+            let mut manager = lock(&self.manager);
+            if gap >= STALL_THRESHOLD {
                 tracing::warn!(
                     gap_ms = gap.as_millis() as u64,
-                    "hostd stood still; that time is not counted as silence of hosts"
+                    "hostd was stalled; this time does not count toward heartbeat timeouts"
                 );
-                keeper.stalled(gap);
+                manager.stalled(gap);
             }
-            keeper.observe(&fold);
-            keeper.due(&fold, now)
+            manager.observe(&fold);
+            manager.due(&fold, now)
         };
-        for (host, word) in due {
-            self.say(host, word, &fold);
+        for (host, change) in due {
+            self.propose(host, change, &fold);
         }
-        if self.clock_looked.elapsed() >= CLOCK_LOOK_EVERY {
-            self.clock_looked = Instant::now();
-            self.look_at_clock();
+        if self.clock_checked_at.elapsed() >= CLOCK_CHECK_INTERVAL {
+            self.clock_checked_at = Instant::now();
+            self.check_clock();
         }
     }
 
-    fn say(&self, host: HostId, word: Word, fold: &Fold) {
+    fn propose(&self, host: HostId, change: Word, fold: &Fold) {
         let name = fold.state.hosts.get(&host).map_or_else(String::new, |host| host.name.clone());
-        match word {
-            Word::Suspect => tracing::warn!(%host, name, "the host is silent; it is suspected"),
-            Word::Lost => tracing::error!(%host, name, "the host is silent for too long; it is unreachable"),
-            Word::Recover => tracing::info!(%host, name, "the host is heard again"),
+        match change {
+            Word::Suspect => tracing::warn!(%host, name, "host missed its heartbeats and is suspected"),
+            Word::Lost => tracing::error!(%host, name, "host heartbeat timed out; the host is unreachable"),
+            Word::Recover => tracing::info!(%host, name, "host is sending heartbeats again"),
             Word::Fence { evidence, .. } => {
-                tracing::warn!(%host, name, ?evidence, "the host is fenced: what ran there may start elsewhere");
+                tracing::warn!(%host, name, ?evidence, "host is fenced; its VMs may restart elsewhere");
             }
         }
-        let counter = match word {
+        let counter = match change {
             Word::Suspect => &self.counters.suspected,
             Word::Lost => &self.counters.lost,
             Word::Recover => &self.counters.recovered,
@@ -306,42 +310,42 @@ impl Task {
         };
         counter.fetch_add(1, Ordering::Relaxed);
         let own = self.cluster.host();
-        let command = word.command(host);
+        let command = change.command(host);
         let request = Request { actor: Actor::Duty(own), origin: own, idempotency: None, command };
-        let (cluster, words) = (self.cluster.clone(), self.words.clone());
+        let (cluster, proposals) = (self.cluster.clone(), self.proposals.clone());
         tasks::spawn_job("fencing-proposal", async move {
             let outcome = match cluster.propose(request).await {
-                Ok(answer) => Outcome::Settled(answer.seq),
+                Ok(respond) => Outcome::Settled(respond.seq),
                 Err(error) => {
-                    tracing::debug!(%host, ?word, "not decided: {error}");
+                    tracing::debug!(%host, ?change, "liveness proposal failed: {error}");
                     Outcome::Unsettled
                 }
             };
-            let _ = words.send((host, word, outcome)).await;
+            let _ = proposals.send((host, change, outcome)).await;
         });
     }
 
-    fn settle(&mut self, host: HostId, word: Word, outcome: Outcome) {
+    fn settle(&mut self, host: HostId, change: Word, outcome: Outcome) {
         let fold = self.cluster.fold();
-        lock(&self.keeper).settle(host, word, outcome, &fold, self.now());
+        lock(&self.manager).settle(host, change, outcome, &fold, self.now());
     }
 
-    fn look_at_clock(&self) {
+    fn check_clock(&self) {
         // A witness would pass the leadership straight back.
         let fold = self.cluster.fold();
-        let found = lock(&self.keeper).clock_error_among(self.now(), |host| !fold.state.is_witness(host));
+        let found = lock(&self.manager).clock_error_among(self.now(), |host| !fold.state.is_witness(host));
         let Some((error_ms, nearest)) = found else { return };
         if error_ms.abs() <= CLOCK_ERROR_MAX_MS || nearest == self.cluster.host() {
             return;
         }
         tracing::error!(
             error_ms,
-            "this leader's clock is off; the lead goes to host {nearest}; check time synchronisation"
+            "this leader's clock is wrong; transferring leadership to host {nearest}; check time synchronization"
         );
         let cluster = self.cluster.clone();
         tasks::spawn_job("leader-transfer", async move {
             if let Err(error) = cluster.transfer_leader(nearest).await {
-                tracing::warn!("the lead was not handed over: {error}");
+                tracing::warn!("leadership transfer failed: {error}");
             }
         });
     }

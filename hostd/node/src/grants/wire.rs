@@ -1,6 +1,6 @@
-//! What a host and the leader say about leases: one heartbeat, one answer, over a peer call of [`HEARTBEAT`].
+//! The lease protocol between a host and the leader: one heartbeat and one response per [`HEARTBEAT`] peer call.
 //!
-//! Bodies are `statemachine::codec` values; the transport frames them and proves who sent them.
+//! Bodies are `statemachine::codec` values. The transport frames them and authenticates the sender.
 
 use bytes::Bytes;
 use consensus::transport::PeerKind;
@@ -11,14 +11,14 @@ use thiserror::Error;
 
 /// The kind of peer call that carries heartbeats.
 pub const HEARTBEAT: PeerKind = PeerKind(0x0101);
-/// Bytes of a body: a host with 20,000 guests names each of them in at most 10 bytes.
+/// Maximum body size. It fits a host with 20,000 guests at up to 10 bytes each.
 pub const MAX_BODY_BYTES: usize = 256 << 10;
 
-/// Chosen by the sending host at random, once a heartbeat. The host knows by it which of its own sends an answer belongs to.
+/// A random value per heartbeat, by which the sender matches a response to its request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Nonce(pub u64);
 
-/// "I am here, in this incarnation; may I go on?"
+/// A host's request to renew the leases of its current boot.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Heartbeat {
     pub host: HostId,
@@ -26,22 +26,22 @@ pub struct Heartbeat {
     pub nonce: Nonce,
     /// How far this host has applied the log.
     pub applied: Seq,
-    /// The wall clock at the send, for the leader's comparison of clocks. No deadline is made of it.
+    /// The wall clock at send time, used to detect clock skew. No deadline depends on it.
     pub wall_ms: u64,
-    /// A watchdog is armed and fed.
+    /// A watchdog is armed and being pinged.
     pub watchdog_armed: bool,
-    /// Epochs whose process lives on this host, running or paused.
+    /// Epochs that have a VMM process on this host, running or paused.
     pub running: Vec<Epoch>,
 }
 
-/// The leader's word that the permits named were current after the heartbeat arrived.
+/// The leader's confirmation that the listed permits were current after the heartbeat arrived.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Grant {
     pub host: HostId,
     pub boot: BootId,
     pub nonce: Nonce,
     pub epochs: Vec<Epoch>,
-    /// The leader's applied seq on which `epochs` rests: the host starts nothing before it has applied as much.
+    /// The leader's applied seq when it read `epochs`. The host starts nothing before it has applied this seq.
     pub applied: Seq,
     /// The leader's session, for logs.
     pub session: u64,
@@ -50,25 +50,27 @@ pub struct Grant {
 /// Why a heartbeat got no grant.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error, Serialize, Deserialize)]
 pub enum Refusal {
-    #[error("this host does not lead")]
+    #[error("this host is not the leader")]
     NotLeader,
     #[error("the leader has not applied the log of its predecessors yet")]
     NotReady,
-    #[error("the leader is declaring this host lost, or has; it is asked again once its recovery is in the log")]
+    #[error(
+        "the leader has declared this host unreachable, or is doing so; grants resume once its recovery is in the log"
+    )]
     NoGrant,
     #[error("this host was removed from the site; run `quorate leave` and join again with a new token")]
     Removed,
     #[error("this host does not belong to the site")]
     Unknown,
-    #[error("the heartbeat names another host than its certificate does")]
+    #[error("the host in the heartbeat does not match the sender's certificate")]
     WrongSender,
-    #[error("a later heartbeat of the same host took its place")]
+    #[error("superseded by a later heartbeat from the same host")]
     Superseded,
-    #[error("a majority of voters did not confirm in time that this host still leads")]
+    #[error("a majority of voters did not confirm this host's leadership in time")]
     NoMajority,
-    #[error("the leader has too much to do")]
+    #[error("the leader is overloaded")]
     Busy,
-    #[error("the heartbeat could not be read; are both hosts of the same release?")]
+    #[error("cannot decode the heartbeat; check that both hosts run the same release")]
     Malformed,
 }
 
@@ -133,7 +135,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_bytes_are_read_or_refused(body in proptest::collection::vec(any::<u8>(), 0..200)) {
+        fn decoding_arbitrary_bytes_does_not_panic(body in proptest::collection::vec(any::<u8>(), 0..200)) {
             let _ = Heartbeat::decode(&body);
             let _ = GrantAnswer::decode(&body);
         }

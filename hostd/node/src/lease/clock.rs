@@ -1,17 +1,17 @@
-//! The clock of leases: `CLOCK_BOOTTIME` of this host, which runs while the machine sleeps and starts anew at each boot.
+//! The lease clock: this host's `CLOCK_BOOTTIME`, which keeps running during suspend and restarts at each boot.
 
 use std::fmt;
 
 use consensus::platform::Clock;
 use rustix::time::{ClockId, clock_gettime};
 
-/// A moment of this host's `CLOCK_BOOTTIME`, in nanoseconds. It means nothing on another host or in another boot,
-/// so it never travels.
+/// A time on this host's `CLOCK_BOOTTIME`, in nanoseconds. It is meaningless on another host or in another boot, so it
+/// is never sent over the network.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Boottime(u64);
 
 impl Boottime {
-    /// What a host's clock shows: the machine's, or a simulation's.
+    /// Reads a real or simulated clock.
     pub fn of(clock: &dyn Clock) -> Boottime {
         Boottime(clock.boottime_ns())
     }

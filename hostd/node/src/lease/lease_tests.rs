@@ -13,7 +13,7 @@ struct Host {
     _guests: watch::Sender<Arc<Vec<GuestView>>>,
 }
 
-/// The only host of a site, which leads it and has one permit.
+/// The only host of a site, with one permit.
 fn host() -> Host {
     host_with_heartbeat(Duration::from_millis(200))
 }
@@ -33,14 +33,14 @@ fn host_with_heartbeat(heartbeat: Duration) -> Host {
 
 async fn next_grant(host: &mut Host) -> ConfirmedGrant {
     let limit = Duration::from_secs(60);
-    tokio::time::timeout(limit, host.grant.changed()).await.expect("a grant in time").expect("a lease that runs");
+    tokio::time::timeout(limit, host.grant.changed()).await.expect("a grant in time").expect("a running lease task");
     host.grant.borrow_and_update().clone().expect("a grant")
 }
 
 #[tokio::test]
-async fn a_host_asks_until_somebody_leads_and_then_holds_a_lease_from_its_own_send_time() {
+async fn a_host_retries_until_there_is_a_leader_and_its_lease_counts_from_the_send_time() {
     let mut host = host();
-    assert!(host.grant.borrow().is_none(), "nobody leads");
+    assert!(host.grant.borrow().is_none(), "there is no leader");
     let before = Boottime::now();
     host.cluster.lead(1);
     let grant = next_grant(&mut host).await;
@@ -55,16 +55,16 @@ async fn a_leader_without_a_majority_lets_its_own_lease_run_out() {
     host.cluster.lead(1);
     next_grant(&mut host).await;
     host.cluster.has_majority.store(false, Ordering::SeqCst);
-    let refused = || host.handle.counters().refused.load(Ordering::Relaxed);
-    // From the second refusal on, every round that began with a majority has ended.
+    let rejected = || host.handle.counters().refused.load(Ordering::Relaxed);
+    // By the second rejection, every round that started with a majority has ended.
     let until = tokio::time::Instant::now() + Duration::from_secs(30);
-    while refused() < 2 {
-        assert!(tokio::time::Instant::now() < until, "heartbeats go on");
+    while rejected() < 2 {
+        assert!(tokio::time::Instant::now() < until, "heartbeats continue");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     let last = host.grant.borrow_and_update().clone();
-    while refused() < 5 {
-        assert!(tokio::time::Instant::now() < until, "heartbeats go on");
+    while rejected() < 5 {
+        assert!(tokio::time::Instant::now() < until, "heartbeats continue");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     assert!(!host.grant.has_changed().unwrap(), "no later grant came");

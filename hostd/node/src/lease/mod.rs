@@ -1,8 +1,8 @@
-//! The lease of this host: a heartbeat to the leader each second, and the grants that answer (docs/design/permits.md,
-//! *Grant*).
+//! This host's lease: it sends a heartbeat to the leader every second and receives grants in response
+//! (docs/design/permits.md, *Grant*).
 //!
-//! [`record`] is the pure half: own send times by nonce, deadlines, and who may be started by what. This module sends; the
-//! agent listens on [`LeaseHandle::grant`] and acts.
+//! [`record`] holds the logic without I/O: send times by nonce, deadlines, and which guests a grant allows. This module
+//! sends the heartbeats. The agent watches [`LeaseHandle::grant`] and acts on it.
 
 pub mod clock;
 pub mod record;
@@ -29,8 +29,8 @@ use crate::cluster::Cluster;
 use crate::config::Config;
 use crate::grants::wire::{GrantAnswer, HEARTBEAT, Heartbeat, Nonce};
 
-/// After a heartbeat without a grant the next goes out this much later, instead of a whole interval.
-const RETRY: Duration = Duration::from_millis(250);
+/// Delay after a heartbeat that got no grant, instead of the full interval.
+const RETRY_DELAY: Duration = Duration::from_millis(250);
 
 #[derive(Debug, Clone)]
 pub struct LeaseConfig {
@@ -49,14 +49,14 @@ impl LeaseConfig {
     }
 }
 
-/// How often what happened, for metrics.
+/// Heartbeat counters for metrics.
 #[derive(Debug, Default)]
 pub struct LeaseCounters {
     pub sent: AtomicU64,
     pub granted: AtomicU64,
-    /// Answered without a grant.
+    /// Rejected by the leader.
     pub refused: AtomicU64,
-    /// Not answered in time, or by what gives nothing.
+    /// Timed out, or the response was unusable.
     pub failed: AtomicU64,
 }
 
@@ -76,7 +76,7 @@ pub struct LeaseHandle {
 }
 
 impl LeaseHandle {
-    /// The last grant of this boot. It may have ended: [`ConfirmedGrant::allows`] looks at the clock.
+    /// The last grant of this boot. It may have expired; [`ConfirmedGrant::allows`] checks the deadline.
     pub fn grant(&self) -> watch::Receiver<Option<ConfirmedGrant>> {
         self.grant.clone()
     }
@@ -99,7 +99,7 @@ impl LeaseHandle {
     }
 }
 
-/// Starts the heartbeats. `guests` are named in them.
+/// Starts the heartbeats, which list the epochs of `guests`.
 pub fn spawn(
     config: LeaseConfig,
     cluster: Arc<dyn Cluster>,
@@ -129,36 +129,36 @@ impl Sender {
         let mut leadership = self.cluster.leadership();
         let own = self.cluster.host();
         loop {
-            let began = Instant::now();
+            let started = Instant::now();
             let leader = leader(*leadership.borrow_and_update(), own);
             let granted = match leader {
                 None => false,
                 Some(leader) => tokio::select! {
                     biased;
-                    granted = self.beat(leader) => granted,
-                    // The answer of a leader that is none any more is not worth waiting for.
+                    granted = self.send_heartbeat(leader) => granted,
+                    // Stop waiting for the response of a former leader.
                     changed = leader_changes(&mut leadership, leader, own) => {
                         if !changed { return }
                         false
                     }
                 },
             };
-            let wait = if granted { self.config.heartbeat } else { RETRY };
+            let wait = if granted { self.config.heartbeat } else { RETRY_DELAY };
             tokio::select! {
                 biased;
-                () = tokio::time::sleep_until(began + wait) => {}
-                live = self.worth_a_heartbeat(&mut leadership) => {
+                () = tokio::time::sleep_until(started + wait) => {}
+                live = self.early_heartbeat_due(&mut leadership) => {
                     if !live { return }
-                    // At once, but no storm of them.
-                    tokio::time::sleep_until(began + RETRY.min(wait)).await;
+                    // Send early, but rate-limited.
+                    tokio::time::sleep_until(started + RETRY_DELAY.min(wait)).await;
                 }
             }
         }
     }
 
-    /// Returns when something happened for which nobody should wait a whole interval: another leader, or a permit for this
-    /// host that its grant does not name yet. False when nobody will ever tell.
-    async fn worth_a_heartbeat(&self, leadership: &mut watch::Receiver<Leadership>) -> bool {
+    /// Returns when a heartbeat should be sent early: the leader has changed, or this host has a permit that its grant
+    /// does not list yet. Returns false if a channel has closed.
+    async fn early_heartbeat_due(&self, leadership: &mut watch::Receiver<Leadership>) -> bool {
         let mut fold = self.cluster.watch_fold();
         loop {
             let applied = fold.borrow_and_update().clone();
@@ -179,8 +179,8 @@ impl Sender {
         permits.any(|(_, _, permit)| permit.boot == self.config.boot() && !named(permit.epoch))
     }
 
-    /// One heartbeat; did it bring a grant?
-    async fn beat(&mut self, leader: HostId) -> bool {
+    /// Sends one heartbeat and returns whether it got a grant.
+    async fn send_heartbeat(&mut self, leader: HostId) -> bool {
         let platform = self.cluster.platform();
         let clock = platform.clock.clone();
         let mut random = [0; 8];
@@ -198,19 +198,19 @@ impl Sender {
             watchdog_armed: self.config.facts.borrow().watchdog_timeout_ms.is_some(),
             running,
         };
-        // Noted before the bytes leave: the deadline may be early, never late.
+        // Record the time before sending, so that the deadline may be early but never late.
         self.record.send(nonce, Boottime::of(clock.as_ref()));
         self.counters.sent.fetch_add(1, Ordering::Relaxed);
-        let answer = self.cluster.peer_call(leader, HEARTBEAT, heartbeat.encode(), self.config.heartbeat).await;
-        let answer = match answer {
+        let response = self.cluster.peer_call(leader, HEARTBEAT, heartbeat.encode(), self.config.heartbeat).await;
+        let response = match response {
             Ok(body) => GrantAnswer::decode(&body),
             Err(error) => {
                 self.counters.failed.fetch_add(1, Ordering::Relaxed);
-                tracing::debug!(%leader, "no answer to a heartbeat: {error}");
+                tracing::debug!(%leader, "heartbeat failed: {error}");
                 return false;
             }
         };
-        match answer {
+        match response {
             Ok(GrantAnswer::Granted(grant)) => match self.record.accept(&grant, Boottime::of(clock.as_ref())) {
                 Ok(confirmed) => {
                     self.counters.granted.fetch_add(1, Ordering::Relaxed);
@@ -221,12 +221,12 @@ impl Sender {
             },
             Ok(GrantAnswer::Refused(why)) => {
                 self.counters.refused.fetch_add(1, Ordering::Relaxed);
-                tracing::debug!(%leader, "the leader gives no grant: {why}");
+                tracing::debug!(%leader, "the leader rejected a heartbeat: {why}");
                 false
             }
             Err(error) => {
                 self.counters.failed.fetch_add(1, Ordering::Relaxed);
-                tracing::warn!(%leader, "the leader's answer to a heartbeat does not decode: {error}");
+                tracing::warn!(%leader, "cannot decode the leader's response to a heartbeat: {error}");
                 false
             }
         }
@@ -234,12 +234,12 @@ impl Sender {
 
     fn no_grant(&self, leader: HostId, fault: GrantFault) -> bool {
         self.counters.failed.fetch_add(1, Ordering::Relaxed);
-        tracing::warn!(%leader, "a grant gives nothing: {fault}");
+        tracing::warn!(%leader, "ignoring an invalid grant: {fault}");
         false
     }
 }
 
-/// The host that leads, as `own` sees it.
+/// The current leader, as `own` sees it.
 pub fn leader(leadership: Leadership, own: HostId) -> Option<HostId> {
     match leadership {
         Leadership::Leading { .. } => Some(own),
@@ -247,7 +247,7 @@ pub fn leader(leadership: Leadership, own: HostId) -> Option<HostId> {
     }
 }
 
-/// Returns when another host leads, or none does; false when nobody will ever tell.
+/// Returns when `from` is no longer the leader. Returns false if the channel has closed.
 async fn leader_changes(leadership: &mut watch::Receiver<Leadership>, from: HostId, own: HostId) -> bool {
     leadership.wait_for(|now| leader(*now, own) != Some(from)).await.is_ok()
 }

@@ -1,9 +1,9 @@
-//! What this host knows of its own lease: when it sent which heartbeat, and the last grant that answers one of them.
+//! This host's lease state: the send time of each heartbeat, and the last grant that matches one of them.
 //!
-//! Every deadline is this host's own send time plus the lease. Nothing that came over the wire enters it: an echoed
-//! clock value from before a reboot would grant a day (docs/design/hazards.md, *borrowed time*).
-//! [`ConfirmedGrant::allows`] is the one place that says whether a guest may be started, resumed or extended
-//! (docs/design/permits.md, *Start*).
+//! Every deadline is the local send time plus the lease duration. No value from the network affects it, because an
+//! echoed clock value from before a reboot could grant a whole day (docs/design/hazards.md, *borrowed time*).
+//! [`ConfirmedGrant::allows`] is the only place that decides whether a guest may be started, resumed or have its lease
+//! extended (docs/design/permits.md, *Start*).
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -14,13 +14,13 @@ use thiserror::Error;
 use super::clock::Boottime;
 use crate::grants::wire::{Grant, Nonce};
 
-/// Heartbeats that may still be answered. More than a lease's worth of them at four a second.
+/// Maximum number of outstanding heartbeats. At four per second, this covers more than one lease.
 const SENT_MAX: usize = 64;
 
-/// A grant that answers a heartbeat which this very process sent in this boot.
+/// A grant that matches a heartbeat that this process sent in this boot.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConfirmedGrant {
-    /// Own send time of the heartbeat, plus the lease.
+    /// The heartbeat's local send time plus the lease duration.
     pub deadline: Boottime,
     /// The leader's applied seq.
     pub applied: Seq,
@@ -35,16 +35,16 @@ impl ConfirmedGrant {
     }
 }
 
-/// Why a grant gives nothing.
+/// Why a grant is invalid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum GrantFault {
     #[error("the grant is for host {0}")]
     OtherHost(HostId),
-    #[error("the grant is for another incarnation of this host")]
+    #[error("the grant is for another boot of this host")]
     OtherBoot,
-    #[error("the grant answers no heartbeat that is open: it is late, repeated, or not ours")]
+    #[error("the grant matches no outstanding heartbeat: it is late, duplicated, or for another process")]
     UnknownNonce,
-    #[error("the grant came after the end of the lease that it gives")]
+    #[error("the grant arrived after its lease had expired")]
     TooLate,
 }
 
@@ -59,7 +59,7 @@ pub struct LeaseRecord {
     host: HostId,
     boot: BootId,
     lease_ms: u64,
-    /// Open heartbeats, oldest first.
+    /// Outstanding heartbeats, oldest first.
     sent: VecDeque<Sent>,
     grant: Option<ConfirmedGrant>,
 }
@@ -69,7 +69,7 @@ impl LeaseRecord {
         LeaseRecord { host, boot, lease_ms, sent: VecDeque::with_capacity(SENT_MAX), grant: None }
     }
 
-    /// Notes a heartbeat. Called before its bytes leave, so that the noted time is never too late.
+    /// Records a heartbeat. Call this before sending, so that the recorded time is never too late.
     pub fn send(&mut self, nonce: Nonce, now: Boottime) {
         if self.sent.len() == SENT_MAX {
             self.sent.pop_front();
@@ -77,7 +77,7 @@ impl LeaseRecord {
         self.sent.push_back(Sent { nonce, at: now });
     }
 
-    /// Takes a grant. Heartbeats sent before the one that it answers are closed: their answers would be older news.
+    /// Accepts a grant. Earlier outstanding heartbeats are dropped, because their responses would be stale.
     pub fn accept(&mut self, grant: &Grant, now: Boottime) -> Result<&ConfirmedGrant, GrantFault> {
         if grant.host != self.host {
             return Err(GrantFault::OtherHost(grant.host));
@@ -102,7 +102,7 @@ impl LeaseRecord {
         Ok(self.grant.insert(confirmed))
     }
 
-    /// The last grant, also when its deadline has passed.
+    /// The last grant, even if it has expired.
     pub fn grant(&self) -> Option<&ConfirmedGrant> {
         self.grant.as_ref()
     }
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn a_grant_of_another_boot_or_host_or_of_an_unsent_nonce_gives_nothing() {
+    fn a_grant_for_another_boot_host_or_nonce_is_rejected() {
         let mut record = record();
         record.send(Nonce(1), Boottime::from_ms(1_000));
         let now = Boottime::from_ms(1_100);
@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn a_repeated_answer_gives_nothing_and_an_older_one_cannot_replace_a_newer() {
+    fn duplicate_and_reordered_grants_are_rejected() {
         let mut record = record();
         record.send(Nonce(1), Boottime::from_ms(1_000));
         record.send(Nonce(2), Boottime::from_ms(2_000));
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn a_grant_that_comes_after_its_own_end_gives_nothing() {
+    fn an_expired_grant_is_rejected() {
         let mut record = record();
         record.send(Nonce(1), Boottime::from_ms(1_000));
         assert_eq!(record.accept(&grant(1), Boottime::from_ms(13_000)), Err(GrantFault::TooLate));
@@ -182,8 +182,8 @@ mod tests {
     #[derive(Debug, Clone)]
     enum Step {
         Send,
-        /// An answer to the nth nonce ever sent (or invented), with a boot and a host that may be wrong.
-        Answer {
+        /// A response to the nth nonce, which may never have been sent, with a boot and a host that may be wrong.
+        Response {
             nonce: u64,
             boot: u128,
             host: u64,
@@ -191,15 +191,16 @@ mod tests {
     }
 
     fn step() -> impl Strategy<Value = (u64, Step)> {
-        let answer = (0..40u64, 1..3u128, 5..7u64).prop_map(|(nonce, boot, host)| Step::Answer { nonce, boot, host });
-        (0..9_000u64, prop_oneof![Just(Step::Send), answer])
+        let response =
+            (0..40u64, 1..3u128, 5..7u64).prop_map(|(nonce, boot, host)| Step::Response { nonce, boot, host });
+        (0..9_000u64, prop_oneof![Just(Step::Send), response])
     }
 
     proptest! {
         /// R1, R4: whatever arrives, a deadline is the send time of a heartbeat of this boot plus the lease, and a
-        /// later grant never rests on an earlier heartbeat.
+        /// later grant never matches an earlier heartbeat.
         #[test]
-        fn no_answer_moves_the_deadline_past_a_send_plus_the_lease(steps in proptest::collection::vec(step(), 1..60)) {
+        fn no_response_extends_the_deadline_past_a_send_plus_the_lease(steps in proptest::collection::vec(step(), 1..60)) {
             let mut record = record();
             let mut now = Boottime::from_ms(0);
             let mut sends: Vec<Boottime> = Vec::new();
@@ -211,14 +212,14 @@ mod tests {
                         record.send(Nonce(sends.len() as u64), now);
                         sends.push(now);
                     }
-                    Step::Answer { nonce, boot: boot_number, host } => {
-                        let answer = Grant { boot: boot(boot_number), host: HostId(host), ..grant(nonce) };
-                        let Ok(accepted) = record.accept(&answer, now) else { continue };
+                    Step::Response { nonce, boot: boot_number, host } => {
+                        let response = Grant { boot: boot(boot_number), host: HostId(host), ..grant(nonce) };
+                        let Ok(accepted) = record.accept(&response, now) else { continue };
                         let own = sends.get(nonce as usize).copied();
                         prop_assert_eq!(Some(accepted.deadline), own.map(|at| at.plus_ms(LEASE_MS)));
                         prop_assert!(boot_number == 1 && host == HOST.0);
                         prop_assert!(now < accepted.deadline);
-                        prop_assert!(last.is_none_or(|last| last < nonce), "each heartbeat is answered once, in order");
+                        prop_assert!(last.is_none_or(|last| last < nonce), "each heartbeat is granted at most once, in order");
                         last = Some(nonce);
                     }
                 }

@@ -15,45 +15,45 @@ pub struct Ended {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Phase {
-    /// Its process was started or found, and has not answered yet.
+    /// The VMM was started or discovered and has not responded yet.
     Launching,
-    /// It takes in a guest from another host; nothing of it runs here.
+    /// The VMM is receiving a live migration. The guest does not run here yet.
     Incoming {
-        /// All of it.
+        /// The whole guest state has been loaded.
         loaded: bool,
     },
     Alive {
         status: GuestStatus,
-        /// No vCPU runs and no I/O of a shared disk is under way.
+        /// No vCPU is running and no I/O to a shared disk is in flight.
         quiesced: bool,
     },
-    /// Its lock is free and its control group empty.
+    /// The VMM's lock is free and its cgroup is empty.
     Gone(Ended),
 }
 
-/// A guest of this host as others may see it.
+/// A read-only view of a guest on this host.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GuestView {
     pub vm: VmId,
     pub epoch: Epoch,
     pub release: ReleaseClass,
     pub phase: Phase,
-    /// Of a `lease` guest: the newest deadline that its process was given.
+    /// For a guest of release class `lease`: the latest deadline given to its VMM.
     pub deadline: Option<Boottime>,
     pub pid: Option<i32>,
-    /// Resident memory of its process that is not guest RAM.
+    /// Resident memory of the VMM, excluding guest RAM.
     pub overhead_bytes: Option<u64>,
-    /// It comes by this migration, and does not run here yet.
+    /// The incoming migration, while the guest does not run here yet.
     pub incoming: Option<MigrationId>,
 }
 
 impl GuestView {
-    /// Its process lives, running or paused.
+    /// Whether the VMM process exists, running or paused.
     pub fn is_alive(&self) -> bool {
         !matches!(self.phase, Phase::Gone(_))
     }
 
-    /// It has a permit here that a process acts on.
+    /// Whether a VMM process is acting on a permit for this host.
     pub fn is_under_permit(&self) -> bool {
         self.is_alive() && self.incoming.is_none()
     }

@@ -1,8 +1,8 @@
-//! What `/metrics` says: counters that the parts of hostd raise, and gauges that are read at each scrape.
+//! The series of `/metrics`: counters that hostd's components increment, and gauges that are read at each scrape.
 //!
-//! One [`Metrics`] a node, with a registry of its own, handed to whoever counts. Names are API: the golden
-//! list `golden.txt` beside this file guards them. Per-VM series are apart, in [`vms`], because their number grows
-//! with the guests. Start at [`Metrics::new`].
+//! Each node has one [`Metrics`] with a separate registry, shared by all components. Metric names are API, guarded by
+//! `golden.txt` in this directory. Per-VM series are in [`vms`], because their number grows with the guests. Start at
+//! [`Metrics::new`].
 
 pub mod vms;
 
@@ -12,10 +12,11 @@ use prometheus::{CounterVec, Gauge, GaugeVec, IntCounter, IntCounterVec, IntGaug
 /// Media type of the text form.
 pub const MEDIA_TYPE: &str = prometheus::TEXT_FORMAT;
 
-/// Names of earlier releases that are against Prometheus' rules: dashboards go on with them, beside the new ones.
+/// Names from earlier releases that violate Prometheus naming rules. They are still exported alongside the new ones, so
+/// that dashboards keep working.
 pub const OLD_NAMES: [&str; 3] = ["quorate_host_count", "quorate_host_vm_count", "quorate_vm_lease_remaining_ms"];
 
-/// A scrape less the series of [`OLD_NAMES`].
+/// Removes the series of [`OLD_NAMES`] from a scrape.
 pub fn without_old_names(scraped: &str) -> String {
     let is_old = |line: &&str| {
         let named = line.trim_start_matches("# HELP ").trim_start_matches("# TYPE ");
@@ -50,33 +51,33 @@ macro_rules! metrics {
 
 metrics! {
     // -- Raft, in etcd's mental model
-    raft_is_leader: IntGauge = "quorate_raft_is_leader", "Whether this host leads. 1 is yes.";
-    raft_has_leader: IntGauge = "quorate_raft_has_leader", "Whether a leader is known. 1 is yes.";
-    raft_is_learner: IntGauge = "quorate_raft_is_learner", "Whether this host follows without a vote. 1 is yes.";
-    raft_leader_changes: IntCounter = "quorate_raft_leader_changes_seen_total", "Changes of leader seen since the start.";
+    raft_is_leader: IntGauge = "quorate_raft_is_leader", "Whether this host is the leader (1) or not (0).";
+    raft_has_leader: IntGauge = "quorate_raft_has_leader", "Whether a leader is known (1) or not (0).";
+    raft_is_learner: IntGauge = "quorate_raft_is_learner", "Whether this host is a non-voting learner (1) or not (0).";
+    raft_leader_changes: IntCounter = "quorate_raft_leader_changes_seen_total", "Leader changes seen since hostd started.";
     raft_term: IntGauge = "quorate_raft_term", "Current term.";
     raft_last_log_index: IntGauge = "quorate_raft_last_log_index", "Index of the last entry in this host's log.";
     raft_committed_index: IntGauge = "quorate_raft_committed_index", "Index of the last entry that this host knows to be committed.";
     raft_applied_index: IntGauge = "quorate_raft_applied_index", "Index of the last applied entry.";
     raft_snapshot_index: IntGauge = "quorate_raft_snapshot_index", "Index of the last entry in the newest snapshot.";
-    raft_queued_commands: IntGauge = "quorate_raft_queued_commands", "Commands that wait for the decider of this leader.";
-    raft_hand_overs: IntGauge = "quorate_raft_hand_overs", "Times that this host gave up the lead because its disk hung, since its start.";
+    raft_queued_commands: IntGauge = "quorate_raft_queued_commands", "Commands queued for the decider on this leader.";
+    raft_hand_overs: IntGauge = "quorate_raft_hand_overs", "Leadership transfers by this host because its disk hung, since hostd started.";
     raft_voters: IntGauge = "quorate_raft_voters", "Voting members.";
     raft_learners: IntGauge = "quorate_raft_learners", "Members without a vote.";
     raft_proposals: IntCounterVec["outcome"] = "quorate_raft_proposals_total", "Commands sent to the leader through this host, by outcome.";
 
     // -- storage domains
-    storage_probe_seconds: GaugeVec["domain"] = "quorate_storage_probe_seconds", "Time that this host's last read of a storage domain took.";
+    storage_probe_seconds: GaugeVec["domain"] = "quorate_storage_probe_seconds", "Duration of this host's last probe read of a storage domain.";
     storage_bytes: IntGaugeVec["domain", "kind"] = "quorate_storage_bytes", "Size and free space of a storage domain.";
-    storage_paths: IntGaugeVec["domain", "kind"] = "quorate_storage_paths", "Active and expected paths from this host to the LUN of a block domain that lacks most.";
-    storage_stale_writes: IntGaugeVec["domain"] = "quorate_storage_stale_writes", "Work that came under a token that was over, and was refused.";
+    storage_paths: IntGaugeVec["domain", "kind"] = "quorate_storage_paths", "Active and expected paths from this host to the most degraded LUN of a block domain.";
+    storage_stale_writes: IntGaugeVec["domain"] = "quorate_storage_stale_writes", "Storage operations rejected because of a stale fencing token.";
 
     // -- disk and peers
-    disk_wal_syncs: IntGauge = "quorate_disk_wal_syncs", "Write groups synced to the write-ahead log since the start.";
-    disk_wal_sync_seconds: Gauge = "quorate_disk_wal_sync_seconds", "Time spent in those syncs.";
-    disk_wal_written_bytes: IntGauge = "quorate_disk_wal_written_bytes", "Bytes written to the write-ahead log since the start.";
+    disk_wal_syncs: IntGauge = "quorate_disk_wal_syncs", "Write groups synced to the write-ahead log since hostd started.";
+    disk_wal_sync_seconds: Gauge = "quorate_disk_wal_sync_seconds", "Time spent syncing the write-ahead log.";
+    disk_wal_written_bytes: IntGauge = "quorate_disk_wal_written_bytes", "Bytes written to the write-ahead log since hostd started.";
     disk_wal_size_bytes: IntGauge = "quorate_disk_wal_size_bytes", "Size of the write-ahead log on disk.";
-    peer_round_trip_seconds: GaugeVec["peer"] = "quorate_peer_round_trip_seconds", "Smoothed round trip to another host.";
+    peer_round_trip_seconds: GaugeVec["peer"] = "quorate_peer_round_trip_seconds", "Smoothed round-trip time to another host.";
     peer_lag_entries: IntGaugeVec["peer"] = "quorate_peer_lag_entries", "On the leader: log entries that a member does not have yet.";
 
     // -- events
@@ -84,9 +85,9 @@ metrics! {
     events_oldest_seq: IntGauge = "quorate_events_oldest_seq", "Seq of the oldest batch that the stream serves.";
     events_subscribers: IntGauge = "quorate_events_subscribers", "Open event streams.";
     events_delivered: IntCounter = "quorate_events_delivered_total", "Events sent to subscribers.";
-    events_overflows: IntCounter = "quorate_events_overflows_total", "Streams that were closed because their reader was too slow.";
-    rows_subscribers: IntGauge = "quorate_rows_subscribers", "Open streams of rows: those who look at the site live.";
-    rows_changes: IntCounter = "quorate_rows_changes_total", "Changes that were made into rows, once for all who look.";
+    events_overflows: IntCounter = "quorate_events_overflows_total", "Event streams closed because the client was too slow.";
+    rows_subscribers: IntGauge = "quorate_rows_subscribers", "Open row streams (clients with a live view of the site).";
+    rows_changes: IntCounter = "quorate_rows_changes_total", "State changes converted into row updates, counted once for all subscribers.";
 
     // -- hosts
     host_info: IntGaugeVec["host", "name", "version"] = "quorate_host_info", "This host; always 1.";
@@ -96,41 +97,41 @@ metrics! {
     host_vm_count: IntGaugeVec["status"] = "quorate_host_vm_count", "Old name of quorate_host_vms.";
     host_memory_mib: IntGaugeVec["kind"] = "quorate_host_memory_mib", "Memory for guests on this host: capacity, and used by permits.";
     host_vcpus: IntGaugeVec["kind"] = "quorate_host_vcpus", "CPU threads of this host, and vCPUs of its permits.";
-    host_guests: IntGaugeVec["phase"] = "quorate_host_guests", "Guests' processes on this host, by phase.";
+    host_guests: IntGaugeVec["phase"] = "quorate_host_guests", "VMM processes on this host, by phase.";
     alarms: IntGauge = "quorate_alarms", "Alarms that `quorate status` shows on this host.";
-    host_cpu_seconds: CounterVec["mode"] = "quorate_host_cpu_seconds_total", "Time of this host's processors since its start; guests are a part of user.";
-    host_memory_bytes: IntGaugeVec["kind"] = "quorate_host_memory_bytes", "Memory of this host: total, and what programs and guests could still have.";
-    host_storage_bytes: IntGaugeVec["directory", "kind"] = "quorate_host_storage_bytes", "File systems that disks of VMs may be on: total, and available.";
-    duties_issued: IntCounter = "quorate_host_duties_issued_total", "Commands that this host issued as the leader's duty.";
-    duties_accepted: IntCounter = "quorate_host_duties_accepted_total", "Those of them that the log accepted.";
-    membership_steps: IntCounter = "quorate_host_membership_steps_total", "Steps of the membership that this host took as leader.";
+    host_cpu_seconds: CounterVec["mode"] = "quorate_host_cpu_seconds_total", "CPU time of this host since boot; guest time is included in user.";
+    host_memory_bytes: IntGaugeVec["kind"] = "quorate_host_memory_bytes", "Memory of this host: total, and available to processes and guests.";
+    host_storage_bytes: IntGaugeVec["directory", "kind"] = "quorate_host_storage_bytes", "Total and available space of the file systems that may hold VM disks.";
+    duties_issued: IntCounter = "quorate_host_duties_issued_total", "Commands issued by this host's leader tasks.";
+    duties_accepted: IntCounter = "quorate_host_duties_accepted_total", "Commands of this host's leader tasks that were accepted.";
+    membership_steps: IntCounter = "quorate_host_membership_steps_total", "Raft membership changes made by this host as leader.";
 
     // -- leases
-    lease_granted: IntCounter = "quorate_lease_granted_total", "Grants that this host gave as leader.";
-    lease_grants_refused: IntCounter = "quorate_lease_grants_refused_total", "Heartbeats that this host, as leader, answered without a grant.";
-    lease_rounds: IntCounter = "quorate_lease_rounds_total", "ReadIndex rounds made for grants by this host as leader.";
-    lease_rounds_failed: IntCounter = "quorate_lease_rounds_failed_total", "Those of them that proved nothing.";
+    lease_granted: IntCounter = "quorate_lease_granted_total", "Grants issued by this host as leader.";
+    lease_grants_refused: IntCounter = "quorate_lease_grants_refused_total", "Heartbeats rejected by this host as leader.";
+    lease_rounds: IntCounter = "quorate_lease_rounds_total", "ReadIndex rounds started for grants by this host as leader.";
+    lease_rounds_failed: IntCounter = "quorate_lease_rounds_failed_total", "ReadIndex rounds for grants that failed.";
     lease_heartbeats: IntCounter = "quorate_lease_heartbeats_total", "Heartbeats that this host sent.";
     lease_confirmed: IntCounter = "quorate_lease_confirmed_total", "Grants that this host received.";
-    lease_heartbeats_refused: IntCounter = "quorate_lease_heartbeats_refused_total", "Own heartbeats that were answered without a grant.";
-    lease_heartbeats_failed: IntCounter = "quorate_lease_heartbeats_failed_total", "Own heartbeats without an answer in time.";
-    lease_remaining_seconds: Gauge = "quorate_lease_remaining_seconds", "Time left of the last grant of this host; negative after its end.";
+    lease_heartbeats_refused: IntCounter = "quorate_lease_heartbeats_refused_total", "Heartbeats of this host that the leader rejected.";
+    lease_heartbeats_failed: IntCounter = "quorate_lease_heartbeats_failed_total", "Heartbeats of this host that got no valid response in time.";
+    lease_remaining_seconds: Gauge = "quorate_lease_remaining_seconds", "Time until this host's lease expires; negative after expiry.";
 
-    // -- silence and fencing
+    // -- failure detection and fencing
     fence_suspected: IntCounter = "quorate_fence_suspected_total", "Hosts that this host, as leader, suspected.";
-    fence_unreachable: IntCounter = "quorate_fence_unreachable_total", "Hosts that this host, as leader, called unreachable.";
-    fence_recovered: IntCounter = "quorate_fence_recovered_total", "Silent hosts that came back to this leader.";
-    fence_fenced: IntCounter = "quorate_fence_fenced_total", "Lost hosts whose guests this leader let start elsewhere.";
-    fence_watchdog_armed: IntGauge = "quorate_fence_watchdog_armed", "Whether this host feeds an armed watchdog. 1 is yes.";
-    fence_watchdog_suspended: IntGauge = "quorate_fence_watchdog_suspended", "Whether `fencing disarm` has suspended the watchdog of this host. 1 is yes.";
+    fence_unreachable: IntCounter = "quorate_fence_unreachable_total", "Hosts that this host, as leader, declared unreachable.";
+    fence_recovered: IntCounter = "quorate_fence_recovered_total", "Suspected or unreachable hosts that this host, as leader, declared recovered.";
+    fence_fenced: IntCounter = "quorate_fence_fenced_total", "Unreachable hosts that this host, as leader, fenced.";
+    fence_watchdog_armed: IntGauge = "quorate_fence_watchdog_armed", "Whether this host's watchdog is armed (1) or not (0).";
+    fence_watchdog_suspended: IntGauge = "quorate_fence_watchdog_suspended", "Whether `fencing disarm` has suspended this host's watchdog (1) or not (0).";
 
     // -- the API
-    http_requests: IntCounterVec["method", "route", "status"] = "quorate_http_requests_total", "Requests that the API answered.";
-    http_seconds: CounterVec["method", "route"] = "quorate_http_request_seconds_total", "Time spent in answering requests.";
+    http_requests: IntCounterVec["method", "route", "status"] = "quorate_http_requests_total", "API requests handled.";
+    http_seconds: CounterVec["method", "route"] = "quorate_http_request_seconds_total", "Time spent handling API requests.";
 }
 
 impl Metrics {
-    /// The text of `/metrics`: everything registered, the process, in names' order.
+    /// The text of `/metrics`: all registered series and the process metrics, sorted by name.
     pub fn text(&self) -> Result<String, prometheus::Error> {
         let mut families = self.registry.gather();
         families.extend(process_families());
@@ -183,7 +184,7 @@ mod tests {
 
     /// The rules of `promtool check metrics` that our names could break.
     #[test]
-    fn without_old_names_a_scrape_is_as_prometheus_wants_it() {
+    fn current_names_follow_the_prometheus_naming_rules() {
         let metrics = Metrics::new().unwrap();
         for by_status in [&metrics.hosts, &metrics.host_count] {
             by_status.with_label_values(&["Up"]).set(1);
@@ -203,9 +204,9 @@ mod tests {
         }
     }
 
-    /// Rules and dashboards that we hand out: whatever they name is there, and every alert has a runbook.
+    /// Every metric in the shipped rules and dashboards exists, and every alert has a runbook.
     #[test]
-    fn rules_and_dashboards_name_what_there_is() {
+    fn rules_and_dashboards_use_only_existing_metrics() {
         let rules = include_str!("../../../packaging/monitoring/quorate.rules.yml");
         let dashboard = include_str!("../../../packaging/monitoring/dashboard-prometheus.json");
         let known = |name: &str| {
@@ -214,13 +215,13 @@ mod tests {
             listed(include_str!("golden.txt")) || listed(include_str!("golden_vms.txt")) || recorded
         };
         let is_part = |c: char| c.is_ascii_alphanumeric() || c == '_' || c == ':';
-        let words = [rules, dashboard].into_iter().flat_map(|text| text.split(|c: char| !is_part(c)));
+        let tokens = [rules, dashboard].into_iter().flat_map(|text| text.split(|c: char| !is_part(c)));
         let named: BTreeSet<&str> =
-            words.filter(|word| word.starts_with("quorate_") || word.starts_with("quorate:")).collect();
+            tokens.filter(|token| token.starts_with("quorate_") || token.starts_with("quorate:")).collect();
         let missing: Vec<_> = named.iter().filter(|name| !known(name)).collect();
         assert!(named.len() > 20 && missing.is_empty(), "{missing:?}");
         for alert in rules.lines().filter_map(|line| line.trim().strip_prefix("- alert: ")) {
-            let runbook = format!("{}/../../docs/operations/runbooks/{alert}.md", env!("CARGO_MANIFEST_DIR"));
+            let runbook = format!("{}/../../docs/reference/runbooks/{alert}.md", env!("CARGO_MANIFEST_DIR"));
             assert!(
                 std::path::Path::new(&runbook).exists() && rules.contains(&format!("runbooks/{alert}.md")),
                 "{alert}"
@@ -229,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn two_nodes_in_one_process_count_apart() {
+    fn two_nodes_in_one_process_have_separate_counters() {
         let (one, two) = (Metrics::new().unwrap(), Metrics::new().unwrap());
         one.events_delivered.inc();
         assert_eq!((one.events_delivered.get(), two.events_delivered.get()), (1, 0));

@@ -1,5 +1,5 @@
-//! `/metrics/vms`: series of the guests that this host has permits for. Made anew at each scrape: a guest that is gone
-//! leaves nothing behind.
+//! `/metrics/vms`: series of the guests that this host has permits for. They are rebuilt at each scrape, so a stopped
+//! guest leaves no stale series.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use statemachine::{HostId, State};
 use crate::lease::clock::Boottime;
 use crate::lease::view::GuestView;
 
-/// The text of a scrape. Counters are as new as `sample`.
+/// The text of a scrape. Counters come from `sample`.
 pub fn text(
     state: &State,
     own: HostId,
@@ -23,13 +23,13 @@ pub fn text(
     for (vm_id, vm, permit) in state.permits_on(own) {
         let id = vm_id.to_string();
         let spec = vm.granted_spec.as_ref().unwrap_or(&vm.spec);
-        let mut of = Of { scrape: &mut scrape, labels: vec![("vm", &id), ("name", &vm.name)] };
-        of.status(vm_status(state, vm_id, vm))?;
-        of.gauge("quorate_vm_epoch", "Fencing token of the VM's run permit.", permit.epoch.0 as f64)?;
-        of.gauge("quorate_vm_vcpus", "vCPUs that the VM runs with.", f64::from(spec.vcpus))?;
-        of.gauge("quorate_vm_memory_mib", "Memory that the VM runs with.", spec.memory_mib as f64)?;
+        let mut series = LabeledSeries { scrape: &mut scrape, labels: vec![("vm", &id), ("name", &vm.name)] };
+        series.status(vm_status(state, vm_id, vm))?;
+        series.gauge("quorate_vm_epoch", "Fencing token of the VM's run permit.", permit.epoch.0 as f64)?;
+        series.gauge("quorate_vm_vcpus", "vCPUs that the VM runs with.", f64::from(spec.vcpus))?;
+        series.gauge("quorate_vm_memory_mib", "Memory that the VM runs with.", spec.memory_mib as f64)?;
         if let Some(sample) = sample.and_then(|sample| sample.vms.get(&vm_id)) {
-            of.usage(sample)?;
+            series.usage(sample)?;
         }
     }
     // No live host has a permit for these VMs. One host exports them, so that each raises one alert.
@@ -38,23 +38,27 @@ pub fn text(
             let status = vm_status(state, *vm_id, vm);
             if status == VmStatus::Unknown || status == VmStatus::WaitForLaunch && vm.permit.is_none() {
                 let id = vm_id.to_string();
-                Of { scrape: &mut scrape, labels: vec![("vm", &id), ("name", &vm.name)] }.status(status)?;
+                LabeledSeries { scrape: &mut scrape, labels: vec![("vm", &id), ("name", &vm.name)] }.status(status)?;
             }
         }
     }
     for guest in guests {
         let name = state.vms.get(&guest.vm).map_or("", |vm| vm.name.as_str());
         let (id, now) = (guest.vm.to_string(), Boottime::now());
-        let mut of = Of { scrape: &mut scrape, labels: vec![("vm", &id), ("name", name)] };
+        let mut series = LabeledSeries { scrape: &mut scrape, labels: vec![("vm", &id), ("name", name)] };
         if let Some(bytes) = guest.overhead_bytes {
             let help = "Resident memory of the VM's process that is not guest RAM.";
-            of.gauge("quorate_vm_overhead_bytes", help, bytes as f64)?;
+            series.gauge("quorate_vm_overhead_bytes", help, bytes as f64)?;
         }
         if let Some(deadline) = guest.deadline {
             let left_ms = deadline.ms_since(now) as f64 - now.ms_since(deadline) as f64;
-            let help = "Until the VM's lease deadline; negative after it.";
-            of.gauge("quorate_vm_lease_remaining_seconds", help, left_ms / 1e3)?;
-            of.gauge("quorate_vm_lease_remaining_ms", "Old name of quorate_vm_lease_remaining_seconds.", left_ms)?;
+            let help = "Time until the VM's lease expires; negative after expiry.";
+            series.gauge("quorate_vm_lease_remaining_seconds", help, left_ms / 1e3)?;
+            series.gauge(
+                "quorate_vm_lease_remaining_ms",
+                "Old name of quorate_vm_lease_remaining_seconds.",
+                left_ms,
+            )?;
         }
     }
     prometheus::TextEncoder::new().encode_to_string(&scrape.registry.gather())
@@ -67,13 +71,13 @@ pub fn protection_text(state: &State, own: HostId, voters: &[HostId]) -> Result<
         let id = vm_id.to_string();
         let help =
             "1 if this highly available VM would restart elsewhere after the loss of its host, capacity permitting.";
-        let mut of = Of { scrape: &mut scrape, labels: vec![("vm", &id), ("name", &vm.name)] };
-        of.gauge("quorate_vm_ha_protected", help, f64::from(u8::from(protection.gaps(vm).is_empty())))?;
+        let mut series = LabeledSeries { scrape: &mut scrape, labels: vec![("vm", &id), ("name", &vm.name)] };
+        series.gauge("quorate_vm_ha_protected", help, f64::from(u8::from(protection.gaps(vm).is_empty())))?;
     }
     prometheus::TextEncoder::new().encode_to_string(&scrape.registry.gather())
 }
 
-/// Each series of a name is registered with its first value.
+/// One scrape. Each metric is registered with its first value.
 #[derive(Default)]
 struct Scrape {
     registry: Registry,
@@ -81,22 +85,22 @@ struct Scrape {
     counters: BTreeMap<&'static str, CounterVec>,
 }
 
-/// Series with these labels.
-struct Of<'a> {
+/// Adds series with a common set of labels.
+struct LabeledSeries<'a> {
     scrape: &'a mut Scrape,
     labels: Vec<(&'static str, &'a str)>,
 }
 
-impl Of<'_> {
+impl LabeledSeries<'_> {
     fn status(&mut self, status: VmStatus) -> Result<(), prometheus::Error> {
         let help = "Status of the VM; the series of its status is 1.";
         self.with("status", &status.to_string()).gauge("quorate_vm_status", help, 1.0)
     }
 
-    fn with<'b>(&'b mut self, label: &'static str, value: &'b str) -> Of<'b> {
+    fn with<'b>(&'b mut self, label: &'static str, value: &'b str) -> LabeledSeries<'b> {
         let mut labels: Vec<(&'static str, &'b str)> = self.labels.clone();
         labels.push((label, value));
-        Of { scrape: self.scrape, labels }
+        LabeledSeries { scrape: self.scrape, labels }
     }
 
     fn gauge(&mut self, name: &'static str, help: &str, value: f64) -> Result<(), prometheus::Error> {
@@ -123,70 +127,70 @@ impl Of<'_> {
 
     fn usage(&mut self, vm: &VmSample) -> Result<(), prometheus::Error> {
         let seconds = |ms: u64| ms as f64 / 1e3;
-        let help = "Processor time of the VM's process since its start there: vCPUs, and the work of its devices.";
+        let help = "CPU time of the VMM process since it started, for vCPUs and device emulation.";
         self.with("mode", "user").count("quorate_vm_cpu_seconds_total", help, seconds(vm.user_ms))?;
         self.with("mode", "system").count("quorate_vm_cpu_seconds_total", help, seconds(vm.system_ms))?;
         let waited = vm.vcpus.iter().map(|vcpu| vcpu.wait_ms).sum();
-        let help = "Time in which vCPUs were ready to run and the host ran something else.";
+        let help = "Time that vCPUs were runnable but waiting for a host CPU.";
         // A zero would look like a counter reset.
         if !vm.is_halted() {
             self.count("quorate_vm_cpu_wait_seconds_total", help, seconds(waited))?;
         }
-        let help = "Memory of the host that the VM's process has in use.";
+        let help = "Resident host memory of the VMM process.";
         self.gauge("quorate_vm_memory_resident_bytes", help, vm.memory_resident_bytes as f64)?;
         if let Some(memory) = vm.memory {
-            let help = "Memory that programs in the guest could still have, as the guest says.";
+            let help = "Available memory in the guest, as reported by the guest.";
             self.gauge("quorate_vm_memory_available_bytes", help, memory.available_bytes as f64)?;
-            let help = "Memory that the guest knows of, as it says.";
+            let help = "Total memory in the guest, as reported by the guest.";
             self.gauge("quorate_vm_memory_total_bytes", help, memory.total_bytes as f64)?;
         }
         for (id, disk) in &vm.disks {
-            let mut of = self.with("disk", id);
-            of.count("quorate_vm_disk_reads_total", "Reads that succeeded.", disk.reads as f64)?;
-            of.count("quorate_vm_disk_writes_total", "Writes that succeeded.", disk.writes as f64)?;
-            of.count("quorate_vm_disk_flushes_total", "Flushes that succeeded.", disk.flushes as f64)?;
-            of.count("quorate_vm_disk_read_bytes_total", "Bytes read.", disk.read_bytes as f64)?;
-            of.count("quorate_vm_disk_written_bytes_total", "Bytes written.", disk.written_bytes as f64)?;
-            of.count("quorate_vm_disk_errors_total", "Requests that ended with an error.", disk.errors as f64)?;
+            let mut series = self.with("disk", id);
+            series.count("quorate_vm_disk_reads_total", "Reads that succeeded.", disk.reads as f64)?;
+            series.count("quorate_vm_disk_writes_total", "Writes that succeeded.", disk.writes as f64)?;
+            series.count("quorate_vm_disk_flushes_total", "Flushes that succeeded.", disk.flushes as f64)?;
+            series.count("quorate_vm_disk_read_bytes_total", "Bytes read.", disk.read_bytes as f64)?;
+            series.count("quorate_vm_disk_written_bytes_total", "Bytes written.", disk.written_bytes as f64)?;
+            series.count("quorate_vm_disk_errors_total", "Requests that ended with an error.", disk.errors as f64)?;
             for (operation, us) in [("read", disk.read_us), ("write", disk.write_us), ("flush", disk.flush_us)] {
-                let help = "Time that requests took, from the guest's word to the answer.";
+                let help = "Time spent on disk requests, from submission by the guest to completion.";
                 let spent = us.unwrap_or(0) as f64 / 1e6;
-                of.with("operation", operation).count("quorate_vm_disk_seconds_total", help, spent)?;
+                series.with("operation", operation).count("quorate_vm_disk_seconds_total", help, spent)?;
             }
             let sizes = [
                 ("quorate_vm_disk_size_bytes", "Size of the disk.", disk.size_bytes),
-                ("quorate_vm_disk_allocated_bytes", "What the disk takes of its storage.", disk.allocated_bytes),
+                (
+                    "quorate_vm_disk_allocated_bytes",
+                    "Space allocated to the disk on its storage.",
+                    disk.allocated_bytes,
+                ),
             ];
             for (name, help, bytes) in sizes {
-                bytes.map_or(Ok(()), |bytes| of.gauge(name, help, bytes as f64))?;
+                bytes.map_or(Ok(()), |bytes| series.gauge(name, help, bytes as f64))?;
             }
         }
         for (id, nic) in &vm.nics {
             self.with("nic", id).nic(nic)?;
         }
         for (mountpoint, filesystem) in &vm.filesystems {
-            let mut of = self.with("mountpoint", mountpoint);
-            let help = "Used bytes of a file system in the guest, as its agent says.";
-            of.gauge("quorate_vm_filesystem_used_bytes", help, filesystem.used_bytes as f64)?;
-            let help = "Size of a file system in the guest, as its agent says.";
-            of.gauge("quorate_vm_filesystem_size_bytes", help, filesystem.total_bytes as f64)?;
+            let mut series = self.with("mountpoint", mountpoint);
+            let help = "Used bytes of a guest file system, as reported by the guest agent.";
+            series.gauge("quorate_vm_filesystem_used_bytes", help, filesystem.used_bytes as f64)?;
+            let help = "Size of a guest file system, as reported by the guest agent.";
+            series.gauge("quorate_vm_filesystem_size_bytes", help, filesystem.total_bytes as f64)?;
         }
         Ok(())
     }
 
     fn nic(&mut self, nic: &NicSample) -> Result<(), prometheus::Error> {
-        self.count("quorate_vm_nic_received_bytes_total", "Bytes that came to the guest.", nic.received_bytes as f64)?;
-        self.count("quorate_vm_nic_sent_bytes_total", "Bytes that the guest sent.", nic.sent_bytes as f64)?;
-        let packets = "Packets that came to the guest.";
+        self.count("quorate_vm_nic_received_bytes_total", "Bytes received by the guest.", nic.received_bytes as f64)?;
+        self.count("quorate_vm_nic_sent_bytes_total", "Bytes sent by the guest.", nic.sent_bytes as f64)?;
+        let packets = "Packets received by the guest.";
         self.count("quorate_vm_nic_received_packets_total", packets, nic.received_packets as f64)?;
-        self.count("quorate_vm_nic_sent_packets_total", "Packets that the guest sent.", nic.sent_packets as f64)?;
-        let dropped = "Packets for the guest that were dropped.";
+        self.count("quorate_vm_nic_sent_packets_total", "Packets sent by the guest.", nic.sent_packets as f64)?;
+        let dropped = "Inbound packets that were dropped.";
         self.count("quorate_vm_nic_received_dropped_total", dropped, nic.received_dropped as f64)?;
-        self.count(
-            "quorate_vm_nic_sent_dropped_total",
-            "Packets of the guest that were dropped.",
-            nic.sent_dropped as f64,
-        )
+        self.count("quorate_vm_nic_sent_dropped_total", "Outbound packets that were dropped.", nic.sent_dropped as f64)
     }
 }
 
@@ -235,7 +239,7 @@ mod tests {
         let names =
             text.lines().filter(|line| !line.starts_with("# HELP")).map(|line| match line.strip_prefix("# TYPE ") {
                 Some(family) => family.to_owned(),
-                // Labels without what is in them.
+                // Strip the label values.
                 None => line.split('"').step_by(2).collect::<Vec<_>>().join("").rsplit_once(' ').unwrap().0.to_owned(),
             });
         let golden: BTreeSet<&str> = include_str!("golden_vms.txt").lines().collect();

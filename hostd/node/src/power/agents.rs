@@ -1,5 +1,5 @@
-//! The programs of the fence-agents (`fence_ipmilan`, `fence_redfish`, ...): options as lines on standard input, an action, and an exit code. Asked
-//! for the status, 0 is on and 2 is off.
+//! Runs fence agents (`fence_ipmilan`, `fence_redfish`, ...). An agent reads its action and options as lines on
+//! standard input and returns an exit code. For `status`, 0 is on and 2 is off.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -15,20 +15,20 @@ use tokio::time::Instant;
 
 use crate::text::abridged;
 
-/// Service processors take their time; a program that takes more hangs.
-const ANSWERS_WITHIN: Duration = Duration::from_secs(40);
+/// BMCs are slow, but an agent that takes longer than this is hung.
+const AGENT_TIMEOUT: Duration = Duration::from_secs(40);
 /// Options for the seconds that an agent waits after it has sent its command.
 const WAIT_OPTIONS: [&str; 2] = ["power_timeout", "power_wait"];
 const MAX_SWITCH_TIMEOUT: Duration = Duration::from_secs(600);
 /// The agents' library prints this line after the cause of a usage error.
 const USAGE_HINT: &str = "Please use '-h' for usage";
-const ASK_EVERY: Duration = Duration::from_millis(500);
-const WORDS_MAX: usize = 200;
+const STATUS_POLL_INTERVAL: Duration = Duration::from_millis(500);
+const ERROR_MAX_BYTES: usize = 200;
 /// The two names of one option each. An agent uses the last that it reads, which is the first here.
 const PLUG_OPTIONS: [&str; 2] = ["port", "plug"];
 const SEPARATOR_OPTIONS: [&str; 2] = ["plug_separator", "plug-separator"];
 
-/// A device with all that its program is told.
+/// A fence device with its decrypted secrets.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Device {
     pub name: String,
@@ -44,10 +44,10 @@ impl Device {
         let duration = |seconds: &String| Duration::try_from_secs_f64(seconds.parse().ok()?).ok();
         let waits = waits.filter_map(|(_, seconds)| duration(seconds));
         // An agent sleeps for `delay` before it sends the command, whose order may be stale by then.
-        let sends_late = self.options.get("delay").and_then(duration).is_some_and(|delay| delay >= ANSWERS_WITHIN);
+        let sends_late = self.options.get("delay").and_then(duration).is_some_and(|delay| delay >= AGENT_TIMEOUT);
         match action == "status" || sends_late {
-            true => ANSWERS_WITHIN,
-            false => waits.fold(ANSWERS_WITHIN, Duration::saturating_add).min(MAX_SWITCH_TIMEOUT),
+            true => AGENT_TIMEOUT,
+            false => waits.fold(AGENT_TIMEOUT, Duration::saturating_add).min(MAX_SWITCH_TIMEOUT),
         }
     }
 }
@@ -60,23 +60,24 @@ pub(super) struct PlugStatus {
     pub off: Vec<String>,
 }
 
-/// Where the programs are.
+/// Locates and runs the installed fence agents.
 #[derive(Debug, Clone)]
 pub struct Agents {
     pub(super) directories: Vec<PathBuf>,
-    /// From the end of an order until the device says that it was obeyed.
-    obeys_within: Duration,
+    /// How long the device may take to report the new power state after a command.
+    confirm_timeout: Duration,
 }
 
 impl Default for Agents {
     fn default() -> Agents {
         let directories = ["/usr/local/sbin", "/usr/sbin", "/usr/bin", "/sbin"].map(PathBuf::from).into();
-        Agents { directories, obeys_within: Duration::from_secs(20) }
+        Agents { directories, confirm_timeout: Duration::from_secs(20) }
     }
 }
 
 impl Agents {
-    /// Has a host switched by the first of its devices that can: all of one order together.
+    /// Powers a host on or off. Devices with the same `order` form a level and run in parallel; levels are tried until
+    /// one succeeds.
     pub async fn switch(&self, devices: &[Device], action: PowerAction) -> Result<(), String> {
         self.switch_levels(action, || std::future::ready(Ok(devices.to_vec()))).await
     }
@@ -91,7 +92,7 @@ impl Agents {
             let mut devices = fetch().await?;
             devices.retain(|device| device.order >= next_level);
             let Some(level) = devices.iter().map(|device| device.order).min() else {
-                errors.push("it has no usable fence device any more".to_owned());
+                errors.push("the host has no usable fence device left".to_owned());
                 return Err(errors.join("; "));
             };
             let following = devices.iter().map(|device| device.order).filter(|order| *order > level).min();
@@ -106,29 +107,29 @@ impl Agents {
         }
     }
 
-    /// Never a restart in one step, which would say nothing of what is so now.
+    /// Never uses the `reboot` action, which would not confirm the current power state.
     async fn switch_one(&self, device: &Device, action: PowerAction) -> Result<(), String> {
         let named = |why: String| format!("{}: {why}", device.name);
         if self.status(device).await == Ok(action) {
             return Ok(());
         }
-        let word = match action {
+        let verb = match action {
             PowerAction::Off => "off",
             PowerAction::On => "on",
         };
-        match self.run(device, word).await.map_err(named)? {
+        match self.run(device, verb).await.map_err(named)? {
             (0, _) => {}
-            (_, words) => return Err(named(words)),
+            (_, message) => return Err(named(message)),
         }
-        let until = Instant::now() + self.obeys_within;
+        let until = Instant::now() + self.confirm_timeout;
         loop {
             match self.status(device).await {
                 Ok(now) if now == action => return Ok(()),
-                answer if Instant::now() >= until => {
-                    let says = answer.map_or_else(|why| why, |_| "it says that the host is as before".to_owned());
-                    return Err(named(format!("it was told to switch {word}, and {says}")));
+                status if Instant::now() >= until => {
+                    let cause = status.map_or_else(|why| why, |_| "the power state did not change".to_owned());
+                    return Err(named(format!("sent power {verb}, but {cause}")));
                 }
-                _ => tokio::time::sleep(ASK_EVERY).await,
+                _ => tokio::time::sleep(STATUS_POLL_INTERVAL).await,
             }
         }
     }
@@ -137,7 +138,7 @@ impl Agents {
         match self.run(device, "status").await? {
             (0, _) => Ok(PowerAction::On),
             (2, _) => Ok(PowerAction::Off),
-            (_, words) => Err(words),
+            (_, message) => Err(message),
         }
     }
 
@@ -188,41 +189,41 @@ impl Agents {
         timeout: Duration,
     ) -> Result<(i32, String), String> {
         let path = self.installed_path(&device.agent)?;
-        let ran = tokio::time::timeout(timeout, ask(&path, device, action)).await;
-        let (code, words) = match ran {
-            Ok(answered) => answered.map_err(|error| format!("{} does not run: {error}", device.agent))?,
-            Err(_) => return Err(format!("{} gave no answer within {} s", device.agent, timeout.as_secs())),
+        let ran = tokio::time::timeout(timeout, run_agent(&path, device, action)).await;
+        let (code, message) = match ran {
+            Ok(result) => result.map_err(|error| format!("cannot run {}: {error}", device.agent))?,
+            Err(_) => return Err(format!("{} timed out after {} s", device.agent, timeout.as_secs())),
         };
-        let cause = words.lines().rev().find(|line| !line.trim().is_empty() && !line.contains(USAGE_HINT));
+        let cause = message.lines().rev().find(|line| !line.trim().is_empty() && !line.contains(USAGE_HINT));
         let cause = cause.unwrap_or("it failed without a message");
         // The library logs `2026-01-31 12:00:00,000 ERROR: ...`.
         let cause = cause.find(" ERROR: ").map_or(cause, |at| &cause[at + 1..]);
-        Ok((code, abridged(&without_secrets(device, cause), WORDS_MAX)))
+        Ok((code, abridged(&without_secrets(device, cause), ERROR_MAX_BYTES)))
     }
 }
 
-async fn ask(path: &Path, device: &Device, action: &str) -> std::io::Result<(i32, String)> {
+async fn run_agent(path: &Path, device: &Device, action: &str) -> std::io::Result<(i32, String)> {
     let mut process = Command::new(path);
-    // The whole is dropped when its time is over.
+    // A timeout drops this future, which kills the agent.
     process.kill_on_drop(true).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = process.spawn()?;
-    let mut told = format!("action={action}\n");
+    let mut request = format!("action={action}\n");
     for (key, value) in device.options.iter().chain(&device.secrets) {
-        told.push_str(&format!("{key}={value}\n"));
+        request.push_str(&format!("{key}={value}\n"));
     }
     if let Some(mut input) = child.stdin.take() {
-        // One that does not read all of it may still answer.
-        let _ = input.write_all(told.as_bytes()).await;
+        // An agent may succeed without reading all of its input.
+        let _ = input.write_all(request.as_bytes()).await;
     }
     let output = child.wait_with_output().await?;
     // Exit code 2 means both "off" and "bad arguments" (EC_BAD_ARGS). With the first an agent prints the status.
     let is_error = !output.stderr.is_empty() && !String::from_utf8_lossy(&output.stdout).contains("Status: OFF");
     let code = output.status.code().filter(|code| *code != 2 || !is_error).unwrap_or(1);
-    let words = [output.stdout, output.stderr].concat();
-    Ok((code, String::from_utf8_lossy(&words).into_owned()))
+    let message = [output.stdout, output.stderr].concat();
+    Ok((code, String::from_utf8_lossy(&message).into_owned()))
 }
 
-fn without_secrets(device: &Device, words: &str) -> String {
+fn without_secrets(device: &Device, message: &str) -> String {
     // Earlier releases stored some credentials among the options.
     let credentials = device.options.iter().filter(|(key, _)| FenceDevice::is_credential(key));
     let secrets = device.secrets.iter().chain(credentials).map(|(_, value)| value).filter(|secret| !secret.is_empty());
@@ -230,7 +231,7 @@ fn without_secrets(device: &Device, words: &str) -> String {
     let mut secrets: Vec<_> = secrets.flat_map(|secret| [secret.clone(), secret.replace('\'', r"'\''")]).collect();
     // The longest first, because one secret may contain another.
     secrets.sort_by_key(|secret| std::cmp::Reverse(secret.len()));
-    secrets.iter().fold(words.to_owned(), |words, secret| words.replace(secret, "***"))
+    secrets.iter().fold(message.to_owned(), |message, secret| message.replace(secret, "***"))
 }
 
 fn host_name() -> String {
@@ -243,7 +244,7 @@ mod tests {
 
     use super::*;
 
-    /// Agents whose devices are files: each holds `on` or `off`.
+    /// A mock agent whose devices are files that contain `on` or `off`.
     fn agents(directory: &Path, script: &str) -> Agents {
         let path = directory.join("fence_file");
         std::fs::write(
@@ -252,10 +253,10 @@ mod tests {
         )
         .unwrap();
         std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o755)).unwrap();
-        Agents { directories: vec![directory.to_owned()], obeys_within: Duration::from_secs(1) }
+        Agents { directories: vec![directory.to_owned()], confirm_timeout: Duration::from_secs(1) }
     }
 
-    const OBEYS: &str = "[ \"$password\" = s3cret ] || { echo \"wrong: $password\" >&2; exit 1; }\n\
+    const WORKING_AGENT: &str = "[ \"$password\" = s3cret ] || { echo \"wrong: $password\" >&2; exit 1; }\n\
         case $action in status) [ \"$(cat \"$ip\")\" = on ] || exit 2 ;; *) echo \"$action\" >\"$ip\" ;; esac\n";
 
     fn device(directory: &Path, name: &str, order: u8, password: &str) -> Device {
@@ -273,7 +274,7 @@ mod tests {
     #[tokio::test]
     async fn devices_of_one_order_are_switched_together_and_the_next_when_they_fail() {
         let directory = tempfile::tempdir().unwrap();
-        let agents = agents(directory.path(), OBEYS);
+        let agents = agents(directory.path(), WORKING_AGENT);
         let reads = |name: &str| std::fs::read_to_string(directory.path().join(name)).unwrap().trim().to_owned();
         let mut devices = [("ipmi", 1, "guess"), ("left", 2, "s3cret"), ("right", 2, "s3cret")]
             .map(|(name, order, password)| device(directory.path(), name, order, password));
@@ -296,11 +297,11 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_device_that_does_not_do_what_it_says_is_not_believed() {
+    async fn a_power_action_fails_if_the_status_does_not_confirm_it() {
         let directory = tempfile::tempdir().unwrap();
         let agents = agents(directory.path(), "exit 0\n");
         let why = agents.switch(&[device(directory.path(), "ipmi", 1, "")], PowerAction::Off).await.unwrap_err();
-        assert_eq!(why, "ipmi: it was told to switch off, and it says that the host is as before");
+        assert_eq!(why, "ipmi: sent power off, but the power state did not change");
     }
 
     #[tokio::test]

@@ -31,18 +31,18 @@ const RETRY_DELAY: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 
-const REPORTS_OFF: &str = "it reported the host as off while the host was running, so it controls another machine or \
-    outlet and is not used for fencing; correct its address or plug with `quorate fencing add`, or, if the \
-    cabling was wrong, remove the device and add it again";
+const REPORTS_OFF: &str = "it reported the host as off while the host was running, so it controls another machine or outlet and is not \
+     used for fencing; correct its address or plug with `quorate fence-device create`, or, if the cabling was wrong, \
+     delete the device and create it again";
 const NOT_VERIFIED: &str = "it is not verified and is not used for fencing, because the host did not respond to the \
     leader during the check; the host must be up and its TCP port reachable";
 const FAILED_LAST_CHECK: &str = "it returned an error at its last check";
 const INCONCLUSIVE: &str = "it reports the host as off, and the host is listed as up but did not respond during the \
     check; repeat the test in a few seconds";
 
-/// The status of an answer, unless the log has it already or cannot take it.
-fn status_to_record(answer: &DeviceAnswer, logged: Option<PowerAction>) -> Option<PowerAction> {
-    answer.power.filter(|power| fencing::changes_record(logged, *power))
+/// The status in a result, unless the log already has it or cannot accept it.
+fn status_to_record(device_result: &DeviceAnswer, logged: Option<PowerAction>) -> Option<PowerAction> {
+    device_result.power.filter(|power| fencing::changes_record(logged, *power))
 }
 
 /// The last check of one host's devices.
@@ -50,7 +50,7 @@ struct Check {
     at: Instant,
     /// The definitions that were checked.
     devices: Vec<FenceDevice>,
-    answers: Vec<DeviceAnswer>,
+    device_results: Vec<DeviceAnswer>,
     /// By device name.
     off_plugs: BTreeMap<String, Vec<String>>,
     /// The host responded before and after the devices were queried, in the same boot.
@@ -63,13 +63,20 @@ impl Check {
         if !fencing::verifies_devices(state) {
             return CHECK_INTERVAL;
         }
-        let logged = |answer: &DeviceAnswer| fencing::reported_power(state, host, &answer.device);
-        let is_unrecorded = |answer: &DeviceAnswer| status_to_record(answer, logged(answer)).is_some();
+        let logged = |device_result: &DeviceAnswer| fencing::reported_power(state, host, &device_result.device);
+        let is_unrecorded =
+            |device_result: &DeviceAnswer| status_to_record(device_result, logged(device_result)).is_some();
         // Only `fence_kdump` returns neither a status nor an error.
-        let is_unverified = |answer: &DeviceAnswer| answer.power.is_some() && logged(answer) != Some(PowerAction::On);
-        if is_alive(state, host) && self.answers.iter().any(is_unrecorded) {
+        let is_unverified = |device_result: &DeviceAnswer| {
+            device_result.power.is_some() && logged(device_result) != Some(PowerAction::On)
+        };
+        if is_alive(state, host) && self.device_results.iter().any(is_unrecorded) {
             RETRY_DELAY
-        } else if self.answers.iter().any(|answer| answer.error.is_some() || is_unverified(answer)) {
+        } else if self
+            .device_results
+            .iter()
+            .any(|device_result| device_result.error.is_some() || is_unverified(device_result))
+        {
             UNVERIFIED_INTERVAL
         } else {
             CHECK_INTERVAL
@@ -77,14 +84,14 @@ impl Check {
     }
 
     /// Why this device would not fence its host.
-    fn failure<'a>(&self, state: &State, host: HostId, answer: &'a DeviceAnswer) -> Option<&'a str> {
-        if answer.error.is_some() || answer.power.is_none() {
-            return answer.error.as_deref();
+    fn failure<'a>(&self, state: &State, host: HostId, device_result: &'a DeviceAnswer) -> Option<&'a str> {
+        if device_result.error.is_some() || device_result.power.is_none() {
+            return device_result.error.as_deref();
         }
-        if self.host_was_running && answer.power == Some(PowerAction::Off) {
+        if self.host_was_running && device_result.power == Some(PowerAction::Off) {
             return Some(REPORTS_OFF);
         }
-        match fencing::reported_power(state, host, &answer.device) {
+        match fencing::reported_power(state, host, &device_result.device) {
             Some(PowerAction::Off) => Some(REPORTS_OFF),
             None if fencing::verifies_devices(state) && !self.host_was_running => Some(NOT_VERIFIED),
             _ => None,
@@ -97,14 +104,17 @@ impl Check {
         plugs.map(|plug| format!("plug {plug} is off: ")).chain([failure.to_owned()]).collect()
     }
 
-    /// The response to `quorate fencing test`. `off` passes only for a host that is not listed as up.
+    /// The response to `quorate fence-device test`. `off` passes only for a host that is not listed as up.
     fn results(&self, state: &State, host: HostId) -> Vec<DeviceAnswer> {
-        let result = |answer: &DeviceAnswer| {
-            let contradicts_log = answer.power == Some(PowerAction::Off) && is_alive(state, host);
-            let error = self.failure(state, host, answer).or(contradicts_log.then_some(INCONCLUSIVE));
-            DeviceAnswer { error: error.map(|why| self.naming_plugs(&answer.device, why)), ..answer.clone() }
+        let result = |device_result: &DeviceAnswer| {
+            let contradicts_log = device_result.power == Some(PowerAction::Off) && is_alive(state, host);
+            let error = self.failure(state, host, device_result).or(contradicts_log.then_some(INCONCLUSIVE));
+            DeviceAnswer {
+                error: error.map(|why| self.naming_plugs(&device_result.device, why)),
+                ..device_result.clone()
+            }
         };
-        self.answers.iter().map(result).collect()
+        self.device_results.iter().map(result).collect()
     }
 }
 
@@ -112,7 +122,7 @@ fn is_alive(state: &State, host: HostId) -> bool {
     state.hosts.get(&host).is_some_and(|host| host.liveness == Liveness::Alive)
 }
 
-/// The last check of each host, while this host leads.
+/// The last check of each host, while this host is the leader.
 #[derive(Default)]
 pub struct Checks(Mutex<BTreeMap<HostId, Check>>);
 
@@ -124,17 +134,17 @@ impl Checks {
         // The log lists a host as alive for seconds after it lost power. Relying on that would disqualify a correct
         // device just when it is needed, so the host itself must respond on both sides of the query.
         let boot = probe(member, &fold, host).await;
-        let (mut answers, mut off_plugs) = (Vec::new(), BTreeMap::new());
+        let (mut device_results, mut off_plugs) = (Vec::new(), BTreeMap::new());
         for (device, status) in devices.iter().zip(query(member, host, &devices).await) {
             let Some(status) = status.transpose() else {
-                answers.push(DeviceAnswer { device: device.name.clone(), power: None, error: None });
+                device_results.push(DeviceAnswer { device: device.name.clone(), power: None, error: None });
                 continue;
             };
-            answers.push(answer(&device.name, status.clone().map(|status| status.power)));
+            device_results.push(device_result(&device.name, status.clone().map(|status| status.power)));
             off_plugs.extend(status.ok().map(|status| (device.name.clone(), status.off)));
         }
         let host_was_running = boot.is_some() && probe(member, &fold, host).await == boot;
-        let mut check = Check { at, devices, answers, off_plugs, host_was_running };
+        let mut check = Check { at, devices, device_results, off_plugs, host_was_running };
         if host_was_running && fencing::verifies_devices(&fold.state) {
             record(member, host, &mut check).await;
         }
@@ -147,7 +157,7 @@ impl Checks {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(host, check);
     }
 
-    /// The host whose check is due and oldest. A lost host is left to the power orders.
+    /// The host whose check is due and oldest. An unreachable host is left to the power orders.
     fn due(&self, state: &State, now: Instant) -> Option<HostId> {
         let checks = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let is_fresh = |host: &HostId, devices: &[FenceDevice]| {
@@ -169,7 +179,7 @@ impl Checks {
             let check = checks.get(host).filter(|check| check.devices == *devices);
             for (index, device) in devices.iter().enumerate() {
                 let is_disqualified = fencing::reported_power(state, *host, &device.name) == Some(PowerAction::Off);
-                let failure = check.and_then(|check| check.failure(state, *host, check.answers.get(index)?));
+                let failure = check.and_then(|check| check.failure(state, *host, check.device_results.get(index)?));
                 let why = failure.or(is_disqualified.then_some(REPORTS_OFF));
                 let why = why.or(fencing::is_failing(state, *host, &device.name).then_some(FAILED_LAST_CHECK));
                 alarms.extend(why.map(|why| alarm(&known.name, &device.name, &device.agent, why)));
@@ -178,15 +188,15 @@ impl Checks {
         alarms
     }
 
-    fn forget(&self) {
+    fn clear(&self) {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).clear();
     }
 }
 
 fn alarm(host: &str, device: &str, agent: &str, why: &str) -> Message {
-    let effect = if agent == kdump::AGENT { "would not wait for a crash dump" } else { "would not switch it off" };
+    let effect = if agent == kdump::AGENT { "would not wait for a crash dump" } else { "would not power it off" };
     let text = format!(
-        "fence device {device} of host {host} {effect}: {why}; after the fix, run `quorate fencing test {host}`"
+        "fence device {device} of host {host} {effect}: {why}; after the fix, run `quorate fence-device test {host}`"
     );
     let params = [("host", host.to_owned()), ("device", device.to_owned()), ("why", why.to_owned())];
     Message::new("fence-device-fails", params, text)
@@ -222,34 +232,36 @@ async fn query(member: &Member, host: HostId, devices: &[FenceDevice]) -> Vec<Re
 
 /// Writes the statuses that differ from the log. A failed write fails the check of that device.
 async fn record(member: &Member, host: HostId, check: &mut Check) {
-    for (device, answer) in check.devices.iter().zip(&mut check.answers) {
+    for (device, device_result) in check.devices.iter().zip(&mut check.device_results) {
         let fold = member.fold();
         let logged = fencing::reported_power(&fold.state, host, &device.name);
-        let is_failing = answer.error.is_some();
-        let is_news = fencing::is_failing(&fold.state, host, &device.name) != is_failing;
+        let is_failing = device_result.error.is_some();
+        let has_changed = fencing::is_failing(&fold.state, host, &device.name) != is_failing;
         // A leader that cannot decrypt the credentials has learned nothing about the device.
-        if is_news && logged == Some(PowerAction::On) && member.authority().has_key() {
+        if has_changed && logged == Some(PowerAction::On) && member.authority().has_key() {
             let command = Command::FenceDeviceHealth { host, device: Box::new(device.clone()), is_failing };
             if let Err(problem) = member.propose(Actor::Duty(member.own()), None, command).await {
-                answer.error.get_or_insert(format!("cannot record its status in the log: {}", problem.sentence()));
+                device_result
+                    .error
+                    .get_or_insert(format!("cannot record its status in the log: {}", problem.sentence()));
             }
         }
-        let Some(power) = status_to_record(answer, logged) else { continue };
+        let Some(power) = status_to_record(device_result, logged) else { continue };
         let command = Command::FenceDeviceCheck { host, device: Box::new(device.clone()), power };
         if let Err(problem) = member.propose(Actor::Duty(member.own()), None, command).await {
-            answer.error = Some(format!("cannot record its status in the log: {}", problem.sentence()));
+            device_result.error = Some(format!("cannot record its status in the log: {}", problem.sentence()));
         }
     }
 }
 
-/// Runs the checks that are due while this host leads, until it is no member any more.
+/// Runs the checks that are due while this host is the leader, until it stops being a member.
 pub async fn keep(member: Weak<Member>, checks: Arc<Checks>) {
     let mut pause = POLL_INTERVAL;
     loop {
         tokio::time::sleep(std::mem::replace(&mut pause, POLL_INTERVAL)).await;
         let Some(member) = member.upgrade().filter(|member| !member.cancel().is_cancelled()) else { return };
         if member.raft().leader != Some(member.own()) || !member.authority().has_key() {
-            checks.forget();
+            checks.clear();
             continue;
         }
         let Some(host) = checks.due(&member.fold().state, Instant::now()) else { continue };
@@ -258,8 +270,8 @@ pub async fn keep(member: Weak<Member>, checks: Arc<Checks>) {
     }
 }
 
-fn answer(device: &str, said: Result<PowerAction, String>) -> DeviceAnswer {
-    DeviceAnswer { device: device.to_owned(), power: said.as_ref().ok().copied(), error: said.err() }
+fn device_result(device: &str, status: Result<PowerAction, String>) -> DeviceAnswer {
+    DeviceAnswer { device: device.to_owned(), power: status.as_ref().ok().copied(), error: status.err() }
 }
 
 #[cfg(test)]
@@ -282,8 +294,8 @@ mod tests {
     }
 
     fn check(at: Instant, device: &FenceDevice, status: Result<PowerAction, &str>) -> Check {
-        let answers = vec![answer(&device.name, status.map_err(str::to_owned))];
-        Check { at, devices: vec![device.clone()], answers, off_plugs: BTreeMap::new(), host_was_running: true }
+        let device_results = vec![device_result(&device.name, status.map_err(str::to_owned))];
+        Check { at, devices: vec![device.clone()], device_results, off_plugs: BTreeMap::new(), host_was_running: true }
     }
 
     fn alarm_causes(checks: &Checks, site: &Site) -> Vec<String> {

@@ -30,13 +30,13 @@ pub(super) async fn wait_for_dump(agents: &Agents, state: &State, host: HostId, 
     let (Some(device), Some(known)) = (kdump::delaying(state, host, order), state.hosts.get(&host)) else { return };
     let name = known.name.as_str();
     match wait(agents, device, name, &known.address).await {
-        Ok(DumpWait::NoMessage) => tracing::info!("host {name} sent no kdump message; switching it off"),
-        Ok(DumpWait::MessagesStopped) => tracing::info!("the kdump messages of host {name} stopped; switching it off"),
+        Ok(DumpWait::NoMessage) => tracing::info!("host {name} sent no kdump message; powering it off"),
+        Ok(DumpWait::MessagesStopped) => tracing::info!("the kdump messages of host {name} stopped; powering it off"),
         Ok(DumpWait::TimedOut) => {
-            tracing::warn!("the crash dump of host {name} exceeded dump_timeout; switching it off");
+            tracing::warn!("the crash dump of host {name} exceeded dump_timeout; powering it off");
         }
         Err(why) => tracing::warn!(
-            "cannot listen for kdump messages of host {name}: {why}; switching it off without waiting; give each \
+            "cannot listen for kdump messages of host {name}: {why}; powering it off without waiting; give each \
              host's fence_kdump device an `ipport` that is free on all hosts"
         ),
     }

@@ -19,7 +19,7 @@ const FLAG_VALUES: [&str; 8] = ["1", "yes", "on", "true", "0", "no", "off", "fal
 
 impl Agents {
     /// Passes a device whose agent is not installed here or has no metadata; its verification reports what is wrong.
-    /// The caller has validated the agent's name, which is that of a program to run.
+    /// The caller must have validated the agent's name, because it names the binary to run.
     pub async fn check_definition(&self, device: &FenceDevice) -> Result<(), String> {
         let agent = &device.agent;
         let Some(path) = self.path(agent) else {

@@ -1,15 +1,16 @@
-//! The power of other hosts. The log says which host is to have which other switched off or on ([`statemachine::fencing`]); here that host obeys.
+//! Power fencing. The log assigns each power order to a proxy host ([`statemachine::fencing`]), and this module
+//! executes the orders assigned to this host.
 //!
 //! ```text
-//! HostPowerOrdered names this host -> secrets from a voter -> the programs of the fence-agents -> ReportPower
+//! HostPowerOrdered names this host -> secrets from a voter -> fence agents -> ReportPower
 //! ```
 //!
-//! - [`agents`]: runs those programs, and believes a device when it says the same twice.
+//! - [`agents`]: runs the fence agents and confirms each action with a status query.
 //! - [`checks`]: verifies devices against their running host, before they are needed.
-//! - [`kdump`]: delays a power-off while the lost host writes a crash dump.
+//! - [`kdump`]: delays a power-off while the failed host writes a crash dump.
 //! - [`metadata`]: checks the options of a new device against what its agent declares.
 //! - [`service`]: announces an orderly stop of hostd, which is no reason to cut the power.
-//! - [`secrets`]: passwords of devices, sealed in the log, and opened for whoever has an order.
+//! - [`secrets`]: device passwords, encrypted in the log and decrypted for the host that has an order.
 
 pub mod agents;
 pub mod checks;
@@ -36,12 +37,12 @@ use self::agents::Agents;
 use crate::cluster::Cluster;
 use crate::text;
 
-/// Until the log has an outcome, it is told again.
-const TELL_AGAIN: Duration = Duration::from_secs(1);
+/// Delay between attempts to record an outcome in the log.
+const REPORT_RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// What switches the power of a host: the programs of the fence-agents, or a simulation.
+/// Power control of a host, through fence agents or a simulation.
 pub trait Switch: Send + Sync + 'static {
-    /// Carries out the order of that seq, if it still stands.
+    /// Executes the order if it is still current.
     fn switch<'a>(
         &'a self,
         cluster: &'a dyn Cluster,
@@ -66,19 +67,19 @@ impl Switch for Agents {
     }
 }
 
-/// Carries out the orders that name this host, each once, until the node is gone.
+/// Executes each power order assigned to this host once, until the node stops.
 pub async fn obey(cluster: Arc<dyn Cluster>, devices: Arc<dyn Switch>) {
     let own = cluster.host();
     let mut fold = cluster.watch_fold();
-    let mut begun = BTreeSet::new();
+    let mut started = BTreeSet::new();
     loop {
         let applied = fold.borrow_and_update().clone();
         let orders: Vec<(HostId, PowerOrder)> =
             applied.state.power_orders.iter().map(|(host, order)| (*host, order.clone())).collect();
-        begun.retain(|at| orders.iter().any(|(_, order)| order.at == *at));
+        started.retain(|at| orders.iter().any(|(_, order)| order.at == *at));
         for (host, order) in orders {
-            if order.by == own && order.outcome.is_none() && begun.insert(order.at) {
-                tasks::spawn_job("power-fencing-attempt", carry_out(cluster.clone(), devices.clone(), host, order));
+            if order.by == own && order.outcome.is_none() && started.insert(order.at) {
+                tasks::spawn_job("power-fencing-attempt", execute(cluster.clone(), devices.clone(), host, order));
             }
         }
         if fold.changed().await.is_err() {
@@ -87,13 +88,13 @@ pub async fn obey(cluster: Arc<dyn Cluster>, devices: Arc<dyn Switch>) {
     }
 }
 
-async fn carry_out(cluster: Arc<dyn Cluster>, devices: Arc<dyn Switch>, host: HostId, order: PowerOrder) {
+async fn execute(cluster: Arc<dyn Cluster>, devices: Arc<dyn Switch>, host: HostId, order: PowerOrder) {
     let name = cluster.fold().state.hosts.get(&host).map(|host| host.name.clone()).unwrap_or_default();
-    tracing::warn!(%host, name, action = ?order.action, "the power of another host is switched");
+    tracing::warn!(%host, name, action = ?order.action, "executing a power order for another host");
     let switched = tokio::select! {
         switched = devices.switch(cluster.as_ref(), host, &order) => switched,
-        () = is_over(cluster.as_ref(), host, order.at) => {
-            tracing::warn!(%host, name, "it was heard again, or there is another order: its power is left alone");
+        () = wait_until_stale(cluster.as_ref(), host, order.at) => {
+            tracing::warn!(%host, name, "power order canceled: the host recovered, or a newer order replaced it");
             return;
         }
     };
@@ -101,27 +102,27 @@ async fn carry_out(cluster: Arc<dyn Cluster>, devices: Arc<dyn Switch>, host: Ho
         Ok(()) => PowerOutcome::Done,
         Err(why) => PowerOutcome::Failed(text::detail(&why)),
     };
-    tracing::warn!(%host, name, ?outcome, "it was tried to switch the power of another host");
-    tell(cluster.as_ref(), host, order.at, outcome).await;
+    tracing::warn!(%host, name, ?outcome, "power order finished");
+    report_outcome(cluster.as_ref(), host, order.at, outcome).await;
 }
 
-/// Returns when the order does not stand any more: whoever is at it stops, and the program with it.
-async fn is_over(cluster: &dyn Cluster, host: HostId, order: Seq) {
-    let stands = |fold: &Arc<Fold>| fold.state.power_orders.get(&host).is_some_and(|known| known.at == order);
-    let _ = cluster.watch_fold().wait_for(|fold| !stands(fold)).await;
+/// Returns when the order is no longer current. The caller then aborts the attempt, which kills the fence agent.
+async fn wait_until_stale(cluster: &dyn Cluster, host: HostId, order: Seq) {
+    let is_current = |fold: &Arc<Fold>| fold.state.power_orders.get(&host).is_some_and(|known| known.at == order);
+    let _ = cluster.watch_fold().wait_for(|fold| !is_current(fold)).await;
 }
 
-async fn tell(cluster: &dyn Cluster, host: HostId, order: Seq, outcome: PowerOutcome) {
+async fn report_outcome(cluster: &dyn Cluster, host: HostId, order: Seq, outcome: PowerOutcome) {
     let by = cluster.host();
     let command = Command::ReportPower { by, host, order, outcome };
     let request = Request { actor: Actor::Host(by), origin: by, idempotency: None, command };
     loop {
         match cluster.propose(request.clone()).await {
             Ok(_) => return,
-            // The host was heard, or another was asked.
+            // The host recovered, or the order was reassigned.
             Err(ProposeError::Rejected(why)) if matches!(*why, Rejection::StaleReport) => return,
-            Err(error) => tracing::debug!(%host, "what became of its power is not in the log yet: {error}"),
+            Err(error) => tracing::debug!(%host, "cannot record the outcome of the power order yet: {error}"),
         }
-        tokio::time::sleep(TELL_AGAIN).await;
+        tokio::time::sleep(REPORT_RETRY_DELAY).await;
     }
 }

@@ -1,5 +1,5 @@
-//! The announcement of an orderly stop of hostd. The host then falls silent with its guests running, and is left to
-//! lease expiry where that is enough ([`statemachine::fencing::power_due`]).
+//! The announcement of an orderly stop of hostd. The host's heartbeats then stop while its guests keep running, and
+//! fencing relies on lease expiry where that is enough ([`statemachine::fencing::power_due`]).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use crate::cluster::Cluster;
 const ANNOUNCE_TIMEOUT: Duration = Duration::from_millis(500);
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// Does nothing on a host without fence devices. [`withdraw_stop`] must have been cancelled before.
+/// Does nothing on a host without fence devices. [`withdraw_stop`] must have been canceled before.
 pub async fn announce_stop(cluster: &dyn Cluster) {
     let (own, fold) = (cluster.host(), cluster.fold());
     let is_needed = fold.state.fence_devices.contains(&own) && fold.state.feature_level() >= Host::WITNESS_LEVEL;

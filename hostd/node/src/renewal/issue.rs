@@ -1,4 +1,4 @@
-//! The leader's side: it tells the time, hands on the authority's certificate, and certifies a host's key again.
+//! The leader's side of renewal: it returns its time and the CA certificate, and signs new host certificates.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Weak};
@@ -21,29 +21,29 @@ use crate::admit;
 use crate::grants::Grants;
 use crate::member::Member;
 
-/// What a host asks of the leader.
+/// A host's renewal request to the leader.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Ask {
-    /// PEM of the certificate that it has.
+    /// The host's current certificate, as PEM.
     pub certificate: String,
-    /// A signing request by its key. Left out: it only wants to know.
+    /// A CSR for the host's key. Without one, the host only queries the time and the CA certificate.
     #[serde(default)]
     pub csr: Option<String>,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Answer {
-    /// What the leader's clock says.
+    /// The leader's wall clock.
     pub now_ms: u64,
     pub ca_certificate: String,
     #[serde(default)]
     pub certificate: Option<String>,
 }
 
-/// Answers `host`, which its connection proves.
-pub async fn answer(member: &Arc<Member>, grants: &Grants, host: HostId, ask: Ask) -> Result<Answer, Problem> {
-    let certificate = match &ask.csr {
-        Some(csr) => Some(certify(member, grants, host, &ask.certificate, csr).await?),
+/// Handles a request from `host`, which its connection has authenticated.
+pub async fn answer(member: &Arc<Member>, grants: &Grants, host: HostId, request: Ask) -> Result<Answer, Problem> {
+    let certificate = match &request.csr {
+        Some(csr) => Some(certify(member, grants, host, &request.certificate, csr).await?),
         None => None,
     };
     let ca_certificate = member.certificates().identity().ca_pem().to_owned();
@@ -54,26 +54,27 @@ async fn certify(
     member: &Arc<Member>,
     grants: &Grants,
     host: HostId,
-    shown: &str,
+    current_pem: &str,
     csr: &str,
 ) -> Result<String, Problem> {
     if own_clock_is_off(grants) {
-        return Err(Problem::new(Code::Retry, "the leader's clock is more than a day from that of most hosts")
-            .action("set it (`timedatectl set-ntp true`)"));
+        return Err(Problem::new(Code::Retry, "the leader's clock differs from most hosts' by more than a day")
+            .action("correct it (`timedatectl set-ntp true`)"));
     }
     let fold = member.fold();
     let known = fold.state.hosts.get(&host);
     let known = known.ok_or_else(|| Problem::new(Code::Retry, format!("host {host} is not known here yet")))?;
-    // The log says which key this host is.
+    // The log is authoritative for the host's key.
     if request_fingerprint(csr).map_err(internal)? != known.public_key {
-        let words = format!("the signing request is by another key than the one that {} joined with", known.name);
-        return Err(Problem::new(Code::Forbidden, words));
+        let message = format!("the certificate signing request does not match the key that {} joined with", known.name);
+        return Err(Problem::new(Code::Forbidden, message));
     }
     let (now_ms, address) = (member.now_ms(), own_address(&fold, host));
-    let has_newest = known.certificate.as_ref().is_some_and(|newest| fingerprint(shown) == Some(newest.fingerprint));
-    // Whoever has an older one than the log knows never got the answer.
-    if has_newest && !is_due(shown, address, now_ms).map_err(internal)? {
-        return Err(Problem::new(Code::Forbidden, format!("the certificate of {} is good for long", known.name)));
+    let has_newest =
+        known.certificate.as_ref().is_some_and(|newest| fingerprint(current_pem) == Some(newest.fingerprint));
+    // A host whose certificate is older than the one in the log missed the previous response, so it gets another.
+    if has_newest && !is_due(current_pem, address, now_ms).map_err(internal)? {
+        return Err(Problem::new(Code::Forbidden, format!("the certificate of {} is not due for renewal", known.name)));
     }
     let issued =
         admit::authority(member).await?.sign_request(csr, host, address.as_slice(), now_ms).map_err(internal)?;
@@ -87,17 +88,18 @@ async fn certify(
     Ok(issued.certificate_pem)
 }
 
-/// Is the leader's clock the wrong one, as far as three hosts or more can say?
+/// Whether the leader's clock is the wrong one. This needs at least three hosts to compare.
 pub(super) fn own_clock_is_off(grants: &Grants) -> bool {
     grants.clock_error_ms().is_some_and(|error_ms| error_ms.unsigned_abs() > DAY_MS)
 }
 
-/// Where the log says that this host listens.
+/// The host's IP address in the log.
 pub(super) fn own_address(fold: &Fold, host: HostId) -> Option<IpAddr> {
     fold.state.hosts.get(&host)?.address.parse::<SocketAddr>().ok().map(|address| address.ip())
 }
 
-/// Time for a new certificate: this one is in the last third of its life, or not good now, or does not name the host's address.
+/// Whether the certificate needs renewal: it is in the last third of its lifetime, is not currently valid, or lacks the
+/// host's address.
 pub(super) fn is_due(pem: &str, address: Option<IpAddr>, now_ms: u64) -> Result<bool, PkiError> {
     let names = address.is_none_or(|address| names_address(pem, address));
     Ok(!names || Validity::of_pem(pem)?.is_renewal_due(HOST_LIFETIME_MS, now_ms))
@@ -119,7 +121,7 @@ fn fingerprint(pem: &str) -> Option<statemachine::state::Fingerprint> {
     Some(consensus::pki::certificate_fingerprint(&pem.contents))
 }
 
-/// Hosts that ask this one, while it leads.
+/// Handles renewal requests while this host is the leader.
 pub struct RenewalHandler {
     pub member: Weak<Member>,
     pub grants: Arc<Grants>,
@@ -130,12 +132,12 @@ impl PeerHandler for RenewalHandler {
         let (member, grants) = (self.member.clone(), self.grants.clone());
         async move {
             let member = member.upgrade().ok_or_else(|| Refusal::new("this host is stopping"))?;
-            let ask: Ask = serde_json::from_slice(&body).map_err(|_| Refusal::new("not a renewal"))?;
-            let answered = match member.raft().leader == Some(member.own()) {
-                true => answer(&member, &grants, from, ask).await,
+            let request: Ask = serde_json::from_slice(&body).map_err(|_| Refusal::new("malformed renewal request"))?;
+            let response = match member.raft().leader == Some(member.own()) {
+                true => answer(&member, &grants, from, request).await,
                 false => Err(Problem::new(Code::Retry, "the leader has changed")),
             };
-            serde_json::to_vec(&answered).map(Bytes::from).map_err(Refusal::new)
+            serde_json::to_vec(&response).map(Bytes::from).map_err(Refusal::new)
         }
         .boxed()
     }

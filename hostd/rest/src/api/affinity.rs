@@ -19,21 +19,21 @@ pub(super) fn router() -> OpenApiRouter<Api> {
     OpenApiRouter::new().routes(routes!(list, create)).routes(routes!(change, remove))
 }
 
-/// All affinity groups, and which of their rules are not kept now.
+/// Lists the affinity groups, with their current rule violations.
 #[utoipa::path(get, path = "/v1/affinity-groups", tag = "site", params(ReadQuery),
     responses((status = 200, body = List<AffinityGroupView>), (status = "default", body = Problem)))]
 pub async fn list(reader: Reader, Params(query): Params<ReadQuery>) -> Result<Json<List<AffinityGroupView>>, Failure> {
     Ok(Json(affinity::list(&reader, &query).await?))
 }
 
-/// Makes a group. Rules that could never hold beside those of other groups are refused.
+/// Creates an affinity group. Rules that contradict those of other groups are rejected.
 #[utoipa::path(post, path = "/v1/affinity-groups", tag = "site", request_body = AffinityGroupCreate,
     responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
 pub async fn create(Write { writer, body }: Write<AffinityGroupCreate>) -> Result<Json<WriteAnswer>, Failure> {
     Ok(Json(affinity::create(&writer, body).await?))
 }
 
-/// Changes what the body names.
+/// Changes the given fields of an affinity group.
 #[utoipa::path(patch, path = "/v1/affinity-groups/{group}", tag = "site",
     params(("group" = String, Path, description = "Name or id")),
     request_body = AffinityGroupPatch, responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
@@ -44,7 +44,7 @@ pub async fn change(
     Ok(Json(affinity::change(&writer, &name, body).await?))
 }
 
-/// Takes a group away; its VMs stay where they are.
+/// Deletes an affinity group. Its VMs stay on their hosts.
 #[utoipa::path(delete, path = "/v1/affinity-groups/{group}", tag = "site",
     params(("group" = String, Path, description = "Name or id")),
     responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]

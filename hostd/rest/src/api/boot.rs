@@ -1,4 +1,5 @@
-//! `/v1/vms/{vm}/boot`: what [`crate::bootable`] has to say. The host that runs the VM answers; of one that does not run, the host that is asked.
+//! `/v1/vms/{vm}/boot`: the warnings of [`crate::bootable`]. The check runs on the VM's host, or on the receiving host
+//! if the VM is down.
 
 use axum::Json;
 use axum::extract::Path;
@@ -17,7 +18,7 @@ pub(super) fn router() -> OpenApiRouter<Api> {
     OpenApiRouter::new().routes(routes!(doubts))
 }
 
-/// Why its firmware will find nothing to boot, or it will not start again elsewhere, and what would help; none where nothing speaks against it.
+/// Warnings that the VM will not boot or will not restart on another host, each with a fix. Empty if there are none.
 #[utoipa::path(get, path = "/v1/vms/{vm}/boot", tag = "vms", params(("vm" = String, Path, description = "Name or id"), ReadQuery),
     responses((status = 200, body = List<Message>), (status = "default", body = Problem)))]
 pub async fn doubts(

@@ -28,7 +28,7 @@ pub async fn list(
     Ok(Json(clusters::list(&reader, &query).await?))
 }
 
-/// Changes what the body names.
+/// Changes the given policies of a cluster.
 #[utoipa::path(patch, path = "/v1/clusters/{cluster}", tag = "site",
     params(("cluster" = String, Path, description = "Name or id")),
     request_body = ClusterPatch, responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]

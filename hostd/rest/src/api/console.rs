@@ -1,6 +1,8 @@
-//! `GET /v1/vms/{vm}/console`, `/screen` and `/picture`: the guest's serial console, its screen for a VNC viewer, and that as PNG, as raw bytes over
-//! an upgraded HTTP/1.1 connection, from any host: where the guest runs elsewhere, this host joins the two ends over mutual TLS. Console and screen stay
-//! open when the guest moves: the host that was asked joins them to the guest's next one. Browsers have both in a WebSocket ([`websocket`]).
+//! `GET /v1/vms/{vm}/console`, `/screen` and `/picture`: the serial console, the graphical (VNC) console and a PNG
+//! screenshot, as raw bytes over an upgraded HTTP/1.1 connection.
+//!
+//! Any host serves them, and proxies over mutual TLS if the guest runs elsewhere. Consoles survive a live migration,
+//! because the receiving host reconnects to the guest's new host. Browsers use a WebSocket ([`websocket`]).
 
 use axum::extract::{Path as UrlPath, Request};
 use axum::http::{StatusCode, header};
@@ -31,31 +33,35 @@ fn upgrade_headers(line: ConsoleKind) -> [(&'static str, &'static str); 2] {
     [("connection", "upgrade"), ("upgrade", line.protocol)]
 }
 
-/// The console of a running VM. Ask with `Connection: Upgrade` and `Upgrade: quorate-console`; after the 101, bytes. Or open a WebSocket, which has
-/// the same bytes in binary frames. Frames without any say that the host is there. The last one says why there is no more; of a refusal its code is 4000
-/// and what the status of HTTP would be.
+/// The serial console of a running VM.
+///
+/// Send `Connection: Upgrade` and `Upgrade: quorate-console`; raw bytes follow the 101. Alternatively open a WebSocket,
+/// which carries the same bytes in binary frames. Empty frames are keepalives. The close frame has the reason; for an
+/// error its code is 4000 plus the HTTP status.
 #[utoipa::path(get, path = "/v1/vms/{vm}/console", tag = "vms", params(("vm" = String, Path, description = "Name or id")),
     responses((status = 101, description = "Raw bytes in both directions follow"),
-        (status = 426, body = Problem, headers(("upgrade" = String, description = "The protocol to ask for"))),
+        (status = 426, body = Problem, headers(("upgrade" = String, description = "The protocol to request"))),
         (status = "default", body = Problem)))]
 pub async fn open(requester: Requester, UrlPath(name): UrlPath<String>, request: Request) -> Result<Response, Failure> {
-    join(requester, name, request, CONSOLE, false).await
+    open_connection(requester, name, request, CONSOLE, false).await
 }
 
 #[derive(Debug, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub struct GoesOn {
-    /// The viewer was greeted, and had pictures, before the guest moved. Hosts ask so.
+    /// Resume a VNC session that was established before the guest migrated. Used between hosts.
     #[serde(default)]
     goes_on: bool,
 }
 
-/// The screen of a running VM with firmware, for a VNC viewer. Ask with `Connection: Upgrade` and `Upgrade: quorate-screen`; after the 101, RFB 3.8
-/// without a password. Or open a WebSocket, as for the console.
+/// The graphical (VNC) console of a running VM with firmware.
+///
+/// Send `Connection: Upgrade` and `Upgrade: quorate-screen`; RFB 3.8 without a password follows the 101. Alternatively
+/// open a WebSocket, as for the serial console.
 #[utoipa::path(get, path = "/v1/vms/{vm}/screen", tag = "vms", params(("vm" = String, Path, description = "Name or id"), GoesOn),
     responses((status = 101, description = "RFB in both directions follows"),
-        (status = 426, body = Problem, headers(("upgrade" = String, description = "The protocol to ask for"))),
+        (status = 426, body = Problem, headers(("upgrade" = String, description = "The protocol to request"))),
         (status = "default", body = Problem)))]
 pub async fn screen(
     requester: Requester,
@@ -63,23 +69,25 @@ pub async fn screen(
     Params(GoesOn { goes_on }): Params<GoesOn>,
     request: Request,
 ) -> Result<Response, Failure> {
-    join(requester, name, request, SCREEN, goes_on).await
+    open_connection(requester, name, request, SCREEN, goes_on).await
 }
 
-/// What the screen of a running VM shows now. Ask with `Connection: Upgrade` and `Upgrade: quorate-picture`; after the 101, a PNG file.
+/// A screenshot of a running VM.
+///
+/// Send `Connection: Upgrade` and `Upgrade: quorate-picture`; a PNG file follows the 101.
 #[utoipa::path(get, path = "/v1/vms/{vm}/picture", tag = "vms", params(("vm" = String, Path, description = "Name or id")),
     responses((status = 101, description = "A PNG file follows"),
-        (status = 426, body = Problem, headers(("upgrade" = String, description = "The protocol to ask for"))),
+        (status = 426, body = Problem, headers(("upgrade" = String, description = "The protocol to request"))),
         (status = "default", body = Problem)))]
 pub async fn picture(
     requester: Requester,
     UrlPath(name): UrlPath<String>,
     request: Request,
 ) -> Result<Response, Failure> {
-    join(requester, name, request, PICTURE, false).await
+    open_connection(requester, name, request, PICTURE, false).await
 }
 
-async fn join(
+async fn open_connection(
     requester: Requester,
     name: String,
     mut request: Request,
@@ -98,7 +106,8 @@ async fn join(
     }
     console::authorize(&requester)?;
     if !wanted.eq_ignore_ascii_case(line.protocol) {
-        let problem = Problem::new(Code::BadRequest, format!("a {} is an upgraded connection", line.name));
+        let problem =
+            Problem::new(Code::BadRequest, format!("the {} endpoint requires a connection upgrade", line.name));
         let problem = problem.action(format!("send `Connection: Upgrade` and `Upgrade: {}`", line.protocol));
         let failure = Failure::from(Problem { status: StatusCode::UPGRADE_REQUIRED.as_u16(), ..problem });
         return Ok((upgrade_headers(line), failure).into_response());
@@ -108,7 +117,7 @@ async fn join(
     tokio::spawn(async move {
         match upgrade.await {
             Ok(upgraded) => drop(connection.serve(TokioIo::new(upgraded)).await),
-            Err(error) => tracing::debug!(%error, "a console was asked for and not taken"),
+            Err(error) => tracing::debug!(%error, "the client did not complete the console upgrade"),
         }
     });
     Ok((StatusCode::SWITCHING_PROTOCOLS, upgrade_headers(line)).into_response())

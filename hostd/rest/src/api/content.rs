@@ -1,5 +1,5 @@
-//! What is in a disk: uploads, downloads, and the changed blocks that backup programs ask for. A host that does not reach the domain passes the
-//! request on to one that does.
+//! Disk content: uploads, downloads, and changed extents for backup software. A host that cannot reach the storage
+//! domain forwards the request to one that can.
 
 use std::ops::Range;
 
@@ -33,8 +33,10 @@ fn text(request: &Request, name: header::HeaderName) -> Option<&str> {
     request.headers().get(name).map(|value| value.to_str().unwrap_or_default())
 }
 
-/// The file of a disk that was made with `upload`, or with `Content-Range: bytes FIRST-LAST/ALL` a part of it. After a break, `GET /v1/disks/{disk}`
-/// says where to go on.
+/// Uploads the file of a disk that was created with `upload`.
+///
+/// `Content-Range: bytes FIRST-LAST/ALL` uploads a part. After an interruption, `GET /v1/disks/{disk}` shows the offset
+/// at which to resume.
 #[utoipa::path(put, path = "/v1/disks/{disk}/content", tag = "disks", params(("disk" = String, Path, description = "Name or id")),
     request_body(content = String, content_type = "application/octet-stream"),
     responses((status = 200, body = UploadView), (status = "default", body = Problem)))]
@@ -70,7 +72,7 @@ pub async fn upload_frames(
 pub async fn upload_checksum(
     requester: Requester,
     Path(name): Path<String>,
-    // Checked after the caller's right.
+    // Checked after the caller's permission.
     range: Result<Params<UploadRange>, Failure>,
     request: Request,
 ) -> Result<Response, Failure> {
@@ -84,20 +86,22 @@ pub async fn upload_checksum(
 fn upload_body(request: Request) -> Result<(u64, impl Stream<Item = Bytes> + Send + Unpin), Failure> {
     let first = |range: &str| range.strip_prefix("bytes ")?.split_once('-')?.0.parse::<u64>().ok();
     let offset = text(&request, header::CONTENT_RANGE).map_or(Some(0), first);
-    let offset =
-        offset.ok_or_else(|| Failure::new(Code::BadRequest, "Content-Range is written `bytes FIRST-LAST/ALL`"))?;
+    let offset = offset
+        .ok_or_else(|| Failure::new(Code::BadRequest, "Content-Range must have the form `bytes FIRST-LAST/ALL`"))?;
     Ok((offset, request.into_body().into_data_stream().scan((), |(), piece| std::future::ready(piece.ok()))))
 }
 
 /// `bytes=FIRST-LAST`, `bytes=FIRST-`.
-fn range(asked: &str, bytes: u64) -> Option<Range<u64>> {
-    let (first, last) = asked.strip_prefix("bytes=")?.split_once('-')?;
+fn range(requested: &str, bytes: u64) -> Option<Range<u64>> {
+    let (first, last) = requested.strip_prefix("bytes=")?.split_once('-')?;
     let end = if last.is_empty() { bytes } else { last.parse::<u64>().ok()?.saturating_add(1).min(bytes) };
     Some(first.parse().ok()?..end).filter(|range| !range.is_empty())
 }
 
-/// The bytes that a guest would read, or one `Range` of them. An answer breaks off when its layers are merged meanwhile; with `If-Match` the rest
-/// is of the same content.
+/// Downloads the disk's content as a guest would read it, or one `Range` of it.
+///
+/// The response is aborted if the disk's layers are merged meanwhile. Resume with `If-Match` to ensure that the content
+/// is unchanged.
 #[utoipa::path(get, path = "/v1/disks/{disk}/content", tag = "disks", params(("disk" = String, Path, description = "Name or id"), ContentQuery),
     responses((status = 200, body = String, content_type = "application/octet-stream"), (status = "default", body = Problem)))]
 pub async fn download(
@@ -136,10 +140,11 @@ async fn send(
     let (size, etag) = (download.size_bytes(), download.etag().to_owned());
     let unmet = |status, why: String| Failure::from(Problem { status, ..Problem::new(Code::BadRequest, why) });
     if text(&request, header::IF_MATCH).is_some_and(|expected| expected != etag) {
-        return Err(unmet(412, "the disk has changed since; read it from its start".to_owned()));
+        return Err(unmet(412, "the disk has changed; restart the download from the beginning".to_owned()));
     }
-    let beyond = || unmet(416, format!("a Range is written `bytes=FIRST-LAST`, and the disk has {size} bytes"));
-    let part = text(&request, header::RANGE).map(|asked| range(asked, size).ok_or_else(beyond)).transpose()?;
+    let beyond =
+        || unmet(416, format!("Range must have the form `bytes=FIRST-LAST` and lie within the disk's {size} bytes"));
+    let part = text(&request, header::RANGE).map(|requested| range(requested, size).ok_or_else(beyond)).transpose()?;
     let wanted = part.clone().unwrap_or(0..size);
     let headers = [
         (header::CONTENT_TYPE, "application/octet-stream".to_owned()),
@@ -157,7 +162,9 @@ async fn send(
     Ok((status, headers, length, part, Body::from_stream(body)).into_response())
 }
 
-/// Where it has data, and with `since` what has changed: a backup takes a snapshot, fetches the dirty extents, and deletes the snapshot before.
+/// Lists the allocated extents of a disk, and with `since` the changed ones.
+///
+/// An incremental backup takes a snapshot, fetches the dirty extents, and deletes the previous snapshot.
 #[utoipa::path(get, path = "/v1/disks/{disk}/extents", tag = "disks", params(("disk" = String, Path, description = "Name or id"), ContentQuery),
     responses((status = 200, body = DiskExtents), (status = "default", body = Problem)))]
 pub async fn extents(

@@ -15,7 +15,7 @@ pub(super) fn router() -> OpenApiRouter<Api> {
     OpenApiRouter::new().routes(routes!(diff))
 }
 
-/// What became of hosts, VMs, clusters and affinity groups between two moments.
+/// Changes to hosts, VMs, clusters and affinity groups between two points in time.
 #[utoipa::path(get, path = "/v1/diff", tag = "state", params(DiffQuery),
     responses((status = 200, body = DiffView), (status = "default", body = Problem)))]
 pub async fn diff(reader: Reader, Params(query): Params<DiffQuery>) -> Result<Json<DiffView>, Failure> {

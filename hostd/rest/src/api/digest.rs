@@ -1,4 +1,4 @@
-//! `GET /v1/state/digest`: do the hosts believe the same (invariant E2)?
+//! `GET /v1/state/digest`: checks that all hosts have the same state (invariant E2).
 
 use axum::Json;
 use hostd_api::Problem;
@@ -15,7 +15,7 @@ pub(super) fn router() -> OpenApiRouter<Api> {
     OpenApiRouter::new().routes(routes!(show))
 }
 
-/// Digest and seq of every host that answers.
+/// The state digest and seq of every reachable host.
 #[utoipa::path(get, path = "/v1/state/digest", tag = "state", params(DigestQuery),
     responses((status = 200, body = StateDigest), (status = "default", body = Problem)))]
 pub async fn show(reader: Reader, Params(query): Params<DigestQuery>) -> Result<Json<StateDigest>, Failure> {

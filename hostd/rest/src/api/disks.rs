@@ -1,4 +1,4 @@
-//! `/v1/disks`. What is in them is in [`super::content`].
+//! `/v1/disks`. Uploads and downloads are in [`super::content`].
 
 use axum::Json;
 use axum::extract::Path;
@@ -34,7 +34,7 @@ pub async fn list(reader: FilteredReader, Params(query): Params<ReadQuery>) -> R
     Ok(super::list::streamed(applied_seq, items))
 }
 
-/// An empty disk, a copy, or one that waits for its upload. The `seq` of the answer is the id of the job.
+/// Creates an empty disk, a copy, or a disk for an upload. The response's `seq` is the job id.
 #[utoipa::path(post, path = "/v1/disks", tag = "disks",
     request_body = DiskCreate, responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
 pub async fn create(Create(Write { writer, body }): Create<DiskCreate>) -> Result<Json<WriteAnswer>, Failure> {
@@ -54,7 +54,7 @@ pub async fn show(
     Ok(Json(disks::show(&reader, &name, &query).await?))
 }
 
-/// Renames it, or says whether it is wiped.
+/// Renames a disk, or sets whether it is wiped on deletion.
 #[utoipa::path(patch, path = "/v1/disks/{disk}", tag = "disks", params(("disk" = String, Path, description = "Name or id")),
     request_body = DiskPatch, responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
 pub async fn change(
@@ -64,7 +64,7 @@ pub async fn change(
     Ok(Json(disks::change(&writer, &name, body).await?))
 }
 
-/// Deletes a disk that nothing has.
+/// Deletes a disk that is not in use.
 #[utoipa::path(delete, path = "/v1/disks/{disk}", tag = "disks", params(("disk" = String, Path, description = "Name or id")),
     responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
 pub async fn remove(
@@ -74,7 +74,7 @@ pub async fn remove(
     Ok(Json(disks::remove(&writer, &name).await?))
 }
 
-/// Makes it larger, also while its guest runs.
+/// Enlarges a disk, even while its guest runs.
 #[utoipa::path(post, path = "/v1/disks/{disk}/resize", tag = "disks", params(("disk" = String, Path, description = "Name or id")),
     request_body = DiskResize, responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
 pub async fn resize(
@@ -84,7 +84,7 @@ pub async fn resize(
     Ok(Json(disks::resize(&writer, &name, body).await?))
 }
 
-/// Moves it to another domain with its snapshots, also while its guest runs.
+/// Moves a disk and its snapshots to another domain, even while its guest runs.
 #[utoipa::path(post, path = "/v1/disks/{disk}/move", tag = "disks", params(("disk" = String, Path, description = "Name or id")),
     request_body = DiskMove, responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
 pub async fn relocate(
@@ -94,14 +94,14 @@ pub async fn relocate(
     Ok(Json(disks::relocate(&writer, &name, body).await?))
 }
 
-/// Its volumes as files or devices of the host that is asked, for five minutes: to be read by `qemu-img` and the like.
+/// Exposes a disk's volumes as files or devices on the receiving host for five minutes, for tools such as `qemu-img`.
 #[utoipa::path(post, path = "/v1/disks/{disk}/paths", tag = "disks", params(("disk" = String, Path, description = "Name or id")),
     request_body = NoBody, responses((status = 200, body = DiskPaths), (status = "default", body = Problem)))]
 pub async fn paths(Path(name): Path<String>, Write { writer, .. }: Write<NoBody>) -> Result<Json<DiskPaths>, Failure> {
     Ok(Json(disks::paths(&writer, &name).await?))
 }
 
-/// The files that a VM writes become disks of a domain. The host that is asked has to have them.
+/// Converts a VM's writable image files to disks on a domain. The files must be on the receiving host.
 #[utoipa::path(post, path = "/v1/vms/{vm}/adopt", tag = "disks", params(("vm" = String, Path, description = "Name or id")),
     request_body = DiskAdopt, responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
 pub async fn adopt(

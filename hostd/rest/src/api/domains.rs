@@ -35,7 +35,7 @@ pub async fn list(reader: FilteredReader, Params(query): Params<ReadQuery>) -> R
     Ok(Json(domains::list(&reader, &query).await?))
 }
 
-/// Makes an empty domain, on the host that is asked. What holds something is refused.
+/// Creates an empty storage domain through the receiving host. Storage that is not empty is rejected.
 #[utoipa::path(post, path = "/v1/storage", tag = "storage",
     request_body = DomainAdd, responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
 pub async fn add(write: Write<DomainAdd>) -> Result<Json<WriteAnswer>, Failure> {
@@ -43,7 +43,7 @@ pub async fn add(write: Write<DomainAdd>) -> Result<Json<WriteAnswer>, Failure> 
     Ok(Json(domains::add(writer, body).await?))
 }
 
-/// Takes over a domain of another site or of oVirt, with all that is on it. May take minutes.
+/// Imports a domain of another site or of oVirt, with all its contents. This may take minutes.
 #[utoipa::path(post, path = "/v1/storage-imports", tag = "storage",
     request_body = DomainImport, responses((status = 200, body = DomainFound), (status = "default", body = Problem)))]
 pub async fn import(write: Write<DomainImport>) -> Result<Json<DomainFound>, Failure> {
@@ -62,7 +62,7 @@ pub async fn show(
     Ok(Json(domains::show(&reader, &name, &query).await?))
 }
 
-/// Activates it, puts it into maintenance, detaches it, or changes its settings.
+/// Activates a domain, puts it into maintenance, detaches it, or changes its settings.
 #[utoipa::path(patch, path = "/v1/storage/{domain}", tag = "storage", params(("domain" = String, Path, description = "Name or id")),
     request_body = DomainPatch, responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
 pub async fn change(
@@ -73,7 +73,7 @@ pub async fn change(
     Ok(Json(domains::change(&writer, &name, body).await?))
 }
 
-/// The site forgets it and its disks. Nothing on it is touched.
+/// Deletes a domain and its disks from the site. The data on the storage is not touched.
 #[utoipa::path(delete, path = "/v1/storage/{domain}", tag = "storage", params(("domain" = String, Path, description = "Name or id")),
     request_body = DomainRemove, responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
 pub async fn remove(
@@ -110,7 +110,7 @@ pub async fn set_portals(
     Ok(Json(domains::set_portals(&writer, &name, body.portals).await?))
 }
 
-/// The targets that a portal shows to the host that is asked.
+/// Discovers the iSCSI targets that a portal offers to the receiving host.
 #[utoipa::path(post, path = "/v1/iscsi-discoveries", tag = "storage",
     request_body = IscsiDiscovery, responses((status = 200, body = IscsiTargets), (status = "default", body = Problem)))]
 pub async fn discover(Write { writer, body }: Write<IscsiDiscovery>) -> Result<Json<IscsiTargets>, Failure> {

@@ -1,9 +1,10 @@
-//! What browsers ask. A browser sends cookies along with whatever any page has it ask, and what comes by the Unix socket is root's, also from a
-//! browser that `ssh -L` brought there. So both count only for pages of this host's own (the headers `Sec-Fetch-Site` and `Origin`, which no page
-//! can forge), and nothing is changed for others.
+//! CSRF protection. A browser sends its cookies with requests from any page, and a request on the Unix socket is root's
+//! even if it comes from a browser through `ssh -L`. Both credentials therefore count only for same-origin requests,
+//! according to `Sec-Fetch-Site` and `Origin`, which a page cannot forge. Cross-site writes are rejected.
 //!
-//! [`guard`] stands before every operation and leaves a [`Speaker`] beside the request. [`super::extract`] gives nobody a right without one, so an
-//! operation that is not behind this door serves nobody. Programs send none of those headers, and notice nothing.
+//! [`guard`] runs before every operation and attaches a [`RequestOrigin`] to the request. [`super::extract`] grants no
+//! permission without one, so an operation that bypasses the check fails closed. Other clients send none of these
+//! headers and are unaffected.
 
 use axum::body::{Body, HttpBody};
 use axum::extract::Request;
@@ -19,64 +20,64 @@ use crate::auth::{Peer, Refusal};
 
 const SEC_FETCH_SITE: &str = "sec-fetch-site";
 
-/// On whose behalf a request comes.
+/// Where a request originates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Speaker {
-    /// No browser, or one that shows a token itself.
+    /// Not a browser, or a browser that sends a token explicitly.
     Program,
     OwnPage,
-    /// Another page, the address bar, or a browser that does not say.
+    /// Another page, the address bar, or a browser that does not send its origin.
     Elsewhere,
 }
 
 pub async fn guard(mut request: Request, next: Next) -> Response {
-    match admitted(&request) {
-        Ok(speaker) => {
-            request.extensions_mut().insert(speaker);
+    match classify(&request) {
+        Ok(source) => {
+            request.extensions_mut().insert(source);
             next.run(request).await
         }
         Err(problem) => Failure::from(problem).into_response(),
     }
 }
 
-fn admitted(request: &Request) -> Result<Speaker, Problem> {
+fn classify(request: &Request) -> Result<Speaker, Problem> {
     let is_local = matches!(request.extensions().get(), Some(Peer::Local { .. }));
     let headers = request.headers();
-    // Browsers before 2023 do not say for whom they ask, and none does where the page came by plain HTTP under a name that somebody else gave this
-    // machine. All say which languages they like.
+    // Browsers before 2023 do not send `Sec-Fetch-Site`, and none does for a page that was loaded over plain HTTP under
+    // an attacker's name for this machine (DNS rebinding). All of them send `Accept-Language`.
     let is_browser = [SEC_FETCH_SITE, header::ORIGIN.as_str()].iter().any(|name| headers.contains_key(*name))
         || session_cookie(headers).is_some()
         || is_local && headers.contains_key(header::ACCEPT_LANGUAGE);
     if !is_browser {
         return Ok(Speaker::Program);
     }
-    let speaker = match () {
+    let source = match () {
         () if !is_local && headers.contains_key(header::AUTHORIZATION) => Speaker::Program,
-        () if is_own_page(request, is_local) => Speaker::OwnPage,
+        () if is_same_origin(request, is_local) => Speaker::OwnPage,
         () => Speaker::Elsewhere,
     };
     let only_reads = [Method::GET, Method::HEAD].contains(request.method()) && !headers.contains_key(header::UPGRADE);
-    if speaker == Speaker::Elsewhere && !only_reads {
+    if source == Speaker::Elsewhere && !only_reads {
         return Err(Refusal::Elsewhere.into());
     }
-    // What a form of any page can send is no JSON, and no file by PUT.
+    // A cross-site form can send neither JSON nor a file by PUT.
     let is_file = request.method() == Method::PUT && has_type(headers, "application/octet-stream");
     if !request.body().is_end_stream() && !has_type(headers, "application/json") && !is_file {
-        let problem = Problem::new(Code::NotJson, "the body is not said to be JSON");
+        let problem = Problem::new(Code::NotJson, "the body's content type is not JSON");
         return Err(problem.action("send `Content-Type: application/json`"));
     }
-    Ok(speaker)
+    Ok(source)
 }
 
-fn is_own_page(request: &Request<Body>, is_local: bool) -> bool {
+fn is_same_origin(request: &Request<Body>, is_local: bool) -> bool {
     let text = |name: &str| request.headers().get(name).and_then(|value| value.to_str().ok());
     let host = text("host").or_else(|| request.uri().authority().map(|authority| authority.as_str()));
-    if is_local && !host.is_some_and(is_this_machine) {
+    if is_local && !host.is_some_and(is_loopback_name) {
         return false;
     }
     match (text(SEC_FETCH_SITE), text("upgrade")) {
         (site, None) => site == Some("same-origin"),
-        // Not every browser says for whom it opens a WebSocket, but all say from where.
+        // Not every browser sends `Sec-Fetch-Site` for a WebSocket, but all send `Origin`.
         (site, Some(_)) => {
             let own = host.map(|host| format!("{}://{host}", if is_local { "http" } else { "https" }));
             let is_from_here = |origin: &str| own.is_some_and(|own| own.eq_ignore_ascii_case(origin));
@@ -85,8 +86,8 @@ fn is_own_page(request: &Request<Body>, is_local: bool) -> bool {
     }
 }
 
-/// As a browser names the near end of `ssh -L`. Any other name may be one that its owner lets point here.
-fn is_this_machine(host: &str) -> bool {
+/// Whether `host` is a name for the local end of `ssh -L`. Any other name could be a DNS rebinding attack.
+fn is_loopback_name(host: &str) -> bool {
     let name = match host.rsplit_once(':') {
         Some((name, port)) if port.bytes().all(|digit| digit.is_ascii_digit()) => name,
         _ => host,
@@ -100,7 +101,7 @@ fn has_type(headers: &HeaderMap, wanted: &str) -> bool {
     essence.trim().eq_ignore_ascii_case(wanted)
 }
 
-/// What a browser that signed in shows.
+/// The value of the session cookie.
 pub fn session_cookie(headers: &HeaderMap) -> Option<&str> {
     let cookies = headers.get_all(header::COOKIE).iter().filter_map(|value| value.to_str().ok());
     let mut pairs = cookies.flat_map(|cookies| cookies.split(';')).filter_map(|pair| pair.trim().split_once('='));

@@ -2,7 +2,7 @@ use super::*;
 
 const REMOTE: &str = "h1.example:7443";
 
-/// A request by TLS, or on root's socket as a browser has it through `ssh -L`.
+/// A request over TLS, or on root's socket from a browser through `ssh -L`.
 fn request(is_local: bool, method: Method, headers: &[(&str, &str)], body: &'static str) -> Request {
     let host = if is_local { "localhost:8080" } else { REMOTE };
     let mut request = Request::builder().method(method).uri("/v1/vms").header("host", host);
@@ -20,7 +20,7 @@ fn request(is_local: bool, method: Method, headers: &[(&str, &str)], body: &'sta
 }
 
 fn verdict(is_local: bool, method: Method, headers: &[(&str, &str)], body: &'static str) -> Result<Speaker, String> {
-    admitted(&request(is_local, method, headers, body)).map_err(|problem| problem.code().to_owned())
+    classify(&request(is_local, method, headers, body)).map_err(|problem| problem.code().to_owned())
 }
 
 const COOKIE: (&str, &str) = ("cookie", "theme=dark; __Host-quorate=qra1.AAAA");
@@ -28,7 +28,7 @@ const JSON: (&str, &str) = ("content-type", "application/json; charset=utf-8");
 const OWN: (&str, &str) = ("sec-fetch-site", "same-origin");
 
 #[test]
-fn programs_go_through_as_ever() {
+fn api_clients_are_unaffected() {
     for is_local in [true, false] {
         // As curl sends it.
         let form = [("content-type", "application/x-www-form-urlencoded"), ("user-agent", "curl/7.88.1")];
@@ -40,7 +40,7 @@ fn programs_go_through_as_ever() {
 }
 
 #[test]
-fn nothing_is_changed_for_another_page() {
+fn cross_site_writes_are_rejected() {
     let sites = ["cross-site", "same-site", "none", "Same-Origin", ""];
     for is_local in [true, false] {
         for method in [Method::POST, Method::PUT, Method::PATCH, Method::DELETE] {
@@ -52,12 +52,12 @@ fn nothing_is_changed_for_another_page() {
             assert_eq!(verdict(is_local, method.clone(), &[COOKIE, OWN, JSON], "{}"), Ok(Speaker::OwnPage));
             assert_eq!(verdict(is_local, method, &[OWN], ""), Ok(Speaker::OwnPage), "without a body, no type");
         }
-        assert_eq!(verdict(is_local, Method::GET, &[COOKIE], ""), Ok(Speaker::Elsewhere), "it gets no rights");
+        assert_eq!(verdict(is_local, Method::GET, &[COOKIE], ""), Ok(Speaker::Elsewhere), "it gets no permissions");
     }
     assert_eq!(
         verdict(true, Method::POST, &[("authorization", "Bearer x"), ("origin", "https://a.example")], ""),
         Err("cross-site".to_owned()),
-        "what a page shows on root's socket makes it no less root's"
+        "a token does not exempt a request on root's socket"
     );
 }
 
@@ -72,8 +72,8 @@ fn a_browser_sends_json_or_nothing() {
 }
 
 #[test]
-fn a_name_that_its_owner_lets_point_here_is_no_page_of_this_host() {
-    for (host, speaker) in [
+fn a_dns_rebinding_name_is_not_same_origin() {
+    for (host, expected) in [
         ("localhost:8080", Speaker::OwnPage),
         ("127.0.0.1", Speaker::OwnPage),
         ("[::1]:8080", Speaker::OwnPage),
@@ -81,23 +81,23 @@ fn a_name_that_its_owner_lets_point_here_is_no_page_of_this_host() {
         ("localhost.evil.example", Speaker::Elsewhere),
         ("127.0.0.1.evil.example:8080", Speaker::Elsewhere),
     ] {
-        assert_eq!(verdict(true, Method::GET, &[("host", host), OWN], ""), Ok(speaker), "{host}");
+        assert_eq!(verdict(true, Method::GET, &[("host", host), OWN], ""), Ok(expected), "{host}");
     }
-    // Over plain HTTP such a page says nothing of itself.
+    // Over plain HTTP such a page sends no origin headers.
     let quiet = [("host", "evil.example:8080"), ("accept-language", "en")];
     assert_eq!(verdict(true, Method::GET, &quiet, ""), Ok(Speaker::Elsewhere));
 }
 
 #[test]
-fn a_websocket_is_opened_from_where_it_leads() {
-    let ask =
+fn a_websocket_must_be_same_origin() {
+    let upgrade =
         |is_local, origin| verdict(is_local, Method::GET, &[COOKIE, ("upgrade", "websocket"), ("origin", origin)], "");
-    assert_eq!(ask(false, "https://h1.example:7443"), Ok(Speaker::OwnPage));
-    assert_eq!(ask(true, "http://localhost:8080"), Ok(Speaker::OwnPage));
+    assert_eq!(upgrade(false, "https://h1.example:7443"), Ok(Speaker::OwnPage));
+    assert_eq!(upgrade(true, "http://localhost:8080"), Ok(Speaker::OwnPage));
     for origin in
         ["http://h1.example:7443", "https://h1.example", "https://h1.example:9090", "null", "https://evil.example"]
     {
-        assert_eq!(ask(false, origin), Err("cross-site".to_owned()), "{origin}");
+        assert_eq!(upgrade(false, origin), Err("cross-site".to_owned()), "{origin}");
     }
     let odd = [("upgrade", "websocket"), ("origin", "https://h1.example:7443"), ("sec-fetch-site", "same-site")];
     assert_eq!(verdict(false, Method::GET, &odd, ""), Err("cross-site".to_owned()));

@@ -1,4 +1,4 @@
-//! `GET /v1/events`: the log as Server-Sent Events, made by [`crate::stream`] (docs/protocol/events.md).
+//! `GET /v1/events`: the log as Server-Sent Events, made by [`crate::stream`] (docs/reference/events.md).
 
 use axum::extract::State;
 use axum::http::HeaderMap;
@@ -20,7 +20,7 @@ pub(super) fn router() -> OpenApiRouter<Api> {
     OpenApiRouter::new().routes(routes!(stream))
 }
 
-/// The log as a stream of Server-Sent Events, after a cursor or from a chosen place.
+/// The event log as Server-Sent Events, after a cursor or from a given position.
 #[utoipa::path(get, path = "/v1/events", tag = "events", params(EventsQuery),
     responses((status = 200, body = String, content_type = "text/event-stream"), (status = "default", body = Problem)))]
 pub async fn stream(

@@ -1,7 +1,7 @@
-//! What handlers ask of a request: who sends it and with which right, its parameters, its body.
+//! Extractors for a request's caller, permission, parameters and body.
 //!
-//! Rights are in the types: a handler that takes a [`Write`] cannot be reached by those who may not change things.
-//! The checks themselves are in [`crate::operations::access`].
+//! Permissions are encoded in the types: a handler that takes a [`Write`] is unreachable for callers without write
+//! access. The checks themselves are in [`crate::operations::access`].
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -37,17 +37,17 @@ impl FromRequestParts<Api> for Requester {
             vm: parameters.iter().flatten().find(|(key, _)| *key == "vm").map(|(_, name)| name),
             is_historical: query.is_ok_and(|query| query.contains_key("at")),
         };
-        Ok(Requester::authenticate(host, peer(parts)?, shown(parts)?, api.process.own_uid(), scope)?)
+        Ok(Requester::authenticate(host, peer(parts)?, credentials(parts)?, api.process.own_uid(), scope)?)
     }
 }
 
 /// The caller, whatever the request is about.
 pub(super) fn site_requester(parts: &Parts, api: &Api) -> Result<Requester, Failure> {
     let (host, own_uid) = (api.host()?, api.process.own_uid());
-    Ok(Requester::authenticate(host, peer(parts)?, shown(parts)?, own_uid, RequestScope::default())?)
+    Ok(Requester::authenticate(host, peer(parts)?, credentials(parts)?, own_uid, RequestScope::default())?)
 }
 
-/// A request extension that is set when the body asks for a dry run. Middleware does not see the body.
+/// A request extension that is set when the body requests a dry run. Middleware does not see the body.
 #[derive(Clone, Default)]
 pub(super) struct DryRun(pub(super) Arc<AtomicBool>);
 
@@ -76,7 +76,7 @@ impl FromRequestParts<Api> for LocalRoot {
     }
 }
 
-/// Where a request comes from; none of the host itself.
+/// The client's address. `None` for the Unix socket.
 pub struct Address(pub Option<IpAddr>);
 
 impl FromRequestParts<Api> for Address {
@@ -90,26 +90,26 @@ impl FromRequestParts<Api> for Address {
     }
 }
 
-/// Where the connection ends, put beside each request by `serve`. Root's own connection is worth nothing to pages of elsewhere.
+/// The peer that `serve` attached to the request. Cross-site requests on root's socket are rejected.
 fn peer(parts: &Parts) -> Result<Peer, Failure> {
     let peer = parts.extensions.get::<Peer>().copied();
     let peer = peer.ok_or_else(|| Failure::new(Code::Internal, "the connection has no peer"))?;
-    match (peer, speaker(parts)?) {
+    match (peer, request_origin(parts)?) {
         (Peer::Local { .. }, Speaker::Elsewhere) => Err(auth::Refusal::Elsewhere.into()),
         _ => Ok(peer),
     }
 }
 
-fn speaker(parts: &Parts) -> Result<Speaker, Failure> {
-    let speaker = parts.extensions.get::<Speaker>().copied();
-    speaker.ok_or_else(|| Failure::new(Code::Internal, "this operation is not behind the door (api/door.rs)"))
+fn request_origin(parts: &Parts) -> Result<Speaker, Failure> {
+    let request_origin = parts.extensions.get::<Speaker>().copied();
+    request_origin.ok_or_else(|| Failure::new(Code::Internal, "this operation bypasses the CSRF check (api/door.rs)"))
 }
 
-fn shown(parts: &Parts) -> Result<Shown<'_>, Failure> {
+fn credentials(parts: &Parts) -> Result<Shown<'_>, Failure> {
     if let Some(header) = text_header(&parts.headers, header::AUTHORIZATION.as_str())? {
         return Ok(Shown::Authorization(header));
     }
-    match (session_cookie(&parts.headers), speaker(parts)?) {
+    match (session_cookie(&parts.headers), request_origin(parts)?) {
         (None, _) => Ok(Shown::Nothing),
         (Some(text), Speaker::OwnPage) => Ok(Shown::Cookie(text)),
         (Some(_), Speaker::Program | Speaker::Elsewhere) => Err(auth::Refusal::Elsewhere.into()),
@@ -124,7 +124,7 @@ fn text_header<'a>(headers: &'a HeaderMap, name: &str) -> Result<Option<&'a str>
     }
 }
 
-/// Parameters of a query, each known.
+/// Query parameters. Unknown ones are rejected.
 pub struct Params<T>(pub T);
 
 impl<T: DeserializeOwned> FromRequestParts<Api> for Params<T> {
@@ -153,13 +153,13 @@ impl<T: DeserializeOwned> FromRequest<Api> for Body<T> {
     }
 }
 
-/// A change that is asked for by somebody who may, and what is to carry it out.
+/// An authorized write request, with the [`Writer`] that executes it.
 pub struct Write<T> {
     pub writer: Writer,
     pub body: T,
 }
 
-/// The same by somebody who runs VMs, and may change nothing else.
+/// A write that needs only the operator role, such as starting a VM.
 pub struct Operate<T>(pub Write<T>);
 
 /// A change whose scope the path does not give, such as a new VM or a disk. The state machine checks a user's role.
@@ -206,7 +206,8 @@ impl<T: DeserializeOwned> Write<T> {
         let permit = Requester::from_request_parts(&mut parts, api).await?.into_write_permit(access)?;
         let Address(address) = Address::from_request_parts(&mut parts, api).await?;
         let key = text_header(&parts.headers, IDEMPOTENCY_KEY_HEADER)?.map(str::to_owned);
-        // Keys are remembered with this hash: the path counts without the version in front of it, as in the first release.
+        // This hash is stored with the idempotency key. The path is hashed without its version prefix, as in the first
+        // release.
         let path = parts.uri.path();
         let path = path.strip_prefix("/v1").unwrap_or(path);
         let mut hasher = blake3::Hasher::new();
@@ -214,16 +215,17 @@ impl<T: DeserializeOwned> Write<T> {
         let flag = parts.extensions.get::<DryRun>().cloned().unwrap_or_default();
         let json = json_of(Request::from_parts(parts, body), api).await?;
         let body_hash = *hasher.update(&json).finalize().as_bytes();
-        // Beside the fields of the body itself, so that a host that does not know it refuses rather than does it.
-        let (dry_run, json) = without(DRY_RUN, json);
+        // The flag is a field of the body, so that a host that does not support it rejects the write instead of
+        // executing it.
+        let (dry_run, json) = take_flag(DRY_RUN, json);
         flag.0.store(dry_run, Ordering::Relaxed);
         Ok(Write { writer: permit.into_writer(address, key, body_hash, dry_run), body: decode(&json)? })
     }
 }
 
 impl<T: std::fmt::Debug> Write<T> {
-    /// For a body with a password, about the thing of this name. The hash of a request goes into the log, where guesses could be tried on it:
-    /// so it is taken of the body as `Debug` shows it, which is without secrets.
+    /// For a body with a password, about the object `name`. The request hash is stored in the log, where it would allow
+    /// offline guessing, so this hashes the body's `Debug` output, which omits secrets.
     pub fn with_secrets(mut self, name: &str) -> Write<T> {
         self.writer.body_hash = *blake3::hash(format!("{name:?} {:?}", self.body).as_bytes()).as_bytes();
         self
@@ -233,19 +235,20 @@ impl<T: std::fmt::Debug> Write<T> {
 async fn json_of(request: Request, api: &Api) -> Result<Bytes, Failure> {
     Bytes::from_request(request, api).await.map_err(|rejection| match rejection.status().as_u16() {
         413 => Failure::new(Code::BodyTooLarge, format!("the body has more than {MAX_BODY_BYTES} bytes")),
-        _ => Failure::new(Code::BadRequest, "the body did not arrive whole"),
+        _ => Failure::new(Code::BadRequest, "the request body is incomplete"),
     })
 }
 
-/// The words of serde_json give line, column and field, and no more of the body than a wrong value's type.
+/// Parses a body. serde_json's errors reveal the line, column and field, and of a wrong value only its type.
 fn decode<T: DeserializeOwned>(json: &[u8]) -> Result<T, Failure> {
     let json = if json.iter().all(u8::is_ascii_whitespace) { b"{}" } else { json };
     serde_json::from_slice(json)
-        .map_err(|error| Failure::new(Code::BadRequest, format!("the body is not what is expected: {error}")))
+        .map_err(|error| Failure::new(Code::BadRequest, format!("invalid request body: {error}")))
 }
 
-/// Takes a field out of an object. Whether it was `true`; anything else that is wrong with it stays, to be refused.
-fn without(field: &str, json: Bytes) -> (bool, Bytes) {
+/// Removes a boolean field from a JSON object and returns whether it was `true`. A field of another type stays, and is
+/// rejected later.
+fn take_flag(field: &str, json: Bytes) -> (bool, Bytes) {
     let Ok(serde_json::Value::Object(mut fields)) = serde_json::from_slice(&json) else { return (false, json) };
     match fields.get(field).and_then(serde_json::Value::as_bool) {
         Some(is_set) => {

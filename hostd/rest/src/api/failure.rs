@@ -1,4 +1,4 @@
-//! Every refusal of the API is a problem of RFC 9457; this is where other errors become one.
+//! Converts errors to RFC 9457 problem responses.
 
 use axum::Json;
 use axum::http::{HeaderValue, StatusCode, header};
@@ -6,7 +6,7 @@ use axum::response::{IntoResponse, Response};
 use hostd_api::problem::Code;
 use hostd_api::{PROBLEM_MEDIA_TYPE, Problem};
 
-/// What handlers return instead of an answer.
+/// The error type of handlers.
 #[derive(Debug)]
 pub struct Failure(Box<Problem>);
 

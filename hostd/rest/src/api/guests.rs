@@ -1,4 +1,4 @@
-//! `/v1/vms/{vm}/agent`: what is asked of the agent inside a guest. Any host is asked, and the one that runs the guest answers.
+//! `/v1/vms/{vm}/agent`: guest agent requests. Any host accepts them and forwards them to the host that runs the guest.
 
 use axum::Json;
 use axum::extract::Path;
@@ -23,14 +23,14 @@ pub(super) fn router() -> OpenApiRouter<Api> {
         .routes(routes!(reboot))
 }
 
-/// Health of the agent, and how full the guest's file systems are.
+/// The health of the guest agent, and the guest's file system usage.
 #[utoipa::path(get, path = "/v1/vms/{vm}/agent", tag = "vms", params(("vm" = String, Path, description = "Name or id")),
     responses((status = 200, body = AgentView), (status = "default", body = Problem)))]
 pub async fn show(requester: Requester, Path(name): Path<String>) -> Result<Json<AgentView>, Failure> {
     Ok(Json(guests::show(&requester, &name).await?))
 }
 
-/// Runs a program in the guest and waits for its end.
+/// Runs a command in the guest and waits for it to exit.
 #[utoipa::path(post, path = "/v1/vms/{vm}/agent/exec", tag = "vms", params(("vm" = String, Path, description = "Name or id")),
     request_body = Exec, responses((status = 200, body = ExecAnswer), (status = "default", body = Problem)))]
 pub async fn exec(
@@ -41,7 +41,7 @@ pub async fn exec(
     Ok(Json(guests::exec(&requester, &name, body.0).await?))
 }
 
-/// Makes the guest's file systems consistent on its disks and stops them, until `thaw` or the limit.
+/// Flushes and freezes the guest's file systems until `thaw` or the time limit.
 #[utoipa::path(post, path = "/v1/vms/{vm}/agent/freeze", tag = "vms", params(("vm" = String, Path, description = "Name or id")),
     request_body = Freeze, responses((status = 200, body = Frozen), (status = "default", body = Problem)))]
 pub async fn freeze(
@@ -52,7 +52,7 @@ pub async fn freeze(
     Ok(Json(guests::freeze(&requester, &name, body.0).await?))
 }
 
-/// Lets frozen file systems go on. An error says that they did so before, or cannot yet.
+/// Thaws the guest's file systems. Fails if they were already thawed, or cannot be thawed yet.
 #[utoipa::path(post, path = "/v1/vms/{vm}/agent/thaw", tag = "vms", params(("vm" = String, Path, description = "Name or id")),
     request_body = NoBody, responses((status = 200, body = Obeyed), (status = "default", body = Problem)))]
 pub async fn thaw(
@@ -74,7 +74,7 @@ pub async fn set_time(
     Ok(Json(guests::set_time(&requester, &name).await?))
 }
 
-/// Asks the guest's system to restart itself: in order, unlike `reset`.
+/// Reboots the guest's operating system gracefully, unlike `reset`.
 #[utoipa::path(post, path = "/v1/vms/{vm}/agent/reboot", tag = "vms", params(("vm" = String, Path, description = "Name or id")),
     request_body = NoBody, responses((status = 200, body = Obeyed), (status = "default", body = Problem)))]
 pub async fn reboot(

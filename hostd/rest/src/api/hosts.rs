@@ -49,14 +49,14 @@ pub async fn show(
     Ok(Json(hosts::show(&reader, &name, &query).await?))
 }
 
-/// What can be done with it now, and why not.
+/// The actions that the host allows now, and why the others are unavailable.
 #[utoipa::path(get, path = "/v1/hosts/{host}/actions", tag = "hosts", params(("host" = String, Path, description = "Name or id")),
     responses((status = 200, body = Item<HostActions>), (status = "default", body = Problem)))]
 pub async fn actions(reader: Reader, Path(name): Path<String>) -> Result<Json<Item<HostActions>>, Failure> {
     Ok(Json(hosts::actions(&reader, &name)?))
 }
 
-/// Changes what the body names.
+/// Changes the given fields of a host.
 #[utoipa::path(patch, path = "/v1/hosts/{host}", tag = "hosts", params(("host" = String, Path, description = "Name or id")),
     request_body = HostPatch, responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
 pub async fn change(
@@ -66,14 +66,14 @@ pub async fn change(
     Ok(Json(hosts::change(&writer, &name, body).await?))
 }
 
-/// This host is about to shut down: its guests leave, or shut down too. Asked again, it says what is left.
+/// Migrates or shuts down this host's guests before its shutdown. Repeat the request to see the remaining guests.
 #[utoipa::path(post, path = "/v1/drain", tag = "hosts", request_body = NoBody,
     responses((status = 200, body = DrainView), (status = "default", body = Problem)))]
 pub async fn drain(_: LocalRoot, State(api): State<Api>, _body: Body<NoBody>) -> Result<Json<DrainView>, Failure> {
     Ok(Json(hosts::drain(&*api.host()?).await))
 }
 
-/// No new guests on this host; it is in maintenance when the last one is gone.
+/// Evacuates a host. It gets no new guests, and is in maintenance when the last one has left.
 #[utoipa::path(post, path = "/v1/hosts/{host}/maintenance", tag = "hosts", params(("host" = String, Path, description = "Name or id")),
     request_body = NoBody, responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
 pub async fn maintenance(
@@ -83,7 +83,7 @@ pub async fn maintenance(
     Ok(Json(hosts::maintenance(&writer, &name).await?))
 }
 
-/// The host takes guests again.
+/// Activates a host, so that it accepts guests again.
 #[utoipa::path(post, path = "/v1/hosts/{host}/activate", tag = "hosts", params(("host" = String, Path, description = "Name or id")),
     request_body = NoBody, responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
 pub async fn activate(
@@ -93,7 +93,7 @@ pub async fn activate(
     Ok(Json(hosts::activate(&writer, &name).await?))
 }
 
-/// The host takes guests again, and those that were moved away for its maintenance come back.
+/// Activates a host and fails back the guests that were evacuated for its maintenance.
 #[utoipa::path(post, path = "/v1/hosts/{host}/call-back", tag = "hosts", params(("host" = String, Path, description = "Name or id")),
     request_body = NoBody, responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
 pub async fn call_back(
@@ -103,7 +103,7 @@ pub async fn call_back(
     Ok(Json(hosts::call_back(&writer, &name).await?))
 }
 
-/// The host does not answer, and its guests may start elsewhere.
+/// Confirms that an unreachable host is powered off, so that its guests may start elsewhere.
 #[utoipa::path(post, path = "/v1/hosts/{host}/fence", tag = "hosts", params(("host" = String, Path, description = "Name or id")),
     request_body = HostFence, responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
 pub async fn fence(
@@ -113,7 +113,7 @@ pub async fn fence(
     Ok(Json(hosts::fence(&writer, &name, body).await?))
 }
 
-/// The host is out, and its certificate refused. It must be in maintenance and hold no guest.
+/// Deletes a host, whose certificate is then rejected. It must be in maintenance and have no guests.
 #[utoipa::path(delete, path = "/v1/hosts/{host}", tag = "hosts", params(("host" = String, Path, description = "Name or id")),
     responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
 pub async fn remove(
@@ -123,14 +123,14 @@ pub async fn remove(
     Ok(Json(hosts::remove(&writer, &name).await?))
 }
 
-/// A machine shows a join token, its signing request and its facts, and becomes a host. Needs no other credentials.
+/// Admits a machine that presents a join token, a signing request and its facts. Needs no other credentials.
 #[utoipa::path(post, path = "/v1/hosts/join", tag = "hosts", request_body = HostJoinRequest,
     responses((status = 200, body = HostJoinAnswer), (status = "default", body = Problem)))]
 pub async fn join(requester: Requester, body: Body<HostJoinRequest>) -> Result<Json<HostJoinAnswer>, Failure> {
     Ok(Json(hosts::join(&requester, body.0).await?))
 }
 
-/// Who has the storage duty.
+/// The current SPM.
 #[utoipa::path(get, path = "/v1/spm", tag = "hosts", params(ReadQuery),
     responses((status = 200, body = List<SpmView>), (status = "default", body = Problem)))]
 pub async fn spm(reader: Reader, Params(query): Params<ReadQuery>) -> Result<Json<List<SpmView>>, Failure> {

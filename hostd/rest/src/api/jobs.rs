@@ -1,4 +1,4 @@
-//! `/v1/jobs`: long work on storage.
+//! `/v1/jobs`: storage jobs.
 
 use axum::Json;
 use axum::extract::Path;
@@ -19,7 +19,7 @@ pub(super) fn router() -> OpenApiRouter<Api> {
     OpenApiRouter::new().routes(routes!(list)).routes(routes!(show)).routes(routes!(cancel))
 }
 
-/// The last 512 that are over, and all that are under way.
+/// Lists the last 512 finished jobs and all unfinished ones.
 #[utoipa::path(get, path = "/v1/jobs", tag = "jobs", params(ReadQuery),
     responses((status = 200, body = List<JobView>), (status = "default", body = Problem)))]
 pub async fn list(reader: FilteredReader, Params(query): Params<ReadQuery>) -> Result<Json<List<JobView>>, Failure> {
@@ -37,7 +37,7 @@ pub async fn show(
     Ok(Json(jobs::show(&reader, &name, &query).await?))
 }
 
-/// Ends it at once, and removes what it has made in part.
+/// Cancels a job immediately and removes its partial results.
 #[utoipa::path(post, path = "/v1/jobs/{job}/cancel", tag = "jobs", params(("job" = String, Path, description = "Its id")),
     request_body = NoBody, responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
 pub async fn cancel(

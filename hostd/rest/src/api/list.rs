@@ -1,5 +1,5 @@
-//! A list as JSON, written while it is sent: 20,000 VMs with their user data are hundreds of megabytes, which no host needs to hold once
-//! more for each who asks.
+//! Streams a list as JSON. 20,000 VMs with their user data take hundreds of megabytes, which a host should not buffer
+//! for each client.
 
 use axum::body::{Body, Bytes};
 use axum::http::header;
@@ -7,7 +7,7 @@ use axum::response::{IntoResponse, Response};
 use serde::Serialize;
 use statemachine::Seq;
 
-/// Sent at once.
+/// The size of one chunk.
 const PIECE_BYTES: usize = 64 << 10;
 
 /// The same JSON as that of [`hostd_api::read::List`].

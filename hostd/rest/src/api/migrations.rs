@@ -1,5 +1,5 @@
-//! `GET /v1/vms/{vm}/migrations/{migration}?lane=N&of=N`, upgraded: one connection of a guest that comes here, from the host that the log
-//! names. For hosts alone.
+//! `GET /v1/vms/{vm}/migrations/{migration}?lane=N&of=N`, upgraded: one connection of an incoming migration, from the
+//! source host that the log names. Only for hosts.
 
 use axum::extract::{Path, Request};
 use axum::http::{StatusCode, header};

@@ -1,9 +1,9 @@
 //! REST and events under `/v1`, `/metrics`, `/healthz`: one router for the Unix socket and for TLS.
 //!
-//! Each resource has a file; [`door`] keeps out what other pages have browsers ask, [`extract`] says who may call it,
-//! [`failure`] how it says no, [`openapi`] describes all of it. A handler parses the request, calls
-//! [`crate::operations`] and renders the result; `layering_tests.rs` enforces that.
-//! What serves is known here as a [`Process`] alone. Start at [`router`].
+//! Each resource has a file. [`door`] is the CSRF check, [`extract`] authenticates and parses requests, [`failure`]
+//! renders errors, and [`openapi`] describes the API. A handler parses the request, calls [`crate::operations`] and
+//! renders the result; `layering_tests.rs` enforces that. The daemon is visible here only as a [`Process`]. Start at
+//! [`router`].
 
 mod affinity;
 mod audit;
@@ -77,10 +77,10 @@ pub trait Process: Send + Sync + 'static {
     /// `None`: this machine belongs to no site.
     fn host(&self) -> Option<Arc<Host>>;
 
-    /// What to say to those who need a host, where there is none.
+    /// The error for requests that need a host, when there is none.
     fn no_host(&self) -> Problem;
 
-    /// The first host of a new site.
+    /// Makes this machine the first host of a new site.
     fn init(self: Arc<Self>, name: String) -> BoxFuture<'static, Result<Arc<Host>, Problem>>;
 
     fn join(self: Arc<Self>, token: SecretText) -> BoxFuture<'static, Result<Arc<Host>, Problem>>;
@@ -91,10 +91,10 @@ pub trait Process: Send + Sync + 'static {
         Box::pin(std::future::ready(Err(problem)))
     }
 
-    /// Out of the site; the state is set aside, not deleted.
+    /// Leaves the site. The local state is moved aside, not deleted.
     fn leave(self: Arc<Self>) -> BoxFuture<'static, Result<Answer, Problem>>;
 
-    /// Cancelled when it stops serving.
+    /// Canceled when the process stops serving.
     fn cancel(&self) -> CancellationToken;
 
     /// The user who counts as root on its Unix socket.
@@ -117,7 +117,7 @@ impl Api {
         Api { process }
     }
 
-    /// The host of a site, or words for somebody who asks too early.
+    /// The running host, or an error if this machine is not a member of a site yet.
     pub fn host(&self) -> Result<Arc<Host>, Failure> {
         self.process.host().ok_or_else(|| self.process.no_host().into())
     }
@@ -162,11 +162,11 @@ pub fn router(api: Api) -> Router {
     static ROUTES: LazyLock<Router<Api>> = LazyLock::new(|| operations().split_for_parts().0);
     ROUTES
         .clone()
-        // Between hosts, and no client's.
+        // Internal routes between hosts.
         .route("/v1/vms/{vm}/migrations/{migration}", get(migrations::take_in))
         .route("/v1/vms/{vm}/migrations/{migration}/disks", get(migrations::send_disks))
         .route_layer(axum::middleware::from_fn_with_state(api.clone(), audit::record_failure))
-        // Before all that is above it, and nothing below.
+        // The CSRF check applies to the routes above, and not to the fallbacks below.
         .route_layer(axum::middleware::from_fn(door::guard))
         .fallback(unknown_path)
         .method_not_allowed_fallback(unknown_method)
@@ -176,7 +176,7 @@ pub fn router(api: Api) -> Router {
         .with_state(api)
 }
 
-/// Browsers get the portal, whatever page of it they ask for.
+/// Serves the portal to browsers for any page path, and 404 to other clients.
 async fn unknown_path(State(api): State<Api>, request: Request) -> Response {
     portal::answer(&*api.process, &request).unwrap_or_else(|| {
         let problem = Problem::new(Code::NotFound, "the API has no such path");
@@ -189,7 +189,7 @@ async fn unknown_method() -> Failure {
     problem.action("`GET /v1/openapi.json` lists them all").into()
 }
 
-/// Says in each answer how far this host is, and counts it.
+/// Middleware that adds the applied seq to each response and updates the HTTP metrics.
 async fn account(State(api): State<Api>, request: Request, next: Next) -> Response {
     let started = Instant::now();
     let method = request.method().as_str().to_owned();

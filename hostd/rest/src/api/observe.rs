@@ -1,4 +1,4 @@
-//! `/metrics`, `/metrics/vms`, `/healthz`: for machines that watch.
+//! `/metrics`, `/metrics/vms`, `/healthz`: endpoints for monitoring systems.
 
 use axum::extract::State;
 use axum::http::header;
@@ -22,19 +22,19 @@ pub(super) fn router() -> OpenApiRouter<Api> {
 #[derive(Debug, Clone, Copy, Default, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub struct ScrapeQuery {
-    /// `false` leaves out the series that are there for their old names, which `promtool check metrics` would find fault with.
+    /// `false` omits the series that are kept under their old names, which fail `promtool check metrics`.
     #[serde(default)]
     old_names: Option<bool>,
 }
 
-/// Series of this host, in Prometheus' text form.
+/// This host's metrics, in the Prometheus text format.
 #[utoipa::path(get, path = "/metrics", tag = "observe", params(ScrapeQuery),
     responses((status = 200, body = String, content_type = "text/plain"), (status = "default", body = Problem)))]
 pub async fn metrics(reader: Reader, Params(query): Params<ScrapeQuery>) -> Result<impl IntoResponse, Failure> {
     Ok(text(query, monitoring::host_metrics(&reader)?))
 }
 
-/// Series of the guests that this host has permits for.
+/// The metrics of the guests that this host has permits for.
 #[utoipa::path(get, path = "/metrics/vms", tag = "observe", params(ScrapeQuery),
     responses((status = 200, body = String, content_type = "text/plain"), (status = "default", body = Problem)))]
 pub async fn vms(reader: Reader, Params(query): Params<ScrapeQuery>) -> Result<impl IntoResponse, Failure> {
@@ -46,7 +46,9 @@ fn text(query: ScrapeQuery, text: String) -> impl IntoResponse {
     ([(header::CONTENT_TYPE, metrics::MEDIA_TYPE)], text)
 }
 
-/// 200 while this host can serve writes: it belongs to a site and knows a leader. Needs no credentials and tells nothing else.
+/// Returns 200 while this host belongs to a site and knows a leader, so that it can serve writes.
+///
+/// Needs no credentials and reveals nothing else.
 #[utoipa::path(get, path = "/healthz", tag = "observe",
     responses((status = 200, body = String, content_type = "text/plain"), (status = "default", body = Problem)))]
 pub async fn healthz(State(api): State<Api>) -> Result<&'static str, Failure> {

@@ -24,10 +24,10 @@ pub(super) fn router() -> OpenApiRouter<Api> {
 #[openapi(
     info(
         title = "Quorate",
-        description = "Every host answers every request; writes are forwarded to the leader. \
-            Send `Authorization: Bearer TOKEN` over TLS, nothing over the Unix socket. \
-            A browser that signed in sends its cookie, which counts with `Sec-Fetch-Site: same-origin`, and `application/json` alone. \
-            Writes take an `Idempotency-Key` and answer with their seq; pass it as `min_seq` to read your own write."
+        description = "Every host serves every request; writes are forwarded to the leader. Send `Authorization: Bearer TOKEN` \
+             over TLS; the Unix socket needs no credentials. A browser session uses a cookie, which is accepted only \
+             with `Sec-Fetch-Site: same-origin` and `application/json`. Writes accept an `Idempotency-Key` and \
+             return their seq; pass it as `min_seq` to read your own write."
     ),
     components(schemas(EventView, StateItem, Mark, Rows, Synced, RowsMark))
 )]
@@ -40,25 +40,28 @@ pub async fn show() -> Json<&'static Value> {
     Json(LazyLock::force(&DOCUMENT))
 }
 
-/// What the handlers say, made fit for tools.
+/// The OpenAPI document of the handlers, post-processed for code generators and validators.
 pub fn document() -> Value {
     let mut document = serde_json::to_value(operations().into_openapi()).expect("a description is JSON");
     name_operations(&mut document["paths"]);
     let paths = document["paths"].as_object().into_iter().flat_map(|paths| paths.values());
-    let (mut answered, mut written) = (BTreeSet::new(), BTreeSet::new());
+    let (mut in_responses, mut written) = (BTreeSet::new(), BTreeSet::new());
     for (_, operation) in paths.flat_map(operations_of) {
-        collect_schemas(&operation["responses"], &document, &mut answered);
+        collect_schemas(&operation["responses"], &document, &mut in_responses);
         if is_write(operation) {
             written.extend(operation.pointer(BODY).and_then(Value::as_str).map(str::to_owned));
         }
     }
     let schemas = document["components"]["schemas"].as_object_mut().expect("there are schemas");
-    schemas.iter_mut().filter(|(name, _)| answered.contains(*name)).for_each(|(_, schema)| leave_open(schema));
+    schemas
+        .iter_mut()
+        .filter(|(name, _)| in_responses.contains(*name))
+        .for_each(|(_, schema)| allow_extra_fields(schema));
     for body in written {
         let schema = schemas.get_mut(body.trim_start_matches("#/components/schemas/")).expect("a body has a schema");
         schema["properties"][DRY_RUN] = json!({
             "type": "boolean",
-            "description": "Only say what would happen: the answer has the events that would follow.",
+            "description": "Change nothing; the response lists the events that the write would cause.",
         });
     }
     describe_headers(&mut document);
@@ -66,7 +69,7 @@ pub fn document() -> Value {
 }
 
 fn is_write(operation: &Value) -> bool {
-    operation.pointer(ANSWER).is_some_and(|answer| answer == "#/components/schemas/WriteAnswer")
+    operation.pointer(RESPONSE).is_some_and(|schema| schema == "#/components/schemas/WriteAnswer")
 }
 
 /// Extractors read credentials and the idempotency key, so no handler declares them.
@@ -94,8 +97,8 @@ fn describe_headers(document: &mut Value) {
     }
 }
 
-/// `GET /v1/vms/{vm}` is `vms_show`: what is asked, then the handler's name where that says more. Handlers of one name are in several
-/// files, and programs are generated with a function for each operation.
+/// Derives unique operation ids from the path and, if it adds anything, the handler's name: `GET /v1/vms/{vm}` is
+/// `vms_show`. Handlers in different files share names, and generated clients have one function per operation.
 fn name_operations(paths: &mut Value) {
     for (path, item) in paths.as_object_mut().into_iter().flatten() {
         let path = path.trim_start_matches("/v1").trim_end_matches(".json").replace('-', "_");
@@ -108,15 +111,15 @@ fn name_operations(paths: &mut Value) {
     }
 }
 
-/// Where an operation says what it answers, and what it is sent.
-const ANSWER: &str = "/responses/200/content/application~1json/schema/$ref";
+/// JSON pointers to the response and request schemas of an operation.
+const RESPONSE: &str = "/responses/200/content/application~1json/schema/$ref";
 const BODY: &str = "/requestBody/content/application~1json/schema/$ref";
 
 fn operations_of(item: &Value) -> impl Iterator<Item = (&String, &Value)> {
     item.as_object().into_iter().flatten().filter(|(_, operation)| operation.get("operationId").is_some())
 }
 
-/// Names of the schemas that `part` leads to.
+/// Collects the names of the schemas that `part` refers to, transitively.
 fn collect_schemas(part: &Value, document: &Value, names: &mut BTreeSet<String>) {
     match part {
         Value::Object(fields) => {
@@ -133,24 +136,24 @@ fn collect_schemas(part: &Value, document: &Value, names: &mut BTreeSet<String>)
     }
 }
 
-/// A request with a field that nobody knows is refused, but an answer may have more fields in a later release, which no client's validator may
-/// mind; nor may that of what is in both.
-fn leave_open(schema: &mut Value) {
+/// Allows additional properties. Requests with unknown fields are rejected, but a later release may add fields to a
+/// response, which client validators must accept. This includes schemas used in both directions.
+fn allow_extra_fields(schema: &mut Value) {
     match schema {
         Value::Object(fields) => {
             if fields.get("additionalProperties") == Some(&Value::Bool(false)) {
                 fields.remove("additionalProperties");
             }
-            fields.values_mut().for_each(leave_open);
+            fields.values_mut().for_each(allow_extra_fields);
         }
-        Value::Array(items) => items.iter_mut().for_each(leave_open),
+        Value::Array(items) => items.iter_mut().for_each(allow_extra_fields),
         _ => {}
     }
 }
 
 /// OpenAPI 3.1.
 #[derive(ToSchema)]
-#[expect(dead_code, reason = "it only describes the answer")]
+#[expect(dead_code, reason = "it only describes the response")]
 struct Document {
     #[schema(example = "3.1.0")]
     openapi: String,
@@ -163,7 +166,7 @@ struct Document {
 mod tests {
     use super::*;
 
-    /// Objects without a word on what is in them, and where they are.
+    /// Collects the locations of object schemas that describe no properties.
     fn bare_objects(schema: &Value, at: &str, found: &mut Vec<String>) {
         match schema {
             Value::Object(fields) => {
@@ -183,14 +186,14 @@ mod tests {
     }
 
     #[test]
-    fn each_operation_has_a_name_of_its_own() {
+    fn operation_ids_are_unique() {
         let document = document();
         let paths = document["paths"].as_object().unwrap();
         let mut names = BTreeSet::new();
         for (path, item) in paths {
             for (method, operation) in item.as_object().unwrap() {
                 let name = operation["operationId"].as_str().unwrap_or_else(|| panic!("{method} {path} has none"));
-                assert!(names.insert(name), "{method} {path}: {name} is another's too");
+                assert!(names.insert(name), "{method} {path}: {name} is not unique");
             }
         }
         for name in ["vms_list", "vms_show", "vms_agent_show", "vms_cancel_migration", "status", "openapi_show"] {
@@ -199,10 +202,10 @@ mod tests {
     }
 
     #[test]
-    fn every_object_says_what_is_in_it() {
+    fn every_object_describes_its_properties() {
         let mut found = Vec::new();
         bare_objects(&document(), "", &mut found);
-        // Its whole meaning is that it came.
+        // This response is deliberately empty.
         assert_eq!(found, ["/components/schemas/Obeyed"]);
     }
 
@@ -224,13 +227,13 @@ mod tests {
     }
 
     #[test]
-    fn a_request_is_closed_and_an_answer_may_grow() {
+    fn requests_are_closed_and_responses_are_extensible() {
         let document = document();
         let closed = |name: &str| document["components"]["schemas"][name]["additionalProperties"] == false;
         assert!(closed("VmCreate") && closed("DiskBody"));
         assert!(!closed("Disk") && !closed("Nic") && !closed("GuestOs"));
         let schemas = &document["components"]["schemas"];
         assert!(schemas["VmStart"]["properties"][DRY_RUN].is_object());
-        assert!(schemas["TokenCreate"]["properties"][DRY_RUN].is_null(), "a secret cannot be tried");
+        assert!(schemas["TokenCreate"]["properties"][DRY_RUN].is_null(), "token creation has no dry run");
     }
 }

@@ -44,7 +44,7 @@ pub async fn users(reader: Reader, Params(query): Params<ReadQuery>) -> Result<J
     Ok(Json(people::users(&reader, &query).await?))
 }
 
-/// Adds a user. Fails with 409 if the user exists.
+/// Creates a user. Fails with 409 if the user exists.
 #[utoipa::path(post, path = "/v1/users/{user}", tag = "people", operation_id = "add",
     params(("user" = String, Path, description = "`alice`, or `alice@DIRECTORY`")),
     request_body = UserPatch, responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
@@ -53,7 +53,7 @@ pub async fn add_user(Path(name): Path<String>, write: Write<UserPatch>) -> Resu
     Ok(Json(people::add_user(&writer, &name, body).await?))
 }
 
-/// Adds a user, or changes what the body names.
+/// Creates a user, or changes the given fields.
 #[utoipa::path(patch, path = "/v1/users/{user}", tag = "people", operation_id = "set",
     params(("user" = String, Path, description = "`alice`, or `alice@DIRECTORY`")),
     request_body = UserPatch, responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
@@ -62,7 +62,7 @@ pub async fn set_user(Path(name): Path<String>, write: Write<UserPatch>) -> Resu
     Ok(Json(people::set_user(&writer, &name, body).await?))
 }
 
-/// Forgets a user, with their roles and tokens.
+/// Deletes a user, with their roles and tokens.
 #[utoipa::path(delete, path = "/v1/users/{user}", tag = "people", operation_id = "remove", params(("user" = String, Path)),
     responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
 pub async fn remove_user(
@@ -72,7 +72,7 @@ pub async fn remove_user(
     Ok(Json(people::remove_user(&writer, &name).await?))
 }
 
-/// Makes an API token that has a user's roles and acts in their name. Its text is in this answer and nowhere else.
+/// Creates an API token that acts as the user. Its text is returned only in this response.
 #[utoipa::path(post, path = "/v1/users/{user}/tokens", tag = "people", operation_id = "create", params(("user" = String, Path)),
     request_body = UserTokenCreate, responses((status = 200, body = TokenCreated), (status = "default", body = Problem)))]
 pub async fn create_token(
@@ -89,7 +89,7 @@ pub async fn roles(reader: Reader, Params(query): Params<RolesQuery>) -> Result<
     Ok(Json(people::roles(&reader, query).await?))
 }
 
-/// Gives a role in the place of the one that they had there, or takes that away.
+/// Grants, replaces or revokes a role on the site, a cluster or a VM.
 #[utoipa::path(put, path = "/v1/roles", tag = "people", operation_id = "set", request_body = RoleBinding,
     responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
 pub async fn set_role(Write { writer, body }: Write<RoleBinding>) -> Result<Json<RoleResponse>, Failure> {
@@ -119,7 +119,7 @@ pub async fn set_pool_role(
     Ok(Json(people::set_pool_role(&writer, &name, body).await?))
 }
 
-/// LDAP servers and providers of OpenID Connect, without their secrets.
+/// Lists the LDAP directories and OpenID Connect providers, without their secrets.
 #[utoipa::path(get, path = "/v1/directories", tag = "people", params(ReadQuery),
     responses((status = 200, body = List<DirectoryView>,
         description = "A directory can also have `filters` (LDAP) or `case_insensitive_groups` (OpenID Connect)."),
@@ -131,7 +131,7 @@ pub async fn directories(
     Ok(Json(people::directories(&reader, &query).await?))
 }
 
-/// Its people may sign in from now on. It is asked first, and refused if it does not answer as it should.
+/// Creates or replaces a directory. It is tested first, and rejected if the test fails.
 #[utoipa::path(put, path = "/v1/directories/{name}", tag = "people", operation_id = "set", params(("name" = String, Path)),
     request_body = DirectoryBody, responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
 pub async fn set_directory(
@@ -142,7 +142,7 @@ pub async fn set_directory(
     Ok(Json(people::set_directory(&writer, name, body).await?))
 }
 
-/// Forgets a directory, its users, and the roles that they and its groups were given.
+/// Deletes a directory, its users, and the roles of its users and groups.
 #[utoipa::path(delete, path = "/v1/directories/{name}", tag = "people", operation_id = "remove", params(("name" = String, Path)),
     responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
 pub async fn remove_directory(

@@ -1,4 +1,4 @@
-//! The web portal's files, as `make build` bundled them. They hold no secret: whoever reaches the port may have them.
+//! Serves the web portal's files, as bundled by `make build`. They contain no secrets, so they need no authentication.
 
 use std::borrow::Cow;
 
@@ -10,12 +10,13 @@ use axum::response::{IntoResponse, Response};
 use super::Process;
 
 const PORTAL: &str = "index.html";
-/// A guest's console and its screen have documents of their own, by the first part of the path: what their libraries need is allowed there alone.
+/// The serial and graphical consoles are separate documents, selected by the first path segment, so that the CSP
+/// exceptions for their libraries apply only there.
 const CONSOLE: &str = "console.html";
 const SCREEN: &str = "screen.html";
-/// Names below it change with what is in them.
+/// Files below this path have content-hashed names.
 const ASSETS: &str = "assets/";
-/// Beside a file: the same by brotli, which every browser takes over TLS and from localhost.
+/// Suffix of a file's Brotli-compressed copy, which every browser accepts over TLS and from localhost.
 const BROTLI: &str = ".br";
 
 const MISSING: &str = "This hostd was built without its web portal.\n\n\
@@ -30,21 +31,21 @@ const SECURITY: [(HeaderName, &str); 5] = [
     (HeaderName::from_static("cross-origin-resource-policy"), "same-origin"),
 ];
 
-/// Nothing from elsewhere, nothing inline, in nobody's frame.
+/// The Content Security Policy: no external or inline resources, and no framing.
 fn policy(name: &str) -> String {
-    // xterm.js writes styles into its page, and the pointer over a screen is a picture that noVNC draws.
-    let (styles, pictures) = match name {
+    // xterm.js injects styles into its page, and noVNC draws the mouse pointer as a data URL.
+    let (styles, images) = match name {
         CONSOLE => (" 'unsafe-inline'", ""),
         SCREEN => ("", " data:"),
         _ => ("", ""),
     };
     format!(
-        "default-src 'none'; script-src 'self'; style-src 'self'{styles}; font-src 'self'; img-src 'self'{pictures}; connect-src 'self'; \
+        "default-src 'none'; script-src 'self'; style-src 'self'{styles}; font-src 'self'; img-src 'self'{images}; connect-src 'self'; \
          base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
     )
 }
 
-/// `None`: nobody who asks so wants the portal.
+/// The response with a portal file. `None` if the request is not for the portal.
 pub fn answer(process: &dyn Process, request: &Request) -> Option<Response> {
     if ![Method::GET, Method::HEAD].contains(request.method()) {
         return None;
@@ -60,14 +61,16 @@ pub fn answer(process: &dyn Process, request: &Request) -> Option<Response> {
 type Data = Cow<'static, [u8]>;
 
 fn choose(file: &dyn Fn(&str) -> Option<Data>, path: &str, headers: &HeaderMap) -> Option<Response> {
-    let asked = path.trim_start_matches('/');
-    // Who follows a link or types an address asks for a page. Programs do not, and are told that there is no such path.
+    let requested = path.trim_start_matches('/');
+    // Browser navigation accepts HTML and gets the portal. Other clients get a 404.
     let is_page = path == "/"
-        || accepts(headers, header::ACCEPT, "text/html") && !asked.starts_with("v1/") && !asked.starts_with(ASSETS);
-    let (name, data) = match file(asked).filter(|_| !asked.is_empty()) {
-        Some(data) => (asked, data),
+        || accepts(headers, header::ACCEPT, "text/html")
+            && !requested.starts_with("v1/")
+            && !requested.starts_with(ASSETS);
+    let (name, data) = match file(requested).filter(|_| !requested.is_empty()) {
+        Some(data) => (requested, data),
         None if is_page => {
-            let page = match asked.split('/').next() {
+            let page = match requested.split('/').next() {
                 Some("console") => CONSOLE,
                 Some("screen") => SCREEN,
                 _ => PORTAL,
@@ -79,12 +82,12 @@ fn choose(file: &dyn Fn(&str) -> Option<Data>, path: &str, headers: &HeaderMap) 
         }
         None => return None,
     };
-    let small = file(&format!("{name}{BROTLI}"));
-    let vary = small.as_ref().map(|_| (header::VARY, "accept-encoding"));
-    let small = small.filter(|_| accepts(headers, header::ACCEPT_ENCODING, "br"));
-    let encoding = small.as_ref().map(|_| (header::CONTENT_ENCODING, "br"));
+    let compressed = file(&format!("{name}{BROTLI}"));
+    let vary = compressed.as_ref().map(|_| (header::VARY, "accept-encoding"));
+    let compressed = compressed.filter(|_| accepts(headers, header::ACCEPT_ENCODING, "br"));
+    let encoding = compressed.as_ref().map(|_| (header::CONTENT_ENCODING, "br"));
     let caching = if name.starts_with(ASSETS) { "public, max-age=31536000, immutable" } else { "no-cache" };
-    let headers = [(header::CONTENT_TYPE, kind(name)), (header::CACHE_CONTROL, caching)];
+    let headers = [(header::CONTENT_TYPE, content_type(name)), (header::CACHE_CONTROL, caching)];
     let mut headers: HeaderMap = headers
         .into_iter()
         .chain(vary)
@@ -92,7 +95,7 @@ fn choose(file: &dyn Fn(&str) -> Option<Data>, path: &str, headers: &HeaderMap) 
         .map(|(name, value)| (name, HeaderValue::from_static(value)))
         .collect();
     headers.extend(HeaderValue::try_from(policy(name)).map(|policy| (header::CONTENT_SECURITY_POLICY, policy)));
-    Some((headers, Body::from(small.unwrap_or(data))).into_response())
+    Some((headers, Body::from(compressed.unwrap_or(data))).into_response())
 }
 
 pub fn accepts(headers: &HeaderMap, name: HeaderName, what: &str) -> bool {
@@ -100,8 +103,8 @@ pub fn accepts(headers: &HeaderMap, name: HeaderName, what: &str) -> bool {
     values.flat_map(|value| value.split([',', ';'])).any(|it| it.trim() == what)
 }
 
-/// Browsers are told not to guess.
-fn kind(name: &str) -> &'static str {
+/// The content type of a file. Browsers do not sniff it, because of `nosniff`.
+fn content_type(name: &str) -> &'static str {
     match name.rsplit('.').next().unwrap_or_default() {
         "html" => "text/html; charset=utf-8",
         "js" => "text/javascript; charset=utf-8",
@@ -134,32 +137,32 @@ mod tests {
         found.map(|(_, data)| Cow::Borrowed(data.as_bytes()))
     }
 
-    fn ask(path: &str, headers: &[(HeaderName, &'static str)]) -> Option<HeaderMap> {
+    fn fetch(path: &str, headers: &[(HeaderName, &'static str)]) -> Option<HeaderMap> {
         let headers = headers.iter().map(|(name, value)| (name.clone(), HeaderValue::from_static(value))).collect();
         choose(&built, path, &headers).map(|response| response.headers().clone())
     }
 
     #[test]
-    fn a_browser_gets_the_page_on_every_path_and_a_program_is_told_that_it_is_wrong() {
+    fn only_browsers_get_the_page_on_every_path() {
         let browser = [(header::ACCEPT, "text/html,application/xhtml+xml;q=0.9,*/*;q=0.8")];
         for path in ["/", "/vms/web1", "/vms/web.example.com", "/index.html"] {
-            let headers = ask(path, &browser).unwrap();
+            let headers = fetch(path, &browser).unwrap();
             assert_eq!(
                 (&headers[header::CONTENT_TYPE], &headers[header::CACHE_CONTROL]),
                 (&HeaderValue::from_static("text/html; charset=utf-8"), &HeaderValue::from_static("no-cache")),
                 "{path}"
             );
         }
-        assert!(ask("/vms/web1", &[(header::ACCEPT, "*/*")]).is_none());
-        assert!(ask("/v1/cats", &browser).is_none() && ask("/assets/old.js", &browser).is_none());
-        assert!(ask("/../etc/passwd", &[]).is_none());
+        assert!(fetch("/vms/web1", &[(header::ACCEPT, "*/*")]).is_none());
+        assert!(fetch("/v1/cats", &browser).is_none() && fetch("/assets/old.js", &browser).is_none());
+        assert!(fetch("/../etc/passwd", &[]).is_none());
     }
 
     #[test]
-    fn what_a_library_needs_is_allowed_in_its_own_document_alone() {
+    fn csp_exceptions_apply_only_to_the_consoles() {
         let browser = [(header::ACCEPT, "text/html")];
         let allowed = |path: &str| {
-            let headers = ask(path, &browser).unwrap();
+            let headers = fetch(path, &browser).unwrap();
             let policy = headers[header::CONTENT_SECURITY_POLICY].to_str().unwrap().to_owned();
             assert!(policy.contains("script-src 'self';") && policy.contains("frame-ancestors 'none'"), "{path}");
             (policy.contains("style-src 'self' 'unsafe-inline';"), policy.contains("img-src 'self' data:;"))
@@ -174,21 +177,21 @@ mod tests {
     }
 
     #[test]
-    fn assets_are_kept_by_browsers_and_small_where_they_take_that() {
-        let headers = ask("/assets/app-1a.js", &[(header::ACCEPT_ENCODING, "gzip, deflate, br, zstd")]).unwrap();
+    fn assets_are_cacheable_and_compressed_if_accepted() {
+        let headers = fetch("/assets/app-1a.js", &[(header::ACCEPT_ENCODING, "gzip, deflate, br, zstd")]).unwrap();
         assert_eq!(
             (&headers[header::CONTENT_ENCODING], &headers[header::VARY]),
             (&HeaderValue::from_static("br"), &HeaderValue::from_static("accept-encoding"))
         );
         assert!(headers[header::CACHE_CONTROL].to_str().unwrap().contains("immutable"));
         assert_eq!(headers[header::CONTENT_TYPE], "text/javascript; charset=utf-8");
-        let headers = ask("/assets/app-1a.js", &[(header::ACCEPT_ENCODING, "gzip")]).unwrap();
+        let headers = fetch("/assets/app-1a.js", &[(header::ACCEPT_ENCODING, "gzip")]).unwrap();
         assert!(headers.get(header::CONTENT_ENCODING).is_none() && headers.contains_key(header::VARY));
-        assert!(ask("/icon.svg", &[]).unwrap().get(header::VARY).is_none());
+        assert!(fetch("/icon.svg", &[]).unwrap().get(header::VARY).is_none());
     }
 
     #[test]
-    fn without_the_portal_its_page_says_how_to_get_it() {
+    fn a_missing_portal_explains_how_to_build_it() {
         let response = choose(&|_| None, "/", &HeaderMap::new()).unwrap();
         assert_eq!(response.status(), StatusCode::NOT_FOUND);
         assert!(

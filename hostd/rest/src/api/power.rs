@@ -1,4 +1,4 @@
-//! `/v1/hosts/{host}/fence-devices` and `/v1/hosts/{host}/power`: what switches a host off and on.
+//! `/v1/hosts/{host}/fence-devices` and `/v1/hosts/{host}/power`: fence devices and host power control.
 
 use axum::Json;
 use axum::extract::Path;
@@ -22,7 +22,7 @@ pub(super) fn router() -> OpenApiRouter<Api> {
         .routes(routes!(switch))
 }
 
-/// The host gets a fence device, or another under the same name.
+/// Creates a fence device, or replaces the one with the same name.
 #[utoipa::path(post, path = "/v1/hosts/{host}/fence-devices", tag = "hosts", params(("host" = String, Path, description = "Name or id")),
     request_body = FenceDeviceBody, responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
 pub async fn set_device(Path(host): Path<String>, write: Write<FenceDeviceBody>) -> Result<Json<WriteAnswer>, Failure> {
@@ -30,7 +30,7 @@ pub async fn set_device(Path(host): Path<String>, write: Write<FenceDeviceBody>)
     Ok(Json(power::set_device(&writer, &host, body).await?))
 }
 
-/// The host loses a fence device.
+/// Deletes a fence device.
 #[utoipa::path(delete, path = "/v1/hosts/{host}/fence-devices/{device}", tag = "hosts",
     params(("host" = String, Path, description = "Name or id"), ("device" = String, Path, description = "Its name")),
     responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
@@ -53,7 +53,7 @@ pub async fn test(
     Ok(Json(power::test_devices(&requester, &name).await?))
 }
 
-/// Has the host switched off or on by its fence devices. `power_order` of the host says what became of it.
+/// Powers a host off or on through its fence devices. The host's `power_order` shows the outcome.
 #[utoipa::path(post, path = "/v1/hosts/{host}/power", tag = "hosts", params(("host" = String, Path, description = "Name or id")),
     request_body = PowerRequest, responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
 pub async fn switch(

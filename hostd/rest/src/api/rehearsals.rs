@@ -1,4 +1,4 @@
-//! `/v1/rehearsals`: what would become of guests.
+//! `/v1/rehearsals`: simulations of a host failure, maintenance or VM start.
 
 use axum::Json;
 use hostd_api::Problem;
@@ -15,7 +15,7 @@ pub(super) fn router() -> OpenApiRouter<Api> {
     OpenApiRouter::new().routes(routes!(rehearse))
 }
 
-/// Which guests would start or move, where, and which would wait, and why. Nothing is done.
+/// Simulates a scenario: where each guest would start or migrate, or why it would wait. Nothing is changed.
 #[utoipa::path(post, path = "/v1/rehearsals", tag = "site", request_body = Suppose,
     responses((status = 200, body = RehearsalView), (status = "default", body = Problem)))]
 pub async fn rehearse(reader: Reader, body: Body<Suppose>) -> Result<Json<RehearsalView>, Failure> {

@@ -1,4 +1,4 @@
-//! `GET /v1/rows`: the site as rows, live, made by [`crate::rows`] (docs/protocol/rows.md).
+//! `GET /v1/rows`: live table rows, produced by [`crate::rows`] (docs/reference/rows.md).
 
 use axum::http::HeaderMap;
 use axum::response::Response;
@@ -23,13 +23,15 @@ pub(super) fn router() -> OpenApiRouter<Api> {
 #[serde(deny_unknown_fields, default)]
 #[into_params(parameter_in = Query)]
 pub struct RowsQuery {
-    /// As it was then, and no more: a seq, or a time like `2026-12-01T08:30:00Z`. Alarms and who led are not known of former times.
+    /// Return only the rows as of a seq, or of a time like `2026-12-01T08:30:00Z`. Past alarms and leaders are not
+    /// available.
     #[param(value_type = Option<String>)]
     at: Option<At>,
 }
 
-/// Hosts, VMs, clusters and alarms as rows for people, first all of them and then each that changes, as Server-Sent Events. A user without a role on the
-/// site gets the VMs that they have one on.
+/// Hosts, VMs, clusters and alarms as table rows, over Server-Sent Events.
+///
+/// All rows come first, then each change. A user without a role on the site gets the VMs that they have a role on.
 #[utoipa::path(get, path = "/v1/rows", tag = "events", params(RowsQuery),
     responses((status = 200, body = String, content_type = "text/event-stream"), (status = "default", body = Problem)))]
 pub async fn stream(

@@ -1,5 +1,5 @@
-//! `/v1/hosts/{host}/samples`, and `/usage` of hosts and VMs: what a host measured in the last day. Any host is asked, and the one that it is about
-//! answers.
+//! `/v1/hosts/{host}/samples`, and `/usage` of hosts and VMs: the measurements of the last day. Any host accepts the
+//! request and forwards it to the host that has the samples.
 
 use axum::Json;
 use axum::extract::Path;
@@ -29,7 +29,7 @@ pub async fn list(
     Ok(Json(samples::list(&reader, &name, query).await?))
 }
 
-/// What a host used lately, and the disks and network cards of all its guests, as a line to draw.
+/// A host's recent resource usage as a time series, including the disk and NIC rates of all its guests.
 #[utoipa::path(get, path = "/v1/hosts/{host}/usage", tag = "hosts", params(("host" = String, Path, description = "Name or id"), ChartQuery),
     responses((status = 200, body = Chart), (status = "default", body = Problem)))]
 pub async fn host_usage(
@@ -40,7 +40,9 @@ pub async fn host_usage(
     Ok(Json(samples::host_usage(&reader, &name, query).await?))
 }
 
-/// What a VM used in the last day on the host that it is on; for longer, wherever it was, by the warehouse.
+/// A VM's resource usage as a time series.
+///
+/// Up to one day comes from its current host. Longer periods come from the data warehouse and cover all hosts.
 #[utoipa::path(get, path = "/v1/vms/{vm}/usage", tag = "vms", params(("vm" = String, Path, description = "Name or id"), ChartQuery),
     responses((status = 200, body = Chart), (status = "default", body = Problem)))]
 pub async fn vm_usage(

@@ -35,35 +35,36 @@ pub(super) fn router() -> OpenApiRouter<Api> {
         .routes(routes!(oidc))
 }
 
-/// Whom this host takes the caller for.
+/// The identity of the caller.
 #[utoipa::path(get, path = "/v1/session", tag = "session",
     responses((status = 200, body = SessionView), (status = "default", body = Problem)))]
 pub async fn show(reader: FilteredReader) -> Result<Json<SessionView>, Failure> {
     Ok(Json(reader.session()?))
 }
 
-/// Signs a browser in for 12 hours, with a link of `quorate web` or an API token. Both are shown this once: from here on the browser sends a
-/// cookie, which counts for pages of this host alone.
+/// Signs a browser in for 12 hours, with a link from `quorate web` or an API token.
+///
+/// The secret is sent only once. The browser then uses a cookie, which is valid only for this host's pages.
 #[utoipa::path(post, path = "/v1/session", tag = "session", request_body = SignIn,
     responses((status = 200, body = SessionView, headers(("set-cookie" = String, description = "`__Host-quorate`"))),
         (status = "default", body = Problem)))]
 pub async fn sign_in(attempt: Attempt, Body(body): Body<SignIn>) -> Result<Response, Failure> {
-    attempt.answer(None, sessions::sign_in(attempt.host.clone(), attempt.address, &body.secret).await)
+    attempt.respond(None, sessions::sign_in(attempt.host.clone(), attempt.address, &body.secret).await)
 }
 
-/// By which directories people sign in here. Anybody may ask.
+/// The directories that users can sign in with. Needs no credentials.
 #[utoipa::path(get, path = "/v1/session/ways", tag = "session",
     responses((status = 200, body = SignInWays), (status = "default", body = Problem)))]
 pub async fn ways(State(api): State<Api>) -> Result<Json<SignInWays>, Failure> {
     Ok(Json(sessions::sign_in_methods(&*api.host()?)))
 }
 
-/// Signs a browser in as a local user, or as one of an LDAP directory.
+/// Signs a browser in as a local or LDAP user.
 #[utoipa::path(post, path = "/v1/session/password", tag = "session", request_body = PasswordSignIn,
     responses((status = 200, body = SessionView), (status = "default", body = Problem)))]
 pub async fn password(attempt: Attempt, Body(body): Body<PasswordSignIn>) -> Result<Response, Failure> {
     let user = audit::known_user(&attempt.host, &body);
-    attempt.answer(user, sessions::by_password(&attempt.host, attempt.address, body).await)
+    attempt.respond(user, sessions::by_password(&attempt.host, attempt.address, body).await)
 }
 
 /// A local user changes their own password.
@@ -78,23 +79,23 @@ pub async fn change(
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// Where a browser goes to sign in by OpenID Connect.
+/// Starts an OpenID Connect sign-in and returns the provider's URL.
 #[utoipa::path(post, path = "/v1/session/oidc/start", tag = "session", request_body = OidcStart,
     responses((status = 200, body = OidcStarted), (status = "default", body = Problem)))]
 pub async fn start(State(api): State<Api>, Body(body): Body<OidcStart>) -> Result<Json<OidcStarted>, Failure> {
     Ok(Json(sessions::start_oidc(&*api.host()?, &body)?))
 }
 
-/// Signs a browser in that is back from there.
+/// Completes an OpenID Connect sign-in.
 #[utoipa::path(post, path = "/v1/session/oidc", tag = "session", request_body = OidcSignIn,
     responses((status = 200, body = SessionView), (status = "default", body = Problem)))]
 pub async fn oidc(attempt: Attempt, Body(body): Body<OidcSignIn>) -> Result<Response, Failure> {
-    attempt.answer(None, sessions::by_code(&attempt.host, attempt.address, body).await)
+    attempt.respond(None, sessions::by_code(&attempt.host, attempt.address, body).await)
 }
 
 /// Signs this browser out.
 #[utoipa::path(delete, path = "/v1/session", tag = "session",
-    responses((status = 204, description = "The cookie is worth nothing from here on"), (status = "default", body = Problem)))]
+    responses((status = 204, description = "The cookie is no longer valid"), (status = "default", body = Problem)))]
 pub async fn sign_out(reader: FilteredReader, Address(address): Address) -> Result<impl IntoResponse, Failure> {
     reader.sign_out(address).await?;
     Ok((StatusCode::NO_CONTENT, [(header::SET_COOKIE, cookie("", 0))]))
@@ -108,7 +109,7 @@ pub async fn link(_: LocalRoot, State(api): State<Api>) -> Result<Json<SignInLin
     Ok(Json(sessions::link(&host)))
 }
 
-/// Somebody who shows a secret, from an address that has not done so too often.
+/// A sign-in attempt from an address that is within its rate limit.
 pub struct Attempt {
     host: Arc<Host>,
     address: IpAddr,
@@ -121,8 +122,8 @@ impl FromRequestParts<Api> for Attempt {
         let host = api.host().map_err(Failure::into_response)?;
         let Address(Some(address)) = Address::from_request_parts(parts, api).await.map_err(Failure::into_response)?
         else {
-            let words = "this connection is root's already, and nobody has to sign in on it";
-            return Err(Failure::new(Code::BadRequest, words).into_response());
+            let message = "connections on the Unix socket are already root and need no sign-in";
+            return Err(Failure::new(Code::BadRequest, message).into_response());
         };
         if let Err((problem, seconds)) = sessions::count_attempt(&host, address) {
             audit::sign_in_failed(&host, address, None, &problem);
@@ -135,19 +136,19 @@ impl FromRequestParts<Api> for Attempt {
 
 impl Attempt {
     /// `user` is the existing user that the attempt names. The typed name is not logged: it is sometimes a password.
-    fn answer(&self, user: Option<Account>, outcome: Result<Admitted, Problem>) -> Result<Response, Failure> {
-        let refused = |problem: &Problem| {
+    fn respond(&self, user: Option<Account>, outcome: Result<Admitted, Problem>) -> Result<Response, Failure> {
+        let record_failure = |problem: &Problem| {
             let name = user.as_ref().map(Account::as_str);
-            tracing::warn!(address = %self.address, user = name, why = problem.detail, "a sign-in was refused");
+            tracing::warn!(address = %self.address, user = name, why = problem.detail, "a sign-in was rejected");
             audit::sign_in_failed(&self.host, self.address, user.clone(), problem);
         };
-        let Admitted { secret, session } = outcome.inspect_err(refused)?;
+        let Admitted { secret, session } = outcome.inspect_err(record_failure)?;
         let cookie = cookie(secret.expose(), sessions::seconds_left(&self.host, &session));
         Ok(([(header::SET_COOKIE, cookie)], Json(session)).into_response())
     }
 }
 
-/// Out of reach of scripts, and sent for pages of this host alone.
+/// The session cookie, which scripts cannot read and only this host's pages send.
 fn cookie(text: &str, max_age_s: u64) -> String {
     format!("{SESSION_COOKIE}={text}; Path=/; Max-Age={max_age_s}; Secure; HttpOnly; SameSite=Strict")
 }

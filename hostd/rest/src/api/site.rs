@@ -1,4 +1,4 @@
-//! `/v1/status`, and how a machine becomes a host and stops being one: `init`, `join`, `leave`.
+//! `/v1/status`, site settings, and membership: `init`, `join`, `leave`.
 
 use axum::Json;
 use axum::extract::{FromRequestParts, State};
@@ -27,7 +27,7 @@ pub(super) fn router() -> OpenApiRouter<Api> {
         .routes(routes!(leave))
 }
 
-/// Whoever may look at a member, and root where there is no site yet.
+/// A caller with read access, or root on a machine that belongs to no site.
 pub struct StatusReader(Option<Reader>);
 
 impl FromRequestParts<Api> for StatusReader {
@@ -41,28 +41,28 @@ impl FromRequestParts<Api> for StatusReader {
     }
 }
 
-/// One look at this host, and at the cluster as it sees it.
+/// The status of this host, and its view of the cluster.
 #[utoipa::path(get, path = "/v1/status", tag = "site",
     responses((status = 200, body = Status), (status = "default", body = Problem)))]
 pub async fn status(State(api): State<Api>, reader: StatusReader) -> Result<Json<Status>, Failure> {
     Ok(Json(site::status(api.process.config(), reader.0.as_ref())?))
 }
 
-/// Changes what the body names.
+/// Changes a site setting.
 #[utoipa::path(patch, path = "/v1/site", tag = "site", request_body = SitePatch,
     responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
 pub async fn change(Write { writer, body }: Write<SitePatch>) -> Result<Json<WriteAnswer>, Failure> {
     Ok(Json(site::change(&writer, body).await?))
 }
 
-/// Has the hosts upgraded one after the other, each by the command of its own `hostd.toml`.
+/// Upgrades the hosts one at a time, each with the command in its `hostd.toml`.
 #[utoipa::path(post, path = "/v1/site/upgrade", tag = "site", request_body = SiteUpgrade,
     responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
 pub async fn upgrade(Write { writer, body }: Write<SiteUpgrade>) -> Result<Json<WriteAnswer>, Failure> {
     Ok(Json(site::upgrade(&writer, body).await?))
 }
 
-/// Leaves the hosts as they are that an upgrade has not come to yet.
+/// Cancels an upgrade for the hosts that it has not reached yet.
 #[utoipa::path(delete, path = "/v1/site/upgrade", tag = "site",
     responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
 pub async fn stop_upgrade(Write { writer, .. }: Write<NoBody>) -> Result<Json<WriteAnswer>, Failure> {
@@ -77,7 +77,7 @@ pub async fn init(_: LocalRoot, State(api): State<Api>, body: Body<InitRequest>)
     Ok(Json(site::membership(&host)))
 }
 
-/// This host asks to belong, with a token that was made on a host of the site.
+/// This host joins a site, with a token that was created on one of its hosts.
 #[utoipa::path(post, path = "/v1/join", tag = "site", request_body = JoinRequest,
     responses((status = 200, body = Membership), (status = "default", body = Problem)))]
 pub async fn join(_: LocalRoot, State(api): State<Api>, body: Body<JoinRequest>) -> Result<Json<Membership>, Failure> {

@@ -1,5 +1,5 @@
-//! An answer that comes before the end of its request resets the HTTP/2 stream. Older curls then report a stream error in the place of the answer,
-//! so a small body is awaited even where it will be refused unread.
+//! Reads small HTTP/2 request bodies before the handler runs. A response before the end of its request resets the
+//! stream, and older versions of curl then report a stream error instead of the response.
 
 use std::time::Duration;
 
@@ -8,9 +8,9 @@ use axum::extract::Request;
 use axum::http::{Version, header};
 use futures::StreamExt;
 
-/// So much a stranger has in our buffers anyway.
+/// An anonymous client can occupy this much buffer space anyway.
 const SMALL_BYTES: usize = 16 << 10;
-const PATIENCE: Duration = Duration::from_secs(2);
+const READ_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(super) async fn awaited(request: Request) -> Request {
     let announced = request.headers().get(header::CONTENT_LENGTH).and_then(|it| it.to_str().ok()?.parse().ok());
@@ -18,16 +18,16 @@ pub(super) async fn awaited(request: Request) -> Request {
         return request;
     }
     let (parts, body) = request.into_parts();
-    let (mut rest, mut came) = (body.into_data_stream().fuse(), Vec::new());
+    let (mut rest, mut received) = (body.into_data_stream().fuse(), Vec::new());
     let all = async {
-        // Pieces may be empty.
-        while came.len() < 64
+        // Limit the number of chunks, because they may be empty.
+        while received.len() < 64
             && let Some(piece) = rest.next().await
         {
-            came.push(piece);
+            received.push(piece);
         }
     };
-    // One that is slower goes on as it comes.
-    let _ = tokio::time::timeout(PATIENCE, all).await;
-    Request::from_parts(parts, Body::from_stream(futures::stream::iter(came).chain(rest)))
+    // A slower body is passed on as a stream.
+    let _ = tokio::time::timeout(READ_TIMEOUT, all).await;
+    Request::from_parts(parts, Body::from_stream(futures::stream::iter(received).chain(rest)))
 }

@@ -35,7 +35,7 @@ pub async fn list(
     Ok(Json(snapshots::list(&reader, &name, &query).await?))
 }
 
-/// Of all its own disks at one moment. The `seq` of the answer is the id of the job.
+/// Takes a snapshot of all of a VM's own disks at one point in time. The response's `seq` is the job id.
 #[utoipa::path(post, path = "/v1/vms/{vm}/snapshots", tag = "snapshots", params(("vm" = String, Path, description = "Name or id")),
     request_body = SnapshotCreate, responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
 pub async fn create(
@@ -45,7 +45,7 @@ pub async fn create(
     Ok(Json(snapshots::create(&writer, &name, body).await?))
 }
 
-/// Deletes it and merges its layers, also while the guest runs.
+/// Deletes a snapshot and merges its layers, even while the guest runs.
 #[utoipa::path(delete, path = "/v1/vms/{vm}/snapshots/{snapshot}", tag = "snapshots", params(("vm" = String, Path, description = "Name or id"), ("snapshot" = String, Path, description = "Name or id")),
     responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
 pub async fn remove(
@@ -55,7 +55,7 @@ pub async fn remove(
     Ok(Json(snapshots::remove(&writer, &name, &snapshot).await?))
 }
 
-/// A VM that is down becomes what it was then. All snapshots stay.
+/// Restores a stopped VM to a snapshot. All snapshots are kept.
 #[utoipa::path(post, path = "/v1/vms/{vm}/snapshots/{snapshot}/restore", tag = "snapshots", params(("vm" = String, Path, description = "Name or id"), ("snapshot" = String, Path, description = "Name or id")),
     request_body = SnapshotRestore, responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
 pub async fn restore(
@@ -65,7 +65,7 @@ pub async fn restore(
     Ok(Json(snapshots::restore(&writer, &name, &snapshot, body).await?))
 }
 
-/// Has snapshots taken, and the oldest of them deleted.
+/// Schedules periodic snapshots, of which the oldest are deleted.
 #[utoipa::path(put, path = "/v1/vms/{vm}/snapshot-schedule", tag = "snapshots", params(("vm" = String, Path, description = "Name or id")),
     request_body = SnapshotSchedule, responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
 pub async fn schedule(
@@ -75,7 +75,7 @@ pub async fn schedule(
     Ok(Json(snapshots::schedule(&writer, &name, body).await?))
 }
 
-/// Ends that. The snapshots stay.
+/// Removes the snapshot schedule. Existing snapshots are kept.
 #[utoipa::path(delete, path = "/v1/vms/{vm}/snapshot-schedule", tag = "snapshots", params(("vm" = String, Path, description = "Name or id")),
     responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
 pub async fn unschedule(

@@ -15,32 +15,33 @@ use tokio_stream::wrappers::ReceiverStream;
 use super::portal::accepts;
 
 pub fn answer(frames: mpsc::Receiver<Bytes>) -> Response {
-    answer_with(ReceiverStream::new(frames))
+    respond_with(ReceiverStream::new(frames))
 }
 
-/// By gzip, for a reader who takes it: rows are much alike. Each frame can be read as soon as it has come.
-pub fn compressed(asked: &HeaderMap, frames: impl Stream<Item = Bytes> + Send + 'static) -> Response {
-    if !accepts(asked, header::ACCEPT_ENCODING, "gzip") {
-        return answer_with(frames);
+/// Compresses with gzip if the client accepts it, because rows are repetitive. Each frame is flushed so that it can be
+/// read immediately.
+pub fn compressed(request_headers: &HeaderMap, frames: impl Stream<Item = Bytes> + Send + 'static) -> Response {
+    if !accepts(request_headers, header::ACCEPT_ENCODING, "gzip") {
+        return respond_with(frames);
     }
     let mut gzip = GzEncoder::new(Vec::new(), Compression::fast());
     let pieces = frames.map(Some).chain(futures::stream::iter([None])).map(move |frame| {
-        // Into memory, which takes everything.
+        // Writing to memory cannot fail.
         let _ = match frame {
             Some(frame) => gzip.write_all(&frame).and_then(|()| gzip.flush()),
             None => gzip.try_finish(),
         };
         Bytes::from(std::mem::take(gzip.get_mut()))
     });
-    ([(header::CONTENT_ENCODING, "gzip")], answer_with(pieces)).into_response()
+    ([(header::CONTENT_ENCODING, "gzip")], respond_with(pieces)).into_response()
 }
 
-fn answer_with(frames: impl Stream<Item = Bytes> + Send + 'static) -> Response {
+fn respond_with(frames: impl Stream<Item = Bytes> + Send + 'static) -> Response {
     let body = Body::from_stream(frames.map(Ok::<_, Infallible>));
     let headers = [
         (header::CONTENT_TYPE, "text/event-stream"),
         (header::CACHE_CONTROL, "no-store"),
-        // nginx would collect the events of a quiet site until a buffer is full.
+        // Otherwise nginx would hold back the events of a quiet site until its buffer is full.
         (HeaderName::from_static("x-accel-buffering"), "no"),
     ];
     (headers, body).into_response()

@@ -1,4 +1,4 @@
-//! `/v1/state`: all that the site is, for those who fold the stream on from there.
+//! `/v1/state`: a snapshot of the whole state, onto which clients can fold the event stream.
 
 use axum::Json;
 use hostd_api::Problem;

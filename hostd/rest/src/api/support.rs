@@ -1,5 +1,5 @@
-//! `/v1/hosts/{host}/support`, `/v1/hosts/{host}/log-level`, `/v1/log`: for people who look into what is wrong. Any host is asked, and the one that it is
-//! about answers.
+//! `/v1/hosts/{host}/support`, `/v1/hosts/{host}/log-level`, `/v1/log`: diagnostics. A request about another host is
+//! forwarded to that host.
 
 use axum::Json;
 use axum::extract::{Path, State};
@@ -22,7 +22,7 @@ pub(super) fn router() -> OpenApiRouter<Api> {
     OpenApiRouter::new().routes(routes!(show)).routes(routes!(log_level)).routes(routes!(log))
 }
 
-/// Its last log lines, its configuration without secrets, its metrics.
+/// A host's latest log lines, its configuration without secrets, and its metrics.
 #[utoipa::path(get, path = "/v1/hosts/{host}/support", tag = "hosts", params(("host" = String, Path, description = "Name or id")),
     responses((status = 200, body = SupportView), (status = "default", body = Problem)))]
 pub async fn show(
@@ -33,7 +33,7 @@ pub async fn show(
     Ok(Json(support::show(&requester, api.process.config(), &name).await?))
 }
 
-/// Has a host write more, or less, for a while.
+/// Changes a host's log level temporarily.
 #[utoipa::path(post, path = "/v1/hosts/{host}/log-level", tag = "hosts", params(("host" = String, Path, description = "Name or id")),
     request_body = LogLevel, responses((status = 200, body = Obeyed), (status = "default", body = Problem)))]
 pub async fn log_level(
@@ -48,11 +48,11 @@ pub async fn log_level(
 #[serde(deny_unknown_fields, default)]
 #[into_params(parameter_in = Query)]
 pub struct LogQuery {
-    /// Batches behind this seq.
+    /// Return the batches after this seq.
     after: u64,
 }
 
-/// The log itself, byte by byte, as its chain of hashes is over it: records of `statemachine::codec`, one a batch. Empty at its end.
+/// The raw log, exactly as its hash chain covers it: one `statemachine::codec` record per batch. Empty at the end.
 #[utoipa::path(get, path = "/v1/log", tag = "events", params(LogQuery),
     responses((status = 200, body = String, content_type = "application/octet-stream"), (status = "default", body = Problem)))]
 pub async fn log(requester: Requester, Params(query): Params<LogQuery>) -> Result<impl IntoResponse, Failure> {

@@ -1,4 +1,4 @@
-//! `/v1/templates`, and what is made of them: `/v1/clones`, `/v1/pools`.
+//! `/v1/templates`, `/v1/clones` and `/v1/pools`.
 
 use axum::Json;
 use axum::extract::Path;
@@ -35,14 +35,14 @@ pub async fn list(
     Ok(Json(templates::list(&reader, &query).await?))
 }
 
-/// A template, or its next version. The `seq` of the answer is the id of the job.
+/// Creates a template, or its next version. The response's `seq` is the job id.
 #[utoipa::path(post, path = "/v1/templates", tag = "templates",
     request_body = TemplateCreate, responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
 pub async fn create(Write { writer, body }: Write<TemplateCreate>) -> Result<Json<WriteAnswer>, Failure> {
     Ok(Json(templates::create(&writer, body).await?))
 }
 
-/// Deletes one version. Its thin clones keep what they need of it.
+/// Deletes one version of a template. Its thin clones keep the layers that they need.
 #[utoipa::path(delete, path = "/v1/templates/{template}", tag = "templates", params(("template" = String, Path, description = "Name or id")),
     responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
 pub async fn remove(
@@ -52,7 +52,7 @@ pub async fn remove(
     Ok(Json(templates::remove(&writer, &name).await?))
 }
 
-/// A new VM from a template, a VM or a snapshot. The `seq` of the answer is the id of the job.
+/// Creates a VM from a template, a VM or a snapshot. The response's `seq` is the job id.
 #[utoipa::path(post, path = "/v1/clones", tag = "templates",
     request_body = VmClone, responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
 pub async fn clone(Create(Write { writer, body }): Create<VmClone>) -> Result<Json<WriteAnswer>, Failure> {
@@ -66,7 +66,7 @@ pub async fn pools(reader: FilteredReader, Params(query): Params<ReadQuery>) -> 
     Ok(Json(templates::pools(&reader, &query).await?))
 }
 
-/// Makes a pool, or changes it.
+/// Creates or changes a pool.
 #[utoipa::path(put, path = "/v1/pools/{pool}", tag = "templates", params(("pool" = String, Path, description = "Its name")),
     request_body = PoolBody, responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
 pub async fn set_pool(
@@ -76,7 +76,7 @@ pub async fn set_pool(
     Ok(Json(templates::set_pool(&writer, name, body).await?))
 }
 
-/// Its VMs stay, as VMs like any other.
+/// Deletes a pool. Its VMs remain as ordinary VMs.
 #[utoipa::path(delete, path = "/v1/pools/{pool}", tag = "templates", params(("pool" = String, Path, description = "Its name")),
     responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
 pub async fn remove_pool(
@@ -86,7 +86,9 @@ pub async fn remove_pool(
     Ok(Json(templates::remove_pool(&writer, &name).await?))
 }
 
-/// Takes a free VM and starts it. The `id` of the answer says which. A user with only a role on the pool becomes its operator.
+/// Takes a free VM of a pool and starts it.
+///
+/// The response's `id` is that of the VM. A user with only a role on the pool becomes the VM's operator.
 #[utoipa::path(post, path = "/v1/pools/{pool}/take", tag = "templates", params(("pool" = String, Path, description = "Its name")),
     request_body = NoBody, responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
 pub async fn take(

@@ -19,7 +19,7 @@ pub(super) fn router() -> OpenApiRouter<Api> {
     OpenApiRouter::new().routes(routes!(list, create)).routes(routes!(revoke))
 }
 
-/// All tokens that the site remembers, without their secrets.
+/// Lists the site's tokens, without their secrets.
 #[utoipa::path(get, path = "/v1/tokens", tag = "tokens", params(ReadQuery),
     responses((status = 200, body = List<TokenView>,
         description = "A token that a user created also has `created_by`, the name of that user."),
@@ -28,14 +28,14 @@ pub async fn list(reader: Reader, Params(query): Params<ReadQuery>) -> Result<Js
     Ok(Json(tokens::list(&reader, &query).await?))
 }
 
-/// Makes a token. Its text is in this answer and nowhere else.
+/// Creates a token. Its text is returned only in this response.
 #[utoipa::path(post, path = "/v1/tokens", tag = "tokens", request_body = TokenCreate,
     responses((status = 200, body = TokenCreated), (status = "default", body = Problem)))]
 pub async fn create(Write { writer, body }: Write<TokenCreate>) -> Result<Json<TokenCreated>, Failure> {
     Ok(Json(tokens::create(&writer, body).await?))
 }
 
-/// The token is worth nothing from here on.
+/// Revokes a token.
 #[utoipa::path(delete, path = "/v1/tokens/{id}", tag = "tokens", params(("id" = u64, Path)),
     responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
 pub async fn revoke(Path(id): Path<String>, Write { writer, .. }: Write<NoBody>) -> Result<Json<WriteAnswer>, Failure> {

@@ -1,4 +1,4 @@
-//! `/v1/vms`: definitions, desires, and why a VM is where it is. The console is in [`super::console`].
+//! `/v1/vms`: VM definitions, lifecycle actions and placement explanations. The console is in [`super::console`].
 
 use axum::Json;
 use axum::extract::Path;
@@ -42,7 +42,7 @@ pub async fn list(reader: FilteredReader, Params(query): Params<ReadQuery>) -> R
     Ok(list::streamed(applied_seq, items))
 }
 
-/// Defines a VM. `Always` VMs start as soon as a host has room.
+/// Creates a VM. `Always` VMs start as soon as a host has capacity.
 #[utoipa::path(post, path = "/v1/vms", tag = "vms", request_body = VmCreate,
     responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
 pub async fn create(Create(Write { writer, body }): Create<VmCreate>) -> Result<Json<WriteAnswer>, Failure> {
@@ -60,14 +60,16 @@ pub async fn show(
     Ok(Json(vms::show(&reader, &name, &query).await?))
 }
 
-/// What can be done with it now, and why not.
+/// The actions that the VM allows now, and why the others are unavailable.
 #[utoipa::path(get, path = "/v1/vms/{vm}/actions", tag = "vms", params(("vm" = String, Path, description = "Name or id")),
     responses((status = 200, body = Item<VmActions>), (status = "default", body = Problem)))]
 pub async fn actions(reader: Reader, Path(name): Path<String>) -> Result<Json<Item<VmActions>>, Failure> {
     Ok(Json(vms::actions(&reader, &name)?))
 }
 
-/// Changes what the body names. A changed spec takes effect at the next start; disks and network cards come and leave at once.
+/// Changes the given fields of a VM.
+///
+/// A changed spec takes effect at the next start, but disks and NICs are hot-plugged and unplugged immediately.
 #[utoipa::path(patch, path = "/v1/vms/{vm}", tag = "vms", params(("vm" = String, Path, description = "Name or id")),
     request_body = VmPatch, responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
 pub async fn change(
@@ -77,7 +79,7 @@ pub async fn change(
     Ok(Json(vms::change(&writer, &name, body).await?))
 }
 
-/// Forgets a VM that does not run.
+/// Deletes a VM that is not running.
 #[utoipa::path(delete, path = "/v1/vms/{vm}", tag = "vms", params(("vm" = String, Path, description = "Name or id")),
     responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
 pub async fn delete(
@@ -97,7 +99,7 @@ pub async fn start(
     Ok(Json(vms::start(&writer, &name, body.host.as_deref()).await?))
 }
 
-/// Stops a VM: by its power button, or as pulling the plug.
+/// Stops a VM, by ACPI shutdown or by immediate power-off.
 #[utoipa::path(post, path = "/v1/vms/{vm}/stop", tag = "vms", params(("vm" = String, Path, description = "Name or id")),
     request_body = VmStop, responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
 pub async fn stop(
@@ -107,7 +109,7 @@ pub async fn stop(
     Ok(Json(vms::stop(&writer, &name, body).await?))
 }
 
-/// Resets a running VM where it is.
+/// Resets a running VM on its current host.
 #[utoipa::path(post, path = "/v1/vms/{vm}/reset", tag = "vms", params(("vm" = String, Path, description = "Name or id")),
     request_body = NoBody, responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
 pub async fn reset(
@@ -117,7 +119,7 @@ pub async fn reset(
     Ok(Json(vms::reset(&writer, &name).await?))
 }
 
-/// Moves a running VM to another host while it runs.
+/// Live-migrates a running VM to another host.
 #[utoipa::path(post, path = "/v1/vms/{vm}/migrate", tag = "vms", params(("vm" = String, Path, description = "Name or id")),
     request_body = VmMigrate, responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
 pub async fn migrate(
@@ -127,7 +129,7 @@ pub async fn migrate(
     Ok(Json(vms::migrate(&writer, &name, body.host.as_deref()).await?))
 }
 
-/// Ends a migration that is not committed: the VM stays where it is.
+/// Cancels a migration that is not committed. The VM stays on its source host.
 #[utoipa::path(post, path = "/v1/vms/{vm}/cancel-migration", tag = "vms",
     params(("vm" = String, Path, description = "Name or id")),
     request_body = NoBody, responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
@@ -138,7 +140,7 @@ pub async fn cancel_migration(
     Ok(Json(vms::cancel_migration(&writer, &name).await?))
 }
 
-/// Has a running VM be suspended: what it is goes into a file of its host, where `start` resumes it.
+/// Suspends a running VM to a file on its host, where `start` resumes it.
 #[utoipa::path(post, path = "/v1/vms/{vm}/suspend", tag = "vms", params(("vm" = String, Path, description = "Name or id")),
     request_body = NoBody, responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
 pub async fn suspend(
@@ -148,7 +150,7 @@ pub async fn suspend(
     Ok(Json(vms::suspend(&writer, &name).await?))
 }
 
-/// Has a running VM make do with so much of its memory: its balloon takes what it can get, and gives it back.
+/// Sets the balloon target of a running VM, which reclaims or returns guest memory as far as possible.
 #[utoipa::path(post, path = "/v1/vms/{vm}/memory", tag = "vms", params(("vm" = String, Path, description = "Name or id")),
     request_body = VmMemory, responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
 pub async fn memory(
@@ -158,7 +160,7 @@ pub async fn memory(
     Ok(Json(vms::memory(&writer, &name, body).await?))
 }
 
-/// Stops a running VM's processors; its memory stays, and its disks are as they are.
+/// Pauses a running VM's vCPUs. Its memory and disks are unchanged.
 #[utoipa::path(post, path = "/v1/vms/{vm}/pause", tag = "vms", params(("vm" = String, Path, description = "Name or id")),
     request_body = NoBody, responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
 pub async fn pause(
@@ -168,7 +170,7 @@ pub async fn pause(
     Ok(Json(vms::pause(&writer, &name).await?))
 }
 
-/// Lets a paused VM go on. One that an error of a disk holds tries again at once.
+/// Resumes a paused VM. A VM that was paused by a disk error retries immediately.
 #[utoipa::path(post, path = "/v1/vms/{vm}/resume", tag = "vms", params(("vm" = String, Path, description = "Name or id")),
     request_body = NoBody, responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
 pub async fn resume(
@@ -178,7 +180,7 @@ pub async fn resume(
     Ok(Json(vms::resume(&writer, &name).await?))
 }
 
-/// Why the VM is where it is: the scheduler's reasons, as they were stored with the placement.
+/// Explains a VM's placement, with the reasons that the scheduler stored.
 #[utoipa::path(get, path = "/v1/vms/{vm}/why", tag = "vms", params(("vm" = String, Path, description = "Name or id"), ReadQuery),
     responses((status = 200, body = Item<WhyView>), (status = "default", body = Problem)))]
 pub async fn why(

@@ -1,4 +1,4 @@
-//! `/v1/webhooks`: who is sent events, and how far each is.
+//! `/v1/webhooks`: event receivers and their delivery status.
 
 use axum::Json;
 use axum::extract::Path;
@@ -19,14 +19,14 @@ pub(super) fn router() -> OpenApiRouter<Api> {
     OpenApiRouter::new().routes(routes!(list)).routes(routes!(set, remove)).routes(routes!(resend))
 }
 
-/// All webhooks; the leader knows which are stuck.
+/// Lists the webhooks, with the leader's status of failing deliveries.
 #[utoipa::path(get, path = "/v1/webhooks", tag = "events",
     responses((status = 200, body = List<WebhookView>), (status = "default", body = Problem)))]
 pub async fn list(reader: Reader) -> Result<Json<List<WebhookView>>, Failure> {
     Ok(Json(webhooks::list(&reader).await))
 }
 
-/// Events are sent there from now on.
+/// Creates or replaces a webhook, which receives events from now on.
 #[utoipa::path(put, path = "/v1/webhooks/{name}", tag = "events", params(("name" = String, Path, description = "Its name")),
     request_body = WebhookBody, responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
 pub async fn set(Path(name): Path<String>, write: Write<WebhookBody>) -> Result<Json<WriteAnswer>, Failure> {
@@ -43,7 +43,7 @@ pub async fn remove(
     Ok(Json(webhooks::remove(&writer, name).await?))
 }
 
-/// Sends events once more.
+/// Sends past events again.
 #[utoipa::path(post, path = "/v1/webhooks/{name}/resend", tag = "events", params(("name" = String, Path, description = "Its name")),
     request_body = WebhookResend, responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
 pub async fn resend(

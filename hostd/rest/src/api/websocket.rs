@@ -1,7 +1,8 @@
-//! A person's end of a guest's console or screen in a browser, which can open WebSockets and no other upgrade: the same bytes, in binary frames.
+//! Carries a guest's serial or graphical console over a WebSocket, the only upgrade that browsers support. The bytes
+//! are sent unchanged in binary frames.
 //!
-//! A page cannot see whether its host is still there: so a host that has nothing to say sends an empty frame, at first and every few seconds. Nor is a
-//! page shown why no WebSocket was opened: so one is, and what ended it stands in its last frame.
+//! A page cannot detect a dead host, so the host sends an empty frame at the start and every few seconds while idle. A
+//! page also cannot see why a handshake failed, so the handshake succeeds and the close frame carries the error.
 
 use std::time::Duration;
 
@@ -16,18 +17,18 @@ use tokio::time::timeout;
 use super::failure::Failure;
 use crate::operations::console::Ending;
 
-/// What a page may send at once. Pages cut what is longer.
+/// Maximum size of a message from a page. Pages split longer input.
 const MESSAGE_MAX_BYTES: usize = 64 << 10;
-/// On the way in each direction, beside what the socket holds.
+/// Buffer size in each direction, in addition to the socket's buffers.
 const PIECE_BYTES: usize = 16 << 10;
-/// Pages give up a host that is silent for longer than two of them.
-const SILENT_FOR: Duration = Duration::from_secs(5);
-/// For a browser to take what was said last.
-const LEAVES_WITHIN: Duration = Duration::from_secs(2);
-/// In a close frame (RFC 6455, 5.5).
+/// Pages consider a host dead after two missed keepalives.
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
+/// Time for a browser to receive the last output and the close frame.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
+/// Maximum length of the reason in a close frame (RFC 6455, 5.5).
 const REASON_MAX_BYTES: usize = 123;
-/// A refusal's code: this and its status in HTTP. Codes from here on are for programs to agree on (7.4.2).
-const REFUSED: u16 = 4000;
+/// An error's close code is this plus its HTTP status. Codes from 4000 are for private use (7.4.2).
+const ERROR_CODE_BASE: u16 = 4000;
 
 pub async fn accepted(request: Request) -> Result<WebSocketUpgrade, Failure> {
     let (mut parts, _) = request.into_parts();
@@ -37,7 +38,7 @@ pub async fn accepted(request: Request) -> Result<WebSocketUpgrade, Failure> {
     Ok(upgrade.read_buffer_size(PIECE_BYTES).write_buffer_size(PIECE_BYTES))
 }
 
-/// Joins the browser to `served`, which gets the other end of a pipe, until one of them ends.
+/// Relays between the browser and `served`, which gets the other end of a pipe, until either ends.
 pub async fn carry<S, E, F>(socket: S, served: impl FnOnce(DuplexStream) -> F)
 where
     S: Stream<Item = Result<Message, E>> + Sink<Message>,
@@ -46,7 +47,7 @@ where
     let (near, far) = tokio::io::duplex(PIECE_BYTES);
     let (mut from_guest, mut to_guest) = tokio::io::split(near);
     let (mut to_browser, mut from_browser) = socket.split();
-    // Until the browser has gone.
+    // Runs until the browser disconnects.
     let typed = async {
         while let Some(Ok(message)) = from_browser.next().await {
             if let Message::Binary(_) | Message::Text(_) = message {
@@ -54,11 +55,11 @@ where
             }
         }
     };
-    // Until the guest has said its last, which is still to be taken when `served` has ended.
+    // Runs until the guest's output ends, which may still be buffered when `served` returns.
     let shown = async {
         let (mut buffer, mut read) = (vec![0; PIECE_BYTES], 0);
         while to_browser.send(Message::Binary(buffer[..read].to_vec().into())).await.is_ok() {
-            read = match timeout(SILENT_FOR, from_guest.read(&mut buffer)).await {
+            read = match timeout(KEEPALIVE_INTERVAL, from_guest.read(&mut buffer)).await {
                 Ok(Ok(0) | Err(_)) => break,
                 Ok(Ok(read)) => read,
                 Err(_) => 0,
@@ -72,8 +73,8 @@ where
         _ = &mut shown => return,
         ending = served(far) => ending,
     };
-    let leave = async { say_last(shown.await, &ending, typed).await };
-    let _ = timeout(LEAVES_WITHIN, leave).await;
+    let leave = async { send_close(shown.await, &ending, typed).await };
+    let _ = timeout(CLOSE_TIMEOUT, leave).await;
 }
 
 pub async fn refuse<S, E>(socket: S, problem: Problem)
@@ -82,23 +83,24 @@ where
 {
     let (to_browser, from_browser) = socket.split();
     let gone = from_browser.for_each(|_| std::future::ready(()));
-    let _ = timeout(LEAVES_WITHIN, say_last(to_browser, &Ending::Refused(problem), gone)).await;
+    let _ = timeout(CLOSE_TIMEOUT, send_close(to_browser, &Ending::Refused(problem), gone)).await;
 }
 
-/// A browser answers the last frame. Nobody to take that would break the connection, perhaps before the frame arrives.
-async fn say_last(mut to_browser: impl Sink<Message> + Unpin, ending: &Ending, gone: impl Future<Output = ()>) {
-    if to_browser.send(Message::Close(Some(last_frame(ending)))).await.is_ok() {
+/// Sends the close frame and waits for the browser's reply. An unread reply would reset the connection, possibly before
+/// the frame arrives.
+async fn send_close(mut to_browser: impl Sink<Message> + Unpin, ending: &Ending, gone: impl Future<Output = ()>) {
+    if to_browser.send(Message::Close(Some(close_frame(ending)))).await.is_ok() {
         gone.await;
     }
 }
 
-fn last_frame(ending: &Ending) -> CloseFrame {
+fn close_frame(ending: &Ending) -> CloseFrame {
     let (code, reason) = match ending {
         Ending::PersonLeft => (close_code::NORMAL, ""),
-        Ending::GuestEnded => (close_code::NORMAL, "the guest has ended"),
+        Ending::GuestEnded => (close_code::NORMAL, "the guest has stopped"),
         Ending::Interrupted => (close_code::AGAIN, "the guest cannot be reached now; connect again"),
-        Ending::Refused(problem) => (REFUSED + problem.status, problem.detail.as_str()),
-        Ending::HostStops => (close_code::RESTART, "hostd of this host ends or restarts; connect again"),
+        Ending::Refused(problem) => (ERROR_CODE_BASE + problem.status, problem.detail.as_str()),
+        Ending::HostStops => (close_code::RESTART, "hostd on this host is stopping or restarting; connect again"),
     };
     CloseFrame { code, reason: shortened(reason).into() }
 }

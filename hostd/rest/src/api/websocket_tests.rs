@@ -6,17 +6,17 @@ use futures::channel::mpsc;
 
 use super::*;
 
-/// A browser without a network. What it has not read holds up who writes.
+/// An in-memory browser. Unread messages block the writer.
 struct Browser {
-    says: mpsc::Receiver<Message>,
-    hears: mpsc::Sender<Message>,
+    sent: mpsc::Receiver<Message>,
+    received: mpsc::Sender<Message>,
 }
 
 impl Stream for Browser {
     type Item = Result<Message, Infallible>;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        self.says.poll_next_unpin(context).map(|said| said.map(Ok))
+        self.sent.poll_next_unpin(context).map(|item| item.map(Ok))
     }
 }
 
@@ -24,104 +24,105 @@ impl Sink<Message> for Browser {
     type Error = mpsc::SendError;
 
     fn poll_ready(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Result<(), Self::Error>> {
-        self.hears.poll_ready(context)
+        self.received.poll_ready(context)
     }
 
     fn start_send(mut self: Pin<&mut Self>, message: Message) -> Result<(), Self::Error> {
-        self.hears.start_send(message)
+        self.received.start_send(message)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Result<(), Self::Error>> {
-        self.hears.poll_flush_unpin(context)
+        self.received.poll_flush_unpin(context)
     }
 
     fn poll_close(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Result<(), Self::Error>> {
-        self.hears.poll_close_unpin(context)
+        self.received.poll_close_unpin(context)
     }
 }
 
 fn browser() -> (Browser, mpsc::Sender<Message>, mpsc::Receiver<Message>) {
-    let ((says, to_host), (from_host, hears)) = (mpsc::channel(0), mpsc::channel(0));
-    (Browser { says: to_host, hears: from_host }, says, hears)
+    let ((sent, to_host), (from_host, received)) = (mpsc::channel(0), mpsc::channel(0));
+    (Browser { sent: to_host, received: from_host }, sent, received)
 }
 
 fn reason(message: Option<Message>) -> (u16, String) {
     match message {
         Some(Message::Close(Some(frame))) => (frame.code, frame.reason.to_string()),
-        other => panic!("{other:?} is no last frame"),
+        other => panic!("{other:?} is not a close frame"),
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_same_bytes_go_both_ways_and_the_last_frame_says_why_there_are_no_more() {
-    let (socket, mut says, mut hears) = browser();
-    let echo = |mut person: DuplexStream| async move {
+async fn bytes_are_relayed_and_the_close_frame_has_the_reason() {
+    let (socket, mut sent, mut received) = browser();
+    let echo = |mut client: DuplexStream| async move {
         let mut seen = [0; 7];
-        person.read_exact(&mut seen).await.unwrap();
-        person.write_all(&seen).await.unwrap();
+        client.read_exact(&mut seen).await.unwrap();
+        client.write_all(&seen).await.unwrap();
         Ending::GuestEnded
     };
     let page = async {
-        assert_eq!(hears.next().await, Some(Message::Binary(Vec::new().into())), "it is connected");
-        says.send(Message::Ping("not for the guest".into())).await.unwrap();
-        says.send(Message::Binary("ls ".into())).await.unwrap();
-        says.send(Message::Text("/tmp".into())).await.unwrap();
-        assert_eq!(hears.next().await, Some(Message::Binary("ls /tmp".into())));
-        assert_eq!(reason(hears.next().await), (1000, "the guest has ended".to_owned()));
-        drop(says);
+        assert_eq!(received.next().await, Some(Message::Binary(Vec::new().into())), "it is connected");
+        sent.send(Message::Ping("not for the guest".into())).await.unwrap();
+        sent.send(Message::Binary("ls ".into())).await.unwrap();
+        sent.send(Message::Text("/tmp".into())).await.unwrap();
+        assert_eq!(received.next().await, Some(Message::Binary("ls /tmp".into())));
+        assert_eq!(reason(received.next().await), (1000, "the guest has stopped".to_owned()));
+        drop(sent);
     };
     tokio::join!(carry(socket, echo), page);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_silent_guest_is_told_from_a_lost_host() {
-    let (socket, says, mut hears) = browser();
+async fn an_idle_guest_gets_keepalives() {
+    let (socket, sent, mut received) = browser();
     let page = async {
         for _ in 0..3 {
-            let heard = timeout(SILENT_FOR * 2, hears.next()).await.expect("something within two silences");
-            assert_eq!(heard, Some(Message::Binary(Vec::new().into())));
+            let frame =
+                timeout(KEEPALIVE_INTERVAL * 2, received.next()).await.expect("a keepalive within two intervals");
+            assert_eq!(frame, Some(Message::Binary(Vec::new().into())));
         }
-        // Closed by the browser: nothing is left behind for a guest that says nothing.
-        drop(says);
+        // When the browser closes, the relay ends even if the guest is idle.
+        drop(sent);
     };
-    let silent = |person: DuplexStream| async move {
+    let silent = |client: DuplexStream| async move {
         std::future::pending::<()>().await;
-        drop(person);
+        drop(client);
         Ending::GuestEnded
     };
     tokio::join!(carry(socket, silent), page);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_browser_that_does_not_read_slows_the_guest_and_keeps_nobody() {
-    let (socket, _says, hears) = browser();
+async fn a_stalled_browser_applies_backpressure_and_does_not_block_the_close() {
+    let (socket, _sent, received) = browser();
     let mut taken = 0;
-    let guest = async |mut person: DuplexStream| {
-        while timeout(SILENT_FOR, person.write_all(&[b'x'; 1024])).await.is_ok() {
+    let guest = async |mut client: DuplexStream| {
+        while timeout(KEEPALIVE_INTERVAL, client.write_all(&[b'x'; 1024])).await.is_ok() {
             taken += 1024;
         }
         Ending::Refused(Problem::new(Code::Forbidden, "no more"))
     };
-    timeout(SILENT_FOR * 3, carry(socket, guest)).await.expect("it ends");
-    assert!(taken <= 4 * PIECE_BYTES, "{taken} bytes are kept for it");
-    drop(hears);
+    timeout(KEEPALIVE_INTERVAL * 3, carry(socket, guest)).await.expect("it ends");
+    assert!(taken <= 4 * PIECE_BYTES, "{taken} bytes are buffered");
+    drop(received);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_refusal_is_all_that_is_said() {
-    let (socket, says, mut hears) = browser();
+async fn a_rejection_sends_only_a_close_frame() {
+    let (socket, sent, mut received) = browser();
     let page = async {
-        assert_eq!(reason(hears.next().await), (4409, "vm web1 does not run".to_owned()));
-        drop(says);
+        assert_eq!(reason(received.next().await), (4409, "VM web1 is not running".to_owned()));
+        drop(sent);
     };
-    tokio::join!(refuse(socket, Problem::new(Code::NotRunning, "vm web1 does not run")), page);
+    tokio::join!(refuse(socket, Problem::new(Code::NotRunning, "VM web1 is not running")), page);
 }
 
 #[test]
-fn a_reason_fits_its_frame_whole_letters_only() {
-    let refused = |detail: &str| last_frame(&Ending::Refused(Problem::new(Code::Forbidden, detail)));
-    assert_eq!(refused("it was revoked").reason, "it was revoked");
-    let long = refused(&"가상".repeat(60));
+fn a_reason_is_truncated_at_a_character_boundary() {
+    let rejected = |detail: &str| close_frame(&Ending::Refused(Problem::new(Code::Forbidden, detail)));
+    assert_eq!(rejected("it was revoked").reason, "it was revoked");
+    let long = rejected(&"가상".repeat(60));
     assert_eq!((long.code, long.reason.len()), (4403, 123));
-    assert_eq!(refused(&"x가".repeat(60)).reason.len(), 121);
+    assert_eq!(rejected(&"x가".repeat(60)).reason.len(), 121);
 }

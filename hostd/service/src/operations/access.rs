@@ -66,7 +66,7 @@ pub fn require_local_root(peer: Peer, own_uid: u32) -> Result<(), Problem> {
         Peer::Local { uid } if uid == 0 || uid == own_uid => Ok(()),
         Peer::Local { uid } => Err(Refusal::NotRoot { uid }.into()),
         Peer::Remote { .. } => {
-            let problem = Problem::new(Code::Forbidden, "only root on the host itself may ask this");
+            let problem = Problem::new(Code::Forbidden, "only root on the host itself may make this request");
             Err(problem.action("run the command on that host, over its Unix socket"))
         }
     }

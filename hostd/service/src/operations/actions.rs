@@ -1,4 +1,5 @@
-//! What somebody could do with a VM or a host now: each command is decided on this host's state, and proposed to nobody.
+//! The actions that a caller can currently perform on a VM or host. Each command is decided on this host's state but
+//! not proposed.
 
 use hostd_api::Problem;
 use hostd_api::action::{HostActions, Possibility, VmActions};
@@ -10,7 +11,7 @@ use statemachine::{Fold, HostId, VmId};
 
 use super::built_in_domain::missing_target;
 
-/// Somebody who wonders, at a moment.
+/// The caller, state and time for which actions are evaluated.
 pub struct Possibilities<'a> {
     pub fold: &'a Fold,
     pub actor: Actor,
@@ -37,7 +38,7 @@ impl Possibilities<'_> {
             },
             cancel_migration: self.of(Command::VmCancelMigration { vm }),
             delete: self.of(Command::VmDelete { vm }),
-            // Whoever may press its reset button may sit at it.
+            // Console access requires the same permission as a reset.
             console: self.right_to(Command::VmReset { vm }),
             change: self.right_to(change(VmSpecChange::default())),
             plug: self.right_to(change(VmSpecChange { disks: Some(Vec::new()), ..VmSpecChange::default() })),
@@ -54,7 +55,7 @@ impl Possibilities<'_> {
         }
     }
 
-    /// Whether they may ask for something like it, whatever would come of that.
+    /// Whether the caller has the permission for a command, regardless of its outcome.
     fn right_to(&self, command: Command) -> Possibility {
         match self.of(command) {
             Possibility::Refused(problem) if problem.is(Code::Forbidden) => Possibility::Refused(problem),
@@ -85,12 +86,12 @@ mod tests {
     fn why(possibility: &Possibility) -> &str {
         match possibility {
             Possibility::Refused(problem) => &problem.detail,
-            other => panic!("not refused: {other:?}"),
+            other => panic!("not rejected: {other:?}"),
         }
     }
 
     #[test]
-    fn what_can_be_done_with_a_vm_follows_what_it_does() {
+    fn vm_actions_follow_its_status() {
         let site = Site::with_hosts(2);
         let vm = site.define("web", spec(ReleaseClass::Operator));
         let fold = site.now();
@@ -111,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn a_host_that_works_can_be_emptied_and_not_removed() {
+    fn an_active_host_can_be_evacuated_but_not_deleted() {
         let site = Site::with_hosts(2);
         let host = site.hosts[1];
         let fold = site.now();

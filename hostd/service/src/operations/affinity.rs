@@ -1,4 +1,4 @@
-//! Affinity groups, by the names of what is in them.
+//! Affinity groups, with their VMs and hosts resolved by name.
 
 use hostd_api::affinity::{AffinityGroupCreate, AffinityGroupPatch, AffinityGroupView};
 use hostd_api::read::{List, ReadQuery};

@@ -71,8 +71,8 @@ pub fn sign_in_failed(host: &Host, address: IpAddr, user: Option<Account>, probl
     host.sign_ins.audit.push(Class::SignIn, network(address).to_string(), AuditRecord::SignIn(record));
 }
 
-/// Errors about permissions and about the state name only objects. Others can quote the request body or the output of
-/// a program, so only their title is kept.
+/// Errors about permissions and about the state name only objects. Others can quote the request body or the output of a
+/// subprocess, so only their title is kept.
 fn reason(problem: &Problem) -> String {
     let names_only_objects = matches!(problem.status, 401 | 403 | 404 | 409) && !problem.is(Code::StorageFailed);
     bounded(if names_only_objects { &problem.detail } else { &problem.title })

@@ -25,35 +25,36 @@ pub async fn warnings(reader: &Reader, name: &str, query: &ReadQuery) -> Result<
     let ((id, vm), applied_seq) = (caller.vm(&fold.state, name)?, fold.head.seq);
     let (name, spec, able) = (vm.name.clone(), vm.spec.clone(), host.able.clone());
     let own = host.member.own();
-    let mut tied = protection::warnings(&fold.state, &host.member.raft().voters, vm);
-    tied.extend(waits_for_operator(vm));
+    let mut ha_warnings = protection::warnings(&fold.state, &host.member.raft().voters, vm);
+    ha_warnings.extend(waits_for_operator(vm));
     let is_out_of_reach = |domain| fold.state.out_of_reach(domain, own).is_some();
     if vm.permit.is_none()
         && (fold.state.waits_for_storage(id, vm)
             || fold.state.domains_under(disks_of(&spec)).into_iter().any(is_out_of_reach))
     {
-        return Ok(List { applied_seq, items: tied });
+        return Ok(List { applied_seq, items: ha_warnings });
     }
-    let called = fold.state.with_disk_names(&spec);
+    let named_spec = fold.state.with_disk_names(&spec);
     // A request from another host is not forwarded again.
-    let there = vm.permit.map(|it| it.host).filter(|it| *it != own && !matches!(caller, Caller::Host(_)));
-    let look = async {
-        if let Some(there) = there.filter(|_| spec.machine.has_firmware()) {
+    let remote_host = vm.permit.map(|it| it.host).filter(|it| *it != own && !matches!(caller, Caller::Host(_)));
+    let check = async {
+        if let Some(remote_host) = remote_host.filter(|_| spec.machine.has_firmware()) {
             return host
                 .member
                 .peers()
-                .get_json(&fold, there, &format!("/v1/vms/{id}/boot?min_seq={applied_seq}"))
+                .get_json(&fold, remote_host, &format!("/v1/vms/{id}/boot?min_seq={applied_seq}"))
                 .await;
         }
-        let turn = CHECK_SLOTS.acquire().await;
-        let doubts =
-            move || able.resolve(&spec).map(|here| bootable::doubts_as(&name, &here.spec, &here.allowed, &called));
-        let looked = tokio::task::spawn_blocking(move || (doubts().unwrap_or_default(), turn).0);
-        let found = looked.await.map_err(|error| Problem::new(Code::Internal, error.to_string()))?;
-        Ok(List { applied_seq, items: [found, tied].concat() })
+        let slot = CHECK_SLOTS.acquire().await;
+        let find_warnings =
+            move || able.resolve(&spec).map(|here| bootable::doubts_as(&name, &here.spec, &here.allowed, &named_spec));
+        let task = tokio::task::spawn_blocking(move || (find_warnings().unwrap_or_default(), slot).0);
+        let found = task.await.map_err(|error| Problem::new(Code::Internal, error.to_string()))?;
+        Ok(List { applied_seq, items: [found, ha_warnings].concat() })
     };
-    let late = |_| Problem::new(Code::HostUnreachable, "its host or its storage does not answer in time");
-    tokio::time::timeout(CHECK_TIMEOUT, look).await.map_err(late)?
+    let late =
+        |_| Problem::new(Code::HostUnreachable, "the boot check timed out: the VM's host or storage is not responding");
+    tokio::time::timeout(CHECK_TIMEOUT, check).await.map_err(late)?
 }
 
 /// The release class `storage` is accepted for compatibility, but nothing produces evidence for it.
@@ -62,7 +63,7 @@ fn waits_for_operator(vm: &Vm) -> Option<Message> {
     let is_defined = vm.spec.release_class() == ReleaseClass::Storage;
     // A running VM keeps the class with which it was started.
     let is_running = vm.permit.is_some_and(|permit| permit.release == ReleaseClass::Storage);
-    let change = format!("run `quorate vm change {name} --ha true --release lease`");
+    let change = format!("run `quorate vm set {name} --ha true --release lease`");
     let fix = match (is_defined, is_running) {
         (false, false) => return None,
         (true, false) => change,
@@ -70,8 +71,8 @@ fn waits_for_operator(vm: &Vm) -> Option<Message> {
         (false, true) => "stop and start the VM, which still has the class with which it was started".to_owned(),
     };
     let text = format!(
-        "release class `storage` is not implemented: when its host is lost, {name} waits for an operator \
-         (`quorate host fence HOST --is-off`); for automatic failover, {fix}"
+        "release class `storage` is not implemented: if its host becomes unreachable, {name} waits for an operator \
+         (`quorate host fence HOST --confirm-off`); for automatic failover, {fix}"
     );
     Some(Message::new("release-storage-not-implemented", [("vm", name.clone())], text))
 }

@@ -65,7 +65,7 @@ impl Writer {
         self.write(command).await
     }
 
-    /// Unless this host has a local domain.
+    /// Does nothing if this host already has a local domain.
     async fn create_built_in_domain(&self) -> Result<(), Problem> {
         let (_alone, host) = (self.host.storage.making_local.lock().await, self.host.member.own());
         if has_local_domain(&self.host.member.fold().state, host) {
@@ -121,8 +121,8 @@ pub(super) async fn migrate(writer: &Writer, vm: VmId, pinned: Option<HostId>) -
     if let Err(error) = member.node().peer_call(target, kind::BUILT_IN_DOMAIN, Bytes::new(), CREATE_TIMEOUT).await {
         let host = fold.state.hosts.get(&target).map(|host| host.name.as_str()).unwrap_or_default();
         let why = format!(
-            "cannot create a local storage domain for the VM's disks on host {host}: {error}; there, run `quorate storage \
-             add NAME --path DIRECTORY`"
+            "cannot create a local storage domain for the VM's disks on host {host}: {error}; on that host, run \
+             `quorate storage create NAME --path DIRECTORY`"
         );
         return Err(Problem::new(Code::StorageFailed, crate::text::one_line(&why, 2048)));
     }

@@ -10,12 +10,12 @@ use statemachine::state::Scope;
 
 use super::{FilteredReader, Writer};
 
-/// What the patch leaves out stays as it is.
+/// Fields that the patch omits are unchanged.
 pub async fn change(writer: &Writer, name: &str, patch: ClusterPatch) -> Result<WriteAnswer, Problem> {
     let cluster = writer.named(|state| find::cluster(state, name)).await?;
     let schedule = |change: ClusterSchedulingBody| Command::ClusterSchedule { cluster, change: change.into() };
     let migration = match (patch.migration, patch.scheduling) {
-        (None, None) => return Err(Problem::new(Code::BadRequest, "the body names nothing to change")),
+        (None, None) => return Err(Problem::new(Code::BadRequest, "the request body specifies nothing to change")),
         (None, Some(scheduling)) => return writer.write(schedule(scheduling)).await,
         (Some(migration), None) => migration,
         (Some(migration), Some(scheduling)) => {

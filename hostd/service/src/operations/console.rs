@@ -35,24 +35,24 @@ pub struct ConsoleKind {
     pub protocol: &'static str,
     call: fn() -> Call,
     /// The VMM call that resumes the connection after a migration.
-    again: Option<fn() -> Call>,
+    resume_call: Option<fn() -> Call>,
 }
 
 pub const CONSOLE: ConsoleKind = ConsoleKind {
     name: "console",
     protocol: CONSOLE_PROTOCOL,
     call: || Call::ConsoleAttach,
-    again: Some(|| Call::ConsoleAttach),
+    resume_call: Some(|| Call::ConsoleAttach),
 };
 
 pub const SCREEN: ConsoleKind = ConsoleKind {
     name: "screen",
     protocol: SCREEN_PROTOCOL,
     call: || Call::ScreenAttach,
-    again: Some(|| Call::ScreenGoesOn),
+    resume_call: Some(|| Call::ScreenGoesOn),
 };
 pub const PICTURE: ConsoleKind =
-    ConsoleKind { name: "picture", protocol: PICTURE_PROTOCOL, call: || Call::PictureAttach, again: None };
+    ConsoleKind { name: "picture", protocol: PICTURE_PROTOCOL, call: || Call::PictureAttach, resume_call: None };
 
 impl ConsoleKind {
     fn is_screen(self) -> bool {
@@ -61,7 +61,7 @@ impl ConsoleKind {
 
     /// Whether a connection continues on the next host after a live migration.
     pub fn survives_migration(self) -> bool {
-        self.again.is_some()
+        self.resume_call.is_some()
     }
 }
 
@@ -73,7 +73,7 @@ pub fn authorize(requester: &Requester) -> Result<(), Problem> {
 
 /// An open connection to a guest.
 pub struct Connection {
-    joined: Joined,
+    session: Session,
     at: HostId,
     end: End,
 }
@@ -81,16 +81,17 @@ pub struct Connection {
 impl Connection {
     /// Relays bytes between `client` and the guest until either ends or the caller loses access.
     pub async fn serve(self, client: impl AsyncRead + AsyncWrite + Unpin) -> Ending {
-        self.joined.serve(client, self.at, self.end).await
+        self.session.serve(client, self.at, self.end).await
     }
 }
 
-/// Connects to the VM `name` on whichever host runs it. `goes_on` resumes a VNC session that began on another host.
+/// Connects to the VM `name` on whichever host runs it. `is_resumed` continues a VNC session that started on another
+/// host.
 pub async fn connect(
     requester: Requester,
     name: String,
     line: ConsoleKind,
-    goes_on: bool,
+    is_resumed: bool,
 ) -> Result<Connection, Problem> {
     let (right, is_host) = (requester.require_unless_forwarded(Right::Operate)?, requester.is_forwarded());
     let Requester { host, caller } = requester;
@@ -98,19 +99,19 @@ pub async fn connect(
     let fold = member.fold();
     let (vm, known) = caller.vm(&fold.state, &name)?;
     let permit = known.permit.ok_or_else(|| {
-        Problem::new(Code::NotRunning, format!("vm {name} does not run")).action(format!("`quorate vm start {name}`"))
+        Problem::new(Code::NotRunning, format!("VM {name} is not running")).action(format!("`quorate vm start {name}`"))
     })?;
     if is_host && permit.host != member.own() {
         // The VM has migrated since the other host forwarded this request. Forwarding it again could loop.
-        let words = format!("vm {name} does not run on this host any more");
-        return Err(Problem::new(Code::Retry, words).action("ask again"));
+        let message = format!("VM {name} no longer runs on this host");
+        return Err(Problem::new(Code::Retry, message).action("retry the request"));
     }
-    let call = if goes_on { line.again.unwrap_or(line.call) } else { line.call };
+    let call = if is_resumed { line.resume_call.unwrap_or(line.call) } else { line.call };
     let guest = Guest { host, vm, line };
-    let end = guest.reach(permit.host, call, goes_on).await?;
+    let end = guest.reach(permit.host, call, is_resumed).await?;
     tracing::info!(vm = known.name, who = member.who(caller), "a {} was opened", line.name);
-    let joined = Joined { guest, caller, right, follows: line.survives_migration() && !is_host };
-    Ok(Connection { joined, at: permit.host, end })
+    let session = Session { guest, caller, right, follows: line.survives_migration() && !is_host };
+    Ok(Connection { session, at: permit.host, end })
 }
 
 /// A console of a guest, on whichever host runs it.
@@ -125,15 +126,15 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send> Stream for S {}
 type End = Box<dyn Stream>;
 
 impl Guest {
-    async fn reach(&self, at: HostId, call: fn() -> Call, goes_on: bool) -> Result<End, Problem> {
+    async fn reach(&self, at: HostId, call: fn() -> Call, is_resumed: bool) -> Result<End, Problem> {
         let Self { host, vm, line } = self;
         let member = &host.member;
         if at == member.own() {
             let socket = host.agent.control_socket(*vm);
-            let socket = socket.ok_or_else(|| not_there("its process does not run".to_owned()))?;
+            let socket = socket.ok_or_else(|| unreachable_problem("its VMM is not running".to_owned()))?;
             return Ok(Box::new(attach(&socket, call).await?));
         }
-        let path = format!("/v1/vms/{vm}/{}{}", line.name, if goes_on { "?goes_on=true" } else { "" });
+        let path = format!("/v1/vms/{vm}/{}{}", line.name, if is_resumed { "?goes_on=true" } else { "" });
         Ok(Box::new(member.peers().upgraded(&member.fold(), at, &path, line.protocol).await?))
     }
 
@@ -145,7 +146,7 @@ impl Guest {
     }
 
     /// Reconnects to the guest on its new host. `None` if it no longer runs.
-    async fn moved(&self, from: HostId) -> Option<(HostId, End)> {
+    async fn reconnect(&self, from: HostId) -> Option<(HostId, End)> {
         let since = Instant::now();
         while since.elapsed() < RECONNECT_TIMEOUT {
             let permit = self.host.member.fold().state.vms.get(&self.vm)?.permit?;
@@ -153,7 +154,7 @@ impl Guest {
             let is_due = permit.host != from || Instant::now() > since + RECONNECT_ATTEMPT_TIMEOUT;
             if is_due
                 && let Ok(Ok(end)) =
-                    timeout(RECONNECT_ATTEMPT_TIMEOUT, self.reach(permit.host, self.line.again?, true)).await
+                    timeout(RECONNECT_ATTEMPT_TIMEOUT, self.reach(permit.host, self.line.resume_call?, true)).await
             {
                 return Some((permit.host, end));
             }
@@ -165,16 +166,16 @@ impl Guest {
 
 /// Turns a control connection to the VMM into a console connection.
 async fn attach(socket: &Path, call: fn() -> Call) -> Result<BufReader<UnixStream>, Problem> {
-    raw_stream(socket, call()).await.map_err(|error| not_there(error.to_string()))
+    raw_stream(socket, call()).await.map_err(|error| unreachable_problem(error.to_string()))
 }
 
-fn not_there(why: String) -> Problem {
+fn unreachable_problem(why: String) -> Problem {
     let problem = Problem::new(Code::NotRunning, format!("the guest cannot be reached: {why}"));
-    problem.action("the VM may be starting or ending; try again in a second")
+    problem.action("the VM may be starting or stopping; try again in a second")
 }
 
 /// A console and the caller who opened it.
-struct Joined {
+struct Session {
     guest: Guest,
     caller: Caller,
     right: Right,
@@ -194,9 +195,9 @@ pub enum Ending {
     HostStops,
 }
 
-impl Joined {
+impl Session {
     /// Relays bytes until the client disconnects or loses access, or the guest ends.
-    async fn serve(self, mut person: impl AsyncRead + AsyncWrite + Unpin, at: HostId, end: End) -> Ending {
+    async fn serve(self, mut client: impl AsyncRead + AsyncWrite + Unpin, at: HostId, end: End) -> Ending {
         let member = Arc::clone(&self.guest.host.member);
         let allowed = async {
             loop {
@@ -207,13 +208,13 @@ impl Joined {
             }
         };
         tokio::select! {
-            carried = self.carry(&mut person, at, end) => {
-                let ending = carried.unwrap_or_else(|error| {
+            relayed = self.relay(&mut client, at, end) => {
+                let ending = relayed.unwrap_or_else(|error| {
                     tracing::debug!(%error, "a console ended");
                     Ending::Interrupted
                 });
                 // Flush the last output of the guest.
-                let _ = person.shutdown().await;
+                let _ = client.shutdown().await;
                 ending
             }
             problem = allowed => {
@@ -224,17 +225,17 @@ impl Joined {
         }
     }
 
-    async fn carry(
+    async fn relay(
         &self,
-        person: &mut (impl AsyncRead + AsyncWrite + Unpin),
+        client: &mut (impl AsyncRead + AsyncWrite + Unpin),
         mut at: HostId,
         mut end: End,
     ) -> io::Result<Ending> {
         let mut viewer = Viewer::default();
-        while !carry_until_the_guest_ends(person, &mut end, &mut viewer).await? {
+        while !relay_until_disconnect(client, &mut end, &mut viewer).await? {
             let introduced = if self.guest.line.is_screen() { viewer.introduced() } else { Some(Vec::new()) };
             let Some(introduced) = introduced.filter(|_| self.follows) else { return Ok(self.guest.ending()) };
-            let Some(next) = self.guest.moved(at).await else { return Ok(self.guest.ending()) };
+            let Some(next) = self.guest.reconnect(at).await else { return Ok(self.guest.ending()) };
             (at, end) = next;
             send(&mut end, &introduced).await?;
         }
@@ -249,20 +250,20 @@ async fn send(to: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) -> io::Result<()
 }
 
 /// Returns whether the client ended the connection. A client that closes its write half still receives output.
-async fn carry_until_the_guest_ends(
-    person: &mut (impl AsyncRead + AsyncWrite + Unpin),
+async fn relay_until_disconnect(
+    client: &mut (impl AsyncRead + AsyncWrite + Unpin),
     guest: &mut End,
     viewer: &mut Viewer,
 ) -> io::Result<bool> {
     // Neither half holds the lock across an await.
     let viewer = Mutex::new(viewer);
     let viewer = || viewer.lock().unwrap_or_else(PoisonError::into_inner);
-    let (mut from_person, mut to_person) = tokio::io::split(person);
+    let (mut from_client, mut to_client) = tokio::io::split(client);
     let (mut from_guest, mut to_guest) = tokio::io::split(guest);
     let typed = async {
         let mut buffer = vec![0; BUFFER_BYTES];
         loop {
-            let read = from_person.read(&mut buffer).await?;
+            let read = from_client.read(&mut buffer).await?;
             if read == 0 {
                 return to_guest.shutdown().await.map(|()| true);
             }
@@ -280,7 +281,7 @@ async fn carry_until_the_guest_ends(
                 return Ok(false);
             }
             viewer().hears();
-            if send(&mut to_person, &buffer[..read]).await.is_err() {
+            if send(&mut to_client, &buffer[..read]).await.is_err() {
                 return Ok(true);
             }
         }
@@ -289,8 +290,8 @@ async fn carry_until_the_guest_ends(
     tokio::select! {
         ended = &mut shown => ended,
         typed = typed => {
-            let by_person = typed?;
-            Ok(shown.await? || by_person)
+            let by_client = typed?;
+            Ok(shown.await? || by_client)
         }
     }
 }
@@ -303,8 +304,8 @@ mod tests {
 
     use super::*;
 
-    /// A vmm that answers one request with these bytes, then echoes.
-    fn vmm(answer: Vec<u8>) -> (tempfile::TempDir, std::path::PathBuf) {
+    /// A fake VMM that responds to one request with these bytes, then echoes.
+    fn vmm(response: Vec<u8>) -> (tempfile::TempDir, std::path::PathBuf) {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("control.sock");
         let listener = UnixListener::bind(&path).unwrap();
@@ -314,7 +315,7 @@ mod tests {
             let mut line = Vec::new();
             stream.read_until(b'\n', &mut line).await.unwrap();
             assert_eq!(VmmRequest::decode(&line).unwrap().call, Call::ConsoleAttach);
-            stream.write_all(&answer).await.unwrap();
+            stream.write_all(&response).await.unwrap();
             let mut byte = [0];
             while stream.read_exact(&mut byte).await.is_ok() {
                 stream.write_all(&byte).await.unwrap();
@@ -324,11 +325,11 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_the_guest_says_with_the_reply_is_not_lost() {
-        let mut answer = Message::Notice(Notice::Resumed).encode();
-        answer.extend(Message::Reply(Reply::ok(1, ())).encode());
-        answer.extend(b"login: ");
-        let (_directory, path) = vmm(answer);
+    async fn guest_output_sent_with_the_reply_is_not_lost() {
+        let mut response = Message::Notice(Notice::Resumed).encode();
+        response.extend(Message::Reply(Reply::ok(1, ())).encode());
+        response.extend(b"login: ");
+        let (_directory, path) = vmm(response);
         let mut console = attach(&path, CONSOLE.call).await.unwrap();
         console.write_all(b"root\n").await.unwrap();
         let mut seen = [0; 12];
@@ -337,38 +338,38 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn it_is_known_who_ended_a_connection() {
-        for person_ends in [true, false] {
-            let (mut person, mut desk) = tokio::io::duplex(64);
+    async fn the_relay_reports_which_side_disconnected() {
+        for client_ends in [true, false] {
+            let (mut client, mut remote) = tokio::io::duplex(64);
             let (near, mut far) = tokio::io::duplex(64);
             let (mut guest, mut viewer): (End, _) = (Box::new(near), Viewer::default());
-            let carried = carry_until_the_guest_ends(&mut person, &mut guest, &mut viewer);
+            let relayed = relay_until_disconnect(&mut client, &mut guest, &mut viewer);
             let ends = async {
                 let mut seen = [0; 2];
-                desk.write_all(b"in").await.unwrap();
+                remote.write_all(b"in").await.unwrap();
                 far.read_exact(&mut seen).await.unwrap();
                 assert_eq!(&seen, b"in");
-                if person_ends {
-                    desk.shutdown().await.unwrap();
-                    assert_eq!(far.read(&mut seen).await.unwrap(), 0, "the guest's side hears of it");
+                if client_ends {
+                    remote.shutdown().await.unwrap();
+                    assert_eq!(far.read(&mut seen).await.unwrap(), 0, "the guest side sees the shutdown");
                 }
                 far.write_all(b"ok").await.unwrap();
                 drop(far);
-                desk.read_exact(&mut seen).await.unwrap();
-                assert_eq!(&seen, b"ok", "what was said last arrives");
+                remote.read_exact(&mut seen).await.unwrap();
+                assert_eq!(&seen, b"ok", "the last output arrives");
             };
-            let (ended_by_person, ()) = tokio::join!(carried, ends);
-            assert_eq!(ended_by_person.unwrap(), person_ends);
+            let (ended_by_client, ()) = tokio::join!(relayed, ends);
+            assert_eq!(ended_by_client.unwrap(), client_ends);
         }
     }
 
     #[tokio::test]
-    async fn a_console_that_is_not_there_is_a_problem_in_words() {
-        let refused = Message::Reply(Reply::error(1, ErrorCode::NotNow, "the guest is ending")).encode();
-        for (answer, words) in [(refused, "the guest is ending"), (b"nonsense\n".to_vec(), "request")] {
-            let (_directory, path) = vmm(answer);
+    async fn an_unavailable_console_returns_a_descriptive_problem() {
+        let error = Message::Reply(Reply::error(1, ErrorCode::NotNow, "the guest is ending")).encode();
+        for (response, message) in [(error, "the guest is ending"), (b"nonsense\n".to_vec(), "request")] {
+            let (_directory, path) = vmm(response);
             let problem = attach(&path, CONSOLE.call).await.unwrap_err();
-            assert!(problem.is(Code::NotRunning) && problem.detail.contains(words), "{problem:?}");
+            assert!(problem.is(Code::NotRunning) && problem.detail.contains(message), "{problem:?}");
         }
         let problem = attach(Path::new("/nonexistent/control.sock"), CONSOLE.call).await.unwrap_err();
         assert!(problem.is(Code::NotRunning) && problem.action.is_some());

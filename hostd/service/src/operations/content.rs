@@ -103,13 +103,17 @@ impl LocalDisk {
         let mut folds = host.member.node().watch_fold();
         let is_allocated = folds.wait_for(|fold| fold.state.disks.get(&disk).is_none_or(|disk| disk.top.is_some()));
         if tokio::time::timeout(ALLOCATION_TIMEOUT, is_allocated).await.is_err() {
-            return Err(Problem::new(Code::Retry, "no host has made room for the file yet; see `quorate job list`"));
+            return Err(Problem::new(
+                Code::Retry,
+                "no host has allocated space for the file yet; see `quorate job list`",
+            ));
         }
         let fold = host.member.fold();
         let waiting = fold.state.job_of_disk(disk).filter(|(_, job)| job.waits_for_client());
         let waiting = waiting.and_then(|(id, job)| Some((id, job.image()?.clone())));
-        let (job, image) = waiting
-            .ok_or_else(|| rejection(&fold.state, disk, "it waits for no file; see `quorate job list --all`"))?;
+        let (job, image) = waiting.ok_or_else(|| {
+            rejection(&fold.state, disk, "it has no upload in progress; see `quorate job list --all`")
+        })?;
         let received_bytes = uploads::receive_with(&host.storage, job, offset, decoder, body).await.map_err(problem)?;
         Ok(UploadView { image, received_bytes })
     }
@@ -118,8 +122,9 @@ impl LocalDisk {
     pub async fn upload_checksum(self, range: UploadRange) -> Result<UploadChecksum, Problem> {
         let (LocalDisk { host, fold, disk }, UploadRange { start, length }) = (self, range);
         let staged = UploadView::of(&fold.state, disk).zip(fold.state.disks.get(&disk).and_then(|disk| disk.top));
-        let (UploadView { received_bytes, .. }, top) =
-            staged.ok_or_else(|| rejection(&fold.state, disk, "it waits for no file; see `quorate job list --all`"))?;
+        let (UploadView { received_bytes, .. }, top) = staged.ok_or_else(|| {
+            rejection(&fold.state, disk, "it has no upload in progress; see `quorate job list --all`")
+        })?;
         let end = start.checked_add(length).filter(|end| *end <= received_bytes && length <= UploadRange::MAX_BYTES);
         let end = end.ok_or_else(|| {
             let why = format!("request at most 1 GiB of the {received_bytes} bytes that the upload has received");
@@ -161,7 +166,7 @@ impl LocalDisk {
         let (volumes, top, bytes) = (host.storage.volumes.clone(), frozen.chain[0], frozen.bytes);
         let found = apart(move || content::extents(&volumes.chain(&fold.state, top)?, bytes, newer.unwrap_or(0))).await;
         if both(&host.member.read_linearizable().await?.state)? != (frozen.clone(), since) {
-            return Err(Problem::new(Code::Retry, "its layers were merged meanwhile"));
+            return Err(Problem::new(Code::Retry, "the disk's layers were merged during the request"));
         }
         let view = |it: content::Extent| ExtentView {
             start: it.start,
@@ -250,7 +255,7 @@ fn rejection(state: &State, disk: DiskId, why: &str) -> Rejection {
 struct Frozen {
     chain: Vec<VolumeId>,
     bytes: u64,
-    /// Stays when layers are merged.
+    /// Unchanged when layers are merged.
     etag: String,
 }
 
@@ -284,7 +289,8 @@ impl Frozen {
                     return Err(rejection(
                         state,
                         disk,
-                        "a guest or a job writes it; read a snapshot: `quorate snapshot create VM NAME`, then `--snapshot NAME`",
+                        "a guest or a job is writing to it; read a snapshot instead: `quorate snapshot create VM \
+                         NAME`, then `--snapshot NAME`",
                     ));
                 }
                 let top = state.disks.get(&disk).and_then(|disk| disk.top);

@@ -103,7 +103,9 @@ pub(super) async fn role_group(
         Ok(GroupLookup::Found(found)) => {
             let found = fold.state.resolve_group(&format!("{found}@{directory}")).map_err(invalid)?;
             let warning = (found != group && fold.state.group_has_role(&group)).then(|| {
-                format!("the directory spells this group {found}; the roles of {group} apply to nobody, so revoke them")
+                format!(
+                    "the directory spells this group {found}; the roles of {group} apply to no user, so revoke them"
+                )
             });
             Ok((found, warning))
         }

@@ -1,5 +1,5 @@
-//! Domains are made, taken over and extended by the host that is asked, while the caller waits: the log names it, it does the work, and what fails
-//! leaves the log again.
+//! Storage domains. The receiving host creates, imports or extends a domain while the caller waits. It first records a
+//! new domain in the log, then does the work, and removes the domain again if that fails.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,8 +29,8 @@ use crate::auth::Right;
 use crate::power::secrets;
 use crate::storage::{READ_BY_ALL, apart};
 
-/// Of what was found, in one command.
-const STOCK_BYTES: usize = 64 << 10;
+/// Approximate size limit of the imported items in one command.
+const ITEMS_PER_COMMAND_BYTES: usize = 64 << 10;
 const REMOVAL_TRIES: u32 = 6;
 /// A domain that does not respond in this time is activated unchecked, and its probes report it.
 const ACTIVATION_CHECK_TIMEOUT: Duration = Duration::from_secs(10);
@@ -51,19 +51,24 @@ impl Writer {
         self.named(|state| name.map(|name| find::domain(state, name)).transpose()).await
     }
 
-    /// One of the commands of such a request. They follow from what is on the storage, so none is the same when the request comes again.
+    /// Proposes one command of a multi-step request. Steps depend on the storage contents and differ on a retry, so
+    /// they have no idempotency key.
     async fn step(&self, command: StorageCommand) -> Result<WriteAnswer, Problem> {
         self.propose(None, command.into()).await.map(WriteAnswer::from)
     }
 
-    async fn sealed(&self, domain: DomainId, password: Option<&SecretText>) -> Result<Option<Sealed>, Problem> {
+    async fn encrypt_password(
+        &self,
+        domain: DomainId,
+        password: Option<&SecretText>,
+    ) -> Result<Option<Sealed>, Problem> {
         let Some(password) = password else { return Ok(None) };
         secrets::seal_named(&self.host.member, secrets::DOMAIN, &domain.to_string(), password.expose().to_owned())
             .await
             .map(Some)
     }
 
-    /// Blocks when it is called.
+    /// Returns a blocking function that connects to the storage.
     fn connection(&self, body: &DomainAdd, access: Access) -> impl FnOnce() -> storage::Result<Medium> + use<> {
         let (DomainAdd { place, password, .. }, mounts) = (body.clone(), self.host.storage.mounts());
         let none = || storage::Error::Refused("a CHAP user needs a password".to_owned());
@@ -79,7 +84,7 @@ impl Writer {
 
     async fn disconnect(&self, place: &DomainPlace, access: Access) {
         let (place, mounts) = (place.clone(), self.host.storage.mounts());
-        // A mount that stays harms nobody, and is used by the next try.
+        // A leftover mount is harmless, and the next attempt reuses it.
         let _ = apart(move || medium::disconnect(&place, &mounts, access)).await;
     }
 }
@@ -88,8 +93,8 @@ pub(super) fn adding(domain: DomainId, body: &DomainAdd, secret: Option<Sealed>,
     StorageCommand::DomainAdd { domain, name: body.name.clone(), place: body.place.clone(), secret, generation }
 }
 
-/// What brings a domain that was added to its first use.
-fn stocking(domain: DomainId, place: &DomainPlace, description: &Description) -> Vec<StorageCommand> {
+/// The commands that record the layout and contents of a newly added domain.
+fn content_commands(domain: DomainId, place: &DomainPlace, description: &Description) -> Vec<StorageCommand> {
     let mut commands = Vec::new();
     if let DomainPlace::Block { luns, .. } = place {
         commands.push(StorageCommand::DomainLayOut { domain, luns: luns.clone(), layout: description.layout.clone() });
@@ -97,7 +102,7 @@ fn stocking(domain: DomainId, place: &DomainPlace, description: &Description) ->
     let mut rest = description.items.iter().cloned();
     loop {
         let (mut items, mut bytes) = (Vec::new(), 0);
-        while let Some(item) = (bytes < STOCK_BYTES).then(|| rest.next()).flatten() {
+        while let Some(item) = (bytes < ITEMS_PER_COMMAND_BYTES).then(|| rest.next()).flatten() {
             bytes += codec::encode(&item).len();
             items.push(item);
         }
@@ -108,8 +113,8 @@ fn stocking(domain: DomainId, place: &DomainPlace, description: &Description) ->
     }
 }
 
-/// `make` gives the store and what is on it, which becomes the first record of `generation`. Whoever had it gets `notice` to read that.
-/// Goes on when the caller has left.
+/// `make` returns the store and its contents, which become the first metadata record of `generation`. The previous
+/// owner gets the time `notice` to read that record. The work continues if the caller disconnects.
 async fn establish(
     writer: Writer,
     body: DomainAdd,
@@ -130,21 +135,21 @@ async fn establish(
         Ok(description)
     };
     let all = async move {
-        let mut answer = writer
-            .step(adding(domain, &body, writer.sealed(domain, body.password.as_ref()).await?, generation))
+        let mut response = writer
+            .step(adding(domain, &body, writer.encrypt_password(domain, body.password.as_ref()).await?, generation))
             .await?;
-        let stocked = async {
-            for command in stocking(domain, &body.place, &apart(made).await.map_err(problem)?) {
-                answer.seq = writer.step(command).await?.seq;
+        let populated = async {
+            for command in content_commands(domain, &body.place, &apart(made).await.map_err(problem)?) {
+                response.seq = writer.step(command).await?.seq;
             }
             Ok::<(), Problem>(())
         };
-        let stocked = stocked.await;
-        if stocked.is_err() && remove_unfinished(&writer, domain).await {
+        let populated = populated.await;
+        if populated.is_err() && remove_unfinished(&writer, domain).await {
             writer.host.storage.volumes.dismiss(domain);
             writer.disconnect(&body.place, Access::Use).await;
         }
-        stocked.map(|()| answer)
+        populated.map(|()| response)
     };
     tokio::spawn(all).await.map_err(|error| Problem::new(Code::Internal, error.to_string()))?
 }
@@ -177,24 +182,25 @@ pub async fn import(
     DomainImport { domain: mut body, force }: DomainImport,
 ) -> Result<DomainFound, Problem> {
     let state = writer.host.member.read_linearizable().await?.state.clone();
-    // Before its words reach a command line.
-    rehearse(&writer, state.clone(), vec![adding(DomainId::default(), &body, None, 1)]).await?;
-    let looked = look(&writer, &mut body, state.clone(), force).await;
+    // Validate the request before its values reach a command line.
+    simulate(&writer, state.clone(), vec![adding(DomainId::default(), &body, None, 1)]).await?;
+    let inspected = inspect(&writer, &mut body, state.clone(), force).await;
     writer.disconnect(&body.place, Access::Look).await;
-    let found = looked?;
+    let found = inspected?;
     let (domain, generation, site) = (found.store.id, found.generation.saturating_add(1), writer.host.member.site());
-    let commands = [vec![adding(domain, &body, None, generation)], stocking(domain, &body.place, &found.description)];
-    let imported = rehearse(&writer, state.clone(), commands.concat()).await?;
+    let commands =
+        [vec![adding(domain, &body, None, generation)], content_commands(domain, &body.place, &found.description)];
+    let imported = simulate(&writer, state.clone(), commands.concat()).await?;
     let (of_ovirt, attached_elsewhere) = (found.ovirt.is_some(), found.is_attached);
-    let mut answer =
+    let mut response =
         DomainFound { of_ovirt, attached_elsewhere, notes: found.notes, ..DomainFound::of(domain, &found.description) };
-    import_notes::complete(&mut answer, &state, &imported, &found.description);
+    import_notes::complete(&mut response, &state, &imported, &found.description);
     let volumes = Arc::clone(&writer.host.storage.volumes);
     let take_over = move |medium| {
         let Found { store, mut description, ovirt, .. } = storage::import::look(&medium, &state)?;
         if (store.id, &description) != (domain, &found.description) {
             return Err(storage::Error::Refused(
-                "the domain has changed meanwhile, so somebody still uses it".to_owned(),
+                "the domain changed during the import, so it is still in use".to_owned(),
             ));
         }
         let store = ovirt.map_or(Ok(store), |ovirt| ovirt.take_over(site, &mut description, &volumes))?;
@@ -204,33 +210,34 @@ pub async fn import(
         let notice = if attached_elsewhere && !of_ovirt { READ_BY_ALL } else { Duration::ZERO };
         establish(writer, body, (domain, generation), notice, take_over).await?;
     }
-    Ok(answer)
+    Ok(response)
 }
 
-/// Puts the names of LUNs into the order in which the domain counts them.
-async fn look(writer: &Writer, body: &mut DomainAdd, state: State, force: bool) -> Result<Found, Problem> {
-    let (connect, is_meant) = (writer.connection(body, Access::Look), !writer.dry_run);
-    let looked = apart(move || {
+/// Reads the domain to import, and sorts the LUNs in `body` into the domain's own order.
+async fn inspect(writer: &Writer, body: &mut DomainAdd, state: State, force: bool) -> Result<Found, Problem> {
+    let (connect, is_real_run) = (writer.connection(body, Access::Look), !writer.dry_run);
+    let inspected = apart(move || {
         let medium = connect()?;
         let found = storage::import::look(&medium, &state)?;
-        if is_meant && found.is_attached && !force {
+        if is_real_run && found.is_attached && !force {
             let owner = if found.ovirt.is_some() { "a data center of oVirt" } else { "another site" };
-            let words = format!(
-                "the domain is attached to {owner}; detach it there, or, if that is gone for good and none of its guests runs, add --force"
+            let message = format!(
+                "the domain is attached to {owner}; detach it there, or add --force if that is permanently gone and \
+                 none of its guests runs"
             );
-            return Err(storage::Error::Refused(words));
+            return Err(storage::Error::Refused(message));
         }
         if let Some(disk) =
-            found.description.disks_to_merge().first().filter(|_| is_meant && found.ovirt.is_some() && !force)
+            found.description.disks_to_merge().first().filter(|_| is_real_run && found.ovirt.is_some() && !force)
         {
             return Err(storage::Error::Refused(format!(
                 "disk {disk:?} has snapshots that no OVF names, which would be merged; --dry-run lists all; update the OVFs in oVirt, or add --force"
             )));
         }
-        found.ovirt.iter().filter(|_| is_meant).try_for_each(|ovirt| ovirt.check_no_host())?;
+        found.ovirt.iter().filter(|_| is_real_run).try_for_each(|ovirt| ovirt.check_no_host())?;
         Ok((medium, found))
     });
-    let (medium, found) = looked.await.map_err(problem)?;
+    let (medium, found) = inspected.await.map_err(problem)?;
     if let (DomainPlace::Block { luns, .. }, Medium::Devices(named), Medium::Devices(counted)) =
         (&mut body.place, medium, &found.store.medium)
     {
@@ -240,10 +247,11 @@ async fn look(writer: &Writer, body: &mut DomainAdd, state: State, force: bool) 
     Ok(found)
 }
 
-/// On a copy of the state: what the rules would refuse is refused before anything is written to the domain.
-async fn rehearse(writer: &Writer, mut state: State, commands: Vec<StorageCommand>) -> Result<State, Problem> {
+/// Runs the commands on a copy of the state, so that invalid requests are rejected before anything is written to the
+/// domain.
+async fn simulate(writer: &Writer, mut state: State, commands: Vec<StorageCommand>) -> Result<State, Problem> {
     let (fold, actor, origin) = (writer.host.member.fold(), writer.actor(), writer.host.member.own());
-    let judged = tokio::task::spawn_blocking(move || {
+    let task = tokio::task::spawn_blocking(move || {
         let at = At { seq: fold.head.seq.next(), at_ms: fold.stamp.at_ms };
         let decided = commands.into_iter().try_for_each(|command| {
             let request = Request { actor: actor.clone(), origin, idempotency: None, command: command.into() };
@@ -252,7 +260,7 @@ async fn rehearse(writer: &Writer, mut state: State, commands: Vec<StorageComman
         });
         decided.map(|()| state)
     });
-    judged.await.map_err(|error| Problem::new(Code::Internal, error.to_string()))?.map_err(|why| Problem::from(&why))
+    task.await.map_err(|error| Problem::new(Code::Internal, error.to_string()))?.map_err(|why| Problem::from(&why))
 }
 
 async fn check_activation(writer: &Writer, domain: DomainId, name: &str) -> Result<(), Problem> {
@@ -285,7 +293,7 @@ pub async fn change(writer: &Writer, name: &str, patch: DomainPatch) -> Result<W
         return Err(Problem::new(Code::BadRequest, why));
     }
     let DomainPatch { name, phase, required, warning_percent, critical_bytes, password } = patch;
-    let secret = writer.sealed(domain, password.as_ref()).await?;
+    let secret = writer.encrypt_password(domain, password.as_ref()).await?;
     let change = DomainChange { name, phase, required, warning_percent, critical_bytes, secret };
     writer.write(StorageCommand::DomainChange { domain, change }.into()).await
 }
@@ -296,7 +304,10 @@ pub async fn extend(writer: &Writer, name: &str, new: Vec<String>) -> Result<Wri
     let store = writer.host.storage.volumes.store(domain).map_err(problem)?;
     let known = fold.state.domains.get(&domain).map(|known| (known.place.clone(), known.layout.clone()));
     let Some((DomainPlace::Block { luns, iscsi }, before)) = known else {
-        return Err(Problem::new(Code::BadRequest, "this domain is on a file system, which its own tools make larger"));
+        return Err(Problem::new(
+            Code::BadRequest,
+            "cannot extend a domain on a file system; enlarge the file system with its own tools",
+        ));
     };
     if let Some(lun) = new.iter().find(|lun| luns.contains(lun)) {
         let why = format!(
@@ -308,9 +319,9 @@ pub async fn extend(writer: &Writer, name: &str, new: Vec<String>) -> Result<Wri
     let mut guessed = before.clone();
     guessed.luns.resize(luns.len(), statemachine::storage::Lun { id: String::new(), start: 0, extents: 0 });
     let trial = StorageCommand::DomainLayOut { domain, luns: luns.clone(), layout: guessed };
-    let tried = writer.host.member.rehearse(writer.actor(), trial.into()).await?;
+    let simulated = writer.host.member.rehearse(writer.actor(), trial.into()).await?;
     if writer.dry_run {
-        return Ok(tried);
+        return Ok(simulated);
     }
     // This host is logged in already.
     let body =
@@ -335,9 +346,9 @@ pub async fn grow(writer: &Writer, name: &str) -> Result<WriteAnswer, Problem> {
     let before: Vec<_> = luns.map(|lun| lun.extents).collect();
     // Checks the permission, the feature level and the type of the domain before a LUN is written.
     let trial = StorageCommand::DomainGrow { domain, extents: before.clone() };
-    let tried = writer.host.member.rehearse(writer.actor(), trial.into()).await?;
+    let simulated = writer.host.member.rehearse(writer.actor(), trial.into()).await?;
     if writer.dry_run {
-        return Ok(tried);
+        return Ok(simulated);
     }
     writer.host.storage.connected([domain].into()).await;
     let (store, site) = (writer.host.storage.volumes.store(domain).map_err(problem)?, writer.host.member.site());

@@ -24,9 +24,9 @@ use crate::guest_agent::exec::{ExecRequest, ExecStatus};
 use crate::guest_agent::freeze::MAX_FROZEN;
 use crate::guest_agent::task::Health;
 
-/// How often the guest agent is polled for the exit of a program.
+/// How often the guest agent is polled for the exit of a process.
 const EXEC_POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// The length to which the path of a program is truncated in the log.
+/// The length to which the path of an executable is truncated in the log.
 const LOGGED_BYTES: usize = 256;
 const DEFAULT_FROZEN_S: u32 = 10;
 /// Added to the timeout of a request that is forwarded to another host.
@@ -36,9 +36,9 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(70);
 
 pub async fn show(requester: &Requester, name: &str) -> Result<AgentView, Problem> {
     requester.caller.require(Right::Look)?;
-    match place(requester, name)? {
-        Place::Here(agent) => Ok(view(&agent)),
-        Place::There { host, path } => {
+    match locate_agent(requester, name)? {
+        AgentLocation::Here(agent) => Ok(view(&agent)),
+        AgentLocation::There { host, path } => {
             requester.host.member.peers().get_json(&requester.host.member.fold(), host, &path).await
         }
     }
@@ -52,7 +52,7 @@ pub async fn exec(requester: &Requester, name: &str, request: Exec) -> Result<Ex
         vm = name,
         who = requester.host.member.who(requester.caller),
         program = &request.path[..request.path.floor_char_boundary(LOGGED_BYTES)],
-        "a program is run in a guest"
+        "running a command in a guest"
     );
     at_guest(requester, name, "exec", &request, wait, async |agent| run(&agent, &request, wait).await).await
 }
@@ -60,8 +60,8 @@ pub async fn exec(requester: &Requester, name: &str, request: Exec) -> Result<Ex
 pub async fn freeze(requester: &Requester, name: &str, request: Freeze) -> Result<Frozen, Problem> {
     let seconds = request.seconds.unwrap_or(DEFAULT_FROZEN_S);
     if seconds == 0 || u64::from(seconds) > MAX_FROZEN.as_secs() {
-        let words = format!("a guest is frozen for 1 to {} seconds, not {seconds}", MAX_FROZEN.as_secs());
-        return Err(Problem::new(Code::BadRequest, words));
+        let message = format!("a guest can be frozen for 1 to {} seconds, not {seconds}", MAX_FROZEN.as_secs());
+        return Err(Problem::new(Code::BadRequest, message));
     }
     let limit = Duration::from_secs(seconds.into());
     at_guest(requester, name, "freeze", &request, COMMAND_TIMEOUT, async |agent| {
@@ -97,7 +97,7 @@ pub async fn reboot(requester: &Requester, name: &str) -> Result<Obeyed, Problem
 }
 
 /// The host on which the guest agent is reached.
-enum Place {
+enum AgentLocation {
     Here(Agent),
     There { host: statemachine::HostId, path: String },
 }
@@ -108,11 +108,11 @@ async fn at_guest<B: Serialize, T: Serialize + DeserializeOwned>(
     name: &str,
     verb: &str,
     body: &B,
-    within: Duration,
+    timeout: Duration,
     here: impl AsyncFnOnce(Agent) -> Result<T, AgentError>,
 ) -> Result<T, Problem> {
     requester.require_unless_forwarded(Right::Administer)?;
-    at_authorized_guest(requester, name, verb, body, within, here).await
+    at_authorized_guest(requester, name, verb, body, timeout, here).await
 }
 
 async fn at_authorized_guest<B: Serialize, T: Serialize + DeserializeOwned>(
@@ -120,37 +120,37 @@ async fn at_authorized_guest<B: Serialize, T: Serialize + DeserializeOwned>(
     name: &str,
     verb: &str,
     body: &B,
-    within: Duration,
+    timeout: Duration,
     here: impl AsyncFnOnce(Agent) -> Result<T, AgentError>,
 ) -> Result<T, Problem> {
-    match place(requester, name)? {
-        Place::Here(agent) => Ok(here(agent).await?),
-        Place::There { host, path } => {
+    match locate_agent(requester, name)? {
+        AgentLocation::Here(agent) => Ok(here(agent).await?),
+        AgentLocation::There { host, path } => {
             let (fold, path) = (requester.host.member.fold(), format!("{path}/{verb}"));
-            requester.host.member.peers().post_json(&fold, host, &path, body, within + FORWARD_MARGIN).await
+            requester.host.member.peers().post_json(&fold, host, &path, body, timeout + FORWARD_MARGIN).await
         }
     }
 }
 
-fn place(requester: &Requester, name: &str) -> Result<Place, Problem> {
+fn locate_agent(requester: &Requester, name: &str) -> Result<AgentLocation, Problem> {
     let fold = requester.host.member.fold();
     let (vm, known) = requester.caller.vm(&fold.state, name)?;
     let permit = known.permit.ok_or_else(|| {
-        Problem::new(Code::NotRunning, format!("vm {name} does not run")).action(format!("`quorate vm start {name}`"))
+        Problem::new(Code::NotRunning, format!("VM {name} is not running")).action(format!("`quorate vm start {name}`"))
     })?;
     if permit.host == requester.host.member.own() {
         let agent = requester.host.agent.guest_agent(vm);
-        let gone = || Problem::new(Code::NotRunning, format!("the process of vm {name} is not there"));
-        return Ok(Place::Here(
-            agent.ok_or_else(|| gone().action("it may be starting or ending; ask again in a second"))?,
+        let gone = || Problem::new(Code::NotRunning, format!("the VMM of VM {name} is not running"));
+        return Ok(AgentLocation::Here(
+            agent.ok_or_else(|| gone().action("it may be starting or stopping; try again in a second"))?,
         ));
     }
     if requester.is_forwarded() {
         // The VM has migrated since the other host forwarded this request. Forwarding it again could loop.
-        let words = format!("vm {name} does not run on this host any more");
-        return Err(Problem::new(Code::NotRunning, words).action("ask again in a second"));
+        let message = format!("VM {name} no longer runs on this host");
+        return Err(Problem::new(Code::NotRunning, message).action("try again in a second"));
     }
-    Ok(Place::There { host: permit.host, path: format!("/v1/vms/{vm}/agent") })
+    Ok(AgentLocation::There { host: permit.host, path: format!("/v1/vms/{vm}/agent") })
 }
 
 fn view(agent: &Agent) -> AgentView {

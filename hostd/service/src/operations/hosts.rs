@@ -62,7 +62,7 @@ pub async fn show(reader: &Reader, name: &str, query: &ReadQuery) -> Result<Item
     reader
         .item(query, |state| {
             let id = find::host(state, name)?;
-            let host = state.hosts.get(&id).ok_or_else(|| Problem::new(Code::NotFound, "the host is gone"))?;
+            let host = state.hosts.get(&id).ok_or_else(|| Problem::new(Code::NotFound, "the host no longer exists"))?;
             Ok(HostView {
                 fencing: Protection::new(state, &voters).outlook(id)
                     + &address_warning(reader, query, state, id)
@@ -112,9 +112,9 @@ pub async fn remove(writer: &Writer, name: &str) -> Result<WriteAnswer, Problem>
 pub async fn fence(writer: &Writer, name: &str, body: HostFence) -> Result<WriteAnswer, Problem> {
     let host = writer.host(name).await?;
     if !body.is_off {
-        let words = "only a person can say that this host is off, and the body does not";
-        let action = format!("switch it off, and then: `quorate host fence {name} --is-off`");
-        return Err(Problem::new(Code::BadRequest, words).action(action));
+        let message = "manual fencing requires confirmation that the host is powered off";
+        let action = format!("power it off, then run `quorate host fence {name} --confirm-off`");
+        return Err(Problem::new(Code::BadRequest, message).action(action));
     }
     writer.write(Command::HostConfirmOff { host }).await
 }

@@ -1,5 +1,5 @@
-//! Disks as they are typed: what a definition says of an image is compared with the image, where this host sees it. The host that starts the
-//! VM compares again.
+//! Checks the disks of a VM definition against their images, where this host can read them. The host that starts the VM
+//! checks again.
 
 use std::time::Duration;
 
@@ -12,23 +12,23 @@ use vmm_control::image::{self, ImageError};
 use super::Writer;
 use crate::agent::guest_files;
 
-/// Storage that hangs keeps nobody from defining a VM.
-const PATIENCE: Duration = Duration::from_secs(2);
+/// Unresponsive storage must not block the definition of a VM.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Refuses what can never work.
+/// Rejects disk definitions that can never work.
 pub async fn check<'a>(writer: &Writer, disks: impl Iterator<Item = &'a DiskBody>) -> Result<(), Problem> {
-    // What is in the files of a host is not told to everybody who may ask.
+    // The check reveals the contents of host files, so it runs only for site admins.
     if writer.require_site_admin().is_err() {
         return Ok(());
     }
     let disks: Vec<(Disk, bool)> = disks.map(|body| (body.clone().into(), body.format_is_said)).collect();
     let able = writer.host.able.clone();
-    let look = move || {
-        disks.iter().find_map(|(disk, format_is_said)| {
-            // What is not here or not allowed here may be so on the host that is to run it.
+    let find_error = move || {
+        disks.iter().find_map(|(disk, is_format_explicit)| {
+            // A path that is missing or disallowed here may be valid on the host that runs the VM.
             let config = guest_files::disk_config(disk, able.allowed_paths()).ok()?;
-            let error = image::look(&config, *format_is_said).err()?;
-            // The others are of the moment: somebody may be writing it.
+            let error = image::look(&config, *is_format_explicit).err()?;
+            // Other errors may be transient, for example while the image is being written.
             let is_wrong = matches!(
                 error,
                 ImageError::IsQcow2 { .. }
@@ -41,7 +41,7 @@ pub async fn check<'a>(writer: &Writer, disks: impl Iterator<Item = &'a DiskBody
             is_wrong.then(|| format!("disk {}: {error}", disk.id))
         })
     };
-    match tokio::time::timeout(PATIENCE, tokio::task::spawn_blocking(look)).await {
+    match tokio::time::timeout(CHECK_TIMEOUT, tokio::task::spawn_blocking(find_error)).await {
         Ok(Ok(Some(why))) => Err(Problem::new(Code::BadRequest, why).about("disks")),
         _ => Ok(()),
     }

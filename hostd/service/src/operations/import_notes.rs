@@ -17,19 +17,19 @@ pub(super) fn complete(found: &mut DomainFound, before: &State, after: &State, d
                 let Some(vm) = after.vms.get(id) else { continue };
                 let name = &vm.name;
                 found.notes.extend(missing_disks(after, &vm.spec).map(|disk| {
-                    format!("vm {name} cannot start without its {disk}; import that domain too, or change the VM")
+                    format!("VM {name} cannot start without its {disk}; import that domain too, or change the VM")
                 }));
                 if before.vms.contains(id) {
                     let [here, there] = [&vm.spec, spec].map(|spec| after.with_disk_names(spec));
                     found.notes.extend(differences(&here, &there).map(|difference| {
-                        format!("vm {name} keeps this site's definition: {difference}; see `quorate vm change {name}`")
+                        format!("VM {name} keeps this site's definition: {difference}; see `quorate vm set {name}`")
                     }));
                     continue;
                 }
                 for (nic, original) in vm.spec.nics.iter().zip(&spec.nics) {
                     found.notes.extend(original.mac.filter(|mac| nic.mac != Some(*mac)).map(|mac| {
                         format!(
-                            "vm {name}: the MAC address {mac} is in use, so NIC {} gets {}",
+                            "VM {name}: the MAC address {mac} is in use, so NIC {} gets {}",
                             nic.id,
                             nic.mac_of(*id)
                         )
@@ -39,7 +39,7 @@ pub(super) fn complete(found: &mut DomainFound, before: &State, after: &State, d
             Described::Snapshot(vm, id, snapshot) if !after.snapshots.contains(&(*vm, *id)) => {
                 found.snapshots -= 1;
                 found.notes.push(format!(
-                    "snapshot {:?} of vm {} is not imported: one of its disks does not have it any more",
+                    "snapshot {:?} of VM {} is not imported: one of its disks does not have it any more",
                     snapshot.name,
                     vm_name(vm)
                 ));
@@ -47,7 +47,7 @@ pub(super) fn complete(found: &mut DomainFound, before: &State, after: &State, d
             Described::Snapshot(vm, id, snapshot) => {
                 let renamed = after.snapshots.get(&(*vm, *id)).filter(|here| here.name != snapshot.name);
                 found.notes.extend(renamed.map(|here| {
-                    format!("snapshot {:?} of vm {} is named {:?} in this site", snapshot.name, vm_name(vm), here.name)
+                    format!("snapshot {:?} of VM {} is named {:?} in this site", snapshot.name, vm_name(vm), here.name)
                 }));
             }
             _ => {}
@@ -55,7 +55,7 @@ pub(super) fn complete(found: &mut DomainFound, before: &State, after: &State, d
     }
     for ((vm, _), snapshot) in before.snapshots.iter().filter(|(id, _)| !after.snapshots.contains(id)) {
         found.notes.push(format!(
-            "snapshot {:?} of vm {} is removed from this site: the domain does not have it any more",
+            "snapshot {:?} of VM {} is removed from this site: the domain does not have it any more",
             snapshot.name,
             vm_name(vm)
         ));
@@ -78,7 +78,7 @@ fn differences(here: &VmSpec, there: &VmSpec) -> impl Iterator<Item = String> + 
         [&here, &there].into_iter().filter_map(|spec| spec.as_object()).flat_map(|spec| spec.keys().cloned()).collect();
     fields.into_iter().filter_map(move |field| {
         let (here, there) = (&here[&field], &there[&field]);
-        // Nested values are left out: they are long, and first boot settings can contain secrets.
+        // Nested values are omitted: they are long, and cloud-init settings can contain secrets.
         let is_plain = [here, there].iter().all(|value| value.is_number() || value.is_boolean());
         (here != there).then(|| match is_plain {
             true => format!("{field} is {here} here and {there} on the domain"),

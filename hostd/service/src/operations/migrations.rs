@@ -22,17 +22,20 @@ pub async fn accept_channel(
     may_send(&member.fold(), caller, member.own(), vm, migration)?;
     let Channel { number, of } = channel;
     if of > MAX_CHANNELS || number >= of {
-        let words = format!("connection {number} of {of}: they are counted from 0, and {MAX_CHANNELS} is the most");
-        return Err(Problem::new(Code::BadRequest, words));
+        let message = format!(
+            "invalid connection {number} of {of}: connections are numbered from 0, and at most {MAX_CHANNELS} are \
+             allowed"
+        );
+        return Err(Problem::new(Code::BadRequest, message));
     }
-    let not_yet = |why: &str| Problem::new(Code::Retry, format!("vm {vm} cannot be taken in yet: {why}"));
+    let not_yet = |why: &str| Problem::new(Code::Retry, format!("cannot receive VM {vm} yet: {why}"));
     let cancel = member.cancel().clone();
     if number == 0 {
-        let socket = host.agent.incoming_socket(vm, migration).ok_or_else(|| not_yet("no process waits for it"))?;
+        let socket = host.agent.incoming_socket(vm, migration).ok_or_else(|| not_yet("no VMM is waiting for it"))?;
         VmmClient::connect(&socket).await.map_err(|error| not_yet(&error.to_string()))?;
         host.incoming.begin((vm, migration), of, upgrade, socket, cancel);
     } else if !host.incoming.go_on((vm, migration), number, upgrade, cancel) {
-        return Err(not_yet("its first connection is not here"));
+        return Err(not_yet("its first connection is not established"));
     }
     Ok(())
 }

@@ -64,18 +64,18 @@ pub use self::access::{FilteredReader, Reader, Requester};
 use crate::auth::{Caller, Right};
 use crate::host::Host;
 
-/// Somebody who may change things, with one request.
+/// The caller and context of one write request.
 #[derive(Clone)]
 pub struct Writer {
     pub host: Arc<Host>,
     pub caller: Caller,
-    /// None of the host itself.
+    /// The client's address. `None` for a local caller.
     pub address: Option<IpAddr>,
-    /// With it the request may be sent again, and is done once.
+    /// The idempotency key, with which a retried request is applied only once.
     pub key: Option<String>,
-    /// What makes a request the same when it is sent again.
+    /// Identifies a retry as the same request.
     pub body_hash: [u8; 32],
-    /// Only what would happen is wanted.
+    /// Only report what would happen.
     pub dry_run: bool,
 }
 
@@ -88,7 +88,8 @@ impl Writer {
         self.named(|state| find::host(state, name)).await
     }
 
-    /// A name that this host does not know yet may have been given a moment ago elsewhere.
+    /// Resolves a name. On a miss it retries with a linearizable read, because the name may have just been created on
+    /// another host.
     pub async fn named<T>(&self, find: impl Fn(&State) -> Result<T, Rejection>) -> Result<T, Problem> {
         if let Ok(found) = find(&self.host.member.fold().state) {
             return Ok(found);
@@ -97,7 +98,7 @@ impl Writer {
         find(&fold.state).map_err(|rejection| Problem::from(&rejection))
     }
 
-    /// Has a command decided in this caller's name.
+    /// Proposes a command on behalf of this caller.
     pub async fn write(&self, command: Command) -> Result<WriteAnswer, Problem> {
         if self.dry_run {
             return self.host.member.rehearse(self.actor(), command).await;
@@ -105,11 +106,13 @@ impl Writer {
         self.propose(self.key.clone(), command).await.map(WriteAnswer::from)
     }
 
-    /// One of several commands of a request: repeated with the request's key, each is the same command again.
+    /// Proposes one of several commands of a request. Its key is derived from the request's key, so each part is
+    /// idempotent.
     async fn write_part(&self, part: &str, command: Command) -> Result<(), Problem> {
         if self.dry_run {
-            let words = "this changes several things, one after the other, and only one at a time can be tried";
-            return Err(Problem::new(Code::BadRequest, words));
+            let message =
+                "this request makes several changes in sequence, but a dry run supports only one change at a time";
+            return Err(Problem::new(Code::BadRequest, message));
         }
         let key = |key: &String| blake3::hash(format!("{part} {key}").as_bytes()).to_hex().to_string();
         self.propose(self.key.as_ref().map(key), command).await.map(drop)
@@ -126,13 +129,13 @@ impl Writer {
     }
 
     /// Rejects a user who has no role on the site and is admin of no cluster. It precedes the lookup of names, whose
-    /// errors would tell that user which objects exist.
+    /// errors would reveal which objects exist.
     fn reject_without_admin_cluster(&self) -> Result<(), Problem> {
         let fold = self.host.member.fold();
         let roles = self.caller.narrow_roles(&fold.state);
         if roles.is_some_and(|roles| roles.first_admin_cluster(&fold.state).is_none()) {
             let why = "the request is not permitted: it needs the role admin on the cluster";
-            return Err(Problem::new(Code::Forbidden, why).action("ask an administrator for that role"));
+            return Err(Problem::new(Code::Forbidden, why).action("request that role from an administrator"));
         }
         Ok(())
     }
@@ -153,7 +156,7 @@ impl Writer {
             return Ok(());
         }
         let why = format!("the request is not permitted: it needs the role {needed} on {object}");
-        Err(Problem::new(Code::Forbidden, why).action("ask an administrator for that role"))
+        Err(Problem::new(Code::Forbidden, why).action("request that role from an administrator"))
     }
 
     fn actor(&self) -> Actor {

@@ -1,4 +1,5 @@
-//! Users, roles and directories: names as they are typed become those of the log, passwords hashes, and a directory is tried before it is kept.
+//! Users, roles and directories. These operations normalize names, hash passwords, and test a directory before storing
+//! it.
 
 use hostd_api::people::{
     DirectoryBody, DirectoryDetails, PoolRoleView, RoleBinding, RoleBody, RoleResponse, RolesQuery, UserDetails,
@@ -69,7 +70,7 @@ fn check_not_mistyped(state: &State, typed: &str, user: &Account, change: &UserC
         false => format!("you may mean {}", namesakes.join(" or ")),
     };
     let problem = Problem::new(Code::NotFound, format!("cannot change user {user}: there is no such user; {found}"));
-    Err(problem.action(format!("to create that user, first run `quorate user add {}`", user.shell_quoted())))
+    Err(problem.action(format!("to create that user, first run `quorate user create {}`", user.shell_quoted())))
 }
 
 /// The holder of a role, and a warning for the caller.
@@ -89,7 +90,7 @@ pub(super) async fn principal(
             let (group, warning) = role_group(writer, name, is_grant).await?;
             Ok((Principal::Group(group), warning))
         }
-        _ => Err(Problem::new(Code::BadRequest, "a role is either of a `user` or of a `group`")),
+        _ => Err(Problem::new(Code::BadRequest, "specify exactly one of `user` and `group`")),
     }
 }
 
@@ -123,7 +124,7 @@ pub async fn set_role(writer: &Writer, binding: RoleBinding) -> Result<RoleRespo
         (None, None) => Scope::Site,
         (Some(name), None) => Scope::Cluster(writer.named(|state| find::cluster(state, name)).await?),
         (None, Some(name)) => Scope::Vm(writer.vm(name).await?),
-        _ => return Err(Problem::new(Code::BadRequest, "a role is not on a `cluster` and on a `vm` at once")),
+        _ => return Err(Problem::new(Code::BadRequest, "specify at most one of `cluster` and `vm`")),
     };
     let write = writer.write(Command::RoleSet { principal, scope, role: binding.role }).await?;
     Ok(RoleResponse { write, warning })
@@ -134,7 +135,7 @@ pub async fn set_directory(writer: &Writer, name: String, body: DirectoryBody) -
     let command =
         |directory: &Directory| Command::DirectorySet { name: name.clone(), directory: directory.clone().into() };
     let mut directory = Directory { protocol: body.protocol.clone(), ca: body.ca.clone(), secret: None };
-    // What the rules have against it is known at once, and by a leader of any release.
+    // Validate first, which is fast and works with a leader of any release.
     member.rehearse(writer.actor(), command(&directory)).await?;
     if let Some(secret) = &body.secret {
         directory.secret =
@@ -158,8 +159,9 @@ fn check_issuer_is_kept(state: &State, name: &str, new: &DirectoryProtocol) -> R
         return Ok(());
     }
     let why = format!(
-        "{name} has users who signed in through {} ({tied}), and their ids are valid only there; add the new provider under \
-         another name, or first remove these users with `quorate user remove`, and afterwards disable the disabled ones again",
+        "{name} has users who signed in through {} ({tied}), and their ids are valid only there; add the new \
+         provider under another name, or first delete these users with `quorate user delete`, and afterwards disable \
+         the disabled ones again",
         old.as_deref().unwrap_or("LDAP")
     );
     Err(Problem::from(&Rejection::Invalid { field: "directory".to_owned(), why }))

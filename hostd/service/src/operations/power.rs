@@ -17,10 +17,11 @@ use crate::auth::Right;
 use crate::power::agents::Agents;
 use crate::power::secrets;
 
-/// Options that say which machine a device controls.
+/// Options that select the machine that a device controls.
 const SELECTORS: [&str; 5] = ["ip", "ipaddr", "ipport", "plug", "port"];
 
-/// The leader seals the secrets first, and credentials among the options too, so that the log never has them in clear.
+/// The leader first encrypts the secrets, including credentials among the options, so that the log never has them in
+/// plain text.
 pub async fn set_device(writer: &Writer, host: &str, body: FenceDeviceBody) -> Result<WriteAnswer, Problem> {
     let (member, host) = (&writer.host.member, writer.host(host).await?);
     let FenceDeviceBody { name, agent, mut options, secrets, order } = body;
@@ -40,14 +41,14 @@ pub async fn set_device(writer: &Writer, host: &str, body: FenceDeviceBody) -> R
     let secrets = secrets::seal(member, host, &name, clear).await?;
     let device = FenceDevice { name, agent, options, secrets, order };
     let command = Command::FenceDeviceSet { host, device: Box::new(device.clone()) };
-    // The rules authorize the caller and validate the agent's name before that program runs.
+    // The rules authorize the caller and validate the agent's name before the agent runs.
     member.rehearse(writer.actor(), command.clone()).await?;
     let invalid = |why| Problem::from(&Rejection::Invalid { field: "fence device".to_owned(), why });
     Agents::default().check_definition(&device).await.map_err(invalid)?;
     writer.write(command).await
 }
 
-/// Programs are told an option a line.
+/// Validates a secret. Fence agents read one option per line.
 fn check(option: &str, secret: &str) -> Result<(), Problem> {
     let why = match secret.len() {
         0 => "is empty",
@@ -89,6 +90,6 @@ pub async fn test_devices(requester: &Requester, name: &str) -> Result<Vec<Devic
             let path = format!("/v1/hosts/{host}/fence-devices/test");
             member.peers().post_json(&fold, leader, &path, &NoBody {}, DEVICE_TEST_TIMEOUT).await
         }
-        _ => Err(Problem::new(Code::NoLeader, "the leader has changed").action("ask again in a second")),
+        _ => Err(Problem::new(Code::NoLeader, "the leader has changed").action("try again in a second")),
     }
 }

@@ -1,4 +1,5 @@
-//! What would become of guests, tried on a copy of the state. Hosts are asked whether they could run them, as before a true placement.
+//! Simulates a host failure, maintenance or VM start on a copy of the state. Hosts run their preflight checks, as for a
+//! real placement.
 
 use std::collections::BTreeMap;
 
@@ -30,11 +31,12 @@ pub async fn rehearse(member: &Member, suppose: Suppose) -> Result<RehearsalView
             let voters = member.raft().voters;
             if !protection::keeps_quorum(&fold.state, &voters, &lost) {
                 let left = protection::remaining_voters(&fold.state, &voters, &lost);
-                let words = format!(
-                    "{left} of {} voters would be left, and that is no majority: nothing starts anywhere before one more is back",
+                let message = format!(
+                    "{left} of {} voters would be left, which is not a majority: no VM can start until quorum is \
+                     restored",
                     voters.len()
                 );
-                remarks.push(words);
+                remarks.push(message);
                 return Ok(RehearsalView { applied_seq: fold.head.seq, remarks, vms: Vec::new() });
             }
             let none = || Problem::new(Code::BadRequest, "no host would be left");
@@ -43,12 +45,12 @@ pub async fn rehearse(member: &Member, suppose: Suppose) -> Result<RehearsalView
         Suppose::Maintenance(name) => Rehearsal::maintenance(&fold, member.now_ms(), host(&name)?).map_err(problem)?,
         Suppose::Start(name) => return start(member, &fold, find::vm(&fold.state, &name).map_err(problem)?).await,
     };
-    let fates = carry_out(member, rehearsal).await;
+    let fates = run_simulation(member, rehearsal).await;
     let vms = fates.into_iter().map(|(vm, fate)| view(&fold, vm, fate)).collect();
     Ok(RehearsalView { applied_seq: fold.head.seq, remarks, vms })
 }
 
-async fn carry_out(member: &Member, mut rehearsal: Rehearsal) -> BTreeMap<VmId, Fate> {
+async fn run_simulation(member: &Member, mut rehearsal: Rehearsal) -> BTreeMap<VmId, Fate> {
     let mut silent = Silent::new();
     while let Some(command) = rehearsal.upcoming() {
         let command = placing::considered_on(member.node(), rehearsal.fold(), command, &mut silent).await;
@@ -58,9 +60,9 @@ async fn carry_out(member: &Member, mut rehearsal: Rehearsal) -> BTreeMap<VmId, 
 }
 
 async fn start(member: &Member, fold: &Fold, id: VmId) -> Result<RehearsalView, Problem> {
-    let vm = fold.state.vms.get(&id).ok_or_else(|| Problem::new(Code::NotFound, "the VM is gone"))?;
+    let vm = fold.state.vms.get(&id).ok_or_else(|| Problem::new(Code::NotFound, "the VM no longer exists"))?;
     let fate = match vm.permit {
-        Some(_) => Fate::Waits("it runs already".to_owned()),
+        Some(_) => Fate::Waits("it is already running".to_owned()),
         None => {
             let objections = placing::objections(member.node(), fold, (id, vm), None, &mut Silent::new()).await;
             match scheduler::place_among(&fold.state, vm, None, &objections, fold.head.seq) {

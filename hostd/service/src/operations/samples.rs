@@ -49,7 +49,7 @@ async fn own(host: Arc<Host>, query: SamplesQuery) -> Result<SamplePage, Problem
     if newest.is_some_and(|newest| newest.id <= after) {
         return Ok(SamplePage::default());
     }
-    let samples = kept(&host, move |directory| ring::read(directory, after, limit, PAGE_BYTES)).await?;
+    let samples = read_samples(&host, move |directory| ring::read(directory, after, limit, PAGE_BYTES)).await?;
     Ok(SamplePage { samples })
 }
 
@@ -59,28 +59,28 @@ async fn usage(reader: &Reader, of: ChartOf, at: Option<HostId>, query: ChartQue
     let member = &host.member;
     let minutes = query.minutes.unwrap_or(60);
     if !(1..=ChartQuery::MAX_MINUTES).contains(&minutes) {
-        let words = format!("{minutes} minutes asked for, 1 to {} are possible", ChartQuery::MAX_MINUTES);
-        return Err(Problem::new(Code::BadRequest, words));
+        let message = format!("minutes must be 1 to {}, not {minutes}", ChartQuery::MAX_MINUTES);
+        return Err(Problem::new(Code::BadRequest, message));
     }
     if minutes > ChartQuery::HOST_MINUTES {
         return host.warehouse.chart(member, HistoryQuestion { of, minutes }).await;
     }
     let Some(at) = at else { return Ok(Chart::default()) };
-    let (vm, thing) = match of {
+    let (vm, resource) = match of {
         ChartOf::Host(host) => (None, format!("hosts/{host}")),
         ChartOf::Vm(vm) => (Some(vm), format!("vms/{vm}")),
     };
     // A request from another host is not forwarded again, even if the VM has migrated since.
     if at != member.own() && !matches!(caller, Caller::Host(_)) {
-        let path = format!("/v1/{thing}/usage?minutes={minutes}");
+        let path = format!("/v1/{resource}/usage?minutes={minutes}");
         return member.peers().get_json(&member.fold(), at, &path).await;
     }
     let after = member.now_ms().saturating_sub(u64::from(minutes) * 60_000);
-    kept(host, move |directory| Ok(chart::draw(ring::since(directory, after)?, vm, minutes))).await
+    read_samples(host, move |directory| Ok(chart::draw(ring::since(directory, after)?, vm, minutes))).await
 }
 
 /// Runs `read` on the sample directory of this host.
-async fn kept<T: Send + 'static>(
+async fn read_samples<T: Send + 'static>(
     host: &Host,
     read: impl FnOnce(&path::Path) -> io::Result<T> + Send + 'static,
 ) -> Result<T, Problem> {

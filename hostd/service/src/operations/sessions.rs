@@ -1,4 +1,5 @@
-//! Browsers sign in and out. What one shows is made here, handed to it as a cookie, and forgotten; the log gets its hash.
+//! Browser sign-in and sign-out. A session secret is generated here and returned as a cookie. The log stores only its
+//! hash.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -24,14 +25,14 @@ use crate::host::Host;
 use crate::people::{self, Credentials, oidc, password};
 use crate::sign_in::LINK_LASTS;
 
-/// A browser that was let in.
+/// A newly created browser session.
 pub struct Admitted {
-    /// What it shows from here on.
+    /// The secret for the session cookie.
     pub secret: SecretText,
     pub session: SessionView,
 }
 
-/// For root: whoever opens it first is root in a browser.
+/// Creates a single-use link that signs a browser in as root.
 pub fn link(host: &Host) -> SignInLink {
     let secret = new_secret();
     host.sign_ins.expect(secret.hash(), Instant::now() + LINK_LASTS);
@@ -43,25 +44,27 @@ pub fn link(host: &Host) -> SignInLink {
     }
 }
 
-/// Lets a browser in that shows the secret of a link, or an API token.
+/// Signs a browser in with the secret of a link or an API token.
 pub async fn sign_in(host: Arc<Host>, address: IpAddr, shown: &SecretText) -> Result<Admitted, Problem> {
     let member = host.member.clone();
     if let Some(link) = SignInLink::secret_of(shown.expose()) {
         let until = host.sign_ins.take(&link.hash(), Instant::now()).ok_or_else(|| {
-            let why = "this link was used, or is older than 5 minutes, or was made on another host";
+            let why = "this link was already used, is older than 5 minutes, or was created on another host";
             Problem::new(Code::Unauthenticated, why).action("run `quorate web` there for a new one")
         })?;
         let admitted = admit(host.clone(), Caller::Root, address).await;
         if admitted.is_err() {
-            // Nobody was let in, so it may be opened again.
+            // The sign-in failed, so the link stays valid.
             host.sign_ins.expect(link.hash(), until);
         }
         return admitted;
     }
     let token = ApiToken::of_site(shown.expose(), member.site()).map_err(|error| match error {
         TokenTextError::NotAToken { .. } => {
-            let problem =
-                Problem::new(Code::Unauthenticated, "this is neither a whole link of `quorate web` nor an API token");
+            let problem = Problem::new(
+                Code::Unauthenticated,
+                "this is neither a complete link from `quorate web` nor an API token",
+            );
             problem.action("copy all of it again")
         }
         error => Refusal::from(error).into(),
@@ -70,7 +73,7 @@ pub async fn sign_in(host: Arc<Host>, address: IpAddr, shown: &SecretText) -> Re
     admit(host, caller, address).await
 }
 
-/// Lets a browser in for a user of the site's own, or of an LDAP directory.
+/// Signs a browser in as a local or LDAP user.
 pub async fn by_password(host: &Host, address: IpAddr, mut shown: PasswordSignIn) -> Result<Admitted, Problem> {
     let ending = format!("@{}", shown.directory);
     shown.user = shown.user.trim().trim_end_matches(&ending).to_owned();
@@ -83,7 +86,7 @@ pub async fn by_password(host: &Host, address: IpAddr, mut shown: PasswordSignIn
         return admit_user(host, address, identified?).await;
     }
     let name = Account::user(&(shown.user + &ending)).map_err(|_| password::wrong())?;
-    // A password that was set a moment ago on another host counts.
+    // Read linearizably, so that a password just set on another host works.
     let hash = host.member.read_linearizable().await?.state.users.get(&name).and_then(|user| user.password.clone());
     admit_user(host, address, (name, Proof::Password(password::check(&shown.password, hash).await?))).await
 }
@@ -94,16 +97,18 @@ pub fn start_oidc(host: &Host, start: &OidcStart) -> Result<OidcStarted, Problem
         DirectoryProtocol::Oidc(provider) => {
             oidc::start(provider, &start.redirect_uri).map_err(|why| Problem::new(Code::DirectoryFailed, why))
         }
-        DirectoryProtocol::Ldap(_) => Err(Problem::new(Code::BadRequest, "this directory takes a name and a password")),
+        DirectoryProtocol::Ldap(_) => {
+            Err(Problem::new(Code::BadRequest, "this directory requires a user name and a password"))
+        }
     }
 }
 
-/// Lets a browser in that is back from a provider of OpenID Connect.
+/// Signs a browser in after its redirect from an OpenID Connect provider.
 pub async fn by_code(host: &Host, address: IpAddr, shown: OidcSignIn) -> Result<Admitted, Problem> {
     admit_user(host, address, people::identify(&host.member, Credentials::Code(shown)).await?).await
 }
 
-/// A user's own. Their other browsers are signed out.
+/// Changes the caller's own password, and ends their other browser sessions.
 pub async fn change_password(
     host: Arc<Host>,
     caller: Caller,
@@ -121,23 +126,23 @@ pub async fn change_password(
 
 async fn admit_user(host: &Host, address: IpAddr, (name, proof): (Account, Proof)) -> Result<Admitted, Problem> {
     let (actor, secret) = (Actor::User { name, token: None, address: Some(address) }, new_secret());
-    let answer = host.member.propose(actor, None, Command::UserSignIn { secret_hash: secret.hash(), proof }).await?;
-    admitted(host, answer, secret, address).await
+    let result = host.member.propose(actor, None, Command::UserSignIn { secret_hash: secret.hash(), proof }).await?;
+    admitted(host, result, secret, address).await
 }
 
 async fn admit(host: Arc<Host>, caller: Caller, address: IpAddr) -> Result<Admitted, Problem> {
     let (writer, secret) = (writer(host, caller, Some(address)), new_secret());
-    let answer = writer.propose(None, Command::SignIn { secret_hash: secret.hash() }).await?;
-    admitted(&writer.host, answer, secret, address).await
+    let result = writer.propose(None, Command::SignIn { secret_hash: secret.hash() }).await?;
+    admitted(&writer.host, result, secret, address).await
 }
 
-async fn admitted(host: &Host, answer: Answer, secret: Secret, address: IpAddr) -> Result<Admitted, Problem> {
+async fn admitted(host: &Host, result: Answer, secret: Secret, address: IpAddr) -> Result<Admitted, Problem> {
     let member = &host.member;
     host.sign_ins.refund(address);
-    let Some(Created::Token(id)) = answer.created else {
-        return Err(Problem::new(Code::Internal, "the log answered without a token"));
+    let Some(Created::Token(id)) = result.created else {
+        return Err(Problem::new(Code::Internal, "the command created no token"));
     };
-    let fold = member.catch_up(answer.seq).await?;
+    let fold = member.catch_up(result.seq).await?;
     tracing::info!(token = %id, %address, "a browser signed in");
     let secret = ApiToken { site: member.site(), secret }.to_text();
     Ok(Admitted { secret, session: session_of(&fold.state, id)? })
@@ -147,7 +152,7 @@ pub async fn sign_out(host: Arc<Host>, caller: Caller, address: Option<IpAddr>) 
     writer(host, caller, address).propose(None, Command::SignOut).await.map(drop)
 }
 
-/// Whom this host takes somebody for.
+/// The identity of the caller.
 pub fn show(host: &Host, caller: Caller) -> Result<SessionView, Problem> {
     let state = &host.member.fold().state;
     match caller {

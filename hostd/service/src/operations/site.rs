@@ -64,7 +64,10 @@ pub async fn change(writer: &Writer, body: SitePatch) -> Result<WriteAnswer, Pro
         (Some(voters), None) => Command::VoterCount { voters },
         (None, Some(armed)) => Command::FencingSwitch { armed },
         _ => {
-            return Err(Problem::new(Code::BadRequest, "the body names one thing to change, voters or fencing_armed"));
+            return Err(Problem::new(
+                Code::BadRequest,
+                "the request body must have exactly one of voters and fencing_armed",
+            ));
         }
     };
     writer.write(command).await

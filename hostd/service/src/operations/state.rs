@@ -22,8 +22,8 @@ const DIGEST_TIMEOUT: Duration = Duration::from_secs(3);
 pub async fn digests(reader: &Reader, query: &DigestQuery) -> StateDigest {
     let member = &reader.host.member;
     let fold = member.fold();
-    let asked = fold.state.hosts.iter().filter(|(id, _)| !query.local || **id == member.own());
-    let hosts = future::join_all(asked.map(|(id, host)| of_host(member.clone(), *id, host.name.clone()))).await;
+    let queried = fold.state.hosts.iter().filter(|(id, _)| !query.local || **id == member.own());
+    let hosts = future::join_all(queried.map(|(id, host)| of_host(member.clone(), *id, host.name.clone()))).await;
     StateDigest { hosts }
 }
 
@@ -32,12 +32,12 @@ async fn of_host(member: Arc<Member>, host: HostId, name: String) -> HostDigest 
         return HostDigest { host, name, digest: Some(DigestAt::of(&member.fold())), unreachable: None };
     }
     let fold = member.fold();
-    let asked = member.peers().get_json::<StateDigest>(&fold, host, "/v1/state/digest?local=true");
-    let response = tokio::time::timeout(DIGEST_TIMEOUT, asked).await;
+    let request = member.peers().get_json::<StateDigest>(&fold, host, "/v1/state/digest?local=true");
+    let response = tokio::time::timeout(DIGEST_TIMEOUT, request).await;
     let (digest, unreachable) = match response {
         Ok(Ok(digests)) => (digests.hosts.into_iter().find(|it| it.host == host).and_then(|it| it.digest), None),
         Ok(Err(problem)) => (None, Some(problem.sentence())),
-        Err(_) => (None, Some(format!("it did not answer within {} s", DIGEST_TIMEOUT.as_secs()))),
+        Err(_) => (None, Some(format!("it did not respond within {} s", DIGEST_TIMEOUT.as_secs()))),
     };
     HostDigest { host, name, digest, unreachable }
 }

@@ -23,7 +23,7 @@ impl RoleObject<'_> {
     fn scope(self, state: &State) -> Result<Scope, Rejection> {
         match self {
             RoleObject::Domain(name) => find::domain(state, name).map(Scope::Domain),
-            // `NAME@VERSION` and ids name one version. Accepting them would grant more than the request says.
+            // `NAME@VERSION` and ids name one version. Accepting them would grant more than the request specifies.
             RoleObject::Template(typed) if typed.contains('@') => Err(Rejection::Invalid {
                 field: "template".to_owned(),
                 why: "a role applies to all versions of a template; give its name without `@VERSION`".to_owned(),

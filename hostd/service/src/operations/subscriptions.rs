@@ -31,7 +31,7 @@ use crate::stream::{reader, start};
 /// Frames queued for one subscriber. The first ones are large; a slow subscriber later gets one combined difference.
 const QUEUED_FRAMES: usize = 4;
 
-/// The event log as frames. The stream ends when `cancel` is cancelled or the caller loses read access.
+/// The event log as frames. The stream ends when `cancel` is canceled or the caller loses read access.
 pub async fn events(
     Reader { host, caller }: Reader,
     query: &EventsQuery,
@@ -96,7 +96,7 @@ pub async fn rows(
         cancel: member.cancel().clone(),
         metrics: member.metrics.clone(),
         now_ms: Box::new(move || clock.now_ms()),
-        allowed: Box::new(while_the_same(member, caller, roles.clone())),
+        allowed: Box::new(while_roles_unchanged(member, caller, roles.clone())),
         roles,
     };
     tokio::spawn(async move {
@@ -107,7 +107,11 @@ pub async fn rows(
 }
 
 /// Ends the stream when the roles of a user change, because other rows are then visible. The client reconnects.
-fn while_the_same(member: Arc<Member>, caller: Caller, roles: Option<Roles>) -> impl Fn() -> Result<(), Problem> {
+fn while_roles_unchanged(
+    member: Arc<Member>,
+    caller: Caller,
+    roles: Option<Roles>,
+) -> impl Fn() -> Result<(), Problem> {
     move || {
         let state = &member.fold().state;
         match caller.again(state, member.now_ms())? == caller && caller.narrow_roles(state) == roles {

@@ -29,18 +29,18 @@ pub async fn show(requester: &Requester, config: &Config, name: &str) -> Result<
 pub async fn set_log_level(requester: &Requester, name: &str, body: LogLevel) -> Result<Obeyed, Problem> {
     let LogLevel { level, seconds } = &body;
     if !(1..=LogLevel::MAX_SECONDS).contains(seconds) {
-        let words = format!("a level holds for 1 to {} seconds, not {seconds}", LogLevel::MAX_SECONDS);
-        return Err(Problem::new(Code::BadRequest, words));
+        let message = format!("a log level can be set for 1 to {} seconds, not {seconds}", LogLevel::MAX_SECONDS);
+        return Err(Problem::new(Code::BadRequest, message));
     }
     if let Some(host) = elsewhere(requester, name)? {
         let (member, path) = (&requester.host.member, format!("/v1/hosts/{host}/log-level"));
         return member.peers().post_json(&member.fold(), host, &path, &body, FORWARD_TIMEOUT).await;
     }
     journal::set(level, Duration::from_secs(*seconds)).map_err(|why| {
-        Problem::new(Code::BadRequest, format!("{level:?} is no level: {why}"))
-            .action("write error, warn, info, debug or trace, or filters such as info,hostd::agent=debug")
+        Problem::new(Code::BadRequest, format!("invalid log level {level:?}: {why}"))
+            .action("use error, warn, info, debug or trace, or filters such as info,hostd::agent=debug")
     })?;
-    tracing::info!(level, seconds, caller = ?requester.caller, "the level of this log is another for a while");
+    tracing::info!(level, seconds, caller = ?requester.caller, "the log level was changed temporarily");
     Ok(Obeyed {})
 }
 

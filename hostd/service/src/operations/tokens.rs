@@ -1,4 +1,4 @@
-//! Tokens. A secret is made here, shown once in the answer, and forgotten; the log gets its hash.
+//! Tokens. A secret is generated here and returned once. The log stores only its hash.
 
 use hostd_api::people::UserTokenCreate;
 use hostd_api::problem::Code;
@@ -26,27 +26,27 @@ pub async fn create_for(writer: &Writer, user: Account, body: UserTokenCreate) -
 
 async fn issue(writer: &Writer, command: impl FnOnce([u8; 32]) -> Command) -> Result<TokenCreated, Problem> {
     if writer.dry_run {
-        return Err(Problem::new(Code::BadRequest, "a token is made or not: its secret cannot be tried"));
+        return Err(Problem::new(Code::BadRequest, "token creation does not support a dry run"));
     }
     let secret = new_secret();
-    let answer = writer.propose(writer.key.clone(), command(secret.hash())).await?;
+    let result = writer.propose(writer.key.clone(), command(secret.hash())).await?;
     let member = &writer.host.member;
-    member.catch_up(answer.seq).await?;
+    member.catch_up(result.seq).await?;
     let fold = member.fold();
-    let Some(Created::Token(id)) = answer.created else {
-        return Err(Problem::new(Code::Internal, "the log answered without a token"));
+    let Some(Created::Token(id)) = result.created else {
+        return Err(Problem::new(Code::Internal, "the command created no token"));
     };
     let token = fold.state.tokens.get(&id).filter(|token| token.secret_hash == secret.hash());
     let Some(token) = token else {
-        let words =
-            format!("this request was answered before, with token {id}, whose text was shown then and is not kept");
-        let problem = Problem::new(Code::Retry, words);
+        let message =
+            format!("this request already created token {id}, whose text was returned then and is not stored");
+        let problem = Problem::new(Code::Retry, message);
         return Err(Problem { status: 409, ..problem }
-            .action(format!("if it was lost: `quorate token revoke {id}`, and ask again with a new idempotency key")));
+            .action(format!("if it was lost, run `quorate token revoke {id}` and retry with a new idempotency key")));
     };
     let expires = time::of_ms(token.expires_ms);
     let text = text_of(&fold, member.own(), token.purpose, secret)?;
-    Ok(TokenCreated { seq: answer.seq, id, token: text, expires })
+    Ok(TokenCreated { seq: result.seq, id, token: text, expires })
 }
 
 pub(super) fn new_secret() -> Secret {
@@ -67,7 +67,7 @@ fn text_of(fold: &Fold, own: HostId, purpose: TokenPurpose, secret: Secret) -> R
     })
 }
 
-/// Where a new host may knock: here first, then at hosts that are up.
+/// The addresses for a join token: this host first, then hosts that are up.
 fn addresses(fold: &Fold, own: HostId) -> Vec<String> {
     let mut hosts: Vec<_> = fold.state.hosts.iter().collect();
     hosts.sort_by_key(|(id, host)| (**id != own, host_status(host) != HostStatus::Up));
@@ -80,7 +80,7 @@ pub async fn list(reader: &Reader, query: &ReadQuery) -> Result<List<TokenDetail
 
 pub async fn revoke(writer: &Writer, id: &str) -> Result<WriteAnswer, Problem> {
     let token: TokenId = id.parse().map_err(|_| {
-        Problem::new(Code::BadRequest, "a token is named by its number")
+        Problem::new(Code::BadRequest, "a token is identified by its number")
             .action("`quorate token list` shows the numbers")
     })?;
     writer.write(Command::TokenRevoke { token }).await

@@ -1,16 +1,16 @@
-//! What a viewer of a guest's screen has said, as far as the guest's next host has to know it: RFB (RFC 6143), the viewer's side. Pure.
+//! Tracks the client side of an RFB (RFC 6143) session, so that a VNC console survives a live migration. No I/O.
 //!
-//! The guest moves, and its next vmm has never heard of the viewer, which goes on as if nothing had been. So it is told what kind of pixels the viewer
-//! wants and what it can do, and is asked for the whole picture.
+//! The VMM on the new host knows nothing of the viewer, which continues unaware of the migration. So the viewer's pixel
+//! format and encodings are replayed to that VMM, followed by a request for a full update.
 
-/// Version, kind of security, and whether the viewer shares the screen.
-const GREETING_BYTES: usize = 14;
-/// The first versions leave the security to the server.
+/// The client's handshake: version, security type and shared flag.
+const HANDSHAKE_BYTES: usize = 14;
+/// In this version the server chooses the security type, so the handshake is one byte shorter.
 const OLD_VERSION: &[u8] = b"RFB 003.003\n";
-/// Above what any viewer can do.
+/// More than any viewer supports.
 const MAX_ENCODINGS: usize = 1024;
-/// The whole screen, whatever its size.
-const ALL: [u8; 10] = [UPDATE_REQUEST, 0, 0, 0, 0, 0, 0xff, 0xff, 0xff, 0xff];
+/// An update request for the whole framebuffer, whatever its size.
+const FULL_UPDATE: [u8; 10] = [UPDATE_REQUEST, 0, 0, 0, 0, 0, 0xff, 0xff, 0xff, 0xff];
 
 const SET_PIXEL_FORMAT: u8 = 0;
 const SET_ENCODINGS: u8 = 2;
@@ -23,76 +23,77 @@ const QEMU: u8 = 255;
 
 #[derive(Debug, Default)]
 pub struct Viewer {
-    greeting: Vec<u8>,
-    is_greeted: bool,
+    handshake: Vec<u8>,
+    is_handshake_done: bool,
     pixel_format: Vec<u8>,
     encodings: Vec<u8>,
-    /// What has come of a message.
+    /// The bytes of the current, incomplete message.
     message: Vec<u8>,
-    /// What is to come of a text, which no guest gets.
+    /// Remaining bytes of a clipboard text, which is never passed to a guest.
     text: u32,
-    has_asked: bool,
-    /// Of the host that the guest is on now.
-    has_picture: bool,
-    /// It said something that is not known here.
-    is_foreign: bool,
+    has_requested_update: bool,
+    /// The guest's current host has sent an update.
+    has_update: bool,
+    /// The viewer sent an unknown message.
+    is_unrecognized: bool,
 }
 
 impl Viewer {
-    /// Takes what the viewer sends, which may stop anywhere.
+    /// Parses bytes from the viewer, which may be split at any point.
     pub fn says(&mut self, mut bytes: &[u8]) {
-        while let Some((byte, rest)) = bytes.split_first().filter(|_| !self.is_foreign) {
+        while let Some((byte, rest)) = bytes.split_first().filter(|_| !self.is_unrecognized) {
             if self.text > 0 {
                 let skipped = bytes.len().min(self.text as usize);
                 (bytes, self.text) = (&bytes[skipped..], self.text - skipped as u32);
                 continue;
             }
             bytes = rest;
-            if !self.is_greeted {
-                self.greeting.push(*byte);
-                let less = usize::from(self.greeting.starts_with(OLD_VERSION));
-                self.is_greeted = self.greeting.len() == GREETING_BYTES - less;
+            if !self.is_handshake_done {
+                self.handshake.push(*byte);
+                let less = usize::from(self.handshake.starts_with(OLD_VERSION));
+                self.is_handshake_done = self.handshake.len() == HANDSHAKE_BYTES - less;
                 continue;
             }
             self.message.push(*byte);
             match message_bytes(&self.message) {
-                None => self.is_foreign = true,
-                Some(len) if self.message.len() == len => self.keep(),
+                None => self.is_unrecognized = true,
+                Some(len) if self.message.len() == len => self.finish_message(),
                 Some(_) => {}
             }
         }
     }
 
-    /// The guest's host has sent something.
+    /// Records that the guest's host has sent data.
     pub fn hears(&mut self) {
-        self.has_picture |= self.has_asked;
+        self.has_update |= self.has_requested_update;
     }
 
-    fn keep(&mut self) {
+    fn finish_message(&mut self) {
         let message = std::mem::take(&mut self.message);
         match message[0] {
             SET_PIXEL_FORMAT => self.pixel_format = message,
             SET_ENCODINGS => self.encodings = message,
-            UPDATE_REQUEST => self.has_asked = true,
-            // A negative length says that the text is of another kind.
+            UPDATE_REQUEST => self.has_requested_update = true,
+            // A negative length marks the extended clipboard format.
             CUT_TEXT => self.text = message.last_chunk().map_or(0, |len| i32::from_be_bytes(*len).unsigned_abs()),
             _ => {}
         }
     }
 
-    /// What the next host is to hear first. `None`: the viewer has no picture yet, or is not understood, and has to connect anew. So one that a
-    /// host sends away, because it wants what no host can do, is not brought back for ever.
+    /// The bytes to replay to the next host. `None` if the viewer has had no update yet or was not understood, and must
+    /// reconnect. This prevents endless reconnects for a viewer that every host rejects as unsupported.
     pub fn introduced(&mut self) -> Option<Vec<u8>> {
         let rest = match self.text {
             0 => self.message.clone(),
             len => [&[CUT_TEXT, 0, 0, 0][..], &len.to_be_bytes()].concat(),
         };
-        let is_known = std::mem::take(&mut self.has_picture) && !self.is_foreign;
-        is_known.then(|| [&self.pixel_format[..], &self.encodings, &ALL, &rest].concat())
+        let is_known = std::mem::take(&mut self.has_update) && !self.is_unrecognized;
+        is_known.then(|| [&self.pixel_format[..], &self.encodings, &FULL_UPDATE, &rest].concat())
     }
 }
 
-/// How long this message is, as far as its beginning tells. `None`: no viewer that was greeted by a vmm sends it.
+/// The length of a message, as far as its first bytes determine it. `None` for a message that no viewer sends to the
+/// VMM.
 fn message_bytes(start: &[u8]) -> Option<usize> {
     let byte = |at: usize| usize::from(start.get(at).copied().unwrap_or(0));
     Some(match start[0] {
@@ -114,54 +115,54 @@ mod tests {
 
     const FORMAT: [u8; 20] = [0, 0, 0, 0, 32, 24, 0, 1, 0, 255, 0, 255, 0, 255, 16, 8, 0, 0, 0, 0];
     const ENCODINGS: [u8; 12] = [2, 0, 0, 2, 0, 0, 0, 16, 0, 0, 0, 0];
-    const ASK: [u8; 10] = [3, 1, 0, 0, 0, 0, 2, 128, 1, 224];
+    const REQUEST: [u8; 10] = [3, 1, 0, 0, 0, 0, 2, 128, 1, 224];
 
-    fn greeted() -> Viewer {
+    fn after_handshake() -> Viewer {
         let mut viewer = Viewer::default();
         viewer.says(b"RFB 003.008\n\x01\x01");
         viewer
     }
 
     #[test]
-    fn the_next_host_hears_what_the_viewer_can_do_wherever_the_bytes_were_cut() {
+    fn settings_are_replayed_however_the_input_is_split() {
         let text = [&[6, 0, 0, 0, 0, 0, 0, 3][..], b"abc"].concat();
         let key = [4, 1, 0, 0, 0, 0, 0, 97];
-        let said =
-            [&ENCODINGS[..], &FORMAT, &ASK, &text, &key, &[251, 0, 0, 0, 0, 0, 1, 0], &[0; 16], &key[..3]].concat();
-        let expected = [&FORMAT[..], &ENCODINGS, &ALL, &key[..3]].concat();
-        for piece in [1, 7, said.len()] {
-            let mut viewer = greeted();
-            said.chunks(piece).for_each(|bytes| viewer.says(bytes));
-            assert_eq!(viewer.introduced(), None, "it has no picture yet");
+        let sent =
+            [&ENCODINGS[..], &FORMAT, &REQUEST, &text, &key, &[251, 0, 0, 0, 0, 0, 1, 0], &[0; 16], &key[..3]].concat();
+        let expected = [&FORMAT[..], &ENCODINGS, &FULL_UPDATE, &key[..3]].concat();
+        for piece in [1, 7, sent.len()] {
+            let mut viewer = after_handshake();
+            sent.chunks(piece).for_each(|bytes| viewer.says(bytes));
+            assert_eq!(viewer.introduced(), None, "no update was received yet");
             viewer.hears();
             assert_eq!(viewer.introduced().unwrap(), expected, "in pieces of {piece}");
         }
     }
 
     #[test]
-    fn a_text_that_is_half_sent_goes_on() {
-        let mut viewer = greeted();
-        viewer.says(&ASK);
+    fn a_partial_clipboard_text_is_resumed() {
+        let mut viewer = after_handshake();
+        viewer.says(&REQUEST);
         viewer.hears();
         viewer.says(&[6, 0, 0, 0, 0, 0, 0, 9, 1, 2, 3]);
         assert!(viewer.introduced().unwrap().ends_with(&[6, 0, 0, 0, 0, 0, 0, 6]));
-        assert_eq!(viewer.introduced(), None, "the next host has sent it away");
+        assert_eq!(viewer.introduced(), None, "the next host disconnected the viewer");
         viewer.hears();
         viewer.says(&[0; 6]);
-        assert!(viewer.introduced().unwrap().ends_with(&ALL));
+        assert!(viewer.introduced().unwrap().ends_with(&FULL_UPDATE));
     }
 
     #[test]
-    fn who_is_not_understood_connects_anew() {
-        let mut viewer = greeted();
-        viewer.says(&ASK);
+    fn an_unrecognized_viewer_must_reconnect() {
+        let mut viewer = after_handshake();
+        viewer.says(&REQUEST);
         viewer.hears();
         viewer.says(&[77]);
         assert_eq!(viewer.introduced(), None);
         let mut old = Viewer::default();
         old.says(b"RFB 003.003\n\x01");
-        old.says(&ASK);
+        old.says(&REQUEST);
         old.hears();
-        assert_eq!(old.introduced().unwrap(), ALL);
+        assert_eq!(old.introduced().unwrap(), FULL_UPDATE);
     }
 }

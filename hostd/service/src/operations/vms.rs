@@ -34,13 +34,13 @@ pub async fn change(writer: &Writer, name: &str, mut patch: VmPatch) -> Result<W
     writer.write(Command::VmSchedule { subject, scheduling: scheduling.into() }).await
 }
 
-/// Starts it, on this host if one is named.
+/// Starts a VM, on `host` if it is given.
 pub async fn start(writer: &Writer, name: &str, host: Option<&str>) -> Result<WriteAnswer, Problem> {
     let (vm, host) = (writer.vm(name).await?, chosen(writer, host).await?);
     writer.write(Command::VmStart { vm, host }).await
 }
 
-/// Moves it while it runs, to this host if one is named.
+/// Live-migrates a VM, to `host` if it is given.
 pub async fn migrate(writer: &Writer, name: &str, host: Option<&str>) -> Result<WriteAnswer, Problem> {
     let (vm, host) = (writer.vm(name).await?, chosen(writer, host).await?);
     built_in_domain::migrate(writer, vm, host).await

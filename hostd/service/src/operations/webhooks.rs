@@ -21,28 +21,28 @@ pub async fn set(writer: &Writer, name: String, body: WebhookBody) -> Result<Wri
     let (url, receiver) = address(url.expose(), secret.expose(), cloud_events)?;
     let is_signed = matches!(receiver, Receiver::Web(_));
     if is_signed && !SECRET_LENGTHS.contains(&secret.expose().len()) {
-        let words = format!("the secret has {} bytes, and 16 to 256 are allowed", secret.expose().len());
-        return Err(Problem::new(Code::BadRequest, words).action("make one with `openssl rand -hex 32`"));
+        let message = format!("the secret has {} bytes, and 16 to 256 are allowed", secret.expose().len());
+        return Err(Problem::new(Code::BadRequest, message).action("generate one with `openssl rand -hex 32`"));
     }
-    let told = format!("{url}\n{}", secret.expose());
+    let plaintext = format!("{url}\n{}", secret.expose());
     let shown_url = shown(&url);
-    let secret = secrets::seal_named(&writer.host.member, secrets::WEBHOOK, &name, told).await?;
+    let secret = secrets::seal_named(&writer.host.member, secrets::WEBHOOK, &name, plaintext).await?;
     let webhook = Box::new(Webhook { shown_url, kinds, cloud_events, secret });
     writer.write(Command::WebhookSet { name, webhook }).await
 }
 
-/// As it is sent to: without line breaks, and with what is no address refused.
+/// Parses and normalizes a receiver's URL, which removes line breaks.
 fn address(url: &str, secret: &str, cloud_events: bool) -> Result<(Url, Receiver), Problem> {
     let parsed = Url::parse(url).map_err(|error| error.to_string());
     let known = parsed.and_then(|url| Receiver::of(&url, secret, cloud_events).map(|receiver| (url, receiver)));
     known.map_err(|why| {
-        let words = format!("the address of the receiver is not understood: {why}");
-        Problem::new(Code::BadRequest, words)
-            .action("write https://HOST/PATH, smtps://USER:PASSWORD@HOST?to=ADDRESS or snmp://COMMUNITY@HOST")
+        let message = format!("invalid receiver address: {why}");
+        Problem::new(Code::BadRequest, message)
+            .action("use https://HOST/PATH, smtps://USER:PASSWORD@HOST?to=ADDRESS or snmp://COMMUNITY@HOST")
     })
 }
 
-/// Without what may be a secret: its user, its path and its query.
+/// The URL without the parts that may be secret: user, path and query.
 fn shown(url: &Url) -> String {
     let port = url.port().map_or(String::new(), |port| format!(":{port}"));
     format!("{}://{}{port}/...", url.scheme(), url.host_str().unwrap_or_default())
@@ -54,9 +54,9 @@ pub async fn list(reader: &Reader) -> List<WebhookView> {
     let leader =
         member.raft().leader.filter(|leader| *leader != member.own() && !matches!(reader.caller, Caller::Host(_)));
     if let Some(leader) = leader
-        && let Ok(answer) = member.peers().get_json(&fold, leader, "/v1/webhooks").await
+        && let Ok(response) = member.peers().get_json(&fold, leader, "/v1/webhooks").await
     {
-        return answer;
+        return response;
     }
     let stuck = |name: &str| {
         let stuck = reader.host.webhooks.stuck(name)?;
@@ -78,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_people_see_of_an_address_is_no_secret() {
+    fn the_displayed_url_has_no_secret() {
         let address = |url| address(url, "", false).map(|(url, _)| url);
         let seen = |url| shown(&address(url).unwrap());
         assert_eq!(seen("https://u:p@hooks.example.com/T1/B2/s3cret?k=v"), "https://hooks.example.com/...");

@@ -1,4 +1,4 @@
-//! Which of the site's users a directory's person is.
+//! Maps an identity from a directory to a user of the site.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +16,8 @@ pub(super) struct Person {
     /// The LDAP filter that finds the person by that id.
     pub id_filter: Option<String>,
     pub full_name: String,
-    /// LDAP lists each group by its name and by its DN. The error says why the directory did not list the groups.
+    /// LDAP lists each group by its name and by its DN. The error has the reason why the directory did not list the
+    /// groups.
     pub groups: Result<Vec<String>, String>,
 }
 
@@ -37,8 +38,8 @@ impl Person {
         let is_other = |known: &User| known.subject.as_ref().is_some_and(|known| *known != subject);
         if state.users.get(&user).is_some_and(|known| known.disabled && is_other(known)) {
             return Err(format!(
-                "the name {user} belongs to another person, who is disabled here; disable that person in the directory \
-                 too, and only then run `quorate user remove {}`",
+                "the name {user} belongs to another person, who is disabled here; disable that person in the \
+                 directory too, and only then run `quorate user delete {}`",
                 user.shell_quoted()
             ));
         }

@@ -19,11 +19,11 @@ use statemachine::state::{LdapDirectory, LdapFilters, User};
 pub(crate) use self::groups::GroupLookup;
 use self::server::{ANY, Bind, Server, equals, first_value, not_shown, values};
 pub(super) use self::status::StatusReader;
-use super::{ANSWER_WITHIN, Denial, Person};
+use super::{DIRECTORY_TIMEOUT, Denial, Person};
 
 /// For the search for a user, if another server remains to be tried.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(8);
-/// Of one user. Each costs a search.
+/// Maximum number of names of one user. Each costs a search.
 const MAX_NAMES: usize = 16;
 /// The id that an entry keeps when it is renamed or moved: in OpenLDAP, Active Directory, FreeIPA and 389.
 const IDS: [&str; 4] = ["entryUUID", "objectGUID", "ipaUniqueID", "nsUniqueId"];
@@ -162,7 +162,7 @@ pub(super) async fn identify(
 fn single_user(found: &[SearchEntry]) -> Result<Option<&SearchEntry>, String> {
     match found {
         [] | [_] => Ok(found.first()),
-        _ => Err("several users have this name; an administrator narrows --base-dn".to_owned()),
+        _ => Err("several users have this name; an administrator must narrow --base-dn".to_owned()),
     }
 }
 
@@ -213,7 +213,7 @@ async fn search_any_server(
     for url in &directory.urls {
         let attempt = async {
             let mut server = Server::connect(url, directory, tls, secret).await?;
-            let timeout = if Some(url) == directory.urls.last() { ANSWER_WITHIN } else { SEARCH_TIMEOUT };
+            let timeout = if Some(url) == directory.urls.last() { DIRECTORY_TIMEOUT } else { SEARCH_TIMEOUT };
             let found = tokio::time::timeout(timeout, find_users(&mut server, directory, typed)).await;
             Ok((server, found.map_err(|_| format!("{url} does not respond to a search"))??))
         };

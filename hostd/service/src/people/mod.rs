@@ -1,11 +1,12 @@
-//! Who somebody is: by a [`password`] that the site keeps, or by the word of a directory, in [`ldap`] or [`oidc`] (ADR 0029).
+//! User authentication: by a [`password`] that the site stores, or through a directory with [`ldap`] or [`oidc`] (ADR
+//! 0029).
 //!
 //! ```text
-//! browser -> any host -> the leader, which can open the directory's secret -> directory
-//!               `-> Command::UserSignIn, with what the directory said
+//! browser -> any host -> the leader, which can decrypt the directory's secret -> directory
+//!               `-> Command::UserSignIn, with the directory's response
 //! ```
 //!
-//! Whether that person may come in, and do what, is `statemachine::decide`'s to say.
+//! `statemachine::decide` determines whether the user may sign in, and with which permissions.
 
 mod account;
 mod ldap;
@@ -41,27 +42,27 @@ use crate::peer::kind;
 use crate::power::secrets;
 use crate::trust;
 
-/// For all that a directory is asked at one sign-in.
-const ANSWER_WITHIN: Duration = Duration::from_secs(20);
-/// And for the way to the leader and back.
-const HOP: Duration = Duration::from_secs(2);
-/// Strangers start these questions, and heartbeats share their connection.
-static ASKED_AT_ONCE: Semaphore = Semaphore::const_new(16);
+/// Timeout for all directory requests of one sign-in.
+const DIRECTORY_TIMEOUT: Duration = Duration::from_secs(20);
+/// Additional time for the round trip to the leader.
+const FORWARD_MARGIN: Duration = Duration::from_secs(2);
+/// Limits concurrent requests, because anonymous clients trigger them and heartbeats share their connection.
+static REQUEST_SLOTS: Semaphore = Semaphore::const_new(16);
 
-/// What somebody shows to a directory.
+/// The credentials that a user presents to a directory.
 #[derive(Serialize, Deserialize)]
 pub enum Credentials {
     Password(PasswordSignIn),
     Code(OidcSignIn),
 }
 
-/// Why a directory does not vouch for somebody.
+/// Why a directory did not authenticate a user.
 #[derive(Debug, PartialEq, Eq)]
 enum Denial {
     WrongPassword,
     /// The password is right, but the account cannot sign in.
     Account(&'static str),
-    /// It cannot be asked, or its answer is of no use.
+    /// The directory is unreachable, or its response is unusable.
     Failed(String),
 }
 
@@ -71,9 +72,9 @@ impl From<String> for Denial {
     }
 }
 
-/// What a host asks of the leader.
+/// A directory request from a host to the leader.
 #[derive(Serialize, Deserialize)]
-enum Ask {
+enum DirectoryRequest {
     Try { name: String, directory: DirectoryBody },
     Identify(Credentials),
     TryFilters { name: String, filters: LdapFilters },
@@ -81,43 +82,45 @@ enum Ask {
     TestUser { name: String, user: String },
 }
 
-/// Finds out whether a directory answers as it is described. The description, with what the directory says of itself.
+/// Tests a directory's configuration. Returns it, completed with the directory's own metadata.
 pub async fn try_out(member: &Member, name: &str, directory: DirectoryBody) -> Result<DirectoryProtocol, Problem> {
-    ask(member, &Ask::Try { name: name.to_owned(), directory }).await
+    request(member, &DirectoryRequest::Try { name: name.to_owned(), directory }).await
 }
 
 pub async fn identify(member: &Member, credentials: Credentials) -> Result<(Account, Proof), Problem> {
-    ask(member, &Ask::Identify(credentials)).await
+    request(member, &DirectoryRequest::Identify(credentials)).await
 }
 
 /// Checks the syntax of the filters, and that each matches an entry of the LDAP directory.
 pub(crate) async fn try_filters(member: &Member, name: &str, filters: LdapFilters) -> Result<(), Problem> {
-    ask(member, &Ask::TryFilters { name: name.to_owned(), filters }).await
+    request(member, &DirectoryRequest::TryFilters { name: name.to_owned(), filters }).await
 }
 
 /// Looks up a group of the LDAP directory by its name or DN.
 pub(crate) async fn find_group(member: &Member, name: &str, group: &str) -> Result<GroupLookup, Problem> {
-    ask(member, &Ask::FindGroup { name: name.to_owned(), group: group.to_owned() }).await
+    request(member, &DirectoryRequest::FindGroup { name: name.to_owned(), group: group.to_owned() }).await
 }
 
 /// Looks up a user of the LDAP directory without their password.
 pub(crate) async fn test_user(member: &Member, name: &str, user: &str) -> Result<DirectoryUserReport, Problem> {
-    ask(member, &Ask::TestUser { name: name.to_owned(), user: user.to_owned() }).await
+    request(member, &DirectoryRequest::TestUser { name: name.to_owned(), user: user.to_owned() }).await
 }
 
-async fn ask<T: DeserializeOwned>(member: &Member, ask: &Ask) -> Result<T, Problem> {
-    let busy = |_| Problem::new(Code::Busy, "many sign in on this host at once").action("try again in a moment");
-    let _turn = ASKED_AT_ONCE.try_acquire().map_err(busy)?;
+async fn request<T: DeserializeOwned>(member: &Member, request: &DirectoryRequest) -> Result<T, Problem> {
+    let busy =
+        |_| Problem::new(Code::Busy, "too many concurrent sign-ins on this host").action("try again in a moment");
+    let _slot = REQUEST_SLOTS.try_acquire().map_err(busy)?;
     let leader = member.raft().leader.ok_or_else(|| Problem::new(Code::NoLeader, "no leader is known"))?;
     let broken = |error: serde_json::Error| Problem::new(Code::Internal, error.to_string());
-    let body = Bytes::from(serde_json::to_vec(ask).map_err(broken)?);
-    let called = member.node().peer_call(leader, kind::DIRECTORY, body, ANSWER_WITHIN + HOP).await;
-    let answer =
-        called.map_err(|error| Problem::new(Code::Retry, format!("the leader asks no directory now: {error}")))?;
-    serde_json::from_slice(&answer).map_err(broken)?
+    let body = Bytes::from(serde_json::to_vec(request).map_err(broken)?);
+    let called = member.node().peer_call(leader, kind::DIRECTORY, body, DIRECTORY_TIMEOUT + FORWARD_MARGIN).await;
+    let response = called.map_err(|error| {
+        Problem::new(Code::Retry, format!("cannot query the directory through the leader: {error}"))
+    })?;
+    serde_json::from_slice(&response).map_err(broken)?
 }
 
-/// The leader, asked by other hosts and by itself.
+/// Serves directory requests on the leader, including the leader's own.
 pub struct DirectoryHandler(pub Weak<Member>);
 
 impl PeerHandler for DirectoryHandler {
@@ -125,14 +128,22 @@ impl PeerHandler for DirectoryHandler {
         let member = self.0.clone();
         async move {
             let member = member.upgrade().ok_or_else(|| Refusal::new("this host is stopping"))?;
-            let json = match serde_json::from_slice(&body).map_err(|_| Refusal::new("not a question to a directory"))? {
-                Ask::Try { name, directory } => serde_json::to_vec(&bounded(&name, tried(directory)).await),
-                Ask::Identify(credentials) => serde_json::to_vec(&identified(&member, credentials).await),
-                Ask::TryFilters { name, filters } => {
+            let json = match serde_json::from_slice(&body).map_err(|_| Refusal::new("malformed directory request"))? {
+                DirectoryRequest::Try { name, directory } => {
+                    serde_json::to_vec(&bounded(&name, serve_try(directory)).await)
+                }
+                DirectoryRequest::Identify(credentials) => {
+                    serde_json::to_vec(&serve_identify(&member, credentials).await)
+                }
+                DirectoryRequest::TryFilters { name, filters } => {
                     serde_json::to_vec(&serve_try_filters(&member, &name, filters).await)
                 }
-                Ask::FindGroup { name, group } => serde_json::to_vec(&serve_find_group(&member, &name, group).await),
-                Ask::TestUser { name, user } => serde_json::to_vec(&serve_test_user(&member, &name, user).await),
+                DirectoryRequest::FindGroup { name, group } => {
+                    serde_json::to_vec(&serve_find_group(&member, &name, group).await)
+                }
+                DirectoryRequest::TestUser { name, user } => {
+                    serde_json::to_vec(&serve_test_user(&member, &name, user).await)
+                }
             };
             json.map(Bytes::from).map_err(|error| Refusal::new(error.to_string()))
         }
@@ -140,7 +151,7 @@ impl PeerHandler for DirectoryHandler {
     }
 }
 
-async fn tried(DirectoryBody { mut protocol, ca, secret }: DirectoryBody) -> Result<DirectoryProtocol, Denial> {
+async fn serve_try(DirectoryBody { mut protocol, ca, secret }: DirectoryBody) -> Result<DirectoryProtocol, Denial> {
     let tls = trust::tls(&ca)?;
     match &mut protocol {
         DirectoryProtocol::Ldap(directory) => ldap::try_out(directory, tls, secret).await?,
@@ -149,7 +160,7 @@ async fn tried(DirectoryBody { mut protocol, ca, secret }: DirectoryBody) -> Res
     Ok(protocol)
 }
 
-async fn identified(member: &Member, credentials: Credentials) -> Result<(Account, Proof), Problem> {
+async fn serve_identify(member: &Member, credentials: Credentials) -> Result<(Account, Proof), Problem> {
     let (Credentials::Password(PasswordSignIn { directory: name, .. })
     | Credentials::Code(OidcSignIn { directory: name, .. })) = &credentials;
     let name = name.clone();
@@ -163,7 +174,7 @@ async fn identified(member: &Member, credentials: Credentials) -> Result<(Accoun
                 ldap::identify(it, &filters, tls, secret, shown).await?
             }
             (DirectoryProtocol::Oidc(it), Credentials::Code(shown)) => oidc::identify(it, tls, secret, shown).await?,
-            _ => return Err("people sign in there in another way; load the page anew".to_owned().into()),
+            _ => return Err("it uses a different sign-in method; reload the page".to_owned().into()),
         })
     })
     .await?;
@@ -229,20 +240,21 @@ async fn serve_test_user(member: &Member, name: &str, user: String) -> Result<Di
     report::of_user(&member.fold().state, name, lookup).map_err(|why| failure(name, &why))
 }
 
-/// In a task of its own: the LDAP library panics at some answers that are no LDAP.
+/// Runs a directory request with a timeout, in a separate task because the LDAP library panics at some malformed
+/// responses.
 async fn bounded<T: Send + 'static>(
     directory: &str,
-    talk: impl Future<Output = Result<T, Denial>> + Send + 'static,
+    request: impl Future<Output = Result<T, Denial>> + Send + 'static,
 ) -> Result<T, Problem> {
-    let why = match tokio::time::timeout(ANSWER_WITHIN, AbortOnDropHandle::new(tokio::spawn(talk))).await {
-        Ok(Ok(Ok(answer))) => return Ok(answer),
+    let why = match tokio::time::timeout(DIRECTORY_TIMEOUT, AbortOnDropHandle::new(tokio::spawn(request))).await {
+        Ok(Ok(Ok(response))) => return Ok(response),
         Ok(Ok(Err(Denial::WrongPassword))) => return Err(password::wrong()),
         Ok(Ok(Err(Denial::Account(why)))) => {
             return Err(Problem { status: 403, ..failure(directory, why) });
         }
         Ok(Ok(Err(Denial::Failed(why)))) => why,
-        Ok(Err(_)) => "its answer is not understood".to_owned(),
-        Err(_) => format!("it does not answer within {} s", ANSWER_WITHIN.as_secs()),
+        Ok(Err(_)) => "its response is malformed".to_owned(),
+        Err(_) => format!("it did not respond within {} s", DIRECTORY_TIMEOUT.as_secs()),
     };
     Err(failure(directory, &why))
 }

@@ -1,7 +1,7 @@
 //! OpenID Connect: the authorization code flow with PKCE.
 //!
-//! No host remembers a sign-in that is under way, so any may end it. The page keeps one secret, the verifier; challenge, state and nonce follow from
-//! it. A code that somebody else got hold of is worth nothing without it.
+//! Hosts store no state for a sign-in in progress, so any host can complete it. The page keeps one secret, the
+//! verifier, from which the challenge, state and nonce are derived. An intercepted code is useless without it.
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -23,11 +23,11 @@ use super::Person;
 use crate::trust;
 
 const DISCOVERY: &str = "/.well-known/openid-configuration";
-const ANSWER_MAX_BYTES: usize = 1 << 20;
+const RESPONSE_MAX_BYTES: usize = 1 << 20;
 /// A client's id and secret are encoded as in a form before they go into their header (RFC 6749, 2.3.1).
 const IN_FORM: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
 
-/// What a provider says of itself.
+/// The provider's discovery document.
 #[derive(Deserialize)]
 struct Metadata {
     issuer: String,
@@ -38,7 +38,7 @@ struct Metadata {
     token_endpoint_auth_methods_supported: Option<Vec<String>>,
 }
 
-/// Fills in what the provider says of itself.
+/// Completes `provider` from its discovery document.
 pub(super) async fn discover(provider: &mut OidcProvider, tls: ClientConfig) -> Result<(), String> {
     let metadata = metadata(&trust::https(tls)?, &provider.issuer).await?;
     provider.authorization_endpoint = secure(&metadata.authorization_endpoint)?.into();
@@ -46,7 +46,7 @@ pub(super) async fn discover(provider: &mut OidcProvider, tls: ClientConfig) -> 
     Ok(())
 }
 
-/// Where a browser goes, and what it keeps until it is back.
+/// Returns the authorization URL, and the values that the browser keeps until the redirect.
 pub fn start(provider: &OidcProvider, redirect_uri: &str) -> Result<OidcStarted, String> {
     let verifier = SecretText::new(URL_SAFE_NO_PAD.encode(rand::random::<[u8; 32]>()));
     let (mut url, state) = (secure(&provider.authorization_endpoint)?, derived("state", &verifier));
@@ -73,9 +73,9 @@ pub(super) async fn identify(
 ) -> Result<Person, String> {
     let client = trust::https(tls)?;
     let metadata = metadata(&client, &provider.issuer).await?;
-    let tokens = json(redemption(&client, provider, &metadata, secret.as_ref(), shown)?).await?;
-    let id_token = tokens["id_token"].as_str().ok_or("it sends no ID token")?;
-    let header = jsonwebtoken::decode_header(id_token).map_err(refused)?;
+    let tokens = json(token_request(&client, provider, &metadata, secret.as_ref(), shown)?).await?;
+    let id_token = tokens["id_token"].as_str().ok_or("it returned no ID token")?;
+    let header = jsonwebtoken::decode_header(id_token).map_err(token_error)?;
     let key = match header.alg {
         // OpenID Connect Core 10.1: the key of a MAC is the client secret.
         Algorithm::HS256 | Algorithm::HS384 | Algorithm::HS512 => {
@@ -108,8 +108,8 @@ pub(super) async fn identify(
     }
 }
 
-/// The request that has a code changed for tokens.
-fn redemption(
+/// The request that exchanges a code for tokens.
+fn token_request(
     client: &Client,
     provider: &OidcProvider,
     metadata: &Metadata,
@@ -143,7 +143,7 @@ fn public_key(header: &Header, keys: &Value) -> Result<DecodingKey, String> {
     let keys = keys["keys"].as_array().into_iter().flatten().filter_map(|key| Jwk::deserialize(key).ok());
     let mut keys = keys.filter(|key| !matches!(key.algorithm, AlgorithmParameters::OctetKey(_)));
     let key = keys.find(|key| header.kid.is_none() || key.common.key_id == header.kid);
-    DecodingKey::from_jwk(&key.ok_or("its ID token is signed by none of its keys")?).map_err(refused)
+    DecodingKey::from_jwk(&key.ok_or("its ID token is signed by none of its keys")?).map_err(token_error)
 }
 
 /// Validates an ID token for this client and this sign-in (OpenID Connect Core 3.1.3.7), and returns its claims.
@@ -159,46 +159,47 @@ fn verified(
     validation.set_audience(&[&provider.client_id]);
     validation.set_required_spec_claims(&["exp", "iss", "aud", "sub"]);
     validation.validate_nbf = true;
-    let claims = jsonwebtoken::decode::<Value>(id_token, key, &validation).map_err(refused)?.claims;
+    let claims = jsonwebtoken::decode::<Value>(id_token, key, &validation).map_err(token_error)?.claims;
     let has_other_audience = claims["aud"].as_array().into_iter().flatten().any(|it| *it != provider.client_id);
     let is_ours = claims.get("azp").map_or(!has_other_audience, |party| *party == provider.client_id);
     if !is_ours {
-        return Err("its ID token is refused: it is also for another client, and its azp is not this one".to_owned());
+        return Err("its ID token is invalid: it is also for another client, and its azp is not this one".to_owned());
     }
     // Users are keyed by the subject, so all users with an empty one would be the same.
     if claims["sub"].as_str().is_none_or(str::is_empty) {
-        return Err("its ID token is refused: its sub claim is empty".to_owned());
+        return Err("its ID token is invalid: its sub claim is empty".to_owned());
     }
     match claims["nonce"] == derived("nonce", verifier) {
         true => Ok(claims),
-        false => Err("its ID token is of another sign-in".to_owned()),
+        false => Err("its ID token belongs to another sign-in".to_owned()),
     }
 }
 
-fn refused(error: jsonwebtoken::errors::Error) -> String {
+fn token_error(error: jsonwebtoken::errors::Error) -> String {
     let why = match error.kind() {
         ErrorKind::InvalidSignature => "it is not signed by the key that it names",
-        ErrorKind::InvalidIssuer => "it is of another issuer",
+        ErrorKind::InvalidIssuer => "it is from another issuer",
         ErrorKind::InvalidAudience => "it is for another client",
         ErrorKind::ExpiredSignature => "it has expired; compare the clocks of the provider and the hosts",
         ErrorKind::ImmatureSignature => "it is not valid yet; compare the clocks of the provider and the hosts",
         _ => &error.to_string(),
     };
-    format!("its ID token is refused: {why}")
+    format!("its ID token is invalid: {why}")
 }
 
-/// `more`: what the userinfo endpoint said, where the ID token does not say all.
+/// `more` is the userinfo response, which supplies claims that the ID token lacks.
 fn person(provider: &OidcProvider, claims: &Value, more: &Value) -> Result<Person, String> {
-    let said = |name: &str| claim(claims, name).or_else(|| claim(more, name).filter(|_| more["sub"] == claims["sub"]));
-    let text = |name: &str| said(name).and_then(Value::as_str).map(str::to_owned);
+    let find_claim =
+        |name: &str| claim(claims, name).or_else(|| claim(more, name).filter(|_| more["sub"] == claims["sub"]));
+    let text = |name: &str| find_claim(name).and_then(Value::as_str).map(str::to_owned);
     let by = user_claim(provider);
     let name =
-        text(by).ok_or_else(|| format!("it does not say the {by} of users; an administrator sets --user-claim"))?;
-    if by == "email" && !said("email_verified").is_some_and(|it| *it == true || *it == "true") {
+        text(by).ok_or_else(|| format!("it did not return the {by} claim; an administrator must set --user-claim"))?;
+    if by == "email" && !find_claim("email_verified").is_some_and(|it| *it == true || *it == "true") {
         return Err(format!("it has not verified the address {name}"));
     }
     let by_group = groups_claim(provider);
-    let groups = match said(by_group) {
+    let groups = match find_claim(by_group) {
         Some(Value::Array(groups)) => Ok(groups.iter().filter_map(Value::as_str).map(str::to_owned).collect()),
         // Entra ID refers to its Graph API instead of listing more than 200 groups.
         None if claims["_claim_names"].get(by_group).is_some() => Err(format!(
@@ -211,7 +212,7 @@ fn person(provider: &OidcProvider, claims: &Value, more: &Value) -> Result<Perso
     Ok(Person { name, subject, id_filter: None, full_name, groups })
 }
 
-/// By its name, or by a path like `realm_access.roles`.
+/// Looks up a claim by its name, or by a path like `realm_access.roles`.
 fn claim<'a>(claims: &'a Value, name: &str) -> Option<&'a Value> {
     claims.get(name).or_else(|| name.split('.').try_fold(claims, |within, part| within.get(part)))
 }
@@ -224,25 +225,25 @@ fn groups_claim(provider: &OidcProvider) -> &str {
     provider.groups_claim.as_deref().unwrap_or("groups")
 }
 
-/// Without a purpose it is the challenge of PKCE.
+/// Derives a value from the verifier. An empty `purpose` gives the PKCE challenge.
 fn derived(purpose: &str, verifier: &SecretText) -> String {
     URL_SAFE_NO_PAD.encode(digest(&SHA256, format!("{purpose}{}", verifier.expose()).as_bytes()))
 }
 
-/// People paste an issuer with its last slash or without, or the address of this document.
+/// Fetches the discovery document. `issuer` may have a trailing slash, or be the URL of the document itself.
 async fn metadata(client: &Client, issuer: &str) -> Result<Metadata, String> {
     let issuer = issuer.trim().trim_end_matches(DISCOVERY).trim_end_matches('/');
     let document = json(client.get(secure(&format!("{issuer}{DISCOVERY}"))?)).await?;
     let metadata =
-        Metadata::deserialize(&document).map_err(|error| format!("{issuer} is no OpenID provider: {error}"))?;
+        Metadata::deserialize(&document).map_err(|error| format!("{issuer} is not an OpenID provider: {error}"))?;
     match metadata.issuer.trim_end_matches('/') == issuer {
         true => Ok(metadata),
-        false => Err(format!("it calls itself {}; give that as --issuer", metadata.issuer)),
+        false => Err(format!("it reports its issuer as {}; use that as --issuer", metadata.issuer)),
     }
 }
 
 fn secure(url: &str) -> Result<Url, String> {
-    Url::parse(url).ok().filter(|url| url.scheme() == "https").ok_or_else(|| format!("{url} is no https:// address"))
+    Url::parse(url).ok().filter(|url| url.scheme() == "https").ok_or_else(|| format!("{url} is not an https:// URL"))
 }
 
 async fn json(request: RequestBuilder) -> Result<Value, String> {
@@ -255,17 +256,17 @@ async fn send(request: RequestBuilder) -> Result<(StatusCode, Result<Value, Stri
     let (mut response, mut body) = (request.send().await.map_err(failed)?, Vec::new());
     while let Some(piece) = response.chunk().await.map_err(failed)? {
         body.extend_from_slice(&piece);
-        if body.len() > ANSWER_MAX_BYTES {
-            return Err(format!("{} answers with more than {ANSWER_MAX_BYTES} bytes", response.url()));
+        if body.len() > RESPONSE_MAX_BYTES {
+            return Err(format!("the response from {} is larger than {RESPONSE_MAX_BYTES} bytes", response.url()));
         }
     }
-    let answer: Value = serde_json::from_slice(&body).unwrap_or_default();
-    if response.status().is_success() && answer.is_object() {
-        return Ok((response.status(), Ok(answer)));
+    let document: Value = serde_json::from_slice(&body).unwrap_or_default();
+    if response.status().is_success() && document.is_object() {
+        return Ok((response.status(), Ok(document)));
     }
     // Not its `error_description`, in which some providers repeat the code.
-    let why = answer["error"].as_str().unwrap_or("nothing of OpenID Connect");
-    Ok((response.status(), Err(format!("{} answers {} with {why}", response.url(), response.status()))))
+    let why = document["error"].as_str().unwrap_or("a body that is not OpenID Connect");
+    Ok((response.status(), Err(format!("{} returned {} with {why}", response.url(), response.status()))))
 }
 
 #[cfg(test)]
@@ -292,11 +293,11 @@ mod tests {
         assert_eq!(groups("realm.roles", Value::Null), ["a"]);
         assert_eq!(groups("https://x.example/g", Value::Null), ["b"]);
         assert_eq!(groups("groups", json!({"sub": "1", "groups": ["c"]})), ["c"]);
-        assert!(groups("groups", json!({"sub": "2", "groups": ["c"]})).is_empty(), "those are somebody else's");
+        assert!(groups("groups", json!({"sub": "2", "groups": ["c"]})).is_empty(), "those are another user's groups");
     }
 
     #[test]
-    fn an_address_that_anybody_could_have_typed_is_no_name() {
+    fn an_unverified_email_address_is_rejected() {
         let named = |claims| person(&provider("email", "groups"), &claims, &Value::Null).map(|person| person.name);
         assert_eq!(named(json!({"email": "a@x", "email_verified": true})).as_deref(), Ok("a@x"));
         assert!(named(json!({"email": "a@x", "email_verified": false})).unwrap_err().contains("not verified"));

@@ -12,27 +12,30 @@ use tokio::sync::Semaphore;
 
 const ROUNDS: NonZeroU32 = NonZeroU32::new(600_000).unwrap();
 const SALT_BYTES: usize = 16;
-const LETTERS: std::ops::RangeInclusive<usize> = 12..=256;
-/// Strangers can have it done, and the processors are the guests'.
-static AT_ONCE: Semaphore = Semaphore::const_new(1);
-const TURN_WITHIN: Duration = Duration::from_secs(5);
+const LENGTH_CHARS: std::ops::RangeInclusive<usize> = 12..=256;
+/// Limits hashing, because anonymous clients can trigger it and the CPUs are needed by guests.
+static HASH_SLOTS: Semaphore = Semaphore::const_new(1);
+const SLOT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The same for a name that nobody has.
+/// The error for a wrong password, and also for an unknown user.
 pub fn wrong() -> Problem {
     Problem::new(Code::WrongPassword, "the name or the password is wrong")
 }
 
 pub async fn hash(password: &SecretText) -> Result<Sealed, Problem> {
-    // `ü` is one sign on some keyboards and two on others.
+    // `ü` is one code point on some keyboards and two on others.
     let password = names::normal(password.expose());
-    if !LETTERS.contains(&password.chars().count()) {
-        let words = format!("a password has {} to {} characters", LETTERS.start(), LETTERS.end());
-        return Err(Problem::new(Code::BadRequest, words).action("a few words make a good one").about("password"));
+    if !LENGTH_CHARS.contains(&password.chars().count()) {
+        let message = format!("a password must have {} to {} characters", LENGTH_CHARS.start(), LENGTH_CHARS.end());
+        return Err(Problem::new(Code::BadRequest, message)
+            .action("a passphrase of several words works well")
+            .about("password"));
     }
-    in_turn(move || derive(&password)).await
+    run_limited(move || derive(&password)).await
 }
 
-/// The hash, if it is that of this password. It takes as long without one, so that nobody learns which users there are.
+/// Returns the hash if it matches the password. A missing hash takes as long, so that timing does not reveal which
+/// users exist.
 pub async fn check(password: &SecretText, hash: Option<Sealed>) -> Result<Sealed, Problem> {
     let password = names::normal(password.expose());
     let compare = move || {
@@ -41,7 +44,7 @@ pub async fn check(password: &SecretText, hash: Option<Sealed>) -> Result<Sealed
         }
         hash.filter(|hash| verify(&password, hash).is_some())
     };
-    in_turn(compare).await?.ok_or_else(wrong)
+    run_limited(compare).await?.ok_or_else(wrong)
 }
 
 fn derive(password: &str) -> Sealed {
@@ -57,12 +60,14 @@ fn verify(password: &str, stored: &Sealed) -> Option<()> {
         .ok()
 }
 
-async fn in_turn<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, Problem> {
-    let Ok(turn) = tokio::time::timeout(TURN_WITHIN, AT_ONCE.acquire()).await else {
-        return Err(Problem::new(Code::Busy, "many sign in on this host at once").action("try again in a moment"));
+async fn run_limited<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, Problem> {
+    let Ok(slot) = tokio::time::timeout(SLOT_TIMEOUT, HASH_SLOTS.acquire()).await else {
+        return Err(
+            Problem::new(Code::Busy, "too many concurrent sign-ins on this host").action("try again in a moment")
+        );
     };
-    // The turn goes with the work, which a caller who hangs up does not end.
-    let done = tokio::task::spawn_blocking(move || (work(), turn).0).await;
+    // The task owns the permit, because it keeps running if the caller disconnects.
+    let done = tokio::task::spawn_blocking(move || (work(), slot).0).await;
     done.map_err(|error| Problem::new(Code::Internal, error.to_string()))
 }
 
@@ -71,20 +76,20 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_password_is_known_by_its_hash_on_any_keyboard() {
-        let said = SecretText::new;
-        let stored = hash(&said("drei gr\u{fc}ne Hunde")).await.unwrap();
-        assert_eq!(check(&said("drei gru\u{308}ne Hunde"), Some(stored.clone())).await, Ok(stored.clone()));
-        assert_ne!(hash(&said("drei gr\u{fc}ne Hunde")).await.unwrap(), stored, "each has a salt of its own");
+    async fn a_password_matches_in_any_unicode_normalization() {
+        let secret = SecretText::new;
+        let stored = hash(&secret("drei gr\u{fc}ne Hunde")).await.unwrap();
+        assert_eq!(check(&secret("drei gru\u{308}ne Hunde"), Some(stored.clone())).await, Ok(stored.clone()));
+        assert_ne!(hash(&secret("drei gr\u{fc}ne Hunde")).await.unwrap(), stored, "each hash has a new salt");
         for stored in [Some(stored), Some(Sealed::default()), None] {
-            assert_eq!(check(&said("drei grune Hunde"), stored).await, Err(wrong()));
+            assert_eq!(check(&secret("drei grune Hunde"), stored).await, Err(wrong()));
         }
-        assert!(hash(&said("elf Zeichen")).await.unwrap_err().detail.contains("12 to 256"));
+        assert!(hash(&secret("elf Zeichen")).await.unwrap_err().detail.contains("12 to 256"));
     }
 
     /// By Python's `hashlib.pbkdf2_hmac("sha256", b"correct horse", bytes(16), 2)`.
     #[test]
-    fn a_stored_hash_says_its_own_rounds() {
+    fn a_stored_hash_includes_its_rounds() {
         let hash = blake3::Hash::from_hex("9af4aaf8d2e79713181582a5a1702da53a6f600aab8f5be99f13dbec0a7aa869").unwrap();
         let stored = Sealed([&[0, 0, 0, 2][..], &[0; 16], hash.as_bytes()].concat());
         assert_eq!((verify("correct horse", &stored), verify("correct house", &stored)), (Some(()), None));

@@ -1,7 +1,7 @@
 //! The leader periodically looks up the LDAP users who have a valid session or token, or who created one. Without this,
 //! an account that is disabled in the directory would keep its access until its tokens expire.
 //!
-//! Only a successful search changes anything, so an outage of the directory locks nobody out.
+//! Only a successful search changes anything, so a directory outage locks no user out.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use statemachine::fold::Decision;
 use statemachine::state::{Account, Directory, DirectoryEntry, DirectoryProtocol, LdapDirectory};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::ANSWER_WITHIN;
+use super::DIRECTORY_TIMEOUT;
 use super::ldap::StatusReader;
 use crate::member::Member;
 use crate::power::secrets;
@@ -114,7 +114,7 @@ async fn look_up_users(
         let fold = member.fold();
         let (subject, known) = last_seen(&fold.state, &user);
         let lookup = reader.status(&fold.state, &user, subject.as_deref(), &known, member.now_ms());
-        let response = tokio::time::timeout(ANSWER_WITHIN, lookup).await;
+        let response = tokio::time::timeout(DIRECTORY_TIMEOUT, lookup).await;
         match response {
             Ok(Ok(status)) => {
                 users.remove(&user);

@@ -1,4 +1,4 @@
-//! The site as it is now, and the frames that led here. Pure.
+//! The current scene and the recent frames that led to it. No I/O.
 
 use std::collections::VecDeque;
 
@@ -8,15 +8,15 @@ use serde::Serialize;
 
 use crate::stream::frame;
 
-/// Frames that are kept for readers that are a little behind. One that is further behind is told the difference.
+/// Bytes of frames kept for subscribers that lag slightly. One that lags further gets a single combined diff.
 const KEPT_BYTES: usize = 1 << 20;
 
 #[derive(Debug, Clone)]
 pub struct Latest {
     pub scene: Scene,
-    /// Changes so far.
+    /// The number of changes so far.
     pub number: u64,
-    /// The newest of them, the last one being `number`.
+    /// The most recent changes. The last one is change `number`.
     frames: VecDeque<Bytes>,
     bytes: usize,
 }
@@ -26,7 +26,7 @@ impl Latest {
         Latest { scene, number: 0, frames: VecDeque::new(), bytes: 0 }
     }
 
-    /// Whether that changed a row.
+    /// Advances to `scene`. Returns whether any row changed.
     pub fn go_on(&mut self, scene: Scene) -> bool {
         let rows = Rows::between(&self.scene, &scene);
         self.scene = scene;
@@ -43,7 +43,7 @@ impl Latest {
         true
     }
 
-    /// What brings a reader here who has the rows of `scene`, and the changes up to `number`.
+    /// The frames that update a subscriber that has the rows of `scene` and the changes up to `number`.
     pub fn since(&self, number: u64, scene: &Scene) -> Vec<Bytes> {
         let behind = usize::try_from(self.number.saturating_sub(number)).unwrap_or(usize::MAX);
         match self.frames.len().checked_sub(behind) {
@@ -57,7 +57,7 @@ pub fn rows_frame(rows: &Rows) -> Bytes {
     frame_of(SSE_ROWS, rows)
 }
 
-/// Without an id: a new connection begins with everything.
+/// A frame without an id, because a new connection always starts with all rows.
 pub fn frame_of(name: &str, data: &impl Serialize) -> Bytes {
     frame::frame(name, None, data)
 }

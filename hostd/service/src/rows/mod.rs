@@ -1,11 +1,12 @@
-//! The site as rows, for all who look at it through this host (docs/protocol/rows.md). `api::rows` serves them.
+//! Live rows for all subscribers on this host (docs/reference/rows.md). `api::rows` serves them.
 //!
 //! ```text
-//! fold, lead, alarms --> Scene --Rows::between--> frame, made once --> each reader's stream
+//! fold, leader, alarms --> Scene --Rows::between--> frame, rendered once --> each subscriber's stream
 //! ```
 //!
-//! [`Live`] is the shared subscription, which `crate::row_feed` updates; [`latest`] is what its readers share; [`stream`] is one of them; [`waits`] finds out
-//! why VMs wait, [`passed`] since when they are what they are. What a row says is decided in [`hostd_api::rows`].
+//! [`Live`] is the shared subscription, which `crate::row_feed` updates. [`latest`] is the state that subscribers
+//! share, and [`stream`] serves one of them. [`waits`] determines why VMs wait, and [`passed`] when they entered their
+//! status. [`hostd_api::rows`] defines the content of a row.
 
 mod latest;
 pub(crate) mod passed;
@@ -21,7 +22,7 @@ use tokio::sync::watch;
 
 pub use self::latest::Latest;
 
-/// Follows the site while there are readers, and does nothing without.
+/// The shared subscription, which is active only while there are subscribers.
 #[derive(Default)]
 pub struct Live(Mutex<Option<Arc<watch::Sender<Latest>>>>);
 

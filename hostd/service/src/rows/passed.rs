@@ -1,4 +1,4 @@
-//! Times of batches that passed before anybody looked.
+//! Looks up the times of batches that were applied before the row stream started.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -6,7 +6,7 @@ use std::sync::Arc;
 use consensus::store::event_store::EventStore;
 use statemachine::Seq;
 
-/// Those that are kept. Batches lie close together where VMs were started together, but each is a read of its own.
+/// Returns the times of the batches that are still retained. Each is a separate read, even if batches are adjacent.
 pub async fn look_up(events: Arc<EventStore>, seqs: BTreeSet<Seq>) -> BTreeMap<Seq, u64> {
     let mut found = BTreeMap::new();
     for seq in seqs.range(events.oldest()..) {

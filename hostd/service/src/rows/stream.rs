@@ -1,4 +1,5 @@
-//! One reader: first everything, then each change. One that falls behind is spared the steps between, and misses no row.
+//! The row stream of one subscriber: all rows first, then each change. A slow subscriber skips intermediate states but
+//! misses no row.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -20,18 +21,18 @@ pub struct Stream {
     pub latest: watch::Receiver<Latest>,
     /// Name of the serving host.
     pub host: String,
-    /// Of a user without a role on the site: those that they have.
+    /// The roles of a user who has no role on the site. `None` for a caller who sees everything.
     pub roles: Option<Roles>,
     pub patience: Patience,
     pub cancel: CancellationToken,
     pub metrics: Arc<Metrics>,
     /// This host's clock.
     pub now_ms: Box<dyn Fn() -> u64 + Send + Sync>,
-    /// Asked at each bookmark: a revoked token ends its streams.
+    /// Checked at each bookmark, so that a revoked token ends its streams.
     pub allowed: Box<dyn Fn() -> Result<(), Problem> + Send + Sync>,
 }
 
-/// The site of a moment, to the word that this was all.
+/// The frames of all rows of a scene, followed by `synced`.
 pub fn whole(scene: &Scene, host: &str, roles: Option<Roles>) -> impl Iterator<Item = Bytes> + use<> {
     let (seq, at) = (scene.fold.head.seq, scene.fold.stamp.at_ms);
     let synced = frame_of(SSE_SYNCED, &Synced { seq, at, host: host.to_owned() });
@@ -43,11 +44,11 @@ pub fn whole(scene: &Scene, host: &str, roles: Option<Roles>) -> impl Iterator<I
     Rows::whole(scene).filter_map(seen).map(|rows| rows_frame(&rows)).chain([synced])
 }
 
-/// Why a stream ends; `None`: the reader went away.
+/// Why a stream ends. `None` if the subscriber disconnected.
 type Ending = Option<Problem>;
 
 impl Stream {
-    /// Runs until the reader goes away, is too slow, or is not served any more.
+    /// Runs until the subscriber disconnects, is too slow or loses access, or the host stops.
     pub async fn run(mut self, sender: Sender) {
         let ending = match self.serve(&sender).await {
             Ok(never) => match never {},
@@ -85,7 +86,7 @@ impl Stream {
         }
     }
 
-    /// Those who see everything share their frames; others get their own.
+    /// Subscribers that see everything share frames; the others get filtered ones.
     fn changes(&self, latest: &Latest, number: u64, known: &Scene) -> Vec<Bytes> {
         let Some(roles) = &self.roles else { return latest.since(number, known) };
         let sees = |vm| [known, &latest.scene].iter().any(|scene| roles.sees(&scene.fold.state, vm));
@@ -98,7 +99,7 @@ impl Stream {
             Unsent::Stopping => Some(outlet::stopping()),
             Unsent::TooSlow(problem) => {
                 self.metrics.events_overflows.inc();
-                Some(problem.action("connect again: a new stream begins with everything"))
+                Some(problem.action("connect again: a new stream starts with all rows"))
             }
         })
     }

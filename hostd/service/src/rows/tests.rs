@@ -1,4 +1,4 @@
-//! What readers of rows are told, over a site without Raft.
+//! Tests of the row stream, on a site without Raft.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -52,7 +52,7 @@ async fn next(frames: &mut mpsc::Receiver<Bytes>) -> Option<(String, Value)> {
     tokio::time::timeout(DEADLINE, frames.recv()).await.expect("a frame within the deadline").as_ref().map(parse)
 }
 
-/// VMs of a reader, by what it is told.
+/// Applies a `rows` frame to a subscriber's VMs.
 fn take(page: &mut BTreeMap<VmId, VmRow>, data: Value) {
     let rows: Rows = serde_json::from_value(data).unwrap();
     page.extend(rows.vms.into_iter().map(|row| (row.id, row)));
@@ -84,7 +84,7 @@ async fn a_reader_gets_everything_a_mark_and_then_what_changes() {
     assert!(latest.send_if_modified(|latest| latest.go_on(scene(&site))));
     let (event, change) = next(&mut frames).await.unwrap();
     assert_eq!((event.as_str(), &change["vms"][0]["status"]), ("rows", &"WaitForLaunch".into()));
-    assert_eq!(change["hosts"][0]["vms"], 1, "the host has a guest more, and the other one is not told of: {change}");
+    assert_eq!(change["hosts"][0]["vms"], 1, "only the host that gained a guest is sent: {change}");
     assert_eq!(change["hosts"].as_array().unwrap().len(), 1);
 }
 
@@ -107,7 +107,7 @@ async fn a_reader_that_falls_behind_misses_no_row() {
     let gone = site.now().state.vm_by_name("vm-3-3").unwrap().0;
     site.root(Command::VmDelete { vm: gone });
     latest.send_if_modified(|latest| latest.go_on(scene(&site)));
-    assert_eq!(latest.borrow().since(0, &first).len(), 1, "more changes than are kept come as one");
+    assert_eq!(latest.borrow().since(0, &first).len(), 1, "a backlog beyond the cache is sent as one diff");
 
     let mut page = BTreeMap::new();
     take(&mut page, begun.1);
@@ -121,7 +121,7 @@ async fn a_reader_that_falls_behind_misses_no_row() {
 }
 
 #[tokio::test]
-async fn a_reader_that_takes_nothing_is_told_to_begin_anew() {
+async fn a_stalled_reader_gets_an_overflow_error() {
     let site = Site::with_hosts(1);
     for number in 0..2000 {
         site.define(&format!("vm-{number}"), spec(ReleaseClass::Operator));
@@ -143,14 +143,14 @@ async fn a_reader_that_takes_nothing_is_told_to_begin_anew() {
 }
 
 #[tokio::test]
-async fn a_quiet_stream_says_that_it_lives_until_its_reader_may_not_look_any_more() {
+async fn an_idle_stream_sends_bookmarks_until_access_is_revoked() {
     let site = Site::with_hosts(1);
     let (latest, _) = watch::channel(Latest::of(scene(&site)));
     let (sender, mut frames) = buffer_of(16);
     let mut quiet = stream(&latest);
     quiet.patience.bookmark = Duration::from_millis(20);
-    let asked = std::sync::atomic::AtomicU32::new(0);
-    quiet.allowed = Box::new(move || match asked.fetch_add(1, std::sync::atomic::Ordering::Relaxed) {
+    let checks = std::sync::atomic::AtomicU32::new(0);
+    quiet.allowed = Box::new(move || match checks.fetch_add(1, std::sync::atomic::Ordering::Relaxed) {
         0..3 => Ok(()),
         _ => Err(Problem::new(Code::Unauthenticated, "it was revoked")),
     });

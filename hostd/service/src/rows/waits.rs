@@ -1,5 +1,5 @@
-//! Why VMs wait for a host: what the scheduler says, and the hosts that it would choose. Some of that no log knows, so it is asked again
-//! and again while somebody looks.
+//! Determines why VMs wait for a host, from the scheduler and the preflight checks of candidate hosts. The check
+//! results are not in the log, so they are polled while there are subscribers.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,23 +12,23 @@ use tokio::sync::watch;
 use crate::cluster::Cluster;
 use crate::placing::{self, Silent};
 
-const LOOK_EVERY: Duration = Duration::from_secs(2);
-/// The others show that they wait; their own pages say why.
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
+/// Maximum number of VMs that get a reason in their row. For the others, it is on the VM's page.
 const VMS_MAX: usize = 64;
 
-pub async fn keep(cluster: Arc<dyn Cluster>, tell: watch::Sender<BTreeMap<VmId, Message>>) {
+pub async fn keep(cluster: Arc<dyn Cluster>, notices_tx: watch::Sender<BTreeMap<VmId, Message>>) {
     loop {
-        let found = look(cluster.as_ref(), &cluster.fold()).await;
-        tell.send_if_modified(|told| {
-            let is_news = *told != found;
-            *told = found;
-            is_news
+        let found = find_reasons(cluster.as_ref(), &cluster.fold()).await;
+        notices_tx.send_if_modified(|current| {
+            let has_changed = *current != found;
+            *current = found;
+            has_changed
         });
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-async fn look(cluster: &dyn Cluster, fold: &Fold) -> BTreeMap<VmId, Message> {
+async fn find_reasons(cluster: &dyn Cluster, fold: &Fold) -> BTreeMap<VmId, Message> {
     let state = &fold.state;
     let waiting = state.vms.iter().filter(|(id, vm)| vm.waits() && !state.suspensions.contains(id));
     let (mut found, mut silent) = (BTreeMap::new(), Silent::new());
@@ -36,7 +36,7 @@ async fn look(cluster: &dyn Cluster, fold: &Fold) -> BTreeMap<VmId, Message> {
         let objections = placing::objections(cluster, fold, (*id, vm), None, &mut silent).await;
         if let Err(explanation) = scheduler::place_among(state, vm, None, &objections, fold.head.seq) {
             let why = explanation.summary();
-            let text = format!("no host can run it: {why}; it starts by itself when one can");
+            let text = format!("no host can run it: {why}; it starts automatically when a host can");
             found.insert(*id, Message::new("vm-fits-nowhere", [("vm", vm.name.clone()), ("why", why)], text));
         }
     }
@@ -52,17 +52,17 @@ mod tests {
     use crate::test_site::{Site, TestCluster, spec};
 
     #[tokio::test]
-    async fn a_vm_that_waits_says_what_hosts_have_against_it() {
+    async fn a_waiting_vm_shows_failed_preflight_checks() {
         let site = Arc::new(Site::with_hosts(1));
         let cluster = TestCluster::of(&site, site.hosts[0]);
         cluster.objections.lock().unwrap().insert(site.hosts[0], "no bridge br0".to_owned());
         let vm = site.define("web", spec(ReleaseClass::Operator));
-        assert!(look(cluster.as_ref(), &site.now()).await.is_empty(), "nobody wants it to run");
+        assert!(find_reasons(cluster.as_ref(), &site.now()).await.is_empty(), "the VM is not meant to run");
         let change = VmChange { run_strategy: Some(RunStrategy::Always), ..VmChange::default() };
         site.root(Command::VmChange { vm, change });
-        let found = look(cluster.as_ref(), &site.now()).await;
+        let found = find_reasons(cluster.as_ref(), &site.now()).await;
         assert!(found[&vm].text.contains("h1: no bridge br0"), "{found:?}");
         cluster.objections.lock().unwrap().clear();
-        assert!(look(cluster.as_ref(), &site.now()).await.is_empty(), "it is about to start");
+        assert!(find_reasons(cluster.as_ref(), &site.now()).await.is_empty(), "it is about to start");
     }
 }

@@ -18,7 +18,7 @@ pub fn mark(name: &str, cursor: Cursor) -> Bytes {
     frame(name, Some(cursor), &Mark { cursor, seq: cursor.seq })
 }
 
-/// The last word of the server. `cursor` goes on without a gap; none while a `from=state` snapshot is incomplete.
+/// The server's final frame. `cursor` resumes without a gap; it is `None` while a `from=state` snapshot is incomplete.
 pub fn closed(problem: Problem, cursor: Option<Cursor>) -> Bytes {
     frame(SSE_CLOSED, cursor, &problem)
 }

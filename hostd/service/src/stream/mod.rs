@@ -1,8 +1,9 @@
-//! The log as frames of Server-Sent Events (docs/protocol/events.md). `api::events` serves them; nothing here knows HTTP or Raft.
+//! The log as frames of Server-Sent Events (docs/reference/events.md). `api::events` serves them; this module is
+//! independent of HTTP and Raft.
 //!
-//! [`start`] decides where a reader begins, or why it cannot; [`rendered`] turns batches into frames, once for all readers; [`reader`]
-//! chooses among them, and owns the cursor; [`pump`] moves frames to one reader, within the bounds of its [`outlet`]. [`source`] is where
-//! batches come from: [`log`], or a test's list.
+//! [`start`] resolves and validates a reader's start position. [`rendered`] turns batches into frames, once for all
+//! readers. [`reader`] filters them and owns the cursor. [`pump`] sends frames to one reader through its bounded
+//! [`outlet`]. [`source`] supplies the batches: [`log`], or a list in tests.
 
 pub(crate) mod frame;
 pub mod log;

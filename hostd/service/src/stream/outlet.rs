@@ -1,4 +1,4 @@
-//! The way to one reader of a stream, within bounds.
+//! The bounded output queue of one stream reader.
 
 use std::time::Duration;
 
@@ -9,13 +9,13 @@ use hostd_api::problem::Code;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
-/// Writes that wait for one reader.
+/// Writes that can be queued for one reader.
 const BUFFER_WRITES: usize = 64;
 
-/// How long a stream waits.
+/// The timing of a stream.
 #[derive(Debug, Clone, Copy)]
 pub struct Patience {
-    /// A bookmark goes out before the promised interval is over, so that it arrives within it.
+    /// The bookmark interval. It is shorter than the documented one, so that bookmarks arrive in time.
     pub bookmark: Duration,
     /// A full buffer may stay full this long.
     pub stall: Duration,
@@ -27,17 +27,17 @@ impl Default for Patience {
     }
 }
 
-/// One place beyond the buffer is kept for the last word.
+/// The sending half of the queue. One extra slot is reserved for the final frame.
 pub struct Sender {
     frames: mpsc::Sender<Bytes>,
-    last_word: mpsc::OwnedPermit<Bytes>,
+    final_slot: mpsc::OwnedPermit<Bytes>,
 }
 
-/// Why a frame did not go out.
+/// Why a frame was not sent.
 pub enum Unsent {
-    /// The reader went away.
+    /// The reader disconnected.
     Gone,
-    /// This host stops.
+    /// This host is stopping.
     Stopping,
     TooSlow(Problem),
 }
@@ -48,9 +48,9 @@ pub fn buffer() -> (Sender, mpsc::Receiver<Bytes>) {
 
 pub fn buffer_of(writes: usize) -> (Sender, mpsc::Receiver<Bytes>) {
     let (sender, receiver) = mpsc::channel(writes + 1);
-    let last_word = sender.clone().try_reserve_owned();
-    let last_word = last_word.unwrap_or_else(|_| unreachable!("a new channel has room for one frame"));
-    (Sender { frames: sender, last_word }, receiver)
+    let final_slot = sender.clone().try_reserve_owned();
+    let final_slot = final_slot.unwrap_or_else(|_| unreachable!("a new channel has capacity for one frame"));
+    (Sender { frames: sender, final_slot }, receiver)
 }
 
 impl Sender {
@@ -64,24 +64,24 @@ impl Sender {
                 Err(mpsc::error::SendTimeoutError::Timeout(_)) => {
                     let stalled = stall.as_secs();
                     let writes = self.frames.max_capacity() - 1;
-                    let words = format!("the reader took nothing for {stalled} s while {writes} writes waited");
-                    Err(Unsent::TooSlow(Problem::new(Code::Overflow, words)))
+                    let message = format!("the client read nothing for {stalled} s while {writes} writes were queued");
+                    Err(Unsent::TooSlow(Problem::new(Code::Overflow, message)))
                 }
             },
         }
     }
 
-    /// Until the reader has gone away.
+    /// Waits until the reader disconnects.
     pub async fn closed(&self) {
         self.frames.closed().await;
     }
 
-    /// The last word, for which there is room always.
+    /// Sends the final frame, which always fits.
     pub fn end(self, bytes: Bytes) {
-        drop(self.last_word.send(bytes));
+        drop(self.final_slot.send(bytes));
     }
 }
 
 pub fn stopping() -> Problem {
-    Problem::new(Code::ShuttingDown, "this host stops serving").action("go on at another host")
+    Problem::new(Code::ShuttingDown, "this host is shutting down").action("resume on another host")
 }

@@ -1,5 +1,5 @@
-//! Moves frames to one reader. Nothing is dropped silently: a reader that is too slow for too long is told so, with the
-//! cursor of the last frame that it gets.
+//! Sends frames to one reader. Nothing is dropped silently: a reader that stalls for too long gets an error with the
+//! cursor of its last frame.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,29 +20,30 @@ use super::source::{Source, SourceError};
 use super::{frame, start};
 use crate::metrics::Metrics;
 
-/// Events go out together up to so many bytes: a write costs more than what is in it.
+/// Events are combined into writes of about this size, because the overhead of a write exceeds the cost of its content.
 const WRITE_BYTES: usize = 16 << 10;
-/// While events come without a pause they are gathered for so long. One that comes after a pause does not wait.
-const GATHER: Duration = Duration::from_millis(5);
+/// Events that arrive in quick succession are collected for this long. The first event after an idle period is sent
+/// immediately.
+const COALESCE_INTERVAL: Duration = Duration::from_millis(5);
 /// Batches that are read from the store at once.
 const READ_BATCHES: usize = 64;
 
 pub struct Pump<S> {
     pub reader: Reader,
     pub source: Arc<Rendered<S>>,
-    /// `from=state`: what is sent first. The reader begins behind its head.
+    /// For `from=state`: the state to send first. Events start after its head.
     pub snapshot: Option<Arc<Fold>>,
     pub follow: bool,
     pub patience: Patience,
     pub cancel: CancellationToken,
     pub metrics: Arc<Metrics>,
-    /// Asked at each bookmark: a revoked token ends its streams.
+    /// Checked at each bookmark, so that a revoked token ends its streams.
     pub allowed: Box<dyn Fn() -> Result<(), Problem> + Send + Sync>,
 }
 
 /// Why a stream ends.
 enum Ending {
-    /// The reader went away.
+    /// The reader disconnected.
     Gone,
     /// `follow=false`, and its head is reached.
     Reached,
@@ -50,7 +51,7 @@ enum Ending {
 }
 
 impl<S: Source> Pump<S> {
-    /// Runs until the reader goes away, is too slow, or is not served any more.
+    /// Runs until the reader disconnects, is too slow or loses access, or the host stops.
     pub async fn run(mut self, sender: Sender) {
         let mut delivered = match self.snapshot {
             Some(_) => None,
@@ -64,7 +65,7 @@ impl<S: Source> Pump<S> {
             Ending::Gone => {}
             Ending::Reached => sender.end(frame::mark(SSE_END, self.reader.cursor())),
             Ending::Closed(mut problem) => {
-                // A trimmed cursor keeps its own: going on where the reader stands is what is impossible.
+                // A trim error keeps its own cursor, because the reader cannot resume at its current position.
                 if problem.cursor.is_none() {
                     problem.cursor = delivered;
                 }
@@ -73,7 +74,7 @@ impl<S: Source> Pump<S> {
         }
     }
 
-    /// `delivered` is where the reader stands once it has read everything that was sent to it.
+    /// `delivered` is the reader's position once it has read everything that was sent to it.
     async fn pump(
         &mut self,
         frames: &Sender,
@@ -108,10 +109,10 @@ impl<S: Source> Pump<S> {
                 }
                 self.wait(frames, &mut head, marked).await?;
             } else if batches.len() > 1 {
-                // It is behind.
+                // The reader is behind, so continue without a delay.
                 continue;
             }
-            tokio::time::sleep_until(read + GATHER).await;
+            tokio::time::sleep_until(read + COALESCE_INTERVAL).await;
         }
     }
 
@@ -130,13 +131,13 @@ impl<S: Source> Pump<S> {
                 tracing::error!(why, "the event store cannot be read");
                 Err(Ending::Closed(
                     Problem::new(Code::Internal, "the event store of this host cannot be read")
-                        .action("go on at another host"),
+                        .action("resume on another host"),
                 ))
             }
         }
     }
 
-    /// Until there is news, a bookmark is due, or nobody listens any more.
+    /// Waits until there are new events, a bookmark is due, or the stream ends.
     async fn wait(&self, frames: &Sender, head: &mut watch::Receiver<Seq>, marked: Instant) -> Result<(), Ending> {
         tokio::select! {
             changed = head.changed() => changed.map_err(|_| stopping()),
@@ -159,26 +160,26 @@ impl<S: Source> Pump<S> {
             Unsent::Stopping => stopping(),
             Unsent::TooSlow(problem) => {
                 self.metrics.events_overflows.inc();
-                Ending::Closed(problem.action("go on after the `cursor` of this answer; nothing is lost"))
+                Ending::Closed(problem.action("resume after the `cursor` of this response; nothing is lost"))
             }
         })
     }
 }
 
-/// What goes out in one write each.
+/// Groups frames into writes.
 fn together(passing: &[Framed]) -> impl Iterator<Item = &[Framed]> {
     let mut bytes = 0;
     passing.chunk_by(move |before, _| {
         bytes += before.bytes.len();
-        let has_room = bytes < WRITE_BYTES;
-        if !has_room {
+        let fits = bytes < WRITE_BYTES;
+        if !fits {
             bytes = 0;
         }
-        has_room
+        fits
     })
 }
 
-/// A single one is that of all readers.
+/// Concatenates frames. A single frame is shared with other readers rather than copied.
 fn joined(together: &[Framed]) -> Bytes {
     match together {
         [only] => only.bytes.clone(),

@@ -1,4 +1,4 @@
-//! One reader's place in the log: rendered batches in, frames that pass and a cursor out. Pure.
+//! One reader's position and filter: selects frames from rendered batches and advances the cursor. No I/O.
 
 use bytes::Bytes;
 use hostd_api::Cursor;
@@ -14,7 +14,7 @@ pub struct Reader {
     filter: EventFilter,
 }
 
-/// A frame, and where the reader stands once it has it.
+/// A frame, and the reader's position after it.
 pub struct Framed {
     pub bytes: Bytes,
     pub cursor: Cursor,
@@ -29,7 +29,7 @@ impl Reader {
         self.cursor
     }
 
-    /// Where to read on in the log: a cursor inside a batch needs that batch again.
+    /// The seq after which to read the log. A cursor inside a batch needs that batch again.
     pub fn read_after(&self) -> Seq {
         match self.cursor.position {
             Cursor::WHOLE_BATCH => self.cursor.seq,
@@ -37,7 +37,7 @@ impl Reader {
         }
     }
 
-    /// Frames of a batch that pass. The reader stands behind the batch afterwards, whatever passed.
+    /// The frames of a batch that pass the filter. The cursor advances past the batch in any case.
     pub fn take(&mut self, batch: &RenderedBatch) -> Vec<Framed> {
         let wanted = batch.events.iter().filter(|event| self.cursor.precedes(event.view.seq, event.view.position));
         let passing = wanted.filter(|event| self.filter.passes(&event.view));

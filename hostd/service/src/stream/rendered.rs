@@ -1,7 +1,7 @@
-//! The newest batches as frames, made once for all readers of this host.
+//! A cache of the newest batches as frames, rendered once for all readers on this host.
 //!
-//! A reader at the head takes what the first of them had made; one that reads old batches makes its own, and
-//! leaves nothing here. What is kept is bounded in bytes.
+//! Readers near the head share the frames that the first of them rendered. A reader of old batches renders them itself
+//! and does not cache them. The cache is bounded in bytes.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -18,10 +18,10 @@ use super::source::{Source, SourceError};
 
 /// Bytes of frames that are kept. A reader this far behind the head reads the store.
 const KEPT_BYTES: usize = 4 << 20;
-/// A reader at most this far behind the head makes frames for the others, too.
+/// A reader at most this many batches behind the head adds its frames to the cache.
 const KEPT_BATCHES: u64 = 1024;
 
-/// One event: what a filter looks at, and what is sent.
+/// One event: the view for filters, and the frame to send.
 pub struct RenderedEvent {
     pub view: EventView,
     pub frame: Bytes,
@@ -51,11 +51,11 @@ pub struct Rendered<S> {
     histories: Box<dyn Fn() -> Vec<(Seq, SiteId)> + Send + Sync>,
     source: S,
     newest: Mutex<Newest>,
-    /// One reader makes what all wait for.
-    making: tokio::sync::Mutex<()>,
+    /// Ensures that only one reader renders the batches that all are waiting for.
+    render_lock: tokio::sync::Mutex<()>,
 }
 
-/// Batches without a gap between them.
+/// Consecutive batches.
 #[derive(Default)]
 struct Newest {
     batches: VecDeque<Arc<RenderedBatch>>,
@@ -65,7 +65,7 @@ struct Newest {
 impl<S: Source> Rendered<S> {
     pub fn new(site: SiteId, source: S) -> Rendered<S> {
         let histories = Box::new(Vec::new);
-        Rendered { site, histories, source, newest: Mutex::default(), making: tokio::sync::Mutex::default() }
+        Rendered { site, histories, source, newest: Mutex::default(), render_lock: tokio::sync::Mutex::default() }
     }
 
     pub(crate) fn with_histories(self, histories: impl Fn() -> Vec<(Seq, SiteId)> + Send + Sync + 'static) -> Self {
@@ -104,8 +104,8 @@ impl<S: Source> Rendered<S> {
         if head.0 - after.0 > KEPT_BATCHES {
             return self.make(after, limit).await;
         }
-        let _making = self.making.lock().await;
-        // Another reader made it while this one waited.
+        let _rendering = self.render_lock.lock().await;
+        // Another reader may have rendered the batches while this one waited.
         if let Some(batches) = self.newest().after(after, limit) {
             return Ok(batches);
         }
@@ -127,7 +127,7 @@ impl<S: Source> Rendered<S> {
 }
 
 impl Newest {
-    /// None when they are not here.
+    /// `None` on a cache miss.
     fn after(&self, after: Seq, limit: usize) -> Option<Vec<Arc<RenderedBatch>>> {
         let first = self.batches.front()?.seq;
         let skip = usize::try_from(after.next().0.checked_sub(first.0)?).ok()?;
@@ -135,7 +135,7 @@ impl Newest {
         (!batches.is_empty()).then_some(batches)
     }
 
-    /// What does not join on to what is here takes its place, if it is newer.
+    /// Appends batches. Newer batches that are not contiguous with the cache replace it.
     fn append(&mut self, batches: &[Arc<RenderedBatch>]) {
         let Some(first) = batches.first() else { return };
         match self.batches.back() {

@@ -15,7 +15,7 @@ pub enum SourceError {
 }
 
 pub trait Source: Send + Sync + 'static {
-    /// Batches behind `after`, in order, without a gap, at most `limit`; none when there are none yet.
+    /// At most `limit` consecutive batches after `after`. Empty if there are none yet.
     fn read(&self, after: Seq, limit: usize) -> impl Future<Output = Result<Vec<Batch>, SourceError>> + Send;
 
     /// Seq of the oldest batch that can be read; of the next one when there is none.

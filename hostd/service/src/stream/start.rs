@@ -1,4 +1,4 @@
-//! Where a reader begins, or why it cannot.
+//! Resolves and validates the start position of a reader.
 
 use std::time::Duration;
 
@@ -11,12 +11,12 @@ use super::rendered::Rendered;
 use super::source::Source;
 
 /// A cursor from another host may be ahead of this one for a moment.
-const CATCH_UP: Duration = Duration::from_secs(2);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Begin {
     pub after: Cursor,
-    /// First the state as it is, then live.
+    /// Send the current state first, then live events.
     pub with_state: bool,
 }
 
@@ -26,15 +26,16 @@ pub async fn resolve<S: Source>(
     site: SiteId,
     source: &Rendered<S>,
 ) -> Result<Begin, Problem> {
-    // A browser that reconnects repeats its URL, so the header is the newer word.
+    // A browser that reconnects repeats its URL, so the header takes precedence.
     let (after, from) = match (last_event_id, &query.after) {
         (Some(id), _) => (Some(id), None),
         (None, Some(_)) if query.from.is_some() => {
-            return Err(Problem::new(Code::BadRequest, "`after` and `from` both say where to begin").action("send one"));
+            return Err(Problem::new(Code::BadRequest, "`after` and `from` both specify a start position")
+                .action("send only one"));
         }
         (None, after) if query.after_seq.is_some() && (after.is_some() || query.from.is_some()) => {
-            let words = "`after_seq` and another parameter both say where to begin";
-            return Err(Problem::new(Code::BadRequest, words).action("send one"));
+            let message = "`after_seq` and another parameter both specify a start position";
+            return Err(Problem::new(Code::BadRequest, message).action("send only one"));
         }
         (None, after) => (after.as_deref(), query.from),
     };
@@ -72,12 +73,12 @@ fn check_history(cursor: Cursor, site: SiteId, histories: &[(Seq, SiteId)]) -> R
     match histories.get(index).filter(|(next, _)| cursor.seq >= *next) {
         None => Ok(cursor.site),
         Some((next, _)) => {
-            let words = format!(
+            let message = format!(
                 "the cursor is at seq {}, and the site has lost its events from seq {next} on in a recovery",
                 cursor.seq
             );
-            Err(Problem::new(Code::CursorForeign, words)
-                .action("begin with `from=state`, or continue with the `cursor` of this response")
+            Err(Problem::new(Code::CursorForeign, message)
+                .action("start with `from=state`, or continue with the `cursor` of this response")
                 .at(Cursor::after_batch(site, Seq(next.0 - 1))))
         }
     }
@@ -86,22 +87,23 @@ fn check_history(cursor: Cursor, site: SiteId, histories: &[(Seq, SiteId)]) -> R
 async fn wait_until_reached<S: Source>(cursor: Cursor, source: &Rendered<S>) {
     let mut head = source.watch_head();
     let reached = head.wait_for(|head| *head >= cursor.seq);
-    // Late or never: `check` says it in words.
-    let _ = tokio::time::timeout(CATCH_UP, reached).await;
+    // After a timeout, `check` reports the error.
+    let _ = tokio::time::timeout(CATCH_UP_TIMEOUT, reached).await;
 }
 
-/// Is everything behind the cursor here?
+/// Checks that this host has all events after the cursor.
 pub fn check(cursor: Cursor, site: SiteId, oldest: Seq, head: Seq) -> Result<(), Problem> {
     if cursor.site != site {
-        let words = format!("the cursor is of site {}, and this host belongs to site {site}", cursor.site);
+        let message = format!("the cursor belongs to site {}, but this host belongs to site {site}", cursor.site);
         return Err(
-            Problem::new(Code::CursorForeign, words).action("begin with `from=oldest`, `from=state` or `from=now`")
+            Problem::new(Code::CursorForeign, message).action("start with `from=oldest`, `from=state` or `from=now`")
         );
     }
     if cursor.seq > head {
-        let words = format!("the cursor is at seq {}, and this host is at seq {head}", cursor.seq);
-        let action = "ask again, or another host; if every host says this, the site was restored to an older state, and the reader must begin anew";
-        return Err(Problem::new(Code::CursorFuture, words).action(action).at(Cursor::after_batch(site, head)));
+        let message = format!("the cursor is at seq {}, and this host is at seq {head}", cursor.seq);
+        let action = "retry, or use another host; if every host returns this error, the site was restored to an older state \
+             and the client must start over";
+        return Err(Problem::new(Code::CursorFuture, message).action(action).at(Cursor::after_batch(site, head)));
     }
     let needed = match cursor.position {
         Cursor::WHOLE_BATCH => cursor.seq.next(),
@@ -115,8 +117,10 @@ pub fn check(cursor: Cursor, site: SiteId, oldest: Seq, head: Seq) -> Result<(),
 
 pub fn trimmed(site: SiteId, oldest: Seq) -> Problem {
     let before = Cursor::after_batch(site, Seq(oldest.0.saturating_sub(1)));
-    let words = format!("the events behind this cursor are trimmed; the oldest kept is of seq {oldest}");
-    Problem::new(Code::CursorTrimmed, words)
-        .action("go on with the `cursor` of this answer, or begin with `from=state` to miss nothing that still is")
+    let message = format!("the events after this cursor were trimmed; the oldest retained seq is {oldest}");
+    Problem::new(Code::CursorTrimmed, message)
+        .action(
+            "resume with the `cursor` of this response, or start with `from=state` to get the complete current state",
+        )
         .at(before)
 }

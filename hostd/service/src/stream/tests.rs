@@ -1,4 +1,4 @@
-//! The contract of docs/protocol/events.md, over a log that is a list.
+//! Tests of the contract in docs/reference/events.md, with an in-memory log.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
@@ -54,7 +54,7 @@ impl Source for List {
         if after.next() < self.oldest {
             return Err(SourceError::Trimmed { oldest: self.oldest });
         }
-        // As a store that reads from its disk.
+        // Yield, like a store that reads from disk.
         tokio::task::yield_now().await;
         let batches = self.batches.lock().unwrap();
         let read: Vec<Batch> = batches.iter().filter(|batch| batch.seq() > after).take(limit).cloned().collect();
@@ -136,7 +136,7 @@ struct Frame {
     data: serde_json::Value,
 }
 
-/// All that one write has.
+/// All frames of one write.
 fn frames_of(write: &Bytes) -> Vec<Frame> {
     let text = std::str::from_utf8(write).unwrap();
     text.strip_suffix("\n\n").expect("whole frames").split("\n\n").map(parse).collect()
@@ -204,7 +204,7 @@ async fn a_filter_skips_no_match_and_its_bookmark_resumes_behind_what_did_not_ma
     let wanted = || filter(Some("HostActivated"), Some("host/3"));
     let found = collect(pump(List::of(log.clone()), oldest(), wanted(), false)).await;
     assert_eq!(events(&found), (1..=20).map(|tenth| (tenth * 10, 2)).collect::<Vec<_>>());
-    // The mark at the end stands behind everything that was looked at, not behind the last match.
+    // The final mark is after all scanned events, not after the last match.
     let mark = found.last().unwrap();
     assert_eq!((mark.event.as_str(), mark.id), ("end", Some(Cursor::after_batch(site(), Seq(200)))));
     let none = collect(pump(List::of(log), oldest(), filter(None, Some("vm/x")), false)).await;
@@ -228,7 +228,7 @@ async fn live_events_arrive_without_a_gap_after_stored_ones() {
 }
 
 #[tokio::test]
-async fn a_quiet_stream_says_where_it_is() {
+async fn an_idle_stream_sends_bookmarks() {
     let mut quiet = pump(List::of(log(7)), Cursor::after_batch(site(), Seq(7)), EventFilter::default(), true);
     assert!(quiet.patience.bookmark < Duration::from_secs(5), "the promise is 5 s");
     quiet.patience.bookmark = Duration::from_millis(20);
@@ -242,8 +242,8 @@ async fn a_quiet_stream_says_where_it_is() {
 }
 
 #[tokio::test]
-async fn a_slow_reader_is_told_where_to_go_on_and_loses_nothing() {
-    // Of some 16 KiB a write.
+async fn a_slow_reader_gets_a_resume_cursor_and_loses_nothing() {
+    // Each write has about 16 KiB.
     let log = log(1000);
     let mut slow = pump(List::of(log.clone()), oldest(), EventFilter::default(), true);
     slow.patience.stall = Duration::from_millis(20);
@@ -265,7 +265,7 @@ async fn a_slow_reader_is_told_where_to_go_on_and_loses_nothing() {
 }
 
 #[tokio::test]
-async fn a_stream_ends_when_its_reader_may_not_look_any_more() {
+async fn a_stream_ends_when_access_is_revoked() {
     let mut stream = pump(List::of(log(1)), oldest(), EventFilter::default(), true);
     stream.patience.bookmark = Duration::from_millis(10);
     stream.allowed = Box::new(|| Err(Problem::new(Code::Unauthenticated, "it was revoked")));
@@ -274,7 +274,7 @@ async fn a_stream_ends_when_its_reader_may_not_look_any_more() {
 }
 
 #[tokio::test]
-async fn a_stopping_host_says_goodbye_with_a_cursor() {
+async fn a_stopping_host_closes_the_stream_with_a_cursor() {
     let stream = pump(List::of(log(1)), oldest(), EventFilter::default(), true);
     let cancel = stream.cancel.clone();
     let (sender, mut receiver) = buffer_of(8);
@@ -311,7 +311,7 @@ async fn a_broken_off_snapshot_has_no_cursor_to_resume_from() {
 }
 
 #[tokio::test]
-async fn a_reader_that_falls_behind_the_trim_is_told_the_oldest_cursor() {
+async fn a_reader_behind_the_trim_gets_the_oldest_cursor() {
     let mut source = List::of(log(20).split_off(9));
     source.oldest = Seq(10);
     let frames = collect(pump(source, Cursor::after_batch(site(), Seq(3)), EventFilter::default(), true)).await;
@@ -348,7 +348,7 @@ async fn readers_at_the_head_share_what_one_of_them_made() {
 }
 
 #[tokio::test]
-async fn what_readers_share_is_bounded_and_never_out_of_place() {
+async fn the_shared_cache_is_bounded_and_ordered() {
     // More than two megabytes each: one batch is kept.
     let long = |seq| batch(seq, vec![issued("x".repeat(1_200_000)), issued("y".repeat(1_200_000))]);
     let source = List::of((1..=5).map(long).collect());
@@ -380,7 +380,7 @@ fn a_cursor_is_checked_against_what_is_here() {
     for good in [whole(9), whole(10), whole(20), inside(10, 0), inside(20, 5)] {
         assert_eq!(check(good), Ok(()), "{good:?}");
     }
-    for (cursor, code, status, go_on) in [
+    for (cursor, code, status, resume_at) in [
         (whole(8), Code::CursorTrimmed, 410, Some(whole(9))),
         (inside(9, 0), Code::CursorTrimmed, 410, Some(whole(9))),
         (whole(21), Code::CursorFuture, 409, Some(whole(20))),
@@ -388,13 +388,13 @@ fn a_cursor_is_checked_against_what_is_here() {
     ] {
         let problem = check(cursor).unwrap_err();
         assert!(problem.is(code), "{cursor:?}: {problem:?}");
-        assert_eq!((problem.status, problem.cursor), (status, go_on));
+        assert_eq!((problem.status, problem.cursor), (status, resume_at));
         assert!(problem.action.is_some());
     }
 }
 
 #[tokio::test]
-async fn where_a_reader_begins() {
+async fn the_start_position_follows_the_query() {
     let mut source = List::of(log(20).split_off(9));
     source.oldest = Seq(10);
     let cursor = |seq| Cursor::after_batch(site(), Seq(seq));

@@ -1,4 +1,4 @@
-//! Mail: `smtps://USER:PASSWORD@HOST?from=ADDRESS&to=ADDRESS`, one message an event.
+//! Email receivers: `smtps://USER:PASSWORD@HOST?from=ADDRESS&to=ADDRESS`, one message per event.
 
 use std::time::{Duration, SystemTime};
 
@@ -13,7 +13,7 @@ use reqwest::Url;
 use super::receiver::{credentials, options};
 use super::told::Told;
 
-const ANSWER_WITHIN: Duration = Duration::from_secs(10);
+const SMTP_TIMEOUT: Duration = Duration::from_secs(10);
 const TO_MAX: usize = 50;
 
 #[derive(Debug, Clone)]
@@ -27,7 +27,7 @@ pub struct Mail {
 struct Server {
     host: String,
     port: Option<u16>,
-    /// From the first byte on; otherwise as the server offers it.
+    /// Use implicit TLS rather than STARTTLS.
     is_tls: bool,
     credentials: Option<Credentials>,
 }
@@ -43,12 +43,12 @@ impl Mail {
         let [from, to] = options(url, ["from", "to"])?;
         let to = to.iter().flat_map(|to| to.split(',')).map(mailbox).collect::<Result<Vec<_>, _>>()?;
         if to.is_empty() || to.len() > TO_MAX {
-            return Err(format!("it has to say who gets the mail: `?to=ADDRESS`, {TO_MAX} at most"));
+            return Err(format!("it must specify the recipients with `?to=ADDRESS`, at most {TO_MAX}"));
         }
         let from = match &from[..] {
             [] => to[0].clone(),
             [from] => mailbox(from)?,
-            _ => return Err("mail has one sender; write `from=` once".to_owned()),
+            _ => return Err("mail has one sender; specify `from=` once".to_owned()),
         };
         let (user, password) = credentials(url);
         let server = Server {
@@ -60,34 +60,34 @@ impl Mail {
         Ok(Mail { server, from, to })
     }
 
-    pub async fn take(&self, told: &Told<'_>) -> Result<(), String> {
-        let message = self.message(told)?;
+    pub async fn take(&self, notification: &Told<'_>) -> Result<(), String> {
+        let message = self.message(notification)?;
         self.server.transport()?.send(message).await.map(drop).map_err(|error| error.to_string())
     }
 
-    fn message(&self, told: &Told<'_>) -> Result<Message, String> {
-        let (event, site) = (told.event, &told.site_name);
+    fn message(&self, notification: &Told<'_>) -> Result<Message, String> {
+        let (event, site) = (notification.event, &notification.site_name);
         let to = |message: MessageBuilder, to: &Mailbox| message.to(to.clone());
-        let id = format!("<{}@{}.quorate>", event.unique_id(told.site), told.site);
+        let id = format!("<{}@{}.quorate>", event.unique_id(notification.site), notification.site);
         let mut message = self
             .to
             .iter()
             .fold(Message::builder().from(self.from.clone()), to)
-            .subject(format!("[{site}] {}", told.headline()))
-            .date(SystemTime::UNIX_EPOCH + Duration::from_secs(told.unix_s))
-            // It may come again, and is the same then.
+            .subject(format!("[{site}] {}", notification.headline()))
+            .date(SystemTime::UNIX_EPOCH + Duration::from_secs(notification.unix_s))
+            // A redelivered event has the same message id.
             .message_id(Some(id))
             .header(ContentType::TEXT_PLAIN)
             .body(format!(
                 "{}\n{}\n\nwhen:  {}\nwho:   {}\nsite:  {site}\n\nquorate events --after {}\n",
-                told.headline(),
-                told.details(),
+                notification.headline(),
+                notification.details(),
                 event.at,
                 event.actor,
                 event.cursor
             ))
             .map_err(|error| error.to_string())?;
-        // So that nobody's holiday answers it.
+        // Suppresses out-of-office replies.
         let automatic = HeaderName::new_from_ascii_str("Auto-Submitted");
         message.headers_mut().insert_raw(HeaderValue::new(automatic, "auto-generated".to_owned()));
         Ok(message)
@@ -95,16 +95,16 @@ impl Mail {
 }
 
 fn mailbox(text: &str) -> Result<Mailbox, String> {
-    text.trim().parse().map_err(|error| format!("{text} is no mail address: {error}"))
+    text.trim().parse().map_err(|error| format!("{text} is not an email address: {error}"))
 }
 
 impl Server {
     fn transport(&self) -> Result<AsyncSmtpTransport<Tokio1Executor>, String> {
-        // A password goes to nobody but the server that was named. Without one, mail goes as between servers: encrypted, if they can.
-        let is_named = self.is_tls || self.credentials.is_some();
-        let tls = TlsParameters::builder(self.host.clone()).dangerous_accept_invalid_certs(!is_named);
+        // A password is sent only to a verified server. Without one, TLS is opportunistic, as between mail servers.
+        let must_verify = self.is_tls || self.credentials.is_some();
+        let tls = TlsParameters::builder(self.host.clone()).dangerous_accept_invalid_certs(!must_verify);
         let tls = tls.build_rustls().map_err(|error| error.to_string())?;
-        let (tls, port) = match (self.is_tls, is_named) {
+        let (tls, port) = match (self.is_tls, must_verify) {
             (true, _) => (Tls::Wrapper(tls), 465),
             (_, true) => (Tls::Required(tls), 587),
             _ => (Tls::Opportunistic(tls), 25),
@@ -114,7 +114,7 @@ impl Server {
             .port(self.port.unwrap_or(port))
             .tls(tls)
             .hello_name(ClientId::Domain(own))
-            .timeout(Some(ANSWER_WITHIN));
+            .timeout(Some(SMTP_TIMEOUT));
         if let Some(credentials) = &self.credentials {
             transport = transport.credentials(credentials.clone());
         }
@@ -134,45 +134,45 @@ mod tests {
         Mail::of(&Url::parse(url).unwrap())
     }
 
-    /// A mail server that takes one message, and gives back what it was told.
+    /// A fake mail server that accepts one message and returns the transcript.
     async fn server(listener: TcpListener) -> String {
         let (stream, _) = listener.accept().await.unwrap();
         let mut stream = BufReader::new(stream);
-        let mut heard = String::new();
+        let mut transcript = String::new();
         stream.write_all(b"220 hello\r\n").await.unwrap();
         loop {
-            let begins = heard.len();
-            if stream.read_line(&mut heard).await.unwrap() == 0 {
-                return heard;
+            let begins = transcript.len();
+            if stream.read_line(&mut transcript).await.unwrap() == 0 {
+                return transcript;
             }
-            let answer = match heard[begins..].split_whitespace().next().unwrap_or_default() {
+            let reply = match transcript[begins..].split_whitespace().next().unwrap_or_default() {
                 "DATA" => {
                     stream.write_all(b"354 go on\r\n").await.unwrap();
                     let mut body = Vec::new();
                     while !body.ends_with(b"\r\n.\r\n") {
                         body.push(stream.read_u8().await.unwrap());
                     }
-                    heard.push_str(&String::from_utf8(body).unwrap());
+                    transcript.push_str(&String::from_utf8(body).unwrap());
                     "250 taken\r\n"
                 }
                 "QUIT" => "221 bye\r\n",
                 _ => "250 fine\r\n",
             };
-            stream.write_all(answer.as_bytes()).await.unwrap();
+            stream.write_all(reply.as_bytes()).await.unwrap();
         }
     }
 
     #[tokio::test]
-    async fn an_event_is_one_message_that_people_can_read() {
+    async fn an_event_becomes_one_readable_message() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
-        let heard = tokio::spawn(server(listener));
+        let transcript = tokio::spawn(server(listener));
         let mail = mail(&format!("smtp://{address}?from=quorate@example.com&to=ops@example.com,Ann+<a@example.org>"));
         let (state, event) = exit_of_a_guest("web");
-        let mut told = Told::of(&event, &state, 1_700_000_000);
-        told.about[0].name.push_str("\r\nBcc: y@example.com");
-        mail.unwrap().take(&told).await.unwrap();
-        let heard = heard.await.unwrap();
+        let mut notification = Told::of(&event, &state, 1_700_000_000);
+        notification.about[0].name.push_str("\r\nBcc: y@example.com");
+        mail.unwrap().take(&notification).await.unwrap();
+        let transcript = transcript.await.unwrap();
         for line in [
             "MAIL FROM:<quorate@example.com>",
             "RCPT TO:<ops@example.com>",
@@ -181,21 +181,27 @@ mod tests {
             "Auto-Submitted: auto-generated",
             "Date: Tue, 14 Nov 2023 22:13:20 +0000",
         ] {
-            assert!(heard.contains(&format!("{line}\r\n")) || heard.contains(&format!("{line} ")), "{line}: {heard}");
+            assert!(
+                transcript.contains(&format!("{line}\r\n")) || transcript.contains(&format!("{line} ")),
+                "{line}: {transcript}"
+            );
         }
-        assert!(heard.replace("=\r\n", "").contains("reason=3Dguest_fault") && !heard.contains("\r\nBcc"), "{heard}");
+        assert!(
+            transcript.replace("=\r\n", "").contains("reason=3Dguest_fault") && !transcript.contains("\r\nBcc"),
+            "{transcript}"
+        );
     }
 
     #[test]
-    fn an_address_says_who_gets_the_mail() {
+    fn a_url_must_specify_recipients() {
         assert!(mail("smtps://ann:p%40ss@mail.example.com?to=ops@example.com").is_ok());
-        for (url, words) in [
-            ("smtp://mail.example.com", "who gets the mail"),
-            ("smtp://mail.example.com?to=ops", "ops is no mail address"),
-            ("smtp://mail.example.com?too=ops@example.com", "its option too is none of from, to"),
+        for (url, expected) in [
+            ("smtp://mail.example.com", "specify the recipients"),
+            ("smtp://mail.example.com?to=ops", "ops is not an email address"),
+            ("smtp://mail.example.com?too=ops@example.com", "unknown option too; the options are from, to"),
         ] {
             let why = mail(url).unwrap_err();
-            assert!(why.contains(words), "{why}");
+            assert!(why.contains(expected), "{why}");
         }
         let shown = format!("{:?}", mail("smtps://ann:secret@mail.example.com?to=ops@example.com"));
         assert!(!shown.contains("secret"), "{shown}");

@@ -1,4 +1,4 @@
-//! Who takes the events of a webhook, by its address: a web server, a mail server, or a network manager.
+//! The receiver of a webhook, selected by its URL: a web server, a mail server or an SNMP manager.
 
 use percent_encoding::percent_decode_str;
 use reqwest::Url;
@@ -16,23 +16,23 @@ pub enum Receiver {
 }
 
 impl Receiver {
-    /// `secret` signs what a web server gets; the others have theirs in the address.
+    /// `secret` signs requests to a web server. Other receivers have their credentials in the URL.
     pub fn of(url: &Url, secret: &str, cloud_events: bool) -> Result<Receiver, String> {
         match url.scheme() {
-            _ if url.host_str().is_none_or(str::is_empty) => Err("it names no host".to_owned()),
+            _ if url.host_str().is_none_or(str::is_empty) => Err("it has no host".to_owned()),
             "https" | "http" => Ok(Receiver::Web(Web { url: url.clone(), secret: secret.to_owned(), cloud_events })),
             "smtp" | "smtps" => Mail::of(url).map(Receiver::Mail),
             "snmp" => Manager::of(url).map(Receiver::Manager),
-            other => Err(format!("{other}:// is none of https, http, smtps, smtp and snmp")),
+            other => Err(format!("unsupported scheme {other}://; use https, http, smtps, smtp or snmp")),
         }
     }
 
-    /// `Ok` once it has taken the event; otherwise why not, without its address.
-    pub async fn take(&self, client: &reqwest::Client, told: &Told<'_>) -> Result<(), String> {
+    /// Delivers one event. The error does not contain the receiver's URL.
+    pub async fn take(&self, client: &reqwest::Client, notification: &Told<'_>) -> Result<(), String> {
         match self {
-            Receiver::Web(web) => web.take(client, told).await,
-            Receiver::Mail(mail) => mail.take(told).await,
-            Receiver::Manager(manager) => manager.take(told).await,
+            Receiver::Web(web) => web.take(client, notification).await,
+            Receiver::Mail(mail) => mail.take(notification).await,
+            Receiver::Manager(manager) => manager.take(notification).await,
         }
     }
 }
@@ -43,12 +43,12 @@ pub fn credentials(url: &Url) -> (String, Option<String>) {
     (plain(url.username()), url.password().map(plain))
 }
 
-/// The values of the options of an address, none of which may be another than these.
+/// The values of the URL's query options `names`. Any other option is an error.
 pub fn options<const N: usize>(url: &Url, names: [&str; N]) -> Result<[Vec<String>; N], String> {
     let mut values = [const { Vec::new() }; N];
     for (name, value) in url.query_pairs() {
         let known = names.iter().position(|known| *known == name);
-        let at = known.ok_or_else(|| format!("its option {name} is none of {}", names.join(", ")))?;
+        let at = known.ok_or_else(|| format!("unknown option {name}; the options are {}", names.join(", ")))?;
         values[at].push(value.into_owned());
     }
     Ok(values)

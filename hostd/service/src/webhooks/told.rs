@@ -1,4 +1,4 @@
-//! What a receiver is told: an event, and the words for people that some of them want.
+//! A notification for a receiver: an event, and its human-readable summary for email and SNMP.
 
 use hostd_api::event::EventView;
 use hostd_api::words::{printable, summary};
@@ -12,17 +12,17 @@ pub struct Told<'a> {
     pub unix_s: u64,
 }
 
-/// Something that the event is about.
+/// An entity that the event affects.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct About {
     /// `vm`, `host`, ...
     pub noun: String,
     pub id: String,
-    /// Its id, where it has no name any more.
+    /// The entity's name, or its id if the name is unknown.
     pub name: String,
 }
 
-/// By the numbers of oVirt's notifier.
+/// The numbers are those of oVirt's notifier.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Severity {
     Normal = 0,
@@ -44,7 +44,7 @@ impl<'a> Told<'a> {
         printable(&format!("{}{of}{}", self.event.kind, about.join(", ")))
     }
 
-    /// What else the event says, in one line.
+    /// The event's other fields, on one line.
     pub fn details(&self) -> String {
         printable(&summary(&self.event.data, &self.event.entities))
     }

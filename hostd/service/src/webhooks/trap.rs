@@ -1,7 +1,8 @@
-//! SNMP traps, with the objects of oVirt's MIB, so that what a network manager knows of oVirt goes on to work.
+//! SNMP traps with the objects of oVirt's MIB, so that an SNMP manager that is configured for oVirt keeps working.
 //!
-//! `snmp://COMMUNITY@HOST` is version 2c; `snmp://USER:PASSWORD@HOST?auth=sha256&privacy=PASSWORD` is version 3, where this site is the
-//! authoritative engine: its id is made of the site's, and its time is the time of day, so that any host can go on as it.
+//! `snmp://COMMUNITY@HOST` selects version 2c, and `snmp://USER:PASSWORD@HOST?auth=sha256&privacy=PASSWORD` version 3.
+//! In version 3 the site is the authoritative engine. Its id is derived from the site id and its time from the wall
+//! clock, so that any host can act as it.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -19,8 +20,8 @@ use super::receiver::{credentials, options};
 use super::told::Told;
 
 const PORT: u16 = 162;
-const FOUND_WITHIN: Duration = Duration::from_secs(5);
-/// Texts of a trap: all of them together stay within what any network carries.
+const DNS_TIMEOUT: Duration = Duration::from_secs(5);
+/// Maximum length of each text, so that the whole trap fits the packet size of any network.
 const TEXT_MAX: usize = 200;
 const UP_TIME: &[u64] = &[1, 3, 6, 1, 2, 1, 1, 3, 0];
 const TRAP_OID: &[u64] = &[1, 3, 6, 1, 6, 3, 1, 1, 4, 1, 0];
@@ -71,14 +72,14 @@ impl Manager {
         let auth = match auth.last().map(|auth| auth.to_lowercase()).as_deref() {
             None | Some("sha256" | "sha-256") => Auth::Sha256,
             Some("sha" | "sha1") => Auth::Sha1,
-            Some(other) => return Err(format!("auth={other} is none of sha256 and sha")),
+            Some(other) => return Err(format!("unsupported auth={other}; use sha256 or sha")),
         };
         let privacy = privacy.into_iter().next_back();
         let version = match password {
             Some(password) => {
-                // As receivers want it (RFC 3414).
+                // Receivers require this length (RFC 3414).
                 if password.len() < 8 || privacy.as_ref().is_some_and(|privacy| privacy.len() < 8) {
-                    return Err("a password of SNMP version 3 has at least 8 characters".to_owned());
+                    return Err("an SNMP version 3 password must have at least 8 characters".to_owned());
                 }
                 Version::User { name, auth, password, privacy }
             }
@@ -89,36 +90,36 @@ impl Manager {
         Ok(Manager { host, port: url.port().unwrap_or(PORT), version })
     }
 
-    /// Nobody says whether it has come: that is how traps are.
-    pub async fn take(&self, told: &Told<'_>) -> Result<(), String> {
-        let found = tokio::time::timeout(FOUND_WITHIN, lookup_host((self.host.as_str(), self.port))).await;
-        let mut found = found.map_err(|_| "its name is not answered")?.map_err(|error| error.to_string())?;
+    /// Sends the trap. Traps are not acknowledged, so delivery is not confirmed.
+    pub async fn take(&self, notification: &Told<'_>) -> Result<(), String> {
+        let found = tokio::time::timeout(DNS_TIMEOUT, lookup_host((self.host.as_str(), self.port))).await;
+        let mut found = found.map_err(|_| "its DNS lookup timed out")?.map_err(|error| error.to_string())?;
         let address = found.next().ok_or("its name has no address")?;
         let any: SocketAddr = if address.is_ipv4() { ([0, 0, 0, 0], 0).into() } else { ([0u16; 8], 0).into() };
         let socket = UdpSocket::bind(any).await.map_err(|error| error.to_string())?;
-        // A host that listens to nobody there says so, when asked again.
+        // A connected socket reports a closed port on the next send.
         socket.connect(address).await.map_err(|error| error.to_string())?;
-        socket.send(&self.version.message(told)).await.map(drop).map_err(|error| error.to_string())
+        socket.send(&self.version.message(notification)).await.map(drop).map_err(|error| error.to_string())
     }
 }
 
-/// What the manager gets to know, by the numbers of the MIB.
-fn variables(told: &Told<'_>) -> Vec<(Vec<u64>, Value)> {
-    let event = told.event;
+/// The variable bindings of the trap, with the MIB's object numbers.
+fn variables(notification: &Told<'_>) -> Vec<(Vec<u64>, Value)> {
+    let event = notification.event;
     let text = |text: &str| Value::Text(text.chars().take(TEXT_MAX).collect());
     let at = event.at.strftime("%Y-%m-%dT%H:%MZ").to_string();
     let mut objects = vec![
         (1, text(&format!("{}.{}", event.seq, event.position))),
         (2, text(&event.kind)),
-        // oVirt's number of the kind; it has none for these.
+        // oVirt's number for the event type. It has none for these events.
         (3, Value::Number(0)),
-        (4, Value::Number(told.severity() as i64)),
-        (5, text(&format!("{} {}", told.headline(), told.details()))),
+        (4, Value::Number(notification.severity() as i64)),
+        (5, text(&format!("{} {}", notification.headline(), notification.details()))),
         (6, Value::Number(0)),
         (7, text(&at)),
         (100, text(&event.actor)),
     ];
-    for about in &told.about {
+    for about in &notification.about {
         let number = match about.noun.as_str() {
             "vm" => 102,
             "host" => 104,
@@ -127,25 +128,25 @@ fn variables(told: &Told<'_>) -> Vec<(Vec<u64>, Value)> {
         objects.extend([(number, text(&about.name)), (number + 1, text(&about.id))]);
     }
     let known = [
-        (UP_TIME.to_vec(), Value::Ticks((told.unix_s * 100) & u64::from(u32::MAX))),
+        (UP_TIME.to_vec(), Value::Ticks((notification.unix_s * 100) & u64::from(u32::MAX))),
         (TRAP_OID.to_vec(), Value::Id(AUDIT)),
     ];
     known.into_iter().chain(objects.into_iter().map(|(number, value)| ([OBJECTS, &[number]].concat(), value))).collect()
 }
 
-/// One number for one event, so that a trap that comes again can be told.
-fn number(told: &Told<'_>) -> i64 {
-    ((told.event.seq.0 << 8 | u64::from(told.event.position) & 0xff) & 0x7fff_ffff) as i64
+/// The request id, which is stable for an event so that a repeated trap can be recognized.
+fn number(notification: &Told<'_>) -> i64 {
+    ((notification.event.seq.0 << 8 | u64::from(notification.event.position) & 0xff) & 0x7fff_ffff) as i64
 }
 
-fn trap(writer: DERWriter<'_>, told: &Told<'_>) {
+fn trap(writer: DERWriter<'_>, notification: &Told<'_>) {
     writer.write_tagged_implicit(Tag::context(7), |writer| {
         writer.write_sequence(|writer| {
-            writer.next().write_i64(number(told));
+            writer.next().write_i64(number(notification));
             writer.next().write_i64(0);
             writer.next().write_i64(0);
             writer.next().write_sequence(|writer| {
-                for (name, value) in variables(told) {
+                for (name, value) in variables(notification) {
                     writer.next().write_sequence(|writer| {
                         writer.next().write_oid(&ObjectIdentifier::from_slice(&name));
                         let writer = writer.next();
@@ -165,22 +166,22 @@ fn trap(writer: DERWriter<'_>, told: &Told<'_>) {
 }
 
 impl Version {
-    fn message(&self, told: &Told<'_>) -> Vec<u8> {
+    fn message(&self, notification: &Told<'_>) -> Vec<u8> {
         match self {
             Version::Community(community) => yasna::construct_der(|writer| {
                 writer.write_sequence(|writer| {
                     writer.next().write_i64(1);
                     writer.next().write_bytes(community.as_bytes());
-                    trap(writer.next(), told);
+                    trap(writer.next(), notification);
                 });
             }),
             Version::User { name, auth, password, privacy } => {
-                let engine = Engine::of(told.site, told.unix_s);
-                let body = Body::of(told, &engine, *auth, privacy.as_deref());
-                let unsigned = engine.message(told, name, &body, &vec![0; auth.mac_len()]);
+                let engine = Engine::of(notification.site, notification.unix_s);
+                let body = Body::of(notification, &engine, *auth, privacy.as_deref());
+                let unsigned = engine.message(notification, name, &body, &vec![0; auth.mac_len()]);
                 let key = hmac::Key::new(auth.hmac(), &auth.key(password, &engine.id));
                 let mac = hmac::sign(&key, &unsigned);
-                engine.message(told, name, &body, &mac.as_ref()[..auth.mac_len()])
+                engine.message(notification, name, &body, &mac.as_ref()[..auth.mac_len()])
             }
         }
     }
@@ -201,7 +202,7 @@ impl Auth {
         }
     }
 
-    /// Of a signature, as far as it is sent (RFC 3414, RFC 7860).
+    /// The truncated length of the MAC (RFC 3414, RFC 7860).
     fn mac_len(self) -> usize {
         match self {
             Auth::Sha1 => 12,
@@ -209,7 +210,7 @@ impl Auth {
         }
     }
 
-    /// A password as the key for one engine: a mebibyte of it, hashed, and hashed again with the engine's id.
+    /// The localized key: the hash of the password repeated to 1 MiB, hashed again with the engine id.
     fn key(self, password: &str, engine: &[u8]) -> Vec<u8> {
         let long: Vec<u8> = password.bytes().cycle().take(1 << 20).collect();
         let general = digest::digest(self.hash(), &long);
@@ -217,14 +218,14 @@ impl Auth {
     }
 }
 
-/// The sender, as version 3 knows it.
+/// The sending SNMP engine, for version 3.
 struct Engine {
     id: Vec<u8>,
     boots: u32,
     time: u32,
 }
 
-/// What is told, encrypted perhaps.
+/// The scoped PDU, which may be encrypted.
 enum Body {
     Plain(Vec<u8>),
     Encrypted { text: Vec<u8>, salt: [u8; 8] },
@@ -232,12 +233,12 @@ enum Body {
 
 impl Engine {
     fn of(site: SiteId, unix_s: u64) -> Engine {
-        // In the form for ids that an administrator chose.
+        // The engine id format for administratively assigned octets.
         let id = [&[0x80, 0, 0, 0, 5][..], site.0.as_bytes()].concat();
         Engine { id, boots: 1 + (unix_s >> 31) as u32, time: (unix_s & 0x7fff_ffff) as u32 }
     }
 
-    fn message(&self, told: &Told<'_>, user: &str, body: &Body, mac: &[u8]) -> Vec<u8> {
+    fn message(&self, notification: &Told<'_>, user: &str, body: &Body, mac: &[u8]) -> Vec<u8> {
         let (flags, salt) = match body {
             Body::Plain(_) => (1, &[][..]),
             Body::Encrypted { salt, .. } => (3, &salt[..]),
@@ -256,7 +257,7 @@ impl Engine {
             writer.write_sequence(|writer| {
                 writer.next().write_i64(3);
                 writer.next().write_sequence(|writer| {
-                    writer.next().write_i64(number(told));
+                    writer.next().write_i64(number(notification));
                     writer.next().write_i64(65507);
                     writer.next().write_bytes(&[flags]);
                     writer.next().write_u8(USER_SECURITY);
@@ -272,12 +273,12 @@ impl Engine {
 }
 
 impl Body {
-    fn of(told: &Told<'_>, engine: &Engine, auth: Auth, privacy: Option<&str>) -> Body {
+    fn of(notification: &Told<'_>, engine: &Engine, auth: Auth, privacy: Option<&str>) -> Body {
         let mut text = yasna::construct_der(|writer| {
             writer.write_sequence(|writer| {
                 writer.next().write_bytes(&engine.id);
                 writer.next().write_bytes(b"");
-                trap(writer.next(), told);
+                trap(writer.next(), notification);
             });
         });
         let Some(privacy) = privacy else { return Body::Plain(text) };
@@ -304,12 +305,12 @@ mod tests {
         Manager::of(&Url::parse(url).unwrap())
     }
 
-    /// Another's program reads what is sent, in each version and with each kind of protection.
+    /// An independent SNMP library parses the traps, in each version and at each security level.
     #[tokio::test]
     async fn a_manager_reads_traps() {
         let (state, event) = exit_of_a_guest("web");
-        let told = Told::of(&event, &state, 1_700_000_000);
-        let engine = Engine::of(told.site, 0).id;
+        let notification = Told::of(&event, &state, 1_700_000_000);
+        let engine = Engine::of(notification.site, 0).id;
         let user = |name: &str, password: &str, auth, level| {
             let security =
                 Security::new(name.as_bytes(), password.as_bytes()).with_auth_protocol(auth).with_auth(level);
@@ -323,7 +324,7 @@ mod tests {
             ("ann:password1", "?privacy=password2", user("ann", "password1", AuthProtocol::Sha256, private)),
             ("bob:password3", "?auth=sha", user("bob", "password3", AuthProtocol::Sha1, Level::AuthNoPriv)),
         ] {
-            manager(&format!("snmp://{user}@{address}{options}")).unwrap().take(&told).await.unwrap();
+            manager(&format!("snmp://{user}@{address}{options}")).unwrap().take(&notification).await.unwrap();
             let mut buffer = [0; 2048];
             let len = socket.recv(&mut buffer).await.unwrap();
             let trap = Pdu::from_bytes_with_security(&buffer[..len], security.as_mut()).unwrap();
@@ -355,17 +356,17 @@ mod tests {
     }
 
     #[test]
-    fn an_address_says_which_version() {
+    fn the_url_selects_the_version() {
         let version = |url| manager(url).map(|manager| matches!(manager.version, Version::User { .. }));
         assert_eq!(version("snmp://192.0.2.5"), Ok(false));
         assert_eq!(version("snmp://ann:password1@[2001:db8::1]:1162?auth=SHA&privacy=password2"), Ok(true));
-        for (url, words) in [
+        for (url, expected) in [
             ("snmp://ann:short@a", "at least 8"),
-            ("snmp://ann:password1@a?auth=md5", "none of sha256"),
+            ("snmp://ann:password1@a?auth=md5", "use sha256 or sha"),
             ("snmp://public@a?privacy=password2", "needs a user"),
         ] {
             let why = manager(url).unwrap_err();
-            assert!(why.contains(words), "{why}");
+            assert!(why.contains(expected), "{why}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Web servers: one request an event, signed.
+//! HTTP receivers: one signed request per event.
 
 use consensus::causes::in_full;
 use hostd_api::webhook::{CloudEvent, SIGNATURE_HEADER, signature};
@@ -22,24 +22,27 @@ impl std::fmt::Debug for Web {
 }
 
 impl Web {
-    pub async fn take(&self, client: &reqwest::Client, told: &Told<'_>) -> Result<(), String> {
+    pub async fn take(&self, client: &reqwest::Client, notification: &Told<'_>) -> Result<(), String> {
         let (kind, body) = match self.cloud_events {
-            true => ("application/cloudevents+json", serde_json::to_vec(&CloudEvent::of(told.site, told.event))),
-            false => ("application/json", serde_json::to_vec(told.event)),
+            true => (
+                "application/cloudevents+json",
+                serde_json::to_vec(&CloudEvent::of(notification.site, notification.event)),
+            ),
+            false => ("application/json", serde_json::to_vec(notification.event)),
         };
         let body = body.map_err(|error| error.to_string())?;
-        let signed = signature(&self.secret, told.unix_s, &body);
+        let signed = signature(&self.secret, notification.unix_s, &body);
         let request =
             client.post(self.url.clone()).header(CONTENT_TYPE, kind).header(SIGNATURE_HEADER, signed).body(body);
         let response = request.send().await.map_err(|error| in_full(&error.without_url()))?;
         match response.status().is_success() {
             true => Ok(()),
-            false => Err(format!("it answered {}", response.status())),
+            false => Err(format!("it responded with {}", response.status())),
         }
     }
 }
 
-/// Trusts whom this host trusts, and goes only where it was sent.
+/// A client that trusts this host's CAs and does not follow redirects.
 pub fn client() -> Result<reqwest::Client, String> {
     trust::https(trust::tls("")?)
 }
@@ -57,7 +60,7 @@ mod tests {
 
     const SECRET: &str = "0123456789abcdef";
 
-    /// Takes what is signed rightly, and is the value of `kind`.
+    /// Accepts a request with a valid signature and the expected event kind.
     async fn checked(headers: HeaderMap, body: String) -> StatusCode {
         let signed = headers[SIGNATURE_HEADER].to_str().unwrap();
         let unix_s = signed.strip_prefix("t=").and_then(|rest| rest.split_once(',')).unwrap().0.parse().unwrap();
@@ -74,7 +77,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_receiver_takes_a_signed_event_or_says_why_not() {
+    async fn a_signed_event_is_delivered_or_the_status_is_reported() {
         let router = Router::new()
             .route("/checks", post(checked))
             .route("/elsewhere", post(async || Redirect::temporary("/checks")))
@@ -92,8 +95,8 @@ mod tests {
         };
         assert_eq!(take("checks", SECRET, false).await, Ok(()));
         assert_eq!(take("checks", SECRET, true).await, Ok(()));
-        assert_eq!(take("checks", "another-secret-16", false).await, Err("it answered 403 Forbidden".to_owned()));
-        assert_eq!(take("full", SECRET, false).await, Err("it answered 503 Service Unavailable".to_owned()));
-        assert_eq!(take("elsewhere", SECRET, false).await, Err("it answered 307 Temporary Redirect".to_owned()));
+        assert_eq!(take("checks", "another-secret-16", false).await, Err("it responded with 403 Forbidden".to_owned()));
+        assert_eq!(take("full", SECRET, false).await, Err("it responded with 503 Service Unavailable".to_owned()));
+        assert_eq!(take("elsewhere", SECRET, false).await, Err("it responded with 307 Temporary Redirect".to_owned()));
     }
 }

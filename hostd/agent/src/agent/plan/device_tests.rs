@@ -1,4 +1,4 @@
-//! Devices that come and leave while a guest runs.
+//! Tests of hot plug and unplug.
 
 use statemachine::command::{VmChange, VmSpecChange};
 use statemachine::state::{DeviceReport, Devices, Disk};
@@ -6,13 +6,13 @@ use vmm_control::DeviceState;
 
 use super::*;
 
-/// A guest that runs here, has been told of `data`, and whose process has nothing yet.
+/// A running guest with a pending hot plug of `data`. Its VMM has no devices yet.
 fn with_data_coming() -> (Agent, VmId) {
     let mut agent = Agent::new();
     let (vm, _) = agent.running(ReleaseClass::Operator);
     let plug = Devices { disks: vec![Disk::raw("data", "/srv/data")], nics: Vec::new() };
     change(&mut agent, vm, VmSpecChange { plug, ..VmSpecChange::default() });
-    has(&mut agent, vm, &[]);
+    set_status(&mut agent, vm, &[]);
     (agent, vm)
 }
 
@@ -21,7 +21,7 @@ fn change(agent: &mut Agent, vm: VmId, spec: VmSpecChange) {
     agent.catch_up();
 }
 
-fn take_back(agent: &mut Agent, vm: VmId) {
+fn unplug(agent: &mut Agent, vm: VmId) {
     change(agent, vm, VmSpecChange { unplug: vec!["data".to_owned()], ..VmSpecChange::default() });
 }
 
@@ -29,7 +29,7 @@ fn guest(agent: &mut Agent, vm: VmId) -> &mut Guest {
     agent.guests.get_mut(&vm).unwrap()
 }
 
-fn has(agent: &mut Agent, vm: VmId, devices: &[DeviceState]) {
+fn set_status(agent: &mut Agent, vm: VmId, devices: &[DeviceState]) {
     guest(agent, vm).see_devices(devices.iter().map(|state| ("data".to_owned(), *state)).collect());
 }
 
@@ -37,10 +37,10 @@ fn has(agent: &mut Agent, vm: VmId, devices: &[DeviceState]) {
 enum Step {
     Plug,
     Unplug,
-    Say(DeviceReport),
+    Report(DeviceReport),
 }
 
-/// What is planned about `data`, noted as begun.
+/// The planned steps for `data`, which are recorded as started.
 fn steps(agent: &mut Agent) -> Vec<Step> {
     let now = agent.now;
     let mut steps = Vec::new();
@@ -54,7 +54,7 @@ fn steps(agent: &mut Agent) -> Vec<Step> {
                 guest(agent, vm).note_device(&device, now);
                 steps.push(Step::Unplug);
             }
-            Action::Report { news: News::Device(_, word), .. } => steps.push(Step::Say(word)),
+            Action::Report { news: News::Device(_, report), .. } => steps.push(Step::Report(report)),
             _ => {}
         }
     }
@@ -66,22 +66,22 @@ fn later(agent: &mut Agent, ms: u64) {
 }
 
 #[test]
-fn a_device_is_plugged_once_and_said_to_be_there_when_it_is() {
+fn a_device_is_plugged_once_and_reported_when_present() {
     let (mut agent, vm) = with_data_coming();
     assert_eq!(steps(&mut agent), [Step::Plug]);
     later(&mut agent, 60_000);
-    assert_eq!(steps(&mut agent), [], "it is not answered");
+    assert_eq!(steps(&mut agent), [], "the VMM has not responded");
     guest(&mut agent, vm).plug_answered("data", None);
-    has(&mut agent, vm, &[]);
-    assert_eq!(steps(&mut agent), [], "that may be from before");
-    has(&mut agent, vm, &[DeviceState::Plugging]);
+    set_status(&mut agent, vm, &[]);
+    assert_eq!(steps(&mut agent), [], "that status may predate the response");
+    set_status(&mut agent, vm, &[DeviceState::Plugging]);
     assert_eq!(steps(&mut agent), []);
-    has(&mut agent, vm, &[DeviceState::Present]);
-    assert_eq!(steps(&mut agent), [Step::Say(DeviceReport::Plugged)]);
+    set_status(&mut agent, vm, &[DeviceState::Present]);
+    assert_eq!(steps(&mut agent), [Step::Report(DeviceReport::Plugged)]);
 }
 
 #[test]
-fn a_device_that_cannot_be_had_is_tried_again_at_growing_distances() {
+fn a_failed_hot_plug_is_retried_with_backoff() {
     let (mut agent, vm) = with_data_coming();
     let why = || "no such file".to_owned();
     let mut tried = Vec::new();
@@ -90,9 +90,9 @@ fn a_device_that_cannot_be_had_is_tried_again_at_growing_distances() {
         if planned.contains(&Step::Plug) {
             tried.push(second);
             guest(&mut agent, vm).plug_answered("data", Some(why()));
-            has(&mut agent, vm, &[]);
-            has(&mut agent, vm, &[]);
-            assert_eq!(steps(&mut agent), [Step::Say(DeviceReport::NotPlugged(why()))]);
+            set_status(&mut agent, vm, &[]);
+            set_status(&mut agent, vm, &[]);
+            assert_eq!(steps(&mut agent), [Step::Report(DeviceReport::NotPlugged(why()))]);
         }
         later(&mut agent, 1_000);
     }
@@ -100,67 +100,68 @@ fn a_device_that_cannot_be_had_is_tried_again_at_growing_distances() {
 }
 
 #[test]
-fn a_device_is_asked_for_until_nothing_of_it_is_open() {
+fn an_unplug_is_retried_until_the_device_is_closed() {
     let (mut agent, vm) = with_data_coming();
-    take_back(&mut agent, vm);
-    has(&mut agent, vm, &[DeviceState::Present]);
+    unplug(&mut agent, vm);
+    set_status(&mut agent, vm, &[DeviceState::Present]);
     assert_eq!(steps(&mut agent), [Step::Unplug]);
-    has(&mut agent, vm, &[DeviceState::Unplugging]);
+    set_status(&mut agent, vm, &[DeviceState::Unplugging]);
     later(&mut agent, 1_000);
     assert_eq!(steps(&mut agent), []);
     later(&mut agent, 1_000);
     assert_eq!(steps(&mut agent), [Step::Unplug]);
     guest(&mut agent, vm).device_words.insert("data".to_owned(), "in use".to_owned());
-    assert_eq!(steps(&mut agent), [Step::Say(DeviceReport::Kept("in use".to_owned()))]);
-    has(&mut agent, vm, &[]);
+    assert_eq!(steps(&mut agent), [Step::Report(DeviceReport::Kept("in use".to_owned()))]);
+    set_status(&mut agent, vm, &[]);
     let now = agent.now;
     guest(&mut agent, vm).begin_handing("data", now);
     assert_eq!(steps(&mut agent), [], "its files are being opened for the guest (S2)");
     guest(&mut agent, vm).handing.clear();
-    assert_eq!(steps(&mut agent), [Step::Say(DeviceReport::Unplugged)]);
+    assert_eq!(steps(&mut agent), [Step::Report(DeviceReport::Unplugged)]);
 }
 
 #[test]
-fn a_disk_that_may_still_be_opened_is_not_said_to_be_free() {
-    // S2: from the word on another guest may have it.
+fn a_disk_that_may_still_be_opened_is_not_reported_as_unplugged() {
+    // S2: once it is reported as unplugged, another guest may use the disk.
     let (mut agent, vm) = with_data_coming();
     assert_eq!(steps(&mut agent), [Step::Plug]);
-    take_back(&mut agent, vm);
-    has(&mut agent, vm, &[]);
-    assert_eq!(steps(&mut agent), [], "the question is under way");
+    unplug(&mut agent, vm);
+    set_status(&mut agent, vm, &[]);
+    assert_eq!(steps(&mut agent), [], "the request is in flight");
     guest(&mut agent, vm).plug_answered("data", None);
-    assert_eq!(steps(&mut agent), [], "what it said before does not count");
-    has(&mut agent, vm, &[]);
-    assert_eq!(steps(&mut agent), [], "this may have been said before it was answered");
-    has(&mut agent, vm, &[DeviceState::Present]);
+    assert_eq!(steps(&mut agent), [], "the earlier status is stale");
+    set_status(&mut agent, vm, &[]);
+    assert_eq!(steps(&mut agent), [], "this status may predate the response");
+    set_status(&mut agent, vm, &[DeviceState::Present]);
     later(&mut agent, 2_000);
     assert_eq!(steps(&mut agent), [Step::Unplug]);
 
     guest(&mut agent, vm).devices = None;
-    assert_eq!(steps(&mut agent), [], "a process that has said nothing may have anything");
+    assert_eq!(steps(&mut agent), [], "without a status, the VMM may have any device");
 }
 
 #[test]
-fn a_device_that_comes_back_begins_anew() {
+fn replugging_a_device_resets_its_retry_state() {
     let (mut agent, vm) = with_data_coming();
-    take_back(&mut agent, vm);
-    has(&mut agent, vm, &[DeviceState::Present]);
+    unplug(&mut agent, vm);
+    set_status(&mut agent, vm, &[DeviceState::Present]);
     assert_eq!(steps(&mut agent), [Step::Unplug]);
     guest(&mut agent, vm).device_words.insert("data".to_owned(), "in use".to_owned());
-    has(&mut agent, vm, &[DeviceState::Unplugging]);
-    has(&mut agent, vm, &[]);
+    set_status(&mut agent, vm, &[DeviceState::Unplugging]);
+    set_status(&mut agent, vm, &[]);
     let host = agent.host();
     let epoch = guest(&mut agent, vm).epoch;
     let report = agent.site.report_id(host, boot(2));
-    let told = Command::ReportVmDevice { report, vm, epoch, device: "data".to_owned(), word: DeviceReport::Unplugged };
-    agent.site.must(Actor::Host(host), told);
+    let command =
+        Command::ReportVmDevice { report, vm, epoch, device: "data".to_owned(), word: DeviceReport::Unplugged };
+    agent.site.must(Actor::Host(host), command);
     let plug = Devices { disks: vec![Disk::raw("data", "/srv/data")], nics: Vec::new() };
     change(&mut agent, vm, VmSpecChange { plug, ..VmSpecChange::default() });
-    assert_eq!(steps(&mut agent), [Step::Plug], "at once, and nothing is said of why the last one stayed");
+    assert_eq!(steps(&mut agent), [Step::Plug], "immediately, and without the earlier unplug error");
 }
 
 #[test]
-fn a_guest_on_its_way_or_about_to_end_is_left_as_it_is() {
+fn no_hot_plug_during_a_migration_or_shutdown() {
     let (mut agent, vm) = with_data_coming();
     agent.site.status(vm, agent.host(), GuestStatus::Up);
     agent.site.root(Command::VmMigrate { vm, host: None });
@@ -173,12 +174,12 @@ fn a_guest_on_its_way_or_about_to_end_is_left_as_it_is() {
 }
 
 #[test]
-fn memory_is_asked_for_once_and_again_of_a_process_that_did_not_hear() {
+fn a_memory_target_is_sent_once_and_repeated_after_a_failure() {
     let mut agent = Agent::new();
     let (vm, _) = agent.running(ReleaseClass::Operator);
     agent.site.root(Command::VmMemory { vm, mib: 64 });
     agent.catch_up();
-    assert_eq!(agent.orders(), [], "it has that");
+    assert_eq!(agent.orders(), [], "the guest already has that size");
     let bigger = statemachine::state::VmSpec { memory_mib: 512, ..spec(ReleaseClass::Operator) };
     let big = agent.site.define("big", bigger);
     let epoch = agent.site.start(big, agent.host());
@@ -187,7 +188,7 @@ fn memory_is_asked_for_once_and_again_of_a_process_that_did_not_hear() {
     agent.guests.insert(big, guest);
     agent.site.root(Command::VmMemory { vm: big, mib: 128 });
     agent.catch_up();
-    assert_eq!(agent.carry_out_orders(), [Order::Memory { mib: 128 }]);
+    assert_eq!(agent.execute_orders(), [Order::Memory { mib: 128 }]);
     assert_eq!(agent.orders(), []);
     agent.guests.get_mut(&big).unwrap().memory_told = None;
     assert_eq!(agent.orders(), [Order::Memory { mib: 128 }]);

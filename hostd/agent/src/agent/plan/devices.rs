@@ -1,12 +1,12 @@
-//! Devices that come to a guest and leave it while it runs, and the memory that it is to make do with.
+//! Plans hot plug, unplug and the memory balloon target of a running guest.
 //!
-//! Level-triggered like everything here: what the log wants is compared with what the guest's process has. A device that the log gave to the
-//! guest is plugged, one that is to leave is asked for, both again and again at growing distances.
+//! Level-triggered: the devices in the log are compared with those of the VMM, and plugs and unplugs are retried with
+//! exponential backoff.
 //!
-//! That nothing of a device is open any more is said only when the process does not have it and nobody is about to give it: from that event
-//! on its disk may belong to another guest (S2). So a plug that was not answered is under way however long that takes
-//! ([`Guest::plugging`]), as are files that are being opened for it ([`Guest::handing`]), and what the process said before it was
-//! answered counts for nothing ([`Guest::see_devices`]).
+//! A device is reported as unplugged only when the VMM does not have it and no task is about to pass it, because after
+//! that event its disk may be attached to another guest (S2). A plug without a response therefore stays in flight
+//! indefinitely ([`Guest::plugging`]), as do files that are being opened ([`Guest::handing`]), and any status from
+//! before the response is ignored ([`Guest::see_devices`]).
 
 use statemachine::ids::{Seq, VmId};
 use statemachine::state::{Desired, DeviceReport, Vm};
@@ -15,10 +15,10 @@ use vmm_control::DeviceState;
 use super::guest::{Guest, Order, Phase};
 use super::{Action, News, View, media};
 
-/// A guest that lives under its permit.
+/// Plans for a live guest with a current permit.
 pub(super) fn follow(view: &View<'_>, vm: VmId, known: &Vm, guest: &Guest, actions: &mut Vec<Action>) {
     let state = &view.fold.state;
-    // A guest on its way has what it set out with; one that ends needs nothing.
+    // Devices must not change during a migration, and a stopping guest needs none.
     let stays = known.desired == Desired::Running && state.moving(vm).is_none();
     if !matches!(guest.phase, Phase::Alive { .. }) || !stays {
         return;
@@ -29,38 +29,38 @@ pub(super) fn follow(view: &View<'_>, vm: VmId, known: &Vm, guest: &Guest, actio
     }
     let due = |id: &str| guest.device_tries.get(id).is_none_or(|tries| tries.is_due(Seq::ZERO, view.now));
     media::follow(view, vm, known, guest, actions);
-    let (Some(plugs), Some(has)) = (state.plugs.get(&vm), &guest.devices) else { return };
-    let mut say = |id: &str, word: DeviceReport| {
-        if plugs.reported.get(id) != Some(&word) {
-            actions.push(Action::Report { vm, epoch, news: News::Device(id.to_owned(), word) });
+    let (Some(plugs), Some(present)) = (state.plugs.get(&vm), &guest.devices) else { return };
+    let mut report = |id: &str, status: DeviceReport| {
+        if plugs.reported.get(id) != Some(&status) {
+            actions.push(Action::Report { vm, epoch, news: News::Device(id.to_owned(), status) });
         }
     };
-    let words = |id: &str| guest.device_words.get(id).cloned();
+    let error = |id: &str| guest.device_words.get(id).cloned();
     for id in &plugs.coming {
-        match (has.get(id), words(id)) {
-            (Some(DeviceState::Present), _) => say(id, DeviceReport::Plugged),
-            (None, Some(words)) => say(id, DeviceReport::NotPlugged(words)),
+        match (present.get(id), error(id)) {
+            (Some(DeviceState::Present), _) => report(id, DeviceReport::Plugged),
+            (None, Some(error)) => report(id, DeviceReport::NotPlugged(error)),
             _ => {}
         }
     }
     for id in &plugs.leaving {
-        match (has.get(id), words(id)) {
+        match (present.get(id), error(id)) {
             (None, _) if !guest.plugging.contains(id) && !guest.handing.contains(id) => {
-                say(id, DeviceReport::Unplugged)
+                report(id, DeviceReport::Unplugged)
             }
-            (Some(_), Some(words)) => say(id, DeviceReport::Kept(words)),
+            (Some(_), Some(error)) => report(id, DeviceReport::Kept(error)),
             _ => {}
         }
     }
-    let may_come = |id: &&String| !has.contains_key(*id) && !guest.plugging.contains(*id) && due(id);
-    for id in plugs.coming.iter().filter(may_come) {
+    let may_plug = |id: &&String| !present.contains_key(*id) && !guest.plugging.contains(*id) && due(id);
+    for id in plugs.coming.iter().filter(may_plug) {
         actions.extend(known.granted_spec.as_ref().and_then(|spec| spec.device(id)).map(|device| Action::Plug {
             vm,
             epoch,
             device,
         }));
     }
-    for id in plugs.leaving.iter().filter(|id| has.contains_key(*id) && due(id)) {
+    for id in plugs.leaving.iter().filter(|id| present.contains_key(*id) && due(id)) {
         actions.push(Action::Unplug { vm, epoch, device: id.clone() });
     }
 }

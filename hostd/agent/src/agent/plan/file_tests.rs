@@ -1,4 +1,4 @@
-//! Disks whose files a guest's process wants.
+//! Tests of passing disk files to a VMM that requests them.
 
 use super::*;
 
@@ -7,7 +7,7 @@ fn wants(agent: &mut Agent, vm: VmId, disks: &[&str]) {
     agent.guests.get_mut(&vm).unwrap().see_files_wanted(wanted);
 }
 
-/// What is planned to be handed over, noted as begun.
+/// The planned handovers, which are recorded as started.
 fn handed(agent: &mut Agent) -> Vec<(Epoch, String)> {
     let now = agent.now;
     let mut handed = Vec::new();
@@ -20,49 +20,50 @@ fn handed(agent: &mut Agent) -> Vec<(Epoch, String)> {
     handed
 }
 
-fn answered(agent: &mut Agent, vm: VmId, disk: &str) {
+fn finish_handover(agent: &mut Agent, vm: VmId, disk: &str) {
     agent.guests.get_mut(&vm).unwrap().handing.remove(disk);
 }
 
 #[test]
-fn files_are_handed_over_while_a_grant_names_the_guest_and_one_hand_at_a_time() {
+fn files_need_a_grant_and_one_handover_per_disk_is_in_flight() {
     let mut agent = Agent::new();
     let (vm, epoch) = agent.running(ReleaseClass::Lease);
     wants(&mut agent, vm, &["root"]);
     assert_eq!(handed(&mut agent), [], "no grant names it");
-    agent.be_granted();
+    agent.receive_grant();
     assert_eq!(handed(&mut agent), [(epoch, "root".to_owned())]);
     wants(&mut agent, vm, &["data", "root"]);
-    assert_eq!(handed(&mut agent), [(epoch, "data".to_owned())], "the other is on its way, however long");
+    assert_eq!(handed(&mut agent), [(epoch, "data".to_owned())], "the other is in flight, without a timeout");
     agent.now = agent.now.plus_ms(60_000);
-    agent.be_granted();
+    agent.receive_grant();
     assert_eq!(handed(&mut agent), []);
-    answered(&mut agent, vm, "root");
-    answered(&mut agent, vm, "data");
+    finish_handover(&mut agent, vm, "root");
+    finish_handover(&mut agent, vm, "data");
     wants(&mut agent, vm, &["data"]);
-    assert_eq!(handed(&mut agent), [(epoch, "data".to_owned())], "it did not come about");
-    answered(&mut agent, vm, "data");
-    assert_eq!(handed(&mut agent), [], "not again at once");
+    assert_eq!(handed(&mut agent), [(epoch, "data".to_owned())], "the first attempt failed");
+    finish_handover(&mut agent, vm, "data");
+    assert_eq!(handed(&mut agent), [], "the retry is delayed");
     wants(&mut agent, vm, &[]);
     wants(&mut agent, vm, &["data"]);
-    assert_eq!(handed(&mut agent), [(epoch, "data".to_owned())], "it had them in between");
+    assert_eq!(handed(&mut agent), [(epoch, "data".to_owned())], "the backoff was reset by a success");
 }
 
 #[test]
-fn a_guest_from_elsewhere_gets_its_files_when_its_permit_is_here() {
+fn an_incoming_guest_gets_its_files_when_its_permit_is_here() {
     let mut agent = Agent::new();
-    let (vm, id) = agent.coming();
-    agent.take_in(vm, id, true);
+    let (vm, id) = agent.incoming();
+    agent.start_receiving(vm, id, true);
     agent.catch_up();
-    agent.be_granted();
+    agent.receive_grant();
     wants(&mut agent, vm, &["root"]);
     assert_eq!(handed(&mut agent), [], "another host has the permit (R4)");
     let epoch = agent.commit(vm, id, agent.host());
     agent.catch_up();
     assert_eq!(handed(&mut agent), [], "no grant names it");
-    agent.be_granted();
+    agent.receive_grant();
     assert_eq!(handed(&mut agent), [(epoch, "root".to_owned())]);
-    // It runs before the answer is heard, which is lost with the number that it went by; later its lease ends, and is renewed.
+    // The guest runs before the result arrives, which is dropped because it carries the migration id. Later its lease
+    // expires and is renewed.
     agent.guests.get_mut(&vm).unwrap().runs_as(epoch);
     wants(&mut agent, vm, &[]);
     wants(&mut agent, vm, &["root"]);

@@ -1,14 +1,15 @@
-//! The files of disks that a guest's process may not open by itself: it let go of them when its lease ended, or never had them because the
-//! guest comes from elsewhere. When it may have them it says which it wants.
+//! Plans the handover of disk files, which the VMM may not open itself. It has either closed them when its lease
+//! expired, or never had them because the guest is incoming. Its status lists the disks that it needs.
 //!
-//! It gets them under the permit that applied state has for it here, and while a grant that names it lets it run.
+//! The VMM gets them only under its permit for this host in the applied state, and only while a grant allows that
+//! epoch.
 
 use statemachine::ids::{Epoch, Seq, VmId};
 
 use super::guest::Guest;
 use super::{Action, View};
 
-/// `epoch` is that of the permit: the process of a guest from elsewhere goes by its migration until it runs.
+/// `epoch` is that of the permit. `guest.epoch` of an incoming guest is its migration id until it runs.
 pub(super) fn hand_over(view: &View<'_>, vm: VmId, epoch: Epoch, guest: &Guest, actions: &mut Vec<Action>) {
     if view.allows(epoch).is_none() {
         return;

@@ -1,4 +1,4 @@
-//! What a host knows of a guest that it has, and what its process is told.
+//! The agent's state of one guest, and the orders that it sends to the VMM.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,10 +13,10 @@ use super::media::Drive;
 use crate::lease::clock::Boottime;
 pub use crate::lease::view::{Ended, Phase};
 
-/// The end of a guest, under way.
+/// The progress of stopping a guest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Stopping {
-    /// The desire that it obeys; another one begins anew.
+    /// The seq of the stop command. A new command restarts the sequence.
     pub desired_at: Seq,
     pub first_press: Option<Boottime>,
     pub presses: u8,
@@ -30,8 +30,9 @@ impl Stopping {
     }
 }
 
-/// Storage that is back, or has space again, tells nobody. So a guest that waits for it tries again by itself, as oVirt's
-/// `auto_resume` does: at once, then at growing distances, and whenever a user says so.
+/// Retry state with exponential backoff. There is no notification when storage returns or has space again, so a guest
+/// paused by an I/O error is retried automatically, as with oVirt's `auto_resume`: immediately, then with backoff, and
+/// whenever a user resumes it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Retry {
     tries: u32,
@@ -41,10 +42,10 @@ pub struct Retry {
 }
 
 impl Retry {
-    const FIRST_AFTER_MS: u64 = 2_000;
-    const AFTER_AT_MOST_MS: u64 = 60_000;
-    /// Who ran for so long was not held all the time.
-    const RUNS_AFTER_MS: u64 = 10_000;
+    const MIN_DELAY_MS: u64 = 2_000;
+    const MAX_DELAY_MS: u64 = 60_000;
+    /// A guest that ran this long is no longer in one continuous failure.
+    const RECOVERED_AFTER_MS: u64 = 10_000;
 
     pub(super) fn note(&mut self, wish: Seq, now: Boottime) {
         self.tries += 1;
@@ -54,100 +55,100 @@ impl Retry {
     }
 
     pub(super) fn is_due(&self, wish: Seq, now: Boottime) -> bool {
-        let after_ms = Retry::FIRST_AFTER_MS << self.tries.saturating_sub(1).min(16);
-        let waited = self.last.is_none_or(|last| now.ms_since(last) >= after_ms.min(Retry::AFTER_AT_MOST_MS));
+        let after_ms = Retry::MIN_DELAY_MS << self.tries.saturating_sub(1).min(16);
+        let waited = self.last.is_none_or(|last| now.ms_since(last) >= after_ms.min(Retry::MAX_DELAY_MS));
         waited || self.wish.is_some_and(|known| known < wish)
     }
 
-    /// Nothing was tried for this wish yet.
-    pub(super) fn is_news(&self, wish: Seq) -> bool {
+    /// Whether no attempt has been made for this command yet.
+    pub(super) fn is_new_command(&self, wish: Seq) -> bool {
         self.wish.is_none_or(|known| known < wish)
     }
 
-    /// Since the first try.
-    pub(super) fn lasts_ms(&self, now: Boottime) -> u64 {
+    /// Time since the first attempt.
+    pub(super) fn elapsed_ms(&self, now: Boottime) -> u64 {
         self.first.map_or(0, |first| now.ms_since(first))
     }
 
-    /// It runs: the next error is a new one.
+    /// Notes that the guest is running. Once it has run long enough, the next error counts as a new one.
     pub fn forget(&mut self, now: Boottime) {
         let ran_for_ms = self.last.map_or(0, |last| now.ms_since(last));
-        if ran_for_ms >= Retry::AFTER_AT_MOST_MS {
+        if ran_for_ms >= Retry::MAX_DELAY_MS {
             *self = Retry::default();
         }
-        if ran_for_ms >= Retry::RUNS_AFTER_MS {
+        if ran_for_ms >= Retry::RECOVERED_AFTER_MS {
             self.first = None;
         }
     }
 }
 
-/// A guest on its way to another host, or to sleep.
+/// The state of an outgoing migration or a suspend.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Outgoing {
     pub migration: MigrationId,
     pub progress: Option<MigrationProgress>,
-    /// Of one that is suspended: its file is whole, and so long.
+    /// For a suspend: the size of the completed state file.
     pub saved_bytes: Option<u64>,
-    /// Why it is not under way any more.
+    /// The error, if the transfer failed.
     pub failure: Option<String>,
 }
 
-/// The file of a guest on its way to the process that takes the guest in.
+/// The transfer of a state file to the VMM that resumes the guest.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Feeding {
     UnderWay,
     Failed(String),
 }
 
-/// A guest that this host has, or had and not yet reported.
+/// A guest on this host, or one whose exit is not reported yet.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Guest {
-    /// The permit that its process runs it under. Of a process that takes in a guest, the number of the migration in its place: the seq
-    /// of a batch like it, and so no epoch of any guest.
+    /// The epoch of the VMM's permit. For an incoming guest, the migration id stands in: it is also the seq of a batch,
+    /// so it equals no guest's epoch.
     pub epoch: Epoch,
-    /// `Lease` if its process has a lease. That precedes the change of the permit when HA is enabled while it runs.
+    /// `Lease` if the VMM has a lease. That precedes the change of the permit when HA is enabled for a running guest.
     pub release: ReleaseClass,
     pub phase: Phase,
-    /// The newest deadline that was handed to its process.
+    /// The latest deadline sent to the VMM.
     pub confirmed: Option<Boottime>,
     pub stopping: Option<Stopping>,
-    /// The newest reset that was handed to its process.
+    /// The latest reset sent to the VMM.
     pub reset: Option<Seq>,
-    /// When it was last told to stand or to go.
+    /// When a pause, resume or run order was last sent.
     pub nudged: Option<Boottime>,
-    /// Of a guest that an error of a disk holds: when that is tried again.
+    /// The retry state while the guest is paused by a disk error.
     pub retry: Retry,
-    /// What its agent said last that is worth an event.
+    /// The guest agent's latest facts for the log.
     pub facts: Option<Arc<GuestFacts>>,
-    /// The error of a disk that holds it.
+    /// The disk error that has paused the guest.
     pub fault: Option<DiskFault>,
-    /// Its disks and network cards as its process has them; `None` until that has answered.
+    /// The disks and NICs that the VMM has. `None` until it has reported them.
     pub devices: Option<BTreeMap<String, DeviceState>>,
-    /// Those that its process is asked to take, and has not answered yet.
+    /// Devices whose hot plug request is in flight.
     pub plugging: BTreeSet<String>,
-    /// The next word of its process on its devices may be from before it answered.
+    /// The VMM's next device status may predate its last hot plug response.
     pub devices_may_be_old: bool,
-    /// Why a device is not as it should be.
+    /// The last hot plug or unplug error of each device.
     pub device_words: BTreeMap<String, String>,
-    /// When a device was last plugged, or asked for.
+    /// The retry state of each device's plug or unplug.
     pub device_tries: BTreeMap<String, Retry>,
-    /// The disks whose files its process wants.
+    /// The disks whose files the VMM needs.
     pub files_wanted: BTreeSet<String>,
-    /// Those whose files are being opened, or on their way to it.
+    /// The disks whose files are being opened or passed to the VMM.
     pub handing: BTreeSet<String>,
-    /// When that was last begun.
+    /// The retry state of each disk's handover.
     pub file_tries: BTreeMap<String, Retry>,
-    /// Its CD-ROM drives, once its process has said what is in them.
+    /// The CD-ROM drives, once the VMM has reported their media.
     pub drives: BTreeMap<String, Drive>,
-    /// What its process was told to make do with, in MiB.
+    /// The balloon target last sent to the VMM, in MiB.
     pub memory_told: Option<u64>,
-    /// The migration by which it comes, until it runs here.
+    /// The incoming migration, until the guest runs here.
     pub incoming: Option<MigrationId>,
-    /// Of one that resumes: its file, once that was sent on its way.
+    /// For a resuming guest: the transfer of its state file, once started.
     pub feeding: Option<Feeding>,
-    /// The carrier's word of the migration by which it leaves.
+    /// The state of the outgoing transfer, as its task reports it.
     pub outgoing: Option<Outgoing>,
-    /// The migration for which its process has sent it, or failed to, and may stand still, by the process's own word.
+    /// The migration whose transfer has finished or failed according to the VMM. The guest may still be paused for it.
     pub stands_for: Option<MigrationId>,
 }
 
@@ -181,48 +182,48 @@ impl Guest {
         }
     }
 
-    /// One that comes by this migration.
+    /// A guest that arrives by this migration.
     pub fn coming(migration: MigrationId, release: ReleaseClass) -> Guest {
         let guest = Guest::launching(Epoch::from(Seq::from(migration)), release);
         Guest { incoming: Some(migration), phase: Phase::Incoming { loaded: false }, ..guest }
     }
 
-    /// Its status tells within this time whether it obeyed.
-    const NUDGE_EVERY_MS: u64 = 2_000;
+    /// The VMM's status shows the effect of an order within this time.
+    const ORDER_INTERVAL_MS: u64 = 2_000;
 
-    /// May it be told again to stand or to go?
-    pub(super) fn may_be_nudged(&self, now: Boottime) -> bool {
-        self.nudged.is_none_or(|last| now.ms_since(last) >= Guest::NUDGE_EVERY_MS)
+    /// Whether another pause, resume or run order may be sent.
+    pub(super) fn may_repeat_order(&self, now: Boottime) -> bool {
+        self.nudged.is_none_or(|last| now.ms_since(last) >= Guest::ORDER_INTERVAL_MS)
     }
 
     pub fn is_gone(&self) -> bool {
         matches!(self.phase, Phase::Gone(_))
     }
 
-    /// Notes that a device was plugged, or asked for.
+    /// Records a plug or unplug attempt.
     pub fn note_device(&mut self, id: &str, now: Boottime) {
         self.device_tries.entry(id.to_owned()).or_default().note(Seq::ZERO, now);
     }
 
-    /// Its process is asked to take a device. Why it was not there before says nothing about this time.
+    /// Records the start of a hot plug and clears the error of the previous attempt.
     pub fn begin_plug(&mut self, id: &str, now: Boottime) {
         self.note_device(id, now);
         self.device_words.remove(id);
         self.plugging.insert(id.to_owned());
     }
 
-    /// Its process has answered for a device that it was asked to take. What it said of its devices before does not count any more, and
-    /// one such word may still be on its way: it is asked again only when its last answer was heard.
+    /// Records the VMM's response to a hot plug. Earlier device statuses are now stale, and one more may be in flight.
+    /// It cannot be more than one, because the status is polled sequentially.
     pub fn plug_answered(&mut self, id: &str, refusal: Option<String>) {
         self.plugging.remove(id);
         self.devices = None;
         self.devices_may_be_old = true;
         self.device_words.remove(id);
-        self.device_words.extend(refusal.map(|words| (id.to_owned(), words)));
+        self.device_words.extend(refusal.map(|message| (id.to_owned(), message)));
     }
 
-    /// What its process says of its devices. One that is there has no words against it, and of one that the guest gave up all is
-    /// forgotten: another may come under its name.
+    /// Records the VMM's device status. Clears the error and retry state of devices that became present, and of removed
+    /// ones, whose id may be reused.
     pub fn see_devices(&mut self, seen: BTreeMap<String, DeviceState>) {
         if std::mem::take(&mut self.devices_may_be_old) {
             return;
@@ -242,14 +243,14 @@ impl Guest {
         }
     }
 
-    /// The files of a disk are being opened for its process.
+    /// Records that the files of a disk are being opened for the VMM.
     pub fn begin_handing(&mut self, disk: &str, now: Boottime) {
         self.file_tries.entry(disk.to_owned()).or_default().note(Seq::ZERO, now);
         self.handing.insert(disk.to_owned());
     }
 
-    /// The guest that its process took in runs under this permit. So its disks are open and no file is on its way any more; that the
-    /// last ones came may be told under the number that it went by until now, which nobody hears.
+    /// Records that the incoming guest now runs under this permit, so its disks are open and no handover is in flight.
+    /// The last results may still carry the migration id and would be dropped.
     pub fn runs_as(&mut self, epoch: Epoch) {
         self.epoch = epoch;
         self.incoming = None;
@@ -258,13 +259,13 @@ impl Guest {
         self.handing.clear();
     }
 
-    /// What its process wants now. A disk that is content begins anew when it wants its files again.
+    /// Records the disks whose files the VMM needs. The retry state of the others is reset.
     pub fn see_files_wanted(&mut self, wanted: BTreeSet<String>) {
         self.file_tries.retain(|disk, _| wanted.contains(disk));
         self.files_wanted = wanted;
     }
 
-    /// What its process says of its drives, which counts until something was put into them.
+    /// Records the VMM's media status. A reported medium is used only to initialize its drive.
     pub fn see_media(&mut self, seen: BTreeMap<String, Option<String>>, ejected: &BTreeSet<String>) {
         for (id, medium) in seen {
             let is_ejected = ejected.contains(&id);
@@ -272,17 +273,17 @@ impl Guest {
         }
     }
 
-    /// What its definition wants in its drives now.
+    /// Records the media that the definition currently specifies.
     pub fn want_media(&mut self, spec: &VmSpec, plugs: Option<&Plugs>) {
         for (id, image) in spec.drives() {
             if let Some(drive) = self.drives.get_mut(&id) {
-                let said = plugs.and_then(|plugs| plugs.reported.get(&id));
-                drive.want(image, said == Some(&DeviceReport::Unplugged));
+                let reported = plugs.and_then(|plugs| plugs.reported.get(&id));
+                drive.want(image, reported == Some(&DeviceReport::Unplugged));
             }
         }
     }
 
-    /// Notes an order that was handed to the guest's process, so that it is not planned again.
+    /// Records an order that was sent to the VMM, so that it is not planned again.
     pub fn note(&mut self, order: Order, desired_at: Seq, now: Boottime) {
         let stopping = || Stopping::new(desired_at);
         match order {
@@ -316,7 +317,7 @@ impl Guest {
     }
 }
 
-/// What a guest's process is told.
+/// An order to a guest's VMM.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Order {
     Confirm {
@@ -328,20 +329,20 @@ pub enum Order {
         id: Seq,
     },
     Pause,
-    /// Ends a pause of its user's, and tries again what an error of a disk stopped. `wish`: the last command about either.
+    /// Ends a user's pause, or retries after a disk error. `wish` is the seq of the last pause or resume command.
     Resume {
         wish: Seq,
     },
-    /// Runs the guest that it took in, under the permit that the migration ended with.
+    /// Runs the received guest under the permit that the migration committed.
     Run {
         epoch: Epoch,
         deadline: Boottime,
     },
-    /// Lets a guest go on that stood still for a migration which came to nothing.
+    /// Resumes a guest that was paused for a migration that was then aborted.
     GoOn {
         migration: MigrationId,
     },
-    /// Makes do with so much of its memory.
+    /// Sets the balloon target.
     Memory {
         mib: u64,
     },

@@ -1,20 +1,21 @@
-//! What this host has to do so that its guests equal the permits that it may act on (docs/design/permits.md). Pure and
-//! level-triggered: the same view gives the same actions, and an action that was lost is planned again.
+//! Computes the actions that reconcile this host's guests with the permits that it may act on (docs/design/permits.md).
+//! Pure and level-triggered: the same view gives the same actions, and a lost action is planned again.
 //!
-//! The rules, each with the reason that it is here and nowhere else:
+//! These rules are enforced here and nowhere else:
 //!
-//! - **Start** needs a permit of this host and this boot in applied state, a grant that allows its epoch
-//!   ([`ConfirmedGrant::allows`]: R4; docs/design/hazards.md, *old permit*), no guest of that VM in any form, and an
-//!   epoch that was never marked.
-//! - **Confirm** (extend or resume) needs the same grant, and goes to `lease` guests alone.
+//! - **Start** needs a permit for this host and boot in the applied state, a grant that allows its epoch
+//!   ([`ConfirmedGrant::allows`]: R4; docs/design/hazards.md, *old permit*), no guest of that VM in any phase, and an
+//!   unmarked epoch.
+//! - **Confirm** (extend or resume) needs the same grant, and applies only to `lease` guests.
 //! - **Enabling HA** for a running guest arms its lease first, and changes its permit afterwards ([`release_class`]).
-//! - **End** what is superseded: a guest whose epoch is not the permit, once applied state has reached that epoch.
-//! - **An exit is reported** only of a guest that the shell found gone: lock free and control group empty. The shell marks the
-//!   epoch first, so no epoch is ever started after its exit was reported.
-//! - **Migrations** have rules of their own ([`moving`]), and so have **sleep** ([`suspending`]), **standing still** ([`standstill`]),
-//!   **devices** that come and leave ([`devices`]) and what is in **CD-ROM drives** ([`media`]).
-//! - **A marked epoch without a guest** is looked into, never guessed about; and, like a permit that is not wanted, only once
-//!   applied state has caught up with a grant: hostd begins with the state of its last snapshot.
+//! - **A superseded guest is terminated**: its epoch is not that of the permit, and the applied state has reached its
+//!   epoch.
+//! - **An exit is reported** only when the guest's lock is free and its cgroup is empty. The caller marks the epoch
+//!   first, so no epoch is ever started after its exit was reported.
+//! - Separate modules cover **migration** ([`moving`]), **suspend and resume** ([`suspending`]), **pauses**
+//!   ([`standstill`]), **hot plug** ([`devices`]) and **CD-ROM media** ([`media`]).
+//! - **A marked epoch without a guest** is inspected, never guessed. That, and the release of an unneeded permit, waits
+//!   until the applied state has caught up with a grant, because hostd starts from its last snapshot.
 
 mod devices;
 mod files;
@@ -43,7 +44,7 @@ pub use statemachine::state::Device;
 use crate::lease::clock::Boottime;
 use crate::lease::record::ConfirmedGrant;
 
-/// How long a guest gets at each stage of its end.
+/// The timeouts of each stage of stopping a guest.
 #[derive(Debug, Clone, Copy)]
 pub struct StopTimers {
     /// The power button is pressed once more after this.
@@ -60,14 +61,14 @@ impl Default for StopTimers {
     }
 }
 
-/// What is known of a guest here and not in the log yet. The order is that in which it is told.
+/// A change of a guest that is not in the log yet. Variants are in reporting order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum News {
     Exited(Ended),
     MigrationFailed(MigrationId, String),
     MigrationLoaded(MigrationId),
     SuspensionFailed(MigrationId, String),
-    /// The bytes of its file.
+    /// With the size of the state file in bytes.
     Suspended(MigrationId, u64),
     Status(GuestStatus),
     DiskFault(Option<DiskFault>),
@@ -78,7 +79,7 @@ pub enum News {
     ReleaseClass(ReleaseClass),
 }
 
-/// What news are about; of each kind, one report is under way at a time.
+/// The kind of a [`News`]. At most one report per kind is in flight.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum NewsKind {
     Exited,
@@ -119,12 +120,12 @@ pub enum Action {
         permit: Permit,
         deadline: Boottime,
     },
-    /// Its epoch was used and no guest is known: find out what became of it.
+    /// The epoch was used but no guest is known: determine its state.
     LookInto {
         vm: VmId,
         permit: Permit,
     },
-    /// It is not wanted any more and was never started: use the epoch up and say so.
+    /// The VM was stopped before it started: mark the epoch as used and report the exit.
     Renounce {
         vm: VmId,
         permit: Permit,
@@ -140,72 +141,72 @@ pub enum Action {
         epoch: Epoch,
         news: News,
     },
-    /// A guest is on its way here: start a process that takes it in.
+    /// Start a VMM to receive an incoming migration.
     Receive {
         vm: VmId,
         migration: MigrationId,
     },
-    /// It is to leave: bring it to its new host.
+    /// Send the guest to its migration target.
     Send {
         vm: VmId,
         epoch: Epoch,
         migration: MigrationId,
         to: HostId,
     },
-    /// It is to be suspended: write it down.
+    /// Save the guest to a state file.
     Suspend {
         vm: VmId,
         epoch: Epoch,
         suspension: MigrationId,
     },
-    /// A guest that is suspended here has a permit again: start a process that takes it in.
+    /// A guest that is suspended here has a new permit: start a VMM to load it.
     Resume {
         vm: VmId,
         suspension: MigrationId,
     },
-    /// That process waits for what is in the file.
+    /// Send the state file to the VMM that waits for it.
     Feed {
         vm: VmId,
         suspension: MigrationId,
     },
-    /// Nobody resumes from this file any more.
+    /// Delete a state file that is no longer needed.
     Discard {
         vm: VmId,
         suspension: MigrationId,
     },
-    /// The guest is to get a device while it runs.
+    /// Hot-plug a device.
     Plug {
         vm: VmId,
         epoch: Epoch,
         device: Device,
     },
-    /// A CD-ROM drive of the guest is to have this image in it, or none.
+    /// Insert this image into a CD-ROM drive, or empty the drive.
     SetMedium {
         vm: VmId,
         epoch: Epoch,
         drive: String,
         image: String,
     },
-    /// Its process is to get the files of a disk.
+    /// Pass the files of a disk to the VMM.
     HandFiles {
         vm: VmId,
         epoch: Epoch,
         disk: String,
     },
-    /// The guest is asked to give a device up.
+    /// Request that the guest release a device.
     Unplug {
         vm: VmId,
         epoch: Epoch,
         device: String,
     },
-    /// The log knows that this epoch is over and no process is left: clear its run directory.
+    /// The log has this epoch's exit and no process is left: clean up its run directory.
     Forget {
         vm: VmId,
         epoch: Epoch,
     },
 }
 
-/// All that a plan depends on.
+/// The complete input of a plan.
 #[derive(Debug, Clone, Copy)]
 pub struct View<'a> {
     pub host: HostId,
@@ -215,18 +216,19 @@ pub struct View<'a> {
     pub guests: &'a BTreeMap<VmId, Guest>,
     /// Epochs that were, or may have been, started on this host.
     pub marked: &'a BTreeSet<(VmId, Epoch)>,
-    /// Files of guests that are suspended, on this host.
+    /// The state files of suspended guests on this host.
     pub suspended: &'a BTreeSet<(VmId, MigrationId)>,
-    /// Guests that shut down because this host does. The log says that they are wanted, and so they start again.
+    /// Guests that are shut down because this host is. Their desired state remains running, so they are restarted.
     pub going_down: &'a BTreeSet<VmId>,
-    /// This host has the watchdog that the log gives it. Where it lost it, the log learns that before anything starts or goes on here.
+    /// This host has the watchdog that the log lists for it. If it has lost it, nothing starts or resumes here until
+    /// the log records that.
     pub is_watched: bool,
     pub now: Boottime,
     pub stop: StopTimers,
 }
 
 impl View<'_> {
-    /// What becomes of the guest on this host.
+    /// The effective desired state of the guest on this host.
     fn desired(&self, vm: VmId, known: &Vm) -> Desired {
         match known.desired {
             Desired::Running
@@ -248,7 +250,7 @@ impl View<'_> {
         guest.confirmed.is_none_or(|confirmed| confirmed < deadline).then_some(deadline)
     }
 
-    /// Applied state has reached the permit of this epoch, so that its absence means that it is over.
+    /// Whether the applied state has reached this epoch, so that a missing permit means that it was released.
     fn has_reached(&self, epoch: Epoch) -> bool {
         self.fold.head.seq >= Seq::from(epoch)
     }
@@ -270,7 +272,7 @@ pub fn plan(view: &View<'_>) -> Vec<Action> {
     actions
 }
 
-/// A permit without a guest.
+/// Plans for a permit that has no guest.
 fn plan_permit(view: &View<'_>, vm: VmId, known: &Vm, permit: Permit) -> Option<Action> {
     let caught_up = view.grant.is_some_and(|grant| view.fold.head.seq >= grant.applied);
     if !caught_up && !mutant::is_on(Mutant::StartWithoutGrant) {
@@ -297,7 +299,7 @@ fn plan_permit(view: &View<'_>, vm: VmId, known: &Vm, permit: Permit) -> Option<
 
 fn plan_guest(view: &View<'_>, vm: VmId, guest: &Guest, actions: &mut Vec<Action>) {
     let epoch = guest.epoch;
-    if guest.incoming.is_some_and(|migration| moving::take_in(view, vm, guest, migration, actions)) {
+    if guest.incoming.is_some_and(|migration| moving::plan_incoming(view, vm, guest, migration, actions)) {
         return;
     }
     let known = view.fold.state.vms.get(&vm);
@@ -305,30 +307,30 @@ fn plan_guest(view: &View<'_>, vm: VmId, guest: &Guest, actions: &mut Vec<Action
         known.filter(|known| known.permit.is_some_and(|permit| permit.epoch == epoch && permit.host == view.host));
     match (&guest.phase, permitted) {
         (Phase::Gone(ended), Some(_)) => {
-            let news = News::Exited(standstill::explained(guest, ended));
+            let news = News::Exited(standstill::with_cause(guest, ended));
             actions.push(Action::Report { vm, epoch, news });
         }
         (Phase::Gone(_), None) if view.has_reached(epoch) => actions.push(Action::Forget { vm, epoch }),
         (_, None) if view.has_reached(epoch) => {
-            // Superseded. Nobody waits for its file systems: its disks may belong to another by now.
+            // Superseded. Skip the clean shutdown, because its disks may belong to another guest by now.
             let order = |order| Action::Order { vm, epoch, order, desired_at: view.fold.head.seq };
-            // One that has outlived its fence must not even write the tables of its images back.
+            // A guest that survived fencing must not even flush its image metadata.
             let exit = known.and_then(|known| known.last_exit.as_ref());
             let is_fenced = exit.is_some_and(|exit| (exit.epoch, exit.reason) == (epoch, ExitReason::HostFenced));
             let is_killed = guest.stopping.is_some_and(|stopping| stopping.killed.is_some());
             let end = if is_fenced && !is_killed { Some(Order::Kill) } else { end_at_once(view, guest.stopping) };
             actions.extend(end.map(order));
         }
-        // This host starts from an old state; what it has not read yet cannot be judged.
+        // The applied state is older than this guest's permit, so nothing can be concluded yet.
         (_, None) => {}
         (Phase::Launching | Phase::Incoming { .. } | Phase::Alive { .. }, Some(known)) => {
-            tend(view, vm, known, guest, actions);
+            plan_live_guest(view, vm, known, guest, actions);
         }
     }
 }
 
-/// A guest that lives under its permit.
-fn tend(view: &View<'_>, vm: VmId, known: &Vm, guest: &Guest, actions: &mut Vec<Action>) {
+/// Plans for a live guest with a current permit.
+fn plan_live_guest(view: &View<'_>, vm: VmId, known: &Vm, guest: &Guest, actions: &mut Vec<Action>) {
     let epoch = guest.epoch;
     let order = |order| Action::Order { vm, epoch, order, desired_at: known.desired_at };
     if guest.release == ReleaseClass::Lease {
@@ -337,8 +339,8 @@ fn tend(view: &View<'_>, vm: VmId, known: &Vm, guest: &Guest, actions: &mut Vec<
     actions.extend(release_class::next_step(view, vm, known, guest));
     match view.desired(vm, known) {
         Desired::Running => {
-            let asked = known.reset_at.filter(|at| *at > Seq::from(epoch));
-            let due = asked.filter(|at| guest.reset.is_none_or(|done| done < *at));
+            let requested = known.reset_at.filter(|at| *at > Seq::from(epoch));
+            let due = requested.filter(|at| guest.reset.is_none_or(|done| done < *at));
             actions.extend(due.map(|id| order(Order::Reset { id })));
         }
         Desired::Stopped(StopMode::PowerOff) => actions.extend(end_at_once(view, guest.stopping).map(order)),
@@ -347,15 +349,15 @@ fn tend(view: &View<'_>, vm: VmId, known: &Vm, guest: &Guest, actions: &mut Vec<
     actions.extend(standstill::order(view, vm, known, guest).map(order));
     devices::follow(view, vm, known, guest, actions);
     files::hand_over(view, vm, epoch, guest, actions);
-    moving::leave(view, vm, known, guest, actions);
+    moving::plan_outgoing(view, vm, known, guest, actions);
     let status = match guest.phase {
         Phase::Alive { status, .. } => status,
         Phase::Launching | Phase::Incoming { .. } | Phase::Gone(_) => GuestStatus::PoweringUp,
     };
-    let seen = known.observed.filter(|observed| observed.epoch == epoch).map(|observed| observed.status);
-    let started_over = guest.phase == Phase::Launching && seen.is_some();
+    let logged = known.observed.filter(|observed| observed.epoch == epoch).map(|observed| observed.status);
+    let started_over = guest.phase == Phase::Launching && logged.is_some();
     let mut report = |news| actions.push(Action::Report { vm, epoch, news });
-    if seen != Some(status) && !started_over {
+    if logged != Some(status) && !started_over {
         report(News::Status(status));
     }
     let state = &view.fold.state;
@@ -375,7 +377,7 @@ fn shut_down(view: &View<'_>, known: &Vm, guest: &Guest) -> Option<Order> {
     let current = guest.stopping.filter(|stopping| stopping.desired_at == known.desired_at);
     let Some(first) = current.and_then(|stopping| stopping.first_press) else {
         return guest.stopping.and_then(|older| older.power_off).map_or(Some(Order::PowerButton), |_| {
-            // It is being powered off already, by an earlier and sharper wish.
+            // An earlier command is already powering it off.
             end_at_once(view, guest.stopping)
         });
     };

@@ -1,11 +1,14 @@
-//! Migrations, as a host sees them that a guest leaves or comes to (`docs/protocol/migration.md`).
+//! Plans live migrations on the source and target hosts (`docs/protocol/migration.md`).
 //!
-//! - **Receive** needs an applied `MigrationStarted` that names this host in this boot. What it starts runs nothing.
-//! - **Run** needs the applied commit of that very migration, and a grant that names the new epoch (R4).
-//! - **Carry** needs the guest of the epoch that the migration names.
-//! - With local disks, memory is sent once their copies are synchronized, and the commit is requested once those are complete.
-//! - **Go on** needs applied state that has reached the migration and shows neither it nor another permit: it was aborted. A state
-//!   from before the migration, as a restarted hostd begins with, shows the same, so the id is compared with the head.
+//! - **Receive** needs an applied `MigrationStarted` that names this host in this boot. The VMM that it starts does not
+//!   run the guest.
+//! - **Run** needs the applied commit of that same migration, and a grant that names the new epoch (R4).
+//! - **Send** needs the guest of the epoch that the migration names.
+//! - With local disks, memory is sent once their copies are synchronized, and the commit is requested once those are
+//!   complete.
+//! - **Resuming on the source** needs an applied state that has reached the migration and shows neither it nor another
+//!   permit, which means that it was aborted. A state from before the migration, such as a restarted hostd has, looks
+//!   the same, so the migration id is compared with the head.
 
 use statemachine::ids::{Epoch, MigrationId, Seq, VmId};
 use statemachine::mutant::{self, Mutant};
@@ -15,10 +18,10 @@ use statemachine::storage::MirrorPhase;
 use super::guest::{Guest, Order, Outgoing, Phase};
 use super::{Action, News, View, files, suspending};
 
-/// Guests that are on their way here, and for which nothing was begun.
+/// Plans a receiving VMM for each incoming migration that has none.
 pub(super) fn receive(view: &View<'_>, actions: &mut Vec<Action>) {
     let caught_up = view.grant.is_some_and(|grant| view.fold.head.seq >= grant.applied);
-    for (vm, moving) in view.fold.state.all_moving().filter(|(_, moving)| comes_here(view, moving)) {
+    for (vm, moving) in view.fold.state.all_moving().filter(|(_, moving)| targets_this_host(view, moving)) {
         if caught_up && !view.guests.contains_key(&vm) && !awaits_disks(view, vm) {
             actions.push(Action::Receive { vm, migration: moving.id });
         }
@@ -29,15 +32,21 @@ fn awaits_disks(view: &View<'_>, vm: VmId) -> bool {
     view.fold.state.mirror_phase(vm) == Some(MirrorPhase::Copying)
 }
 
-fn comes_here(view: &View<'_>, migration: &Migration) -> bool {
+fn targets_this_host(view: &View<'_>, migration: &Migration) -> bool {
     migration.to == view.host && migration.to_boot == view.boot
 }
 
-/// A process that takes in a guest. True when there is nothing more to say of it.
-pub(super) fn take_in(view: &View<'_>, vm: VmId, guest: &Guest, id: MigrationId, actions: &mut Vec<Action>) -> bool {
+/// Plans for a VMM that is receiving a guest. Returns true if no further planning is needed for it.
+pub(super) fn plan_incoming(
+    view: &View<'_>,
+    vm: VmId,
+    guest: &Guest,
+    id: MigrationId,
+    actions: &mut Vec<Action>,
+) -> bool {
     let known = view.fold.state.migrations.get(&vm);
-    let Some(migration) = known.filter(|known| known.id == id && comes_here(view, known)) else {
-        return suspending::take_in(view, vm, guest, id, actions);
+    let Some(migration) = known.filter(|known| known.id == id && targets_this_host(view, known)) else {
+        return suspending::plan_resume(view, vm, guest, id, actions);
     };
     let report = |news| Action::Report { vm, epoch: guest.epoch, news };
     match (&guest.phase, migration.phase) {
@@ -45,7 +54,7 @@ pub(super) fn take_in(view: &View<'_>, vm: VmId, guest: &Guest, id: MigrationId,
             actions.push(report(News::MigrationFailed(id, ended.detail.clone())));
             true
         }
-        // The permit stays: what is left is forgotten, and the guest starts from its disks.
+        // The permit remains: the leftovers are cleaned up, and the guest boots from its disks.
         (Phase::Gone(_), MigrationPhase::Committed { .. }) => false,
         (Phase::Incoming { loaded: true }, MigrationPhase::Moving) => {
             if mutant::is_on(Mutant::RunBeforeCommit) {
@@ -58,21 +67,22 @@ pub(super) fn take_in(view: &View<'_>, vm: VmId, guest: &Guest, id: MigrationId,
             true
         }
         (Phase::Incoming { loaded: true }, MigrationPhase::Committed { epoch }) => {
-            if let Some(grant) = view.allows(epoch).filter(|_| guest.may_be_nudged(view.now)) {
+            if let Some(grant) = view.allows(epoch).filter(|_| guest.may_repeat_order(view.now)) {
                 let order = Order::Run { epoch, deadline: grant.deadline };
                 actions.push(Action::Order { vm, epoch: guest.epoch, order, desired_at: Seq::from(epoch) });
             }
             files::hand_over(view, vm, epoch, guest, actions);
             true
         }
-        // It is committed only after this host said that it holds everything; a process that does not know is another.
+        // The commit follows this host's report that the state is loaded, so a VMM without that state is a different
+        // process.
         (Phase::Incoming { loaded: false }, MigrationPhase::Committed { .. }) => false,
         (Phase::Incoming { loaded: false } | Phase::Launching | Phase::Alive { .. }, _) => true,
     }
 }
 
-/// A guest of this host under its permit: whether it is to leave, or to go on after it was not let go.
-pub(super) fn leave(view: &View<'_>, vm: VmId, known: &Vm, guest: &Guest, actions: &mut Vec<Action>) {
+/// Plans for a guest with a current permit: sends it if it is migrating, or resumes it after an aborted migration.
+pub(super) fn plan_outgoing(view: &View<'_>, vm: VmId, known: &Vm, guest: &Guest, actions: &mut Vec<Action>) {
     if suspending::suspend(view, vm, guest, actions) {
         return;
     }
@@ -80,17 +90,27 @@ pub(super) fn leave(view: &View<'_>, vm: VmId, known: &Vm, guest: &Guest, action
     let report = |news| Action::Report { vm, epoch, news };
     let moving = view.fold.state.moving(vm).filter(|moving| moving.from == view.host && moving.epoch == epoch);
     if mutant::is_on(Mutant::GoOnWithoutAbort) {
-        actions.extend(go_on(view, epoch, guest).map(|order| Action::Order { vm, epoch, order, desired_at }));
+        actions.extend(resume_after_abort(view, epoch, guest).map(|order| Action::Order {
+            vm,
+            epoch,
+            order,
+            desired_at,
+        }));
     }
     let Some(moving) = moving else {
-        actions.extend(go_on(view, epoch, guest).map(|order| Action::Order { vm, epoch, order, desired_at }));
+        actions.extend(resume_after_abort(view, epoch, guest).map(|order| Action::Order {
+            vm,
+            epoch,
+            order,
+            desired_at,
+        }));
         return;
     };
     match guest.outgoing.as_ref().filter(|outgoing| outgoing.migration == moving.id) {
         None if awaits_disks(view, vm) => {}
         None => actions.push(Action::Send { vm, epoch, migration: moving.id, to: moving.to }),
-        Some(Outgoing { failure: Some(words), .. }) => {
-            actions.push(report(News::MigrationFailed(moving.id, words.clone())));
+        Some(Outgoing { failure: Some(error), .. }) => {
+            actions.push(report(News::MigrationFailed(moving.id, error.clone())));
         }
         Some(Outgoing { progress: Some(progress), .. }) if moving.progress != Some(*progress) => {
             actions.push(report(News::MigrationProgress(moving.id, *progress)));
@@ -99,7 +119,7 @@ pub(super) fn leave(view: &View<'_>, vm: VmId, known: &Vm, guest: &Guest, action
     }
 }
 
-fn go_on(view: &View<'_>, epoch: Epoch, guest: &Guest) -> Option<Order> {
-    let stands = guest.stands_for.filter(|migration| view.fold.head.seq >= Seq::from(*migration))?;
-    view.allows(epoch).filter(|_| guest.may_be_nudged(view.now)).map(|_| Order::GoOn { migration: stands })
+fn resume_after_abort(view: &View<'_>, epoch: Epoch, guest: &Guest) -> Option<Order> {
+    let paused_for = guest.stands_for.filter(|migration| view.fold.head.seq >= Seq::from(*migration))?;
+    view.allows(epoch).filter(|_| guest.may_repeat_order(view.now)).map(|_| Order::GoOn { migration: paused_for })
 }

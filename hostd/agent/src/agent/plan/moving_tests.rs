@@ -1,32 +1,32 @@
-//! Migrations from the side of the host that a guest comes to, and from that of the host that it leaves.
+//! Tests of migration planning on the target and source hosts.
 
 use statemachine::state::MigrationProgress;
 
 use super::*;
 
 impl Agent {
-    fn there(&self) -> HostId {
+    fn other_host(&self) -> HostId {
         self.site.hosts[0]
     }
 
-    /// A guest that runs on the first host, and sets out for this one.
-    pub(super) fn coming(&mut self) -> (VmId, MigrationId) {
+    /// A guest that is migrating from the first host to this one.
+    pub(super) fn incoming(&mut self) -> (VmId, MigrationId) {
         let vm = self.site.define("web", spec(ReleaseClass::Lease));
-        self.site.start(vm, self.there());
-        self.site.status(vm, self.there(), GuestStatus::Up);
+        self.site.start(vm, self.other_host());
+        self.site.status(vm, self.other_host(), GuestStatus::Up);
         let id = self.site.root(Command::VmMigrate { vm, host: Some(self.host()) }).seq.into();
         (vm, id)
     }
 
-    /// A guest that runs here, and is to set out.
+    /// A guest that is migrating away from this host.
     fn leaving(&mut self) -> (VmId, Epoch, MigrationId) {
         let (vm, epoch) = self.running(ReleaseClass::Operator);
         self.site.status(vm, self.host(), GuestStatus::Up);
-        let id = self.site.root(Command::VmMigrate { vm, host: Some(self.there()) }).seq.into();
+        let id = self.site.root(Command::VmMigrate { vm, host: Some(self.other_host()) }).seq.into();
         (vm, epoch, id)
     }
 
-    pub(super) fn take_in(&mut self, vm: VmId, id: MigrationId, loaded: bool) {
+    pub(super) fn start_receiving(&mut self, vm: VmId, id: MigrationId, loaded: bool) {
         let mut guest = Guest::coming(id, ReleaseClass::Lease);
         guest.phase = Phase::Incoming { loaded };
         self.guests.insert(vm, guest);
@@ -40,48 +40,48 @@ impl Agent {
 }
 
 #[test]
-fn a_guest_is_taken_in_when_the_log_says_that_it_comes_and_hostd_has_caught_up() {
+fn a_guest_is_received_once_its_migration_is_applied() {
     let mut agent = Agent::new();
-    let (vm, id) = agent.coming();
-    agent.be_granted();
-    assert_eq!(agent.plan(), [], "this host has not heard of it");
+    let (vm, id) = agent.incoming();
+    agent.receive_grant();
+    assert_eq!(agent.plan(), [], "this host has not applied the migration");
     agent.catch_up();
     assert_eq!(agent.plan(), [Action::Receive { vm, migration: id }]);
-    agent.take_in(vm, id, false);
+    agent.start_receiving(vm, id, false);
     assert_eq!(agent.plan(), []);
 }
 
 #[test]
-fn what_is_held_is_said_and_runs_only_after_the_commit_and_under_a_grant_that_names_it() {
+fn a_loaded_guest_is_reported_and_runs_only_after_the_commit_and_a_grant() {
     let mut agent = Agent::new();
-    let (vm, id) = agent.coming();
-    agent.take_in(vm, id, true);
+    let (vm, id) = agent.incoming();
+    agent.start_receiving(vm, id, true);
     agent.catch_up();
-    agent.be_granted();
-    let told = Action::Report { vm, epoch: Epoch(id.0), news: News::MigrationLoaded(id) };
-    assert_eq!(agent.plan(), std::slice::from_ref(&told), "nothing runs");
+    agent.receive_grant();
+    let expected = Action::Report { vm, epoch: Epoch(id.0), news: News::MigrationLoaded(id) };
+    assert_eq!(agent.plan(), std::slice::from_ref(&expected), "nothing runs");
     let epoch = agent.commit(vm, id, agent.host());
-    agent.be_granted();
-    assert_eq!(agent.plan(), [told], "this host has not heard of the commit, and a grant alone is nothing");
+    agent.receive_grant();
+    assert_eq!(agent.plan(), [expected], "this host has not applied the commit, and a grant alone is not enough");
     agent.grant = None;
     agent.catch_up();
     assert_eq!(agent.plan(), [], "R4: no grant names it");
-    agent.be_granted();
+    agent.receive_grant();
     let deadline = agent.grant.as_ref().unwrap().deadline;
-    assert_eq!(agent.carry_out_orders(), [Order::Run { epoch, deadline }]);
-    assert_eq!(agent.orders(), [], "its status will tell");
+    assert_eq!(agent.execute_orders(), [Order::Run { epoch, deadline }]);
+    assert_eq!(agent.orders(), [], "waits for the VMM's status");
 }
 
 #[test]
-fn a_guest_that_was_not_let_go_is_dropped_by_its_target() {
+fn the_target_drops_the_guest_of_a_canceled_migration() {
     let mut agent = Agent::new();
-    let (vm, id) = agent.coming();
-    agent.take_in(vm, id, true);
+    let (vm, id) = agent.incoming();
+    agent.start_receiving(vm, id, true);
     agent.site.root(Command::VmCancelMigration { vm });
     agent.catch_up();
-    agent.be_granted();
-    assert_eq!(agent.carry_out_orders(), [Order::PowerOff]);
-    // A later attempt does not take it for its own.
+    agent.receive_grant();
+    assert_eq!(agent.execute_orders(), [Order::PowerOff]);
+    // A later migration does not reuse this VMM.
     agent.site.root(Command::VmMigrate { vm, host: Some(agent.host()) });
     agent.catch_up();
     assert_eq!(agent.orders(), []);
@@ -90,35 +90,35 @@ fn a_guest_that_was_not_let_go_is_dropped_by_its_target() {
 }
 
 #[test]
-fn a_process_that_ends_while_it_takes_in_is_a_failure_before_the_commit_and_a_start_from_disk_after_it() {
+fn a_target_vmm_exit_fails_the_migration_before_the_commit_and_boots_from_disk_after_it() {
     let ended = || Phase::Gone(Ended { reason: ExitReason::StartFailed, detail: "the stream is damaged".to_owned() });
     let mut agent = Agent::new();
-    let (vm, id) = agent.coming();
-    agent.take_in(vm, id, false);
+    let (vm, id) = agent.incoming();
+    agent.start_receiving(vm, id, false);
     agent.guests.get_mut(&vm).unwrap().phase = ended();
     agent.catch_up();
-    let words = "the stream is damaged".to_owned();
-    let news = News::MigrationFailed(id, words);
+    let error = "the stream is damaged".to_owned();
+    let news = News::MigrationFailed(id, error);
     assert_eq!(agent.plan(), [Action::Report { vm, epoch: Epoch(id.0), news }]);
 
     let mut agent = Agent::new();
-    let (vm, id) = agent.coming();
+    let (vm, id) = agent.incoming();
     let epoch = agent.commit(vm, id, agent.host());
-    agent.take_in(vm, id, true);
+    agent.start_receiving(vm, id, true);
     agent.guests.get_mut(&vm).unwrap().phase = ended();
     agent.catch_up();
-    agent.be_granted();
+    agent.receive_grant();
     assert_eq!(agent.plan(), [Action::Forget { vm, epoch: Epoch(id.0) }]);
     agent.guests.clear();
     assert_eq!(agent.starts(), [epoch]);
 }
 
 #[test]
-fn a_guest_leaves_once_and_its_carriers_words_are_told() {
+fn a_guest_is_sent_once_and_progress_and_failure_are_reported() {
     let mut agent = Agent::new();
     let (vm, epoch, id) = agent.leaving();
     agent.catch_up();
-    let to = agent.there();
+    let to = agent.other_host();
     assert_eq!(agent.plan(), [Action::Send { vm, epoch, migration: id, to }]);
     let outgoing = |agent: &mut Agent, progress, failure| {
         agent.guests.get_mut(&vm).unwrap().outgoing =
@@ -134,38 +134,38 @@ fn a_guest_leaves_once_and_its_carriers_words_are_told() {
 }
 
 #[test]
-fn a_guest_that_stands_still_goes_on_only_when_the_abort_is_applied() {
+fn a_paused_source_resumes_only_when_the_abort_is_applied() {
     let mut agent = Agent::new();
     let (vm, _, id) = agent.leaving();
     let before = agent.fold.clone();
-    let stand = |agent: &mut Agent| {
+    let pause = |agent: &mut Agent| {
         let guest = agent.guests.get_mut(&vm).unwrap();
         guest.outgoing = Some(Outgoing { migration: id, progress: None, saved_bytes: None, failure: None });
         guest.stands_for = Some(id);
     };
-    stand(&mut agent);
-    agent.be_granted();
+    pause(&mut agent);
+    agent.receive_grant();
     agent.fold = before;
-    assert_eq!(agent.orders(), [], "a state from before the migration knows neither it nor its end");
+    assert_eq!(agent.orders(), [], "a state from before the migration shows neither it nor its abort");
     agent.catch_up();
-    agent.be_granted();
-    assert_eq!(agent.orders(), [], "the other may hold everything by now");
+    agent.receive_grant();
+    assert_eq!(agent.orders(), [], "the target may have loaded the guest by now");
     agent.site.root(Command::VmCancelMigration { vm });
     agent.catch_up();
     agent.grant = None;
     assert_eq!(agent.orders(), [], "R4: no grant names it");
-    agent.be_granted();
-    assert_eq!(agent.carry_out_orders(), [Order::GoOn { migration: id }]);
+    agent.receive_grant();
+    assert_eq!(agent.execute_orders(), [Order::GoOn { migration: id }]);
     assert_eq!(agent.orders(), []);
 }
 
 #[test]
-fn a_guest_that_was_let_go_ends_at_its_source() {
+fn the_source_is_powered_off_after_the_commit() {
     let mut agent = Agent::new();
     let (vm, _, id) = agent.leaving();
     agent.guests.get_mut(&vm).unwrap().stands_for = Some(id);
-    agent.commit(vm, id, agent.there());
+    agent.commit(vm, id, agent.other_host());
     agent.catch_up();
-    agent.be_granted();
-    assert_eq!(agent.carry_out_orders(), [Order::PowerOff]);
+    agent.receive_grant();
+    assert_eq!(agent.execute_orders(), [Order::PowerOff]);
 }

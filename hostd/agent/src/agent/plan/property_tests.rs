@@ -1,4 +1,4 @@
-//! R1 and R4 on one host, over random lives of a VM.
+//! Property tests of R1 and R4 on one host, over random VM lifecycles.
 
 use proptest::prelude::*;
 
@@ -10,17 +10,17 @@ enum Step {
     StartThere,
     Stop(bool),
     CatchUp,
-    /// A grant is made now and arrives now.
+    /// A grant is issued and arrives immediately.
     Grant,
-    /// A grant is made now and arrives at the next `Arrive`.
+    /// A grant is issued now and arrives at the next `Arrive`.
     GrantLater,
     Arrive,
     Pass(u64),
-    /// The agent carries out what it plans.
+    /// The agent executes its plan.
     Act,
-    /// The guest that this host has ends by itself, or was never able to run.
+    /// This host's guest exits by itself, or fails to start.
     End,
-    /// hostd dies and comes back: it finds processes and markers, and has neither grants nor memory.
+    /// hostd restarts: it finds processes and marks, but has no grant and no in-memory state.
     Restart,
     Reboot,
 }
@@ -42,12 +42,12 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// One VM, this host and another, a log that this host may lag behind, reports that may be lost on the way.
+/// One VM, two hosts, a log that this host may lag behind, and reports that may be lost.
 struct World {
     agent: Agent,
     vm: VmId,
     incarnation: u128,
-    /// Epochs whose process lives on this host: the truth, whatever hostd remembers.
+    /// The epochs that really have a process on this host, whatever hostd remembers.
     processes: BTreeSet<Epoch>,
     ever_started: BTreeSet<Epoch>,
     exit_reported: BTreeSet<Epoch>,
@@ -85,12 +85,12 @@ impl World {
             stop: StopTimers::default(),
         };
         for action in plan(&view) {
-            self.carry_out(action)?;
+            self.execute(action)?;
         }
         Ok(())
     }
 
-    fn carry_out(&mut self, action: Action) -> Result<(), TestCaseError> {
+    fn execute(&mut self, action: Action) -> Result<(), TestCaseError> {
         let (host, now) = (self.agent.host(), self.agent.now);
         match action {
             Action::Start { vm, permit, deadline } => {
@@ -101,12 +101,12 @@ impl World {
                 prop_assert_eq!(permit.boot, boot(self.incarnation));
                 prop_assert!(!self.exit_reported.contains(&permit.epoch), "started after its exit was reported");
                 prop_assert!(self.ever_started.insert(permit.epoch), "an epoch is started once");
-                prop_assert!(self.processes.is_empty(), "R1: one process a VM on a host");
+                prop_assert!(self.processes.is_empty(), "R1: one process per VM on a host");
                 self.processes.insert(permit.epoch);
                 self.agent.marked.insert((vm, permit.epoch));
                 let mut guest = Guest::launching(permit.epoch, permit.release);
                 guest.phase = Phase::Alive { status: GuestStatus::Up, quiesced: false };
-                // As of a lease that ended; they are asked for as long as it lives.
+                // As after a lease expiry. The files stay requested for the guest's lifetime.
                 guest.see_files_wanted(BTreeSet::from(["root".to_owned()]));
                 self.agent.guests.insert(vm, guest);
             }
@@ -149,26 +149,27 @@ impl World {
                     boot: boot(self.incarnation),
                     counter: 1_000 + self.agent.site.now().head.seq.0,
                 };
-                let told = Command::ReportVmExited { report, vm, epoch, reason: ended.reason, detail: String::new() };
-                // It may be refused as stale; then the log has moved on.
-                let _ = self.agent.site.try_command(Actor::Host(host), told);
+                let command =
+                    Command::ReportVmExited { report, vm, epoch, reason: ended.reason, detail: String::new() };
+                // The report may be rejected as stale, if the log has moved on.
+                let _ = self.agent.site.try_command(Actor::Host(host), command);
             }
             Action::Forget { vm, epoch } => {
                 prop_assert!(!self.processes.contains(&epoch));
                 self.agent.guests.remove(&vm);
             }
             Action::Report { .. } => {}
-            // Its guests do not move, and keep their devices.
+            // This test has no migrations or device changes.
             Action::Receive { .. }
             | Action::Send { .. }
             | Action::Plug { .. }
             | Action::Unplug { .. }
             | Action::SetMedium { .. } => {
-                unreachable!("nobody asked for it")
+                unreachable!("this test never requests that")
             }
-            // Nor do they sleep.
+            // This test has no suspends either.
             Action::Suspend { .. } | Action::Resume { .. } | Action::Feed { .. } | Action::Discard { .. } => {
-                unreachable!("nobody asked for it")
+                unreachable!("this test never requests that")
             }
         }
         Ok(())
@@ -229,7 +230,7 @@ impl World {
                 self.agent.site.report_boot(self.agent.host(), boot(self.incarnation));
             }
         }
-        // R1, as far as this host can break it: what runs here is permitted by the log, or its release came from here.
+        // R1, as far as this host can violate it: every process here has the permit in the log.
         prop_assert!(self.processes.len() <= 1);
         let site = self.agent.site.now();
         let permit = site.state.vms.get(&self.vm).and_then(|vm| vm.permit);
@@ -240,7 +241,7 @@ impl World {
     }
 
     fn grant(&mut self) {
-        self.agent.be_granted();
+        self.agent.receive_grant();
         let fold = self.agent.site.now();
         let permits = fold.state.permits_on(self.agent.host());
         let mine = permits.filter(|(_, _, permit)| permit.boot == boot(self.incarnation));

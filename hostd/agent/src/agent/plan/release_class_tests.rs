@@ -24,16 +24,16 @@ fn the_lease_is_armed_with_a_grant_and_reported_only_afterwards() {
     define_class(&mut agent, vm, ReleaseClass::Lease);
     assert_eq!(agent.orders(), [], "there is no grant");
 
-    agent.be_granted();
-    assert_eq!(agent.carry_out_orders(), [Order::ArmLease { deadline: agent.now.plus_ms(12_000) }]);
+    agent.receive_grant();
+    assert_eq!(agent.execute_orders(), [Order::ArmLease { deadline: agent.now.plus_ms(12_000) }]);
     assert_eq!(agent.orders(), [], "one call per grant");
-    assert_eq!(reported_class(&agent), None, "the vmm has not shown a deadline");
+    assert_eq!(reported_class(&agent), None, "the VMM has not reported a deadline");
 
     // The lease must be extended and reported even if HA is disabled in between.
     agent.guests.get_mut(&vm).unwrap().release = ReleaseClass::Lease;
     define_class(&mut agent, vm, ReleaseClass::Operator);
     agent.now = agent.now.plus_ms(1_000);
-    agent.be_granted();
+    agent.receive_grant();
     assert_eq!(agent.orders(), [Order::Confirm { deadline: agent.now.plus_ms(12_000) }]);
     assert_eq!(reported_class(&agent), Some(ReleaseClass::Lease));
 
@@ -49,7 +49,7 @@ fn the_class_power_is_reported_without_a_call_to_the_vmm() {
     let mut agent = Agent::new();
     let (vm, _) = agent.running(ReleaseClass::Operator);
     define_class(&mut agent, vm, ReleaseClass::Power);
-    agent.be_granted();
+    agent.receive_grant();
     assert_eq!((agent.orders(), reported_class(&agent)), (Vec::new(), Some(ReleaseClass::Power)));
 }
 
@@ -59,7 +59,7 @@ fn no_lease_is_armed_during_a_migration_or_below_feature_level_12() {
     let (vm, _) = agent.running(ReleaseClass::Operator);
     agent.site.status(vm, agent.host(), GuestStatus::Up);
     define_class(&mut agent, vm, ReleaseClass::Lease);
-    agent.be_granted();
+    agent.receive_grant();
     assert_eq!(agent.orders().len(), 1);
 
     agent.fold.state.site.as_mut().unwrap().feature_level = 11;

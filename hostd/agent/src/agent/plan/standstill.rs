@@ -1,4 +1,4 @@
-//! Guests that stand still: because their user wants it, or because an error of a disk holds them.
+//! Plans for guests that are paused by a user or by a disk error.
 
 use statemachine::ids::{Seq, VmId};
 use statemachine::state::{Desired, Disk, ExitReason, GuestStatus, OnError, Vm};
@@ -6,49 +6,49 @@ use statemachine::state::{Desired, Disk, ExitReason, GuestStatus, OnError, Vm};
 use super::View;
 use super::guest::{Ended, Guest, Order, Phase};
 
-/// How long a disk may fail whose policy is to end the guest: as in oVirt.
-const ENDED_AFTER_MS: u64 = 80_000;
+/// How long a disk with the `kill` error policy may fail before the guest is killed. The value is oVirt's.
+const KILL_AFTER_MS: u64 = 80_000;
 
-/// What its user last said of standing still. A guest that is to shut down has to run for it.
+/// Applies the user's last pause or resume command. A guest must be running to shut down.
 pub(super) fn order(view: &View<'_>, vm: VmId, known: &Vm, guest: &Guest) -> Option<Order> {
     let Phase::Alive { status, .. } = guest.phase else { return None };
-    let said = view.fold.state.pauses.get(&vm);
-    let wish = said.map_or(Seq::ZERO, |pause| pause.at);
-    let stand = said.is_some_and(|pause| pause.wanted) && view.desired(vm, known) == Desired::Running;
-    let nudge = guest.may_be_nudged(view.now);
+    let last_command = view.fold.state.pauses.get(&vm);
+    let wish = last_command.map_or(Seq::ZERO, |pause| pause.at);
+    let should_pause = last_command.is_some_and(|pause| pause.wanted) && view.desired(vm, known) == Desired::Running;
+    let may_order = guest.may_repeat_order(view.now);
     match status {
-        GuestStatus::Up if stand && nudge => Some(Order::Pause),
-        GuestStatus::PausedUser if !stand && nudge => Some(Order::Resume { wish }),
-        GuestStatus::PausedIo if !stand => held(view, known, guest, wish),
+        GuestStatus::Up if should_pause && may_order => Some(Order::Pause),
+        GuestStatus::PausedUser if !should_pause && may_order => Some(Order::Resume { wish }),
+        GuestStatus::PausedIo if !should_pause => on_disk_error(view, known, guest, wish),
         _ => None,
     }
 }
 
-/// By an error of a disk.
-fn held(view: &View<'_>, known: &Vm, guest: &Guest, wish: Seq) -> Option<Order> {
-    let again = Some(Order::Resume { wish });
+/// Plans for a guest that is paused by a disk error.
+fn on_disk_error(view: &View<'_>, known: &Vm, guest: &Guest, wish: Seq) -> Option<Order> {
+    let resume = Some(Order::Resume { wish });
     match policy(known, guest) {
         OnError::LeavePaused => {
-            let stands = known.observed.filter(|it| it.epoch == guest.epoch && it.status == GuestStatus::PausedIo);
-            let is_asked = stands.is_some_and(|stands| stands.at < wish);
-            again.filter(|_| is_asked && guest.retry.is_news(wish))
+            let paused = known.observed.filter(|it| it.epoch == guest.epoch && it.status == GuestStatus::PausedIo);
+            let is_requested = paused.is_some_and(|paused| paused.at < wish);
+            resume.filter(|_| is_requested && guest.retry.is_new_command(wish))
         }
-        OnError::Kill if guest.retry.lasts_ms(view.now) >= ENDED_AFTER_MS => {
+        OnError::Kill if guest.retry.elapsed_ms(view.now) >= KILL_AFTER_MS => {
             let last = guest.stopping.and_then(|stopping| stopping.killed);
             last.is_none_or(|last| view.now.ms_since(last) >= view.stop.kill_ms).then_some(Order::Kill)
         }
-        _ => again.filter(|_| guest.retry.is_due(wish, view.now)),
+        _ => resume.filter(|_| guest.retry.is_due(wish, view.now)),
     }
 }
 
-/// Of the disk that failed.
+/// The error policy of the disk that failed.
 fn policy(known: &Vm, guest: &Guest) -> OnError {
     let failed = |disk: &&Disk| guest.fault.as_ref().is_some_and(|fault| fault.disk == disk.id);
     known.spec.disks.iter().find(failed).map_or(OnError::Stop, |disk| disk.on_error)
 }
 
-/// An end as people are to read it: a guest that was ended for its disk left no word of that.
-pub(super) fn explained(guest: &Guest, ended: &Ended) -> Ended {
+/// Adds the cause to the exit of a guest that was killed because of a disk error, since it left no exit report.
+pub(super) fn with_cause(guest: &Guest, ended: &Ended) -> Ended {
     let was_killed = guest.stopping.is_some_and(|stopping| stopping.killed.is_some());
     match &guest.fault {
         Some(fault) if was_killed && ended.reason == ExitReason::Lost => {

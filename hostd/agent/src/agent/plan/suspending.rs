@@ -1,10 +1,11 @@
-//! Guests that be suspended on this host, sleep here, or resume (`docs/protocol/suspend.md`).
+//! Plans suspend to disk and resume on this host (`docs/protocol/suspend.md`).
 //!
-//! - **Suspend** needs the guest of the epoch that the suspension names. From then on it is not let go before the log says so.
-//! - **Wake** needs what a start needs: the applied permit of this host and boot, a grant that names it, an epoch that was never marked. What
-//!   it starts takes the guest in from its file, and runs nothing.
-//! - **Run** needs the same permit, and a grant that names it still.
-//! - **A file is discarded** when applied state, caught up with a grant, does not know it any more.
+//! - **Suspend** needs the guest of the epoch that the suspension names. The guest is then not resumed until the log
+//!   has the outcome.
+//! - **Resume** has the requirements of a start: the applied permit for this host and boot, a grant that names it, and
+//!   an unmarked epoch. The VMM that it starts loads the state file but does not run the guest.
+//! - **Run** needs the same permit, and a grant that still names it.
+//! - **A state file is discarded** when the applied state has caught up with a grant and no longer refers to it.
 
 use statemachine::ids::{Epoch, MigrationId, Seq, VmId};
 use statemachine::state::{ExitReason, Permit, Suspension, SuspensionPhase};
@@ -12,7 +13,7 @@ use statemachine::state::{ExitReason, Permit, Suspension, SuspensionPhase};
 use super::guest::{Ended, Feeding, Guest, Order, Phase};
 use super::{Action, News, View, end_at_once, files};
 
-/// A guest of this host under its permit: true while it is suspended, and is not to be let go.
+/// Plans for a guest with a current permit. Returns true while it is being suspended and must not be resumed.
 pub(super) fn suspend(view: &View<'_>, vm: VmId, guest: &Guest, actions: &mut Vec<Action>) -> bool {
     let epoch = guest.epoch;
     let saving = SuspensionPhase::Saving { epoch };
@@ -25,7 +26,7 @@ pub(super) fn suspend(view: &View<'_>, vm: VmId, guest: &Guest, actions: &mut Ve
         }
         None => {}
         Some(outgoing) => match (&outgoing.failure, outgoing.saved_bytes) {
-            (Some(words), _) => actions.push(report(News::SuspensionFailed(id, words.clone()))),
+            (Some(message), _) => actions.push(report(News::SuspensionFailed(id, message.clone()))),
             (None, Some(bytes)) => actions.push(report(News::Suspended(id, bytes))),
             (None, None) => {}
         },
@@ -33,7 +34,7 @@ pub(super) fn suspend(view: &View<'_>, vm: VmId, guest: &Guest, actions: &mut Ve
     true
 }
 
-/// The suspension from which the guest of a permit goes on.
+/// The suspension that this permit resumes from.
 pub(super) fn resuming(view: &View<'_>, vm: VmId, permit: Permit) -> Option<MigrationId> {
     let suspension = view.fold.state.suspensions.get(&vm)?;
     (resuming_epoch(suspension)? == permit.epoch).then_some(suspension.id)
@@ -46,8 +47,14 @@ fn resuming_epoch(suspension: &Suspension) -> Option<Epoch> {
     }
 }
 
-/// A process that takes in a guest from its file. True when there is nothing more to say of it.
-pub(super) fn take_in(view: &View<'_>, vm: VmId, guest: &Guest, id: MigrationId, actions: &mut Vec<Action>) -> bool {
+/// Plans for a VMM that is loading a state file. Returns true if no further planning is needed for it.
+pub(super) fn plan_resume(
+    view: &View<'_>,
+    vm: VmId,
+    guest: &Guest,
+    id: MigrationId,
+    actions: &mut Vec<Action>,
+) -> bool {
     let suspension = view.fold.state.suspensions.get(&vm).filter(|it| it.id == id && it.host == view.host);
     let Some(epoch) = suspension.and_then(resuming_epoch) else { return false };
     let permit = view.fold.state.vms.get(&vm).and_then(|known| known.permit);
@@ -57,18 +64,18 @@ pub(super) fn take_in(view: &View<'_>, vm: VmId, guest: &Guest, id: MigrationId,
     let order = |order| Action::Order { vm, epoch: guest.epoch, order, desired_at: Seq::from(epoch) };
     match (&guest.phase, &guest.feeding) {
         (Phase::Gone(ended), feeding) => {
-            let end = |reason, words: &str| Ended { reason, detail: words.to_owned() };
+            let end = |reason, message: &str| Ended { reason, detail: message.to_owned() };
             let ended = match (view.marked.contains(&(vm, epoch)), feeding) {
-                // It ran, whatever is told of a process that took a guest in: from here on the file is a past.
+                // The mark proves that the guest ran, whatever the exit reason, so the state file is stale.
                 (true, _) if ended.reason == ExitReason::StartFailed => end(ExitReason::Lost, &ended.detail),
                 (true, _) => ended.clone(),
-                (false, Some(Feeding::Failed(words))) => end(ExitReason::StartFailed, words),
+                (false, Some(Feeding::Failed(message))) => end(ExitReason::StartFailed, message),
                 (false, _) => end(ExitReason::StartFailed, &ended.detail),
             };
             actions.push(Action::Report { vm, epoch, news: News::Exited(ended) });
         }
         (Phase::Incoming { loaded: true }, _) => {
-            if let Some(grant) = view.allows(epoch).filter(|_| guest.may_be_nudged(view.now)) {
+            if let Some(grant) = view.allows(epoch).filter(|_| guest.may_repeat_order(view.now)) {
                 actions.push(order(Order::Run { epoch, deadline: grant.deadline }));
             }
             files::hand_over(view, vm, epoch, guest, actions);
@@ -80,7 +87,7 @@ pub(super) fn take_in(view: &View<'_>, vm: VmId, guest: &Guest, id: MigrationId,
     true
 }
 
-/// Files of guests that are not suspended here any more.
+/// Discards the state files of guests that are no longer suspended here.
 pub(super) fn discard(view: &View<'_>, actions: &mut Vec<Action>) {
     let caught_up = view.grant.is_some_and(|grant| view.fold.head.seq >= grant.applied);
     let known = |vm: &VmId, id: MigrationId| {

@@ -21,10 +21,10 @@ mod standstill;
 #[path = "suspending_tests.rs"]
 mod suspending_stories;
 
-/// The second host of a site, as its agent sees it; the first is where commands come from.
+/// The agent's view on the second host of a site. Commands originate on the first host.
 struct Agent {
     site: Site,
-    /// What this host has applied; it may lag behind the site.
+    /// The state that this host has applied. It may lag behind the site.
     fold: Fold,
     grant: Option<ConfirmedGrant>,
     guests: BTreeMap<VmId, Guest>,
@@ -69,8 +69,8 @@ impl Agent {
         self.fold = self.site.now();
     }
 
-    /// A grant as the leader makes one from the site's state, answering a heartbeat sent now.
-    fn be_granted(&mut self) {
+    /// Receives the grant that the leader would issue from the site's state, for a heartbeat sent now.
+    fn receive_grant(&mut self) {
         let fold = self.site.now();
         self.grant = Some(ConfirmedGrant {
             deadline: self.now.plus_ms(12_000),
@@ -85,7 +85,7 @@ impl Agent {
         (vm, self.site.start(vm, self.host()))
     }
 
-    /// A guest that runs and is known to.
+    /// A guest that the agent knows to be running.
     fn running(&mut self, release: ReleaseClass) -> (VmId, Epoch) {
         let (vm, epoch) = self.vm_started_here(release);
         let mut guest = Guest::launching(epoch, release);
@@ -104,7 +104,7 @@ impl Agent {
         self.plan().into_iter().filter_map(order).collect()
     }
 
-    fn carry_out_orders(&mut self) -> Vec<Order> {
+    fn execute_orders(&mut self) -> Vec<Order> {
         let mut done = Vec::new();
         for action in self.plan() {
             if let Action::Order { vm, order, desired_at, .. } = action {
@@ -127,14 +127,14 @@ impl Agent {
 #[test]
 fn a_permit_alone_starts_nothing_a_grant_that_names_it_does() {
     let mut agent = Agent::new();
-    agent.be_granted();
+    agent.receive_grant();
     let (_, epoch) = agent.vm_started_here(ReleaseClass::Operator);
     agent.catch_up();
     assert_eq!(agent.starts(), [], "the grant is older than the permit");
-    agent.be_granted();
+    agent.receive_grant();
     assert_eq!(agent.starts(), [epoch]);
     agent.now = agent.grant.as_ref().unwrap().deadline;
-    assert_eq!(agent.starts(), [], "the grant has ended");
+    assert_eq!(agent.starts(), [], "the grant has expired");
 }
 
 #[test]
@@ -145,22 +145,22 @@ fn a_host_that_lags_behind_its_grant_starts_nothing() {
     agent.catch_up();
     agent.site.exited(vm, epoch, agent.host());
     agent.site.start(vm, agent.site.hosts[0]);
-    agent.be_granted();
+    agent.receive_grant();
     assert_eq!(agent.plan(), []);
     agent.grant.as_mut().unwrap().epochs.insert(epoch);
     assert_eq!(agent.plan(), [], "not even if a grant named it: local state is behind the grant");
 }
 
 #[test]
-fn a_marked_epoch_is_looked_into_and_never_started() {
+fn a_marked_epoch_is_inspected_and_never_started() {
     let mut agent = Agent::new();
     let (vm, epoch) = agent.vm_started_here(ReleaseClass::Operator);
     agent.marked.insert((vm, epoch));
     agent.catch_up();
     assert_eq!(agent.plan(), [], "this may be the state of an old snapshot");
-    agent.be_granted();
-    let [Action::LookInto { vm: looked, permit }] = agent.plan()[..] else { panic!("{:?}", agent.plan()) };
-    assert_eq!((looked, permit.epoch), (vm, epoch));
+    agent.receive_grant();
+    let [Action::LookInto { vm: inspected, permit }] = agent.plan()[..] else { panic!("{:?}", agent.plan()) };
+    assert_eq!((inspected, permit.epoch), (vm, epoch));
 }
 
 #[test]
@@ -168,7 +168,7 @@ fn a_host_that_lost_its_watchdog_starts_nothing_before_the_log_knows() {
     let mut agent = Agent::new();
     agent.vm_started_here(ReleaseClass::Lease);
     agent.catch_up();
-    agent.be_granted();
+    agent.receive_grant();
     agent.is_watched = false;
     assert_eq!(agent.plan(), []);
     agent.is_watched = true;
@@ -180,7 +180,7 @@ fn a_permit_of_an_earlier_incarnation_is_left_alone() {
     let mut agent = Agent::new();
     agent.vm_started_here(ReleaseClass::Operator);
     agent.catch_up();
-    agent.be_granted();
+    agent.receive_grant();
     let view = View {
         host: agent.host(),
         boot: boot(3),
@@ -203,7 +203,7 @@ fn a_vm_that_is_stopped_before_it_was_started_is_renounced() {
     let (vm, epoch) = agent.vm_started_here(ReleaseClass::Operator);
     agent.site.root(Command::VmStop { vm, mode: StopMode::Shutdown });
     agent.catch_up();
-    agent.be_granted();
+    agent.receive_grant();
     let [Action::Renounce { permit, .. }] = agent.plan()[..] else { panic!("{:?}", agent.plan()) };
     assert_eq!(permit.epoch, epoch);
 }
@@ -212,18 +212,18 @@ fn a_vm_that_is_stopped_before_it_was_started_is_renounced() {
 fn only_lease_guests_are_confirmed_and_only_with_a_later_deadline() {
     let mut agent = Agent::new();
     agent.running(ReleaseClass::Operator);
-    agent.be_granted();
+    agent.receive_grant();
     assert_eq!(agent.orders(), []);
 
     let mut agent = Agent::new();
     agent.running(ReleaseClass::Lease);
-    agent.be_granted();
+    agent.receive_grant();
     let deadline = agent.grant.as_ref().unwrap().deadline;
-    assert_eq!(agent.carry_out_orders(), [Order::Confirm { deadline }]);
+    assert_eq!(agent.execute_orders(), [Order::Confirm { deadline }]);
     assert_eq!(agent.orders(), []);
     agent.now = agent.now.plus_ms(1_000);
-    agent.be_granted();
-    assert_eq!(agent.carry_out_orders(), [Order::Confirm { deadline: deadline.plus_ms(1_000) }]);
+    agent.receive_grant();
+    assert_eq!(agent.execute_orders(), [Order::Confirm { deadline: deadline.plus_ms(1_000) }]);
 }
 
 #[test]
@@ -232,10 +232,10 @@ fn a_paused_guest_whose_epoch_was_released_is_ended_not_confirmed() {
     let (vm, epoch) = agent.running(ReleaseClass::Lease);
     agent.guests.get_mut(&vm).unwrap().phase = Phase::Alive { status: GuestStatus::PausedLease, quiesced: true };
     agent.site.exited(vm, epoch, agent.host());
-    agent.be_granted();
-    assert_eq!(agent.orders(), [], "this host has not heard of the release yet");
+    agent.receive_grant();
+    assert_eq!(agent.orders(), [], "this host has not applied the release yet");
     agent.catch_up();
-    assert_eq!(agent.carry_out_orders(), [Order::PowerOff]);
+    assert_eq!(agent.execute_orders(), [Order::PowerOff]);
     agent.now = agent.now.plus_ms(15_000);
     assert_eq!(agent.orders(), [Order::Kill]);
 }
@@ -256,21 +256,21 @@ fn a_gone_guest_is_reported_until_the_log_knows_and_then_forgotten() {
     let (vm, epoch) = agent.running(ReleaseClass::Operator);
     let ended = Ended { reason: ExitReason::GuestPoweredOff, detail: String::new() };
     agent.guests.get_mut(&vm).unwrap().phase = Phase::Gone(ended.clone());
-    agent.be_granted();
+    agent.receive_grant();
     assert_eq!(agent.plan(), [Action::Report { vm, epoch, news: News::Exited(ended) }]);
     agent.site.exited(vm, epoch, agent.host());
     agent.catch_up();
     assert_eq!(agent.plan(), [Action::Forget { vm, epoch }]);
     let next = agent.site.start(vm, agent.host());
     agent.catch_up();
-    agent.be_granted();
+    agent.receive_grant();
     assert_eq!(agent.plan(), [Action::Forget { vm, epoch }], "the old process goes first");
     agent.guests.clear();
     assert_eq!(agent.starts(), [next]);
 }
 
 #[test]
-fn a_shutdown_is_the_button_twice_then_the_plug_then_a_kill() {
+fn a_shutdown_escalates_from_the_button_to_a_power_off_to_a_kill() {
     let mut agent = Agent::new();
     let (vm, _) = agent.running(ReleaseClass::Operator);
     agent.site.root(Command::VmStop { vm, mode: StopMode::Shutdown });
@@ -279,7 +279,7 @@ fn a_shutdown_is_the_button_twice_then_the_plug_then_a_kill() {
     let mut log = Vec::new();
     for second in 0..100 {
         agent.now = start.plus_ms(second * 1_000);
-        log.extend(agent.carry_out_orders().into_iter().map(|order| (second, order)));
+        log.extend(agent.execute_orders().into_iter().map(|order| (second, order)));
     }
     let expected = [
         (0, Order::PowerButton),
@@ -292,15 +292,15 @@ fn a_shutdown_is_the_button_twice_then_the_plug_then_a_kill() {
 }
 
 #[test]
-fn pulling_the_plug_does_not_wait_for_a_shutdown_under_way() {
+fn a_power_off_does_not_wait_for_a_shutdown_in_progress() {
     let mut agent = Agent::new();
     let (vm, _) = agent.running(ReleaseClass::Operator);
     agent.site.root(Command::VmStop { vm, mode: StopMode::Shutdown });
     agent.catch_up();
-    assert_eq!(agent.carry_out_orders(), [Order::PowerButton]);
+    assert_eq!(agent.execute_orders(), [Order::PowerButton]);
     agent.site.root(Command::VmStop { vm, mode: StopMode::PowerOff });
     agent.catch_up();
-    assert_eq!(agent.carry_out_orders(), [Order::PowerOff]);
+    assert_eq!(agent.execute_orders(), [Order::PowerOff]);
 }
 
 #[test]
@@ -309,7 +309,7 @@ fn a_reset_is_done_once() {
     let (vm, epoch) = agent.running(ReleaseClass::Operator);
     let id = agent.site.root(Command::VmReset { vm }).seq;
     agent.catch_up();
-    assert_eq!(agent.carry_out_orders(), [Order::Reset { id }]);
+    assert_eq!(agent.execute_orders(), [Order::Reset { id }]);
     assert_eq!(agent.orders(), []);
     // A later epoch does not inherit the reset.
     agent.site.exited(vm, epoch, agent.host());
@@ -320,26 +320,26 @@ fn a_reset_is_done_once() {
 }
 
 #[test]
-fn a_status_is_reported_when_it_differs_and_an_adopted_guest_is_not_said_to_start_again() {
+fn a_changed_status_is_reported_but_an_adopted_guest_is_not_reported_as_starting() {
     let mut agent = Agent::new();
     let (vm, epoch) = agent.running(ReleaseClass::Operator);
     assert_eq!(agent.plan(), [Action::Report { vm, epoch, news: News::Status(GuestStatus::Up) }]);
     let report = statemachine::command::ReportId { host: agent.host(), boot: boot(2), counter: 1_000 };
-    let told = Command::ReportVmStatus { report, vm, epoch, status: GuestStatus::Up };
-    agent.site.must(Actor::Host(agent.host()), told);
+    let command = Command::ReportVmStatus { report, vm, epoch, status: GuestStatus::Up };
+    agent.site.must(Actor::Host(agent.host()), command);
     agent.catch_up();
     assert_eq!(agent.plan(), []);
     agent.guests.insert(vm, Guest::launching(epoch, ReleaseClass::Operator));
-    assert_eq!(agent.plan(), [], "hostd restarted and has not reached the vmm yet");
+    assert_eq!(agent.plan(), [], "hostd restarted and has not reached the VMM yet");
 }
 
 #[test]
-fn what_a_guest_says_is_reported_until_it_is_known_and_at_the_level_that_knows_it() {
+fn guest_facts_are_reported_until_logged_if_the_feature_level_allows() {
     let mut agent = Agent::new();
     let (vm, epoch) = agent.running(ReleaseClass::Operator);
     let report = statemachine::command::ReportId { host: agent.host(), boot: boot(2), counter: 1_000 };
-    let told = Command::ReportVmStatus { report, vm, epoch, status: GuestStatus::Up };
-    agent.site.must(Actor::Host(agent.host()), told);
+    let command = Command::ReportVmStatus { report, vm, epoch, status: GuestStatus::Up };
+    agent.site.must(Actor::Host(agent.host()), command);
     let facts = Arc::new(GuestFacts { hostname: Some("web".to_owned()), ..GuestFacts::default() });
     if let Some(guest) = agent.guests.get_mut(&vm) {
         guest.facts = Some(facts.clone());
@@ -368,9 +368,9 @@ fn a_guest_that_goes_down_with_its_host_gets_its_power_button_first() {
     let (vm, _) = agent.running(ReleaseClass::Operator);
     assert_eq!(agent.orders(), []);
     agent.going_down.insert(vm);
-    assert_eq!(agent.carry_out_orders(), [Order::PowerButton]);
+    assert_eq!(agent.execute_orders(), [Order::PowerButton]);
     agent.now = agent.now.plus_ms(StopTimers::default().power_off_ms);
-    assert_eq!(agent.carry_out_orders(), [Order::PowerOff], "it ignored that");
+    assert_eq!(agent.execute_orders(), [Order::PowerOff], "the guest ignored the power button");
 }
 
 #[test]
@@ -378,17 +378,17 @@ fn a_permit_that_comes_too_late_starts_nothing_on_a_host_that_shuts_down() {
     let mut agent = Agent::new();
     let (vm, _) = agent.vm_started_here(ReleaseClass::Operator);
     agent.catch_up();
-    agent.be_granted();
+    agent.receive_grant();
     agent.going_down.insert(vm);
     assert!(matches!(agent.plan()[..], [Action::Renounce { .. }]), "{:?}", agent.plan());
 }
 
 #[test]
-fn a_guest_that_has_outlived_its_fence_is_killed_before_it_is_asked() {
+fn a_guest_that_survived_fencing_is_killed_immediately() {
     let mut agent = Agent::new();
     agent.running(ReleaseClass::Operator);
     agent.site.duty(Command::HostLost { host: agent.host() });
     agent.site.root(Command::HostConfirmOff { host: agent.host() });
     agent.catch_up();
-    assert_eq!(agent.carry_out_orders(), [Order::Kill]);
+    assert_eq!(agent.execute_orders(), [Order::Kill]);
 }

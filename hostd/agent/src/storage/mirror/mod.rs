@@ -8,5 +8,5 @@ mod target;
 pub use self::source::serve;
 pub(super) use self::target::receive;
 
-/// Of the upgraded connection between the two hosts.
+/// The HTTP upgrade protocol of a mirror connection.
 pub const MIRROR_PROTOCOL: &str = "quorate-disk-mirror";

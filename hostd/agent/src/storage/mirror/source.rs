@@ -1,4 +1,4 @@
-//! Serves the target's connection, on the host that the guest leaves.
+//! Serves the target's mirror connection on the source host.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -25,8 +25,8 @@ use crate::migration::source::limits;
 use crate::storage::guest::Guest;
 use crate::storage::{Storage, apart};
 
-/// The first with a dirty log.
-const PROTOCOL: u32 = 8;
+/// The first VMM protocol version with a dirty log.
+const MIN_PROTOCOL: u32 = 8;
 
 /// Accepts the connection if it comes from the target of this migration, and sends the disks in the background.
 pub fn serve(
@@ -61,7 +61,7 @@ fn authorize(
         None if fold.head.seq < id.into() => {
             Err(Problem::new(Code::Retry, format!("migration {id} is not known here yet")))
         }
-        None => Err(Problem::new(Code::NotRunning, format!("migration {id} of vm {vm} is over, or copies no disks"))),
+        None => Err(Problem::new(Code::NotRunning, format!("migration {id} of VM {vm} is over, or copies no disks"))),
     }
 }
 
@@ -77,7 +77,7 @@ fn send(storage: &Storage, state: &State, vm: VmId, migration: &Migration, remot
     let limits =
         Limits { downtime: Duration::from_millis(policy.downtime_ms), bytes_per_second: policy.bytes_per_second };
     // Random, so that a second connection invalidates the first instead of taking some of its dirty ranges.
-    let mut vmm = Vmm { guest, line: None, migration: migration.id, session: rand::random(), logged: Vec::new() };
+    let mut vmm = Vmm { guest, connection: None, migration: migration.id, session: rand::random(), logged: Vec::new() };
     mirror::send(&mut link, files, &mut vmm, limits)
 }
 
@@ -99,27 +99,27 @@ fn failed(why: impl std::fmt::Display) -> Error {
 struct Vmm<'a> {
     guest: Guest<'a>,
     /// Opened on first use, so that the target learns why that fails.
-    line: Option<Line>,
+    connection: Option<Line>,
     migration: MigrationId,
     session: u64,
     logged: Vec<String>,
 }
 
 impl Vmm<'_> {
-    fn line(&mut self) -> Result<&mut Line> {
-        let line = self.line.take().map_or_else(|| self.guest.line(), Ok)?;
-        Ok(self.line.insert(line))
+    fn connection(&mut self) -> Result<&mut Line> {
+        let connection = self.connection.take().map_or_else(|| self.guest.connection(), Ok)?;
+        Ok(self.connection.insert(connection))
     }
 }
 
 impl RunningGuest for Vmm<'_> {
     fn start_log(&mut self, disk: &str) -> Result {
-        if self.line()?.answer::<Hello>(Call::Hello).map_err(failed)?.protocol < PROTOCOL {
-            return Err(failed("the guest's vmm is of an earlier release; stop and start the VM once"));
+        if self.connection()?.answer::<Hello>(Call::Hello).map_err(failed)?.protocol < MIN_PROTOCOL {
+            return Err(failed("the guest's VMM is from an earlier release; stop and start the VM once"));
         }
         self.logged.push(disk.to_owned());
         let start = Call::StartDirtyLog { disk: disk.to_owned(), session: self.session };
-        self.line()?.ask(start, &[]).map_err(failed)
+        self.connection()?.ask(start, &[]).map_err(failed)
     }
 
     fn take_dirty(&mut self, disk: &str) -> Result<Vec<Range<u64>>> {
@@ -127,7 +127,7 @@ impl RunningGuest for Vmm<'_> {
         loop {
             let from = all.last().map_or(0, |range| range.end);
             let take = Call::TakeDirtyRanges { disk: disk.to_owned(), session: self.session, from };
-            let ranges: Vec<(u64, u64)> = self.line()?.answer(take).map_err(failed)?;
+            let ranges: Vec<(u64, u64)> = self.connection()?.answer(take).map_err(failed)?;
             all.extend(ranges.iter().map(|(start, end)| *start..*end));
             if ranges.len() < MAX_DIRTY_RANGES {
                 return Ok(all);
@@ -136,17 +136,17 @@ impl RunningGuest for Vmm<'_> {
     }
 
     fn has_stopped(&mut self) -> Result<bool> {
-        let status: Status = self.line()?.answer(Call::Status).map_err(failed)?;
+        let status: Status = self.connection()?.answer(Call::Status).map_err(failed)?;
         Ok(status.saving.is_some_and(|it| it.state == SaveState::Saved && it.migration == Some(self.migration.0)))
     }
 }
 
 impl Drop for Vmm<'_> {
     fn drop(&mut self) {
-        let Some(line) = &mut self.line else { return };
+        let Some(connection) = &mut self.connection else { return };
         for disk in self.logged.drain(..) {
-            // The vmm may have ended. A log that is left on only costs memory until the next session.
-            let _ = line.ask(Call::StopDirtyLog { disk, session: self.session }, &[]);
+            // The VMM may have exited. A log that is left on only costs memory until the next session.
+            let _ = connection.ask(Call::StopDirtyLog { disk, session: self.session }, &[]);
         }
     }
 }

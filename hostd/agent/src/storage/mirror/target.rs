@@ -15,7 +15,7 @@ use storage::{Error, Result};
 use super::MIRROR_PROTOCOL;
 use super::link::Link;
 use crate::storage::Storage;
-use crate::storage::worker::PROGRESS_EVERY;
+use crate::storage::worker::PROGRESS_INTERVAL;
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// The source may not have applied the start of the migration yet.
@@ -45,7 +45,7 @@ impl Observer for Target<'_> {
 
     fn progress(&self, progress: Progress) -> Result {
         let log = &self.storage.log;
-        if progress.total_bytes > 0 && self.reported.get().elapsed() >= PROGRESS_EVERY {
+        if progress.total_bytes > 0 && self.reported.get().elapsed() >= PROGRESS_INTERVAL {
             self.reported.set(Instant::now());
             log.runtime.spawn(log.clone().report(StorageReport::Progress { token: self.token, progress }));
         }
@@ -54,7 +54,7 @@ impl Observer for Target<'_> {
 
     fn synchronized(&self) -> Result {
         loop {
-            match self.storage.log.tell(StorageReport::Synchronized { token: self.token }) {
+            match self.storage.log.report_blocking(StorageReport::Synchronized { token: self.token }) {
                 // There is no leader at the moment.
                 Err(Error::Interrupted) if self.storage.log.pause(RETRY_INTERVAL) => self.check()?,
                 reported => return reported.map(drop),

@@ -72,7 +72,7 @@ pub(super) fn is_domain_users(group: &SearchEntry) -> bool {
 }
 
 /// Why a bind failed although the password was right, from the Win32 error in the diagnostic message. A lockout (775)
-/// is left out: the server reports it for any password, which would tell a stranger that the account exists.
+/// is left out: the server reports it for any password, which would reveal that the account exists.
 pub(super) fn account_problem(diagnostic: &str) -> Option<&'static str> {
     let (_, rest) = diagnostic.split_once(", data ")?;
     match rest.split(',').next()? {

@@ -51,8 +51,8 @@ impl Server {
         let settings = LdapConnSettings::new().set_conn_timeout(CONNECT_TIMEOUT).set_starttls(true);
         let connected = LdapConnAsync::from_url_with_settings(settings.set_config(Arc::new(tls.clone())), &url).await;
         let (connection, ldap) = connected.map_err(|error| match error {
-            LdapError::LdapResult { .. } => format!("{url} refuses StartTLS, and passwords travel by TLS alone"),
-            error => format!("{url} is not reached: {}", trust::unreached(error.to_string())),
+            LdapError::LdapResult { .. } => format!("{url} rejects StartTLS, and passwords are sent only over TLS"),
+            error => format!("cannot reach {url}: {}", trust::unreached(error.to_string())),
         })?;
         let mut server = Server { ldap, root: None, _driver: AbortOnDropHandle::new(tokio::spawn(connection.drive())) };
         let first_requests = async {
@@ -76,7 +76,7 @@ impl Server {
         match self.bind(dn, secret).await.map_err(|why| format!("--bind-dn {dn}: {why}"))? {
             Bind::Accepted => Ok(()),
             Bind::Rejected(_) => {
-                Err("it refuses --bind-dn with its password; set the directory with the right ones".to_owned())
+                Err("it rejects --bind-dn or its password; set the directory with the correct credentials".to_owned())
             }
         }
     }
@@ -137,7 +137,7 @@ pub(super) fn too_many(base: &str) -> String {
 }
 
 pub(super) fn not_shown(base: &str) -> String {
-    format!("it does not show {base}; if that is spelled right, name who may read it with --bind-dn")
+    format!("it does not show {base}; if that is spelled correctly, specify an account that may read it with --bind-dn")
 }
 
 pub(super) fn values<'a>(entry: &'a SearchEntry, attribute: &str) -> &'a [String] {

@@ -134,7 +134,7 @@ fn account_control(user: &SearchEntry) -> Option<i64> {
     first_value(user, ACCOUNT_CONTROL)?.parse().ok()
 }
 
-/// A lockout after wrong passwords does not count, because anybody can cause one.
+/// A lockout after wrong passwords does not count, because any client can cause one.
 pub(super) fn is_disabled(user: &SearchEntry, now_ms: u64) -> bool {
     let expires = first_value(user, ACCOUNT_EXPIRES).and_then(|text| text.parse::<u64>().ok());
     account_control(user).is_some_and(|flags| flags & ACCOUNT_DISABLED != 0)
